@@ -199,7 +199,7 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     if (!response.has_producer()) return;
     const pb::ProducerResponse& producer = response.producer();
     response_->producer = {producer.id(),      producer.epoch(), producer.last_sequence(),
-                           producer.records(), producer.name(),  producer.unsure()};
+                           producer.records(), producer.name(),  producer.uncertain()};
     response_->fenced = producer.fenced();
     if (producer.has_sequence()) response_->batch = decode_batch_info(producer.sequence());
     for (const pb::SequenceInfo& before : producer.before())

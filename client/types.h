@@ -142,8 +142,8 @@ struct Resolution {
 constexpr const char* status_name(Resolution::Status status) {
     switch (status) {
         case Resolution::Status::committed: return "committed";
-        case Resolution::Status::aborted: return "never";
-        case Resolution::Status::pending: return "open";
+        case Resolution::Status::aborted: return "aborted";
+        case Resolution::Status::pending: return "pending";
         case Resolution::Status::forgotten: return "forgotten";
     }
     return "?";

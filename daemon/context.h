@@ -19,13 +19,13 @@ namespace raftd::daemon {
 struct Counters {
     uint64_t turns = 0, events = 0;
     uint64_t appends = 0, append_bytes = 0, appends_refused = 0, appends_unknown = 0;
-    uint64_t appends_repeated = 0;
+    uint64_t appends_duplicate = 0;
     uint64_t tail_bytes = 0, tail_frames = 0;
     uint64_t peer_messages_in = 0, peer_messages_out = 0, peer_frames_bad = 0;
     uint64_t archived_bytes = 0, archive_yields = 0, files_sent_bytes = 0;
-    uint64_t scrub_passes = 0, scrub_percent = 0, scrub_bytes = 0, scrub_damages = 0;
+    uint64_t scrub_passes = 0, scrub_percent = 0, scrub_bytes = 0, scrub_corruptions = 0;
     uint64_t repaired_holes = 0, repaired_entries = 0, repaired_files = 0;
-    uint64_t log_reads = 0, late_sends = 0, chain_mismatches = 0, elections = 0;
+    uint64_t log_reads = 0, delayed_sends = 0, chain_mismatches = 0, elections = 0;
 };
 
 /// The I/O interfaces, options and cluster information that all components of a node share.

@@ -80,7 +80,8 @@ void HealthMonitor::check_clock_skew() {
     if (after && (!before || before->member != after->member))
         context_.log(LogLevel::warn, "clock_skew")("member", context_.name_of(after->member))("difference_ms",
                                                                                               after->difference_ms);
-    if (before && !after) context_.log(LogLevel::info, "clock_skew_over")("member", context_.name_of(before->member));
+    if (before && !after)
+        context_.log(LogLevel::info, "clock_skew_cleared")("member", context_.name_of(before->member));
 }
 
 proto::Trailer HealthMonitor::trailer() const {

@@ -118,14 +118,14 @@ int report_failure(LogSink& log, std::string_view event, const Error& err) {
     ExitCode code = exit_code_of(err.code);
     const std::string hint =
         substitute_member_name(err.hint.empty() ? default_hint(code) : err.hint, crash_context.name);
-    LogLine(log, LogLevel::error, event)("why", err.message)("hint", hint)("exit", static_cast<int>(code));
+    LogLine(log, LogLevel::error, event)("message", err.message)("hint", hint)("exit", static_cast<int>(code));
     notify_status(err.message);
     return static_cast<int>(code);
 }
 
 /// Handles a failed check by writing the black box to the member's directory for `raftsim --replay`.
 void write_black_box(std::string_view message) {
-    if (crash_context.log != nullptr) LogLine(*crash_context.log, LogLevel::error, "check_failed")("what", message);
+    if (crash_context.log != nullptr) LogLine(*crash_context.log, LogLevel::error, "check_failed")("message", message);
     // Redirect standard error if its reader has stalled, because the next write would block.
     if (!io::asio::is_writable(STDERR_FILENO))
         if (const int null_fd = ::open("/dev/null", O_WRONLY | O_CLOEXEC); null_fd >= 0) ::dup2(null_fd, STDERR_FILENO);
@@ -141,8 +141,8 @@ void write_black_box(std::string_view message) {
     const std::string hint =
         given_hint.empty() ? substitute_member_name(default_hint(code), crash_context.name) : std::string(given_hint);
     if (crash_context.log != nullptr)
-        LogLine(*crash_context.log, LogLevel::error, "fatal")("why", reason)("hint", hint)("exit",
-                                                                                           static_cast<int>(code));
+        LogLine(*crash_context.log, LogLevel::error, "fatal")("message", reason)("hint", hint)("exit",
+                                                                                               static_cast<int>(code));
     else
         print_error(format_fatal(reason, given_hint), {}, code);
     notify_status(format_fatal(reason, given_hint));
@@ -165,7 +165,7 @@ io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::Log
 /// Warns about settings that are valid but would cause problems during a failure.
 void log_setting_warnings(const conf::NodeSettings& settings, LogSink& log) {
     for (const std::string& warning : conf::find_warnings(settings))
-        LogLine(log, LogLevel::warn, "settings_doubtful")("why", warning);
+        LogLine(log, LogLevel::warn, "settings_warning")("message", warning);
 }
 
 std::string join_or_none(const std::vector<std::string>& words) {
@@ -232,7 +232,7 @@ private:
         for (const Error& err : {new_settings ? Error() : new_settings.error(), renewed ? Error() : renewed.error(),
                                  check_gateway_certificate(node_.settings())}) {
             if (err.message.empty()) continue;
-            LogLine(log_, LogLevel::error, "reload_failed")("why", err.message)("hint", err.hint);
+            LogLine(log_, LogLevel::error, "reload_failed")("message", err.message)("hint", err.hint);
             errors.push_back(err.message);
         }
         node_.set_reload_errors(std::move(errors));
@@ -241,7 +241,7 @@ private:
         if (!new_settings && reloaded.applied.empty()) return;
         auto options = log_options(arguments_, node_.settings().logging, crash_context.member_dir);
         log_.configure(options.level, options.json, options.bytes_max);
-        LogLine(log_, LogLevel::info, "reloaded")("taken", join_or_none(reloaded.applied))(
+        LogLine(log_, LogLevel::info, "reloaded")("applied", join_or_none(reloaded.applied))(
             "at_next_start", join_or_none(reloaded.needs_restart));
         log_setting_warnings(node_.settings(), log_);
     }

@@ -98,9 +98,10 @@ Result<void> Node::start() {
     TRY_VOID(listen(io::ConnClass::client, addresses[1]));
     if (!impl_->options.simulated)
         if (auto admin = listen(io::ConnClass::admin, "unix:" + context.dir.path + "/admin.sock"); !admin)
-            context.log(LogLevel::warn, "admin_socket_failed")("why", admin.error().message);
+            context.log(LogLevel::warn, "admin_socket_failed")("message", admin.error().message);
     TRY_VOID(snapshot::commit_startup(context.world.files, context.dir));
-    for (const std::string& note : context.dir.warnings) context.log(LogLevel::warn, "snapshot_leftovers")("why", note);
+    for (const std::string& note : context.dir.warnings)
+        context.log(LogLevel::warn, "snapshot_leftovers")("message", note);
     impl_->peers.start();
     end_turn(context.world.clock.now());
     return {};

@@ -67,7 +67,7 @@ void Node::Impl::drain_log() {
 /// The network layer already enforces this. The second check keeps a mistake there from exposing the log.
 bool Node::Impl::reject_unauthenticated(const io::Opened& opened) {
     if (opened.principal || options.settings.tls.dir.empty() || opened.peer.starts_with("unix:")) return false;
-    context.log(LogLevel::error, "uncertified")("address", opened.peer);
+    context.log(LogLevel::error, "certificate_missing")("address", opened.peer);
     context.world.network.close(opened.conn);
     if (!opened.accepted) peers.on_closed({opened.conn, io::CloseReason::protocol});
     return true;

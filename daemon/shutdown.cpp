@@ -34,7 +34,7 @@ void Shutdown::transfer_leadership() {
     const bool transfer_ended = pump_.take_transfer_result() && transfer_target_ != NodeId{};
     if (!is_leader()) {
         transferred_ = transfer_target_ != NodeId{};
-        if (transferred_) context_.log(LogLevel::info, "handed_over")("to", raw(transfer_target_));
+        if (transferred_) context_.log(LogLevel::info, "leadership_transferred")("to", raw(transfer_target_));
         return begin_drain();
     }
     // Adopt a transfer that is already in progress for another reason.
@@ -42,7 +42,7 @@ void Shutdown::transfer_leadership() {
     if (transfer_target_ == NodeId{}) transfer_target_ = active_target;
     if (transfer_target_ != NodeId{} &&
         (transfer_ended || active_target != transfer_target_ || !peers_.is_connected(transfer_target_))) {
-        context_.log(LogLevel::warn, "hand_over_failed")("to", raw(transfer_target_));
+        context_.log(LogLevel::warn, "leadership_transfer_failed")("to", raw(transfer_target_));
         failed_targets_.push_back(transfer_target_);
         // The core cannot start another transfer until the transfer to the disconnected member times out.
         if (active_target == transfer_target_) return begin_drain();

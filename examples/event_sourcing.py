@@ -39,7 +39,7 @@ def change_order(log, order, event):
             append_event(log, topic, event, len(events) + 1)
             return [*events, event]
         except raftd.Refused as refusal:
-            if refusal.code not in ("condition_failed", "never"):
+            if refusal.code not in ("condition_failed", "aborted"):
                 raise
 
 

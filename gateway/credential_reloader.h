@@ -71,9 +71,10 @@ public:
             return;
         const auto loaded = load();
         failures_ = loaded ? 0 : failures_ + 1;
-        if (loaded) LogLine(log_, LogLevel::info, "reloaded")("taken", chain_);
+        if (loaded) LogLine(log_, LogLevel::info, "reloaded")("applied", chain_);
         if (failures_ == 2)
-            LogLine(log_, LogLevel::error, "reload_failed")("why", loaded.error().message)("hint", loaded.error().hint);
+            LogLine(log_, LogLevel::error, "reload_failed")("message", loaded.error().message)("hint",
+                                                                                               loaded.error().hint);
     }
 
 private:
@@ -145,7 +146,8 @@ private:
         auto keys = io::asio::TlsKeys::load(files_);
         if (!keys) {
             if (++failures_ == 2)
-                LogLine(log_, LogLevel::error, "reload_failed")("why", keys.error().message)("hint", keys.error().hint);
+                LogLine(log_, LogLevel::error, "reload_failed")("message", keys.error().message)("hint",
+                                                                                                 keys.error().hint);
             return;
         }
         failures_ = 0;
@@ -153,7 +155,7 @@ private:
         reload_secret();
         http_.streams().set_tls_keys(*keys);
         loop_.set_tls_keys(std::move(*keys));
-        LogLine(log_, LogLevel::info, "reloaded")("taken", "certificate");
+        LogLine(log_, LogLevel::info, "reloaded")("applied", "certificate");
     }
 
     /// Keeps the previous secret if the file that gateway.toml names is invalid.
@@ -163,7 +165,8 @@ private:
         } else if (auto secret = conf::read_signing_secret(secret_file_)) {
             gateway_.set_signing_secret(std::move(*secret));
         } else {
-            LogLine(log_, LogLevel::error, "reload_failed")("why", secret.error().message)("hint", secret.error().hint);
+            LogLine(log_, LogLevel::error, "reload_failed")("message", secret.error().message)("hint",
+                                                                                               secret.error().hint);
         }
     }
 
@@ -175,7 +178,7 @@ private:
         else if (text.error().code != Errc::not_found)
             tokens = text.error();
         if (!std::exchange(tokens_unreadable_, !tokens) && !tokens)
-            LogLine(log_, LogLevel::error, "reload_failed")("why",
+            LogLine(log_, LogLevel::error, "reload_failed")("message",
                                                             (text ? tokens_file_ + ": " : "") + tokens.error().message)(
                 "hint", "unless the tokens are replicated, new requests with a token fail until the file is fixed");
         gateway_.set_tokens(std::move(tokens));

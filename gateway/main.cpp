@@ -353,7 +353,7 @@ Result<void> start_listening(const Arguments& arguments, io::asio::HttpServer& s
 void log_start(LogSink& log, const pb::GatewayInfo& self) {
     if (self.is_standalone() && self.id() == 0 && !self.listeners().empty())
         LogLine(log, LogLevel::warn, "not_a_broker")(
-            "why", "without a broker ID, this gateway only refers Kafka clients to the brokers")(
+            "message", "without a broker ID, this gateway only refers Kafka clients to the brokers")(
             "hint", "pass --broker-id N, with a unique N of at least 1000000");
     LogLine line(log, LogLevel::info, "started");
     line("version", RAFTD_VERSION)("url", self.url())("pid", ::getpid());
@@ -441,7 +441,7 @@ int run(const Arguments& arguments) {
     serve(loop, http, gateway, credentials, certificate, lock);
     if (gateway.failure()) return report_fatal(*gateway.failure());
     if (gateway.is_cluster_replaced()) {
-        LogLine(log, LogLevel::error, "cluster_replaced")("why",
+        LogLine(log, LogLevel::error, "cluster_replaced")("message",
                                                           "the member addresses now belong to a different cluster")(
             "hint", "restart the gateway to serve the new cluster");
         return 1;

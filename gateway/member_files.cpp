@@ -64,7 +64,7 @@ std::string load_signing_secret(const std::string& key_file, const std::string& 
     std::string secret = text ? conf::find_signing_secret(*text) : std::string();
     if (secret.empty())
         LogLine(log, LogLevel::warn, "no_signing_secret")(
-            "why", fmt::format("{} has no signing secret, so callers can forge producer keys", key_file))(
+            "message", fmt::format("{} has no signing secret, so callers can forge producer keys", key_file))(
             "hint", reissue_command);
     return secret;
 }

@@ -24,13 +24,13 @@ constexpr AlarmInfo kAlarms[] = {
      "replace NAME --local. If all members are affected, first copy the log while they are still running: "
      "raftctl tail -n all --stale",
      "the data directory is missing on"},
-    {AlarmKind::damaged, "has a corrupt file",
+    {AlarmKind::corrupt, "has a corrupt file",
      "the member repairs the file automatically from the other members; if the alarm persists, see raftctl "
      "logs NAME",
      nullptr, true,
      "no other member has a copy, so only an archive's index is repaired automatically; if the corruption remains, "
      "create a new cluster from a backup with raftctl snapshot restore FILE DIR"},
-    {AlarmKind::repair_waits, "has a corrupt file and not enough disk space to repair it",
+    {AlarmKind::repair_blocked, "has a corrupt file and not enough disk space to repair it",
      "free up disk space; the repair resumes automatically", nullptr, true},
     {AlarmKind::snapshot, "cannot write its snapshot, so its log keeps growing",
      "raftctl snapshot list shows the error; free up disk space, or fix the permissions on the data "
@@ -68,11 +68,11 @@ constexpr AlarmInfo kAlarms[] = {
     // view/limits.cpp has the details, and decides whether a limit degrades the cluster.
     {AlarmKind::limit_near, "is near a limit", "raftctl why"},
     {AlarmKind::limit_reached, "has reached a limit", "raftctl why"},
-    {AlarmKind::certificate_ends_soon, "has a certificate that expires within 30 days",
+    {AlarmKind::certificate_expiring, "has a certificate that expires within 30 days",
      "raftctl tls renew issues new certificates and explains how to reload them"},
-    {AlarmKind::certificate_ended, "has an expired certificate, so new connections fail",
+    {AlarmKind::certificate_expired, "has an expired certificate, so new connections fail",
      "raftctl tls renew issues new certificates and explains how to reload them"},
-    {AlarmKind::client_certificate_ends, "has a client whose certificate has expired or expires within 30 days",
+    {AlarmKind::client_certificate_expiring, "has a client whose certificate has expired or expires within 30 days",
      "issue a new certificate with raftctl tls client on the machine that has the cluster's CA, then restart "
      "the client with it"},
     {AlarmKind::reload_failed, "cannot reload its settings or certificates and is still using the previous versions",

@@ -407,7 +407,7 @@ Json scrub_json(const pb::Status& status) {
     for (const auto& [key, counter] : {std::pair{"passes", "scrub_passes"},
                                        {"percent", "scrub_percent"},
                                        {"bytes", "scrub_bytes"},
-                                       {"damages", "scrub_damages"},
+                                       {"corruptions", "scrub_damages"},
                                        {"repaired_entries", "repaired_entries"},
                                        {"repaired_files", "repaired_files"}}) {
         const auto it = status.counters().find(counter);
@@ -478,7 +478,7 @@ Json to_json(const ClusterView& view, const MemberView& member) {
         .add("version", get([](const pb::Status& s) { return s.version(); }))
         .add("install", is_installing ? std::optional(to_json(status->install())) : std::nullopt)
         .add("scrub", get(scrub_json))
-        .add("certificates_end_s", null_if_empty(status == nullptr ? 0 : status->certificates_end_s()))
+        .add("certificates_expiry_s", null_if_empty(status == nullptr ? 0 : status->certificates_expiry_s()))
         .add("alarms", status == nullptr ? Json::array() : Json::string_array(status->alarms()))
         .add("error", null_if_empty(member.failure));
 }

@@ -94,7 +94,7 @@ private:
                         kWrongClusterHint, true});
         const auto processes = first == nullptr ? processes_.end() : processes_.find(first->name);
         const bool is_local = processes != processes_.end() && processes->second.is_local;
-        Finding finding{"nobody_answers", "", "no member of the cluster is responding",
+        Finding finding{"no_response", "", "no member of the cluster is responding",
                         has_stopped ? "raftctl start" : "start the members on their machines: raftctl start", true};
         if (!has_stopped && is_local) {
             Finding first_finding = diagnose_unreachable(*first);
@@ -315,7 +315,7 @@ private:
         const std::string& leader = view_.leader->name;
         bool hears_leader =
             member.status->leader() == view_.leader->id && member.status->term() == view_.leader->status->term();
-        add({"link_cut", member.name,
+        add({"link_down", member.name,
              hears_leader ? fmt::format("messages from {} are not reaching leader {}, although the connection is open",
                                         member.name, leader)
                           : fmt::format("messages from leader {} are not reaching {}, although the connection is open",
@@ -411,7 +411,7 @@ private:
             return view_.count_voters_up().has_quorum() ? lost : with_start_hint(lost);
         }
         if (!process.exit_reason.message.empty())
-            return {"member_ended", name, fmt::format("{} exited unexpectedly: {}", name, process.exit_reason.message),
+            return {"member_exited", name, fmt::format("{} exited unexpectedly: {}", name, process.exit_reason.message),
                     process.exit_reason.hint.empty() ? "raftctl logs " + name : process.exit_reason.hint};
         return {"member_down", name, name + " is not running", "raftctl start " + name};
     }
@@ -500,7 +500,7 @@ Json to_json(const ClusterView& view, const std::vector<Finding>& findings) {
                      .add("cause", entry.cause)
                      .add("member", null_if_empty(entry.member))
                      .add("blocks", entry.blocks_commits)
-                     .add("what", entry.message)
+                     .add("message", entry.message)
                      .add("hint", entry.hint));
     return Json::object().add("state", to_string(view.state)).add("findings", list);
 }

@@ -1,4 +1,4 @@
-// Parses lines of the members' log files into events.
+// Converts the members' events, and the lines of their log files, to one form that uses the current names.
 #pragma once
 
 #include <optional>
@@ -14,6 +14,12 @@ struct EventEntry {
     int64_t time_ms;           // milliseconds since the Unix epoch
     std::string member, line;  // `line` is `event key=value ...`, without time or level
 };
+
+/// Replaces the event name and the field names of version 0.2.0 with the current ones. Returns true if any changed.
+bool replace_old_names(LogRecord& record);
+
+/// Returns the event that `member` reported as `line`, which is `event key=value ...` and may use old names.
+EventEntry make_event_entry(int64_t time_ms, const std::string& member, const std::string& line);
 
 /// Parses a line of `member`'s log file in text or JSON format. Returns std::nullopt if the line has no valid
 /// timestamp or no event name.

@@ -64,7 +64,8 @@ constexpr StatusGauge kStatusGauges[] = {
     {"raftd_topics", [](StatusRef s) { return to_double(s.topics()); }, "Topics in the cluster."},
 };
 
-/// Maps the key of a counter in daemon/clients/status_requests.cpp to its metric name and help text.
+/// Maps the key of a counter in daemon/clients/status_requests.cpp to its metric name and help text. The keys
+/// are part of the protocol, so some still have the names that their metrics had in version 0.2.0.
 struct CounterInfo {
     const char* key;
     const char* name;
@@ -77,7 +78,7 @@ constexpr CounterInfo kCounters[] = {
     {"append_bytes", "raftd_append_bytes_total", "Bytes in the batches accepted as leader."},
     {"appends_refused", "raftd_appends_refused_total", "Batches refused: none of their records were committed."},
     {"appends_unknown", "raftd_appends_unknown_total", "Batches whose outcome was reported as unknown."},
-    {"appends_repeated", "raftd_appends_repeated_total",
+    {"appends_repeated", "raftd_appends_duplicate_total",
      "Duplicate batches received after the original was committed."},
     {"tail_bytes", "raftd_tail_bytes_total", "Bytes of the log sent to readers."},
     {"tail_frames", "raftd_tail_frames_total", "Frames sent to readers."},
@@ -89,12 +90,12 @@ constexpr CounterInfo kCounters[] = {
     {"files_sent_bytes", "raftd_files_sent_bytes_total", "Bytes of snapshot files sent to other members."},
     {"scrub_passes", "raftd_scrub_passes_total", "Completed scrub passes over all of the member's files."},
     {"scrub_bytes", "raftd_scrub_bytes_total", "Bytes read by the scrubber to check for corruption."},
-    {"scrub_damages", "raftd_scrub_damages_total", "Corruptions found by the scrubber."},
+    {"scrub_damages", "raftd_scrub_corruptions_total", "Corruptions found by the scrubber."},
     {"repaired_holes", "raftd_repaired_holes_total", "Corrupt log ranges that were repaired."},
     {"repaired_entries", "raftd_repaired_entries_total", "Corrupt entries that were repaired."},
     {"repaired_files", "raftd_repaired_files_total", "Corrupt snapshot files that were repaired."},
     {"log_reads", "raftd_log_reads_total", "Log reads served from disk instead of memory."},
-    {"late_sends", "raftd_late_sends_total", "Messages to other members that were delayed by a log read."},
+    {"late_sends", "raftd_delayed_sends_total", "Messages to other members that were delayed by a log read."},
     {"chain_mismatches", "raftd_chain_mismatches_total",
      "Mismatches detected between this member's log and another member's."},
     {"elections", "raftd_elections_total", "Elections won."},
@@ -103,7 +104,7 @@ constexpr CounterInfo kCounters[] = {
     {"wal_syncs", "raftd_wal_syncs_total", "Syncs of the write-ahead log."},
     {"wal_bytes_written", "raftd_wal_written_bytes_total", "Bytes written to the write-ahead log."},
     {"wal_rolls", "raftd_wal_rolls_total", "Write-ahead log segments started."},
-    {"wal_cuts", "raftd_wal_cuts_total", "Log truncations caused by conflicting entries from a leader."},
+    {"wal_cuts", "raftd_wal_truncations_total", "Log truncations caused by conflicting entries from a leader."},
     {"wal_marker_groups", "raftd_wal_marker_groups_total", "Closing markers written while the log was idle."},
 };
 /// This value is reported among the counters, but it is a gauge that resets after each scrub pass.

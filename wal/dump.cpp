@@ -106,15 +106,15 @@ private:
     void report_corruption(uint64_t offset, SegmentPart part, const std::string& message) {
         ++result_.corruption_count;
         result_.corruptions.push_back({offset, part, position_.log.index, message});
-        add_line("damage", offset)("what", message);
+        add_line("corruption", offset)("message", message);
     }
 
     void dump_header(const SegmentHeader& header) {
         add_line("segment", 0)("id", header.segment_id)("cluster", to_hex(header.cluster_id))(
             "incarnation", to_hex(header.incarnation))("before_segment", header.prev_segment_id)(
             "before_end", header.prev_end_offset)("hard_number", header.hard.number)(
-            "hard_term", header.hard.state.term)("vote", header.hard.state.vote)("made_bytes", header.file_bytes)(
-            "file_bytes", window_.file_bytes())("begins_anew", header.is_reset())
+            "hard_term", header.hard.state.term)("vote", header.hard.state.vote)("created_bytes", header.file_bytes)(
+            "file_bytes", window_.file_bytes())("reset", header.is_reset())
             .add_point(header.base);
         if (window_.file_bytes() < header.file_bytes)
             report_corruption(window_.file_bytes(), SegmentPart::file, "the file is shorter than its original size");
@@ -181,7 +181,7 @@ private:
         if (scanned.status != GroupStatus::bad_entries) return;  // stale data in a recycled file
         result_.torn_offset = position_.offset;
         add_line("torn", position_.offset)(
-            "what", std::string("the last group is torn or corrupt; no later group proves that it was synced"));
+            "message", std::string("the last group is torn or corrupt; no later group proves that it was synced"));
     }
 
     void dump_end() {

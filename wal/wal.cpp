@@ -375,10 +375,10 @@ Result<RecoveryResult> open(io::World& world, const Options& options) {
     }
     recovered.holes = log_files.holes;
     for (const Hole& hole : log_files.holes)
-        LogLine(world.log, LogLevel::error, "wal_damaged")("what", hole.message)("first", hole.from.index + 1)(
+        LogLine(world.log, LogLevel::error, "wal_corrupt")("message", hole.message)("first", hole.from.index + 1)(
             "last", hole.to.index);
     for (const std::string& warning : log_files.warnings)
-        LogLine(world.log, LogLevel::warn, "wal_damage_survived")("what", warning);
+        LogLine(world.log, LogLevel::warn, "wal_corruption_tolerated")("message", warning);
     LogLine(world.log, LogLevel::info, "wal_recovered")("segments", recovered.stats.segments)(
         "last", recovered.last.index)("term", recovered.hard_state.term)("torn_bytes", recovered.stats.torn_bytes)(
         "finished_roll", recovered.stats.finished_roll)("bytes_read", recovered.stats.bytes_read);

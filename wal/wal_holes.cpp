@@ -61,10 +61,10 @@ void Wal::on_corruption_scan_done(std::unique_ptr<CorruptionScanJob> returned_jo
     scanning_id_ = 0;
     const bool was_dropped = find_segment(job.segment.key.id) == nullptr;  // the file may be gone
     if (!job.error_message.empty() && !was_dropped)
-        LogLine(world_.log, LogLevel::error, "wal_scan_failed")("why", job.error_message);
+        LogLine(world_.log, LogLevel::error, "wal_scan_failed")("message", job.error_message);
     add_holes(job.holes);
     for (const std::string& warning : job.warnings)
-        LogLine(world_.log, LogLevel::warn, "wal_damage_survived")("what", warning);
+        LogLine(world_.log, LogLevel::warn, "wal_corruption_tolerated")("message", warning);
     // The corrupt group may have held the newest vote, so write another group to repeat it.
     if (!job.warnings.empty() && job.segment.key.id == active().key.id) has_closing_marker_ = false;
     advance();  // a repair may be waiting for this scan
@@ -77,7 +77,7 @@ void Wal::add_holes(const std::vector<Hole>& new_holes) {
         const Segment* segment = find_segment(hole.segment_id);
         if (segment == nullptr || !clip_hole(hole, *segment)) continue;
         for (Hole& part : subtract_known_holes(holes_, hole)) {
-            LogLine(world_.log, LogLevel::error, "wal_damaged")("what", part.message)("first", part.from.index + 1)(
+            LogLine(world_.log, LogLevel::error, "wal_corrupt")("message", part.message)("first", part.from.index + 1)(
                 "last", part.to.index);
             auto next_hole = std::find_if(holes_.begin(), holes_.end(),
                                           [&](const Hole& other) { return other.from.index >= part.to.index; });

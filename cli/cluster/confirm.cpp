@@ -63,7 +63,7 @@ std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cl
                                 const std::string& expected, Json details) {
     if (auto checked = check_unambiguous_target(context, cluster); !checked) return fail(context, checked.error());
     if (confirm_options.dry_run) {
-        const Json json = details.add("dry_run", true).add("would", null_if_empty(loss));
+        const Json json = details.add("dry_run", true).add("loss", null_if_empty(loss));
         if (context.output != Output::text)
             print_json(json);
         else

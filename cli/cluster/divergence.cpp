@@ -68,7 +68,8 @@ private:
     bool check_usable(const MemberReport& source, const pb::Chain& chain) {
         if (chain.availability() == pb::Chain::AVAILABLE) return true;
         if (chain.availability() == pb::Chain::CORRUPT)
-            result_.differences.push_back({"damage", source.name, "", chain.index(), 0, chain.file(), chain.message()});
+            result_.differences.push_back(
+                {"corruption", source.name, "", chain.index(), 0, chain.file(), chain.message()});
         else if (chain.availability() == pb::Chain::TRIMMED)
             report_not_compared(fmt::format("{} no longer has entry {}", source.name, chain.index()));
         else
@@ -256,7 +257,7 @@ void compare_read_back(const std::vector<MemberReport>& members, Comparison& res
         if (!member.read_back) continue;
         ++read_count;
         for (const pb::Corruption& corruption : member.read_back->corruptions())
-            result.differences.push_back({"damage", member.name, "", corruption.first(), corruption.lsn(),
+            result.differences.push_back({"corruption", member.name, "", corruption.first(), corruption.lsn(),
                                           corruption.file(), corruption.message()});
     }
     std::map<std::string, bool> compared;

@@ -22,7 +22,7 @@ struct MemberReport {
 };
 /// A mismatch between two members, or corruption in one member's files.
 struct Difference {
-    const char* kind;             // "chain", "archive" or "state" for a mismatch; "damage" for corruption
+    const char* kind;             // "chain", "archive" or "state" for a mismatch; "corruption" for corruption
     std::string member;           // the member that differs from `other`, or whose file is corrupt
     std::string other;            // the reference member; empty for corruption
     uint64_t index = 0, lsn = 0;  // the first affected entry and record; 0 if unknown

@@ -106,7 +106,7 @@ std::string describe_impairment(const ClusterView& view, const MemberView& membe
     for (const std::string& text : member.status->alarms()) {
         const AlarmInfo* alarm = find_alarm(text);
         if (alarm == nullptr || (alarm->kind == AlarmKind::disk_full && view.refusal() == Reason::disk_full)) continue;
-        if (alarm->write_failure != nullptr || alarm->kind == AlarmKind::damaged ||
+        if (alarm->write_failure != nullptr || alarm->kind == AlarmKind::corrupt ||
             alarm->kind == AlarmKind::chain_mismatch)
             return member.name + " " + alarm->description;
     }

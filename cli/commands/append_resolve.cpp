@@ -44,9 +44,9 @@ std::string format_committed_lsns(const Resolution& resolution) {
 std::string format_resolution(const Resolution& resolution) {
     switch (resolution.status) {
         case Resolution::Status::committed: return format_committed_lsns(resolution);
-        case Resolution::Status::aborted: return "never committed: the batch is not in the log and never will be";
+        case Resolution::Status::aborted: return "aborted: the batch is not in the log and never will be";
         case Resolution::Status::pending:
-            return "still open: the batch is not in the log, but a process that uses this producer can still "
+            return "pending: the batch is not in the log, but a process that uses this producer can still "
                    "send it";
         case Resolution::Status::forgotten:
             return "forgotten: the producer is closed or has expired and can no longer append; it is unknown "

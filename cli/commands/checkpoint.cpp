@@ -144,7 +144,7 @@ Json checkpoint_to_json(const client::Checkpoint& checkpoint) {
         .add("sha256", snapshot::to_hex(std::bit_cast<snapshot::ContentHash>(checkpoint.sha256)))
         .add("id", checkpoint.id)
         .add("received", checkpoint.received_bytes)
-        .add("whole", checkpoint.is_complete)
+        .add("complete", checkpoint.is_complete)
         .add("time_ms", checkpoint.time_ms);
 }
 

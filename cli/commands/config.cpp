@@ -124,7 +124,7 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
 Json problems_to_json(const std::vector<conf::Problem>& problems) {
     Json list = Json::array();
     for (const conf::Problem& problem : problems)
-        list.add(Json::object().add("where", problem.location).add("what", problem.message));
+        list.add(Json::object().add("location", problem.location).add("message", problem.message));
     return list;
 }
 

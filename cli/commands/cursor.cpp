@@ -31,8 +31,8 @@ Json cursor_to_json(const client::Cursor& cursor) {
     return cursor_to_brief_json(cursor)
         .add("hold", cursor.hold)
         .add("hold_max_bytes", cursor.hold_bytes_max)
-        .add("hold_over", cursor.hold_expired)
-        .add("set_ms", cursor.updated_ms)
+        .add("hold_expired", cursor.hold_expired)
+        .add("updated_ms", cursor.updated_ms)
         .add("lag_records", cursor.lag_records)
         .add("lag_seconds", cursor.lag_ms ? std::optional(static_cast<double>(*cursor.lag_ms) / 1000) : std::nullopt)
         .add("trimmed", cursor.is_trimmed);

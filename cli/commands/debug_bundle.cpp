@@ -157,7 +157,7 @@ void print_bundle_summary(const Context& context, const std::string& path, uint6
         rows.push_back({name, "omitted"});
     }
     if (context.output != Output::text) {
-        print_json(Json::object().add("file", path).add("bytes", bytes).add("files", files).add("left_out", omitted));
+        print_json(Json::object().add("file", path).add("bytes", bytes).add("files", files).add("omitted", omitted));
         return;
     }
     write_summary(context, fmt::format("{}{}: {}, {}\n", format_table(rows, "lr"), path,

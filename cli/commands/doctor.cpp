@@ -285,7 +285,7 @@ void print_doctor_findings(const Context& context, const DoctorFindings& finding
     for (const DoctorFinding& finding : findings) {
         const char* verdict_name = kVerdictNames[static_cast<size_t>(finding.verdict)];
         Json entry = Json::object();
-        entry.add("verdict", verdict_name).add("subject", finding.subject).add("what", finding.what);
+        entry.add("verdict", verdict_name).add("subject", finding.subject).add("message", finding.what);
         if (finding.measured) entry.add("measured", *finding.measured);
         list.add(entry);
         rows.push_back({{verdict_name, kVerdictTones[static_cast<size_t>(finding.verdict)]},

@@ -58,11 +58,11 @@ Json faults_to_json(const std::string& node, const pb::Faults& faults) {
                      .add("peer", null_if_empty(fault.peer()))
                      .add("percent", null_if_empty(fault.per_million() / 1e4))
                      .add("delay_ms", null_if_empty(static_cast<double>(fault.delay_us()) / 1e3))
-                     .add("ends_in_ms", fault.ends_in_ms()));
+                     .add("expires_in_ms", fault.ends_in_ms()));
     }
     Json json = Json::object();
     json.add("node", node).add("term", faults.term()).add("faults", list);
-    return json.add("lost", faults.lost()).add("late", faults.late()).add("doubled", faults.doubled());
+    return json.add("dropped", faults.lost()).add("delayed", faults.late()).add("duplicated", faults.doubled());
 }
 
 Result<pb::Request> make_fault_request(const FaultOptions& options) {

@@ -69,9 +69,9 @@ std::string format_fsck_report(const FsckReport& report) {
 
 Json fsck_to_json(const FsckFinding& finding) {
     Json json = Json::object();
-    json.add("weight", severity_name(finding.severity)).add("part", finding.part).add("file", finding.file);
+    json.add("severity", severity_name(finding.severity)).add("part", finding.part).add("file", finding.file);
     return json.add("offset", finding.offset)
-        .add("what", finding.what)
+        .add("message", finding.what)
         .add("repaired", null_if_empty(finding.repair_action));
 }
 
@@ -83,11 +83,11 @@ Json fsck_to_json(const FsckReport& report, bool with_findings) {
     json.add("dir", report.dir)
         .add("name", report.name)
         .add("cluster", report.cluster)
-        .add("good", report.count_corruptions() == 0)
-        .add("damages", report.count_corruptions())
+        .add("ok", report.count_corruptions() == 0)
+        .add("corruptions", report.count_corruptions())
         .add("repaired", report.repaired())
         .add("facts", facts);
-    if (with_findings) json.add("finds", findings);
+    if (with_findings) json.add("findings", findings);
     return json;
 }
 
@@ -103,7 +103,8 @@ void print_fsck_reports(const Context& context, const std::vector<FsckReport>& r
             continue;
         }
         for (const FsckFinding& finding : report.findings)
-            print_json(Json::object().add("kind", "find").add("dir", report.dir).add("find", fsck_to_json(finding)));
+            print_json(
+                Json::object().add("kind", "finding").add("dir", report.dir).add("finding", fsck_to_json(finding)));
         print_json(Json::object().add("kind", "directory").add("directory", fsck_to_json(report, false)));
     }
     if (context.output == Output::json) print_json(Json::object().add("directories", dirs));
@@ -117,15 +118,15 @@ void print_fsck_hints(const Context& context, const std::vector<FsckReport>& rep
         for (const FsckFinding& finding : report.findings) {
             if (!finding.repair_action.empty()) continue;
             is_repairable |= finding.severity == Severity::repairable;
-            is_corrupt |= finding.severity == Severity::damaged;
-            if (finding.severity == Severity::damaged && !report.name.empty()) name = report.name;
-            is_only_member |= finding.severity == Severity::damaged && report.is_only_member;
+            is_corrupt |= finding.severity == Severity::corrupt;
+            if (finding.severity == Severity::corrupt && !report.name.empty()) name = report.name;
+            is_only_member |= finding.severity == Severity::corrupt && report.is_only_member;
         }
     if (is_corrupt && is_only_member)
         print_hint(context,
                    fmt::format("{}; if only the end of the log is lost, run raftctl recover --force-new-cluster {} "
                                "to keep the remaining records",
-                               view::format_alarm_hint(view::describe_alarm(AlarmKind::damaged), name, true), name));
+                               view::format_alarm_hint(view::describe_alarm(AlarmKind::corrupt), name, true), name));
     else if (is_corrupt)
         print_hint(context, fmt::format("only the other members have intact copies: run raftctl start {0} to fetch "
                                         "them; if that fails with exit code 21, run raftctl member replace {0}",

@@ -172,7 +172,7 @@ Json snapshots_to_json(const pb::Snapshots& snapshots) {
         .add("lsn", is_empty ? std::nullopt : std::optional(snapshots.lsn()))
         .add("first_lsn", snapshots.first_lsn())
         .add("state_bytes", snapshots.state_bytes())
-        .add("trouble", null_if_empty(snapshots.trouble()))
+        .add("last_error", null_if_empty(snapshots.last_error()))
         .add("archives", list);
 }
 
@@ -203,7 +203,7 @@ Result<ExitCode> snapshot_take(const Context& context, const SnapshotTakeOptions
         for (const MemberSnapshots& member : members) {
             if (!is_pending(member)) continue;
             names += (names.empty() ? "" : ", ") + member.name +
-                     (member.snapshots->trouble().empty() ? "" : " (" + member.snapshots->trouble() + ")");
+                     (member.snapshots->last_error().empty() ? "" : " (" + member.snapshots->last_error() + ")");
             if (const auto match = unwritable.find(member.name); match != unwritable.end())
                 reasons += ": " + match->second;
         }

@@ -127,7 +127,7 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
 
 Json inspection_to_json(const Inspection& inspection) {
     Json json = Json::object();
-    json.add("file", inspection.path).add("good", inspection.info.has_value());
+    json.add("file", inspection.path).add("ok", inspection.info.has_value());
     if (!inspection.info) return json.add("error", inspection.info.error().message);
     if (inspection.backup)
         return json.add("cluster", inspection.backup->cluster_name)
@@ -168,7 +168,7 @@ ExitCode report_inspections(const Context& context, const std::vector<Inspection
         if (!inspection.info && first_bad == nullptr) first_bad = &inspection;
     }
     if (context.output != Output::text) {
-        print_json(Json::object().add("good", first_bad == nullptr).add("files", list));
+        print_json(Json::object().add("ok", first_bad == nullptr).add("files", list));
         return finish_output(first_bad == nullptr ? ExitCode::success
                                                   : to_exit_code(effective_error_code(first_bad->info.error())));
     }

@@ -112,7 +112,7 @@ Result<void> record_tls_usage(MemberConnection& connection, Destination& destina
     pb::Request request;
     request.mutable_status();
     TRY(response, query_member(connection, request));
-    if (response.has_status()) destination.record_tls(response.status().certificates_end_s() != 0);
+    if (response.has_status()) destination.record_tls(response.status().certificates_expiry_s() != 0);
     return {};
 }
 

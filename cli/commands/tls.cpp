@@ -87,7 +87,7 @@ void report_tls_init(const Context& context, const LocatedCluster& cluster, cons
                        .add("written", Json::string_array(files))
                        .add("settings_changed", Json::string_array(changed_settings))
                        .add("restart_all", needs_restart)
-                       .add("elsewhere", Json::string_array(remote)));
+                       .add("remote", Json::string_array(remote)));
         return;
     }
     if (!files.empty())
@@ -163,9 +163,9 @@ Json certificate_to_json(const LocatedCluster& cluster, const CertificateFile& c
     return json.add("subject", certificate.info->subject)
         .add("uri", null_if_empty(certificate.info->uri))
         .add("hosts", Json::string_array(certificate.info->hosts))
-        .add("ends", format_expiry(*certificate.info))
+        .add("expires", format_expiry(*certificate.info))
         .add("days_left", certificate.info->days_left())
-        .add("ends_soon", certificate.info->expires_soon());
+        .add("expires_soon", certificate.info->expires_soon());
 }
 
 /// Returns the text that follows the file name in the warning about an invalid or expiring certificate.
@@ -233,7 +233,7 @@ Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
         std::vector<std::string> files;
         for (const std::string& file : written) files.push_back(is_remote ? file : relative_to_cluster(cluster, file));
         print_json(
-            Json::object().add("written", Json::string_array(files)).add("to_be_told", Json::string_array(pids)));
+            Json::object().add("written", Json::string_array(files)).add("reload_pids", Json::string_array(pids)));
         return finish_output(ExitCode::success);
     }
     if (is_remote) {

@@ -40,7 +40,7 @@ public:
             if (const AlarmInfo* alarm = find_write_alarm(member);
                 alarm != nullptr && alarm->kind == AlarmKind::log_removed)
                 comparison_.differences.push_back(
-                    {"damage", member.name, "", 0, 0, "", "its data directory is missing"});
+                    {"corruption", member.name, "", 0, 0, "", "its data directory is missing"});
         }
         const bool has_leader = view.leader != nullptr && view.leader->status->has_committed_in_term();
         if (has_leader) comparison_.target_index = view.leader->status->commit_index();
@@ -222,7 +222,7 @@ Json verification_to_json(const Difference& difference) {
         .add("index", null_if_empty(difference.index))
         .add("lsn", null_if_empty(difference.lsn))
         .add("file", null_if_empty(difference.file))
-        .add("what", difference.what);
+        .add("message", difference.what);
 }
 
 Json verification_to_json(const Verification& verification, bool deep) {
@@ -231,7 +231,8 @@ Json verification_to_json(const Verification& verification, bool deep) {
     for (const MemberReport& member : verification.members()) members.add(verification_to_json(member));
     for (const Difference& difference : comparison.differences) differences.add(verification_to_json(difference));
     for (const NotCompared& skipped : comparison.not_compared)
-        missing.add(Json::object().add("member", skipped.member).add("what", skipped.what).add("why", skipped.why));
+        missing.add(
+            Json::object().add("member", skipped.member).add("subject", skipped.what).add("message", skipped.why));
     return Json::object()
         .add("identical", comparison.differences.empty() && verification.is_complete())
         .add("deep", deep)
@@ -271,11 +272,11 @@ void print_verification(const Context& context, const Verification& verification
 }
 
 Error difference_error(const Difference& first, bool is_single_member) {
-    const bool is_corruption = std::string(first.kind) == "damage";
+    const bool is_corruption = std::string(first.kind) == "corruption";
     return error(Errc::damaged,
                  fmt::format("{} {}: {}", is_corruption ? "corruption in" : "data first diverges across members at",
                              difference_location(first), first.what),
-                 is_corruption ? format_alarm_hint(describe_alarm(AlarmKind::damaged), first.member, is_single_member)
+                 is_corruption ? format_alarm_hint(describe_alarm(AlarmKind::corrupt), first.member, is_single_member)
                                : "trimming is suspended while data is inconsistent across members; compare the data "
                                  "directories before "
                                  "making any changes");

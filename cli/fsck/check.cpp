@@ -27,13 +27,13 @@ std::optional<T> parse_small_file(FsckRun& run, const char* part, const std::str
     std::string content;
     const io::FileResult result = io::read_file(run.context.files, run.path(name), kSmallFileBytesMax, content);
     if (result.error != 0) {
-        run.add_finding(Severity::damaged, part, name,
+        run.add_finding(Severity::corrupt, part, name,
                         result.error == ENOENT ? std::string("is missing") : std::string(std::strerror(result.error)));
         return std::nullopt;
     }
     Result<T> parsed = parse(content);
     if (parsed) return std::move(*parsed);
-    run.add_finding(Severity::damaged, part, name, parsed.error().message, 0);
+    run.add_finding(Severity::corrupt, part, name, parsed.error().message, 0);
     return std::nullopt;
 }
 
@@ -59,9 +59,9 @@ const char* severity_name(Severity severity) {
         case Severity::leftover: return "leftover";
         case Severity::harmless: return "harmless";
         case Severity::repairable: return "repairable";
-        case Severity::damaged: return "damaged";
+        case Severity::corrupt: return "corrupt";
     }
-    return "damaged";
+    return "corrupt";
 }
 
 uint64_t FsckReport::count_corruptions() const {
@@ -137,15 +137,15 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
     if (current)
         run.current = std::move(*current);
     else
-        run.add_finding(Severity::damaged, "snapshot", current.error());
+        run.add_finding(Severity::corrupt, "snapshot", current.error());
     if (current && !run.current->corrected_line.empty())
         run.add_finding(Severity::repairable, "snapshot", "snapshot/CURRENT",
                         "one byte is corrupt but can be recovered from the manifest");
-    const bool is_corrupt = std::ranges::count(report.findings, Severity::damaged, &FsckFinding::severity) != 0;
+    const bool is_corrupt = std::ranges::count(report.findings, Severity::corrupt, &FsckFinding::severity) != 0;
     if (!is_corrupt) {
         auto inspected = snapshot::inspect_data_dir(context.files, dir);
         run.is_metadata_valid = inspected.has_value();
-        if (!inspected) run.add_finding(Severity::damaged, "identity", inspected.error());
+        if (!inspected) run.add_finding(Severity::corrupt, "identity", inspected.error());
         for (FsckFinding& finding : report.findings) {
             if (!inspected || !run.can_repair()) break;
             if (finding.part == "boots" && snapshot::write_boots(context.files, dir, inspected->boots))

@@ -18,13 +18,13 @@ enum class Severity : uint8_t {
     leftover,    // a crash remnant or an unknown file, which the next start removes or ignores
     harmless,    // corruption in data that is never read again or is duplicated elsewhere
     repairable,  // corruption in data that can be rebuilt from other files in this directory
-    damaged,     // corruption in data that only the other members can supply
+    corrupt,     // corruption in data that only the other members can supply
 };
 const char* severity_name(Severity severity);
 
 /// One problem that fsck found in a data directory.
 struct FsckFinding {
-    Severity severity = Severity::damaged;
+    Severity severity = Severity::corrupt;
     std::string part;                // identity, boots, addresses, log, snapshot, state, files
     std::string file;                // relative to the data directory
     std::optional<uint64_t> offset;  // in bytes

@@ -30,7 +30,7 @@ std::vector<ScannedSegment> scan_segments(FsckRun& run) {
     int err = 0;
     const std::string dir = run.path("wal");
     const std::vector<std::string> names = run.context.files.list(dir, err);
-    if (err != 0) run.add_finding(Severity::damaged, "log", "wal", std::strerror(err));
+    if (err != 0) run.add_finding(Severity::corrupt, "log", "wal", std::strerror(err));
     const size_t first = run.report.findings.size();
     for (const std::string& name : names) {
         const std::string file = "wal/" + name;
@@ -44,7 +44,7 @@ std::vector<ScannedSegment> scan_segments(FsckRun& run) {
         if (dumped)
             segments.push_back({*id, file, std::move(*dumped)});
         else
-            run.add_finding(Severity::damaged, "log", file, dumped.error().message);
+            run.add_finding(Severity::corrupt, "log", file, dumped.error().message);
     }
     run.remove_leftovers(first, dir);
     return segments;
@@ -93,7 +93,7 @@ std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<Scanned
         return std::nullopt;
     }
     // Do not report corruption that the scan of an individual segment has already found.
-    FsckFinding finding = run.add_finding(Severity::damaged, "log", recovery.error());
+    FsckFinding finding = run.add_finding(Severity::corrupt, "log", recovery.error());
     run.report.findings.pop_back();
     for (const ScannedSegment& scanned : segments)
         for (const wal::Corruption& corruption : scanned.dumped.corruptions)
@@ -106,8 +106,8 @@ Severity classify_corruption(const ScannedSegment& scanned, const wal::Corruptio
                              const std::optional<AssembledLog>& log) {
     switch (corruption.part) {
         case wal::SegmentPart::footer: return Severity::repairable;
-        case wal::SegmentPart::seal: return log ? Severity::repairable : Severity::damaged;
-        case wal::SegmentPart::marker: return log ? Severity::harmless : Severity::damaged;
+        case wal::SegmentPart::seal: return log ? Severity::repairable : Severity::corrupt;
+        case wal::SegmentPart::marker: return log ? Severity::harmless : Severity::corrupt;
         case wal::SegmentPart::file:
         case wal::SegmentPart::header:
         case wal::SegmentPart::group: break;
@@ -116,7 +116,7 @@ Severity classify_corruption(const ScannedSegment& scanned, const wal::Corruptio
     // Entries that a later segment has superseded are never read again.
     const bool is_superseded = segment != nullptr && corruption.part == wal::SegmentPart::group && segment->is_sealed &&
                                corruption.last_valid_index >= segment->logical_end.index;
-    return is_superseded ? Severity::harmless : Severity::damaged;
+    return is_superseded ? Severity::harmless : Severity::corrupt;
 }
 
 void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
@@ -169,7 +169,7 @@ bool run_wal_recovery(FsckRun& run, const AssembledLog& log) {
     if (log.files.spare_id != 0) options.segment_bytes = log.files.spare_bytes;  // keep the existing spare
     wal::RecoveryResult recovered;
     auto result = wal::recover(run.context.files, options, recovered, wal::RecoveryMode::repair);
-    if (!result) run.add_finding(Severity::damaged, "log", result.error());
+    if (!result) run.add_finding(Severity::corrupt, "log", result.error());
     return result.has_value();
 }
 
@@ -194,7 +194,7 @@ void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments, const
             finding.repair_action =
                 is_seal ? "rewritten from the next segment's header" : "rebuilt from the segment's entry groups";
         const bool is_removed = std::ranges::find(remaining, finding.file.substr(4)) == remaining.end();
-        if (finding.severity != Severity::damaged && is_removed) finding.repair_action = "removed";
+        if (finding.severity != Severity::corrupt && is_removed) finding.repair_action = "removed";
         if (finding.severity == Severity::leftover && is_recovered && finding.offset)
             finding.repair_action = "truncated and zeroed";
     }
@@ -222,10 +222,10 @@ std::optional<std::string> compare_with_log(FsckRun& run, const snapshot::Applie
     if (applied < first.index)
         return fmt::format("the state store is at entry {}, which is before the start of the log", applied);
     if (applied > last.index)
-        run.add_finding(Severity::damaged, "log", "wal",
+        run.add_finding(Severity::corrupt, "log", "wal",
                         fmt::format("the log ends at entry {}, but state/ has applied entry {}", last.index, applied));
     else if (const std::optional<LogPoint> point = log_point_at(run, applied); point && *point != mark.applied)
-        run.add_finding(Severity::damaged, "log", "wal",
+        run.add_finding(Severity::corrupt, "log", "wal",
                         fmt::format("entry {} differs from the entry that state/ has applied", applied));
     return std::nullopt;
 }

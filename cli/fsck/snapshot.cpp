@@ -26,7 +26,7 @@ void report_corrupt_archive(FsckRun& run, const std::string& dir, const ArchiveI
     auto reader = failure.code == Errc::damaged ? snapshot::ArchiveReader::open_without_index(
                                                       run.context.files, dir + "/" + archive.name(), archive)
                                                 : failure;
-    FsckFinding& finding = run.add_finding(reader ? Severity::repairable : Severity::damaged, "snapshot", failure);
+    FsckFinding& finding = run.add_finding(reader ? Severity::repairable : Severity::corrupt, "snapshot", failure);
     if (!reader || !run.can_repair()) return;
     if (const Result<void> replaced = replace_archive_index(run.context.files, *reader, dir))
         finding.repair_action = "index rebuilt from the archive's entries";
@@ -39,11 +39,11 @@ void check_archive(FsckRun& run, const std::string& dir, const ArchiveInfo& arch
     if (!run.context.should_continue(run.path(file))) return;
     auto verified = snapshot::verify_archive(run.context.files, dir, archive.name());
     if (!verified && verified.error().code == Errc::not_found)
-        run.add_finding(Severity::damaged, "snapshot", file, "is listed in the manifest but is missing");
+        run.add_finding(Severity::corrupt, "snapshot", file, "is listed in the manifest but is missing");
     else if (!verified)
         report_corrupt_archive(run, dir, archive, verified.error());
     else if (*verified != archive)
-        run.add_finding(Severity::damaged, "snapshot", file, "does not match the manifest", 0);
+        run.add_finding(Severity::corrupt, "snapshot", file, "does not match the manifest", 0);
 }
 
 void check_state_file(FsckRun& run, const std::string& dir) {
@@ -52,22 +52,22 @@ void check_state_file(FsckRun& run, const std::string& dir) {
     if (!run.context.should_continue(run.path(file))) return;
     auto state = snapshot::StateFile::open(run.context.files, dir, manifest.state);
     if (!state) {
-        FsckFinding& finding = run.add_finding(Severity::damaged, "snapshot", state.error());
+        FsckFinding& finding = run.add_finding(Severity::corrupt, "snapshot", state.error());
         if (finding.file.empty()) finding.file = file;
         return;
     }
     if (state->at() != manifest.at)
-        run.add_finding(Severity::damaged, "snapshot", file,
+        run.add_finding(Severity::corrupt, "snapshot", file,
                         "was taken at a different entry than the manifest specifies", 0);
     else if (auto read = read_stored_state(*state); !read)
-        run.add_finding(Severity::damaged, "snapshot", file, read.error().message);
+        run.add_finding(Severity::corrupt, "snapshot", file, read.error().message);
 }
 
 void check_leftovers(FsckRun& run, const std::string& dir) {
     const auto incoming = snapshot::list_incoming_files(run.context.files, dir);
     auto names = snapshot::find_leftovers(run.context.files, dir, *run.current, incoming);
     const size_t first = run.report.findings.size();
-    if (!names) return void(run.add_finding(Severity::damaged, "snapshot", names.error()));
+    if (!names) return void(run.add_finding(Severity::corrupt, "snapshot", names.error()));
     for (const std::string& name : *names)
         run.add_removable("snapshot", "snapshot/" + name, "is not referenced by CURRENT");
     run.remove_leftovers(first, dir);

@@ -3,14 +3,15 @@
 #include "base/format.h"
 #include "base/log.h"
 #include "cli/framework/command.h"
+#include "view/events.h"
 
 namespace raftd::cli {
 namespace {
 
-/// Converts a log record such as `start_failed why="no data directory" hint="..." exit=23`.
+/// Converts a log record such as `start_failed message="no data directory" hint="..." exit=23`.
 ExitReason to_exit_reason(const LogRecord& record) {
-    ExitReason exit_reason{escape_unprintable(record.field("why")), escape_unprintable(record.field("hint"))};
-    if (exit_reason.message.empty())
+    ExitReason exit_reason{escape_unprintable(record.field("message")), escape_unprintable(record.field("hint"))};
+    if (exit_reason.message.empty() || record.event == "check_failed")
         return {escape_unprintable(record.event_text()), ""};  // keep all fields of a failed check
     const std::string exit = escape_unprintable(record.field("exit"));
     if (!exit.empty()) exit_reason.message += fmt::format(" (exit code {})", exit);
@@ -21,7 +22,8 @@ ExitReason to_exit_reason(const LogRecord& record) {
 
 ExitReason find_exit_reason(const std::vector<std::string>& lines) {
     for (auto line = lines.rbegin(); line != lines.rend(); ++line) {
-        const LogRecord record = LogRecord::parse(*line);
+        LogRecord record = LogRecord::parse(*line);
+        replace_old_names(record);
         const std::string_view name = record.event;
         if (name == "fatal" || name == "start_failed" || name == "check_failed") return to_exit_reason(record);
         // Either the member stopped on request, or the preceding lines belong to an earlier run.
@@ -32,9 +34,10 @@ ExitReason find_exit_reason(const std::vector<std::string>& lines) {
 
 ExitReason find_peer_refusal(const std::vector<std::string>& lines) {
     for (auto line = lines.rbegin(); line != lines.rend(); ++line) {
-        const LogRecord record = LogRecord::parse(*line);
+        LogRecord record = LogRecord::parse(*line);
+        replace_old_names(record);
         const std::string_view name = record.event;
-        if (name == "peer_linked") return {};
+        if (name == "peer_connected") return {};
         if (name == "refused_by_peer" || name == "peer_refused") return to_exit_reason(record);
     }
     return {};

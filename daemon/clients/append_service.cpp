@@ -154,7 +154,7 @@ bool AppendService::deduplicate(ClientConn& conn, const io::Frame& frame, const 
         case DedupResult::Kind::sequence_reused: defer(AppendCode::sequence_reused); break;
         case DedupResult::Kind::duplicate: {
             conn.pipeline_broken = false;
-            ++context_.counters.appends_repeated;
+            ++context_.counters.appends_duplicate;
             proto::AppendResponseItem item{frame.stream, AppendCode::repeated_forgotten, 0, 0, 0};
             if (const BatchResult* original = dedup.result)
                 item = {frame.stream, AppendCode::repeated, original->lsn_first, original->term,
@@ -170,7 +170,7 @@ void AppendService::wait_for_original(ClientConn& conn, const io::Frame& frame, 
     if (!replica_.buffer().contains(index) || is_queue_full(conn, frame.bytes.size()))
         return refuse(conn, frame.stream, AppendCode::unknown, true);
     conn.pipeline_broken = false;
-    ++context_.counters.appends_repeated;
+    ++context_.counters.appends_duplicate;
     EntryHeader original = replica_.buffer().header(index);
     add_pending(conn, {index, conn.id, frame.stream, frame.bytes.size(), original.lsn_first, original.position,
                        original.term, original.timestamp_ms, true});

@@ -132,7 +132,7 @@ void BackupRequests::on_manifest_encoded(Backup& backup, const Job& job) {
     begun.set_files(file_count(backup));
     begun.set_bytes(bytes);
     send_response(clients_, {backup.conn, job.read.stream}, response);
-    context_.log(LogLevel::info, "save_begun")("index", raw(at.index))("bytes", bytes);
+    context_.log(LogLevel::info, "backup_started")("index", raw(at.index))("bytes", bytes);
 }
 
 BackupRequests::File BackupRequests::file_of(const Backup& backup, uint32_t number) const {
@@ -269,7 +269,7 @@ void BackupRequests::end(uint64_t id, std::string_view reason) {
     const Backup& backup = node.mapped();
     if (ClientConn* conn = clients_.find(backup.conn)) --conn->backups;
     for (const FileRead& read : backup.reads) send_error(clients_, {backup.conn, read.stream}, backup_ended_error());
-    context_.log(LogLevel::info, "save_ended")("why", reason);
+    context_.log(LogLevel::info, "backup_finished")("message", reason);
 }
 
 }  // namespace raftd::daemon

@@ -141,7 +141,7 @@ std::optional<Error> Clients::authorize(ClientConn& conn, Permission needed) {
     Error err = permission_denied(*conn.principal, needed);
     if (!std::exchange(conn.was_denied, true))
         context_.log(LogLevel::warn, "client_denied")("client", conn.principal->name)("address", conn.peer)(
-            "why", err.message);
+            "message", err.message);
     return err;
 }
 
@@ -169,7 +169,7 @@ void Clients::add_alarms(std::vector<std::string>& alarms) const {
         const bool is_gateway = std::ranges::any_of(  // the member raises its own alarm
             context_.members, [&of = name](const auto& member) { return member.second.name == of; });
         if (!is_gateway && certificate.expiry_s - now_s < kExpiryWarningSeconds && is_remembered(name, certificate))
-            alarms.push_back(format_alarm(AlarmKind::client_certificate_ends, "client=" + name));
+            alarms.push_back(format_alarm(AlarmKind::client_certificate_expiring, "client=" + name));
     }
 }
 

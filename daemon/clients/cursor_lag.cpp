@@ -26,8 +26,8 @@ void CursorLag::describe(const CursorId& id, const Cursor& cursor, pb::CursorInf
     info.set_negative_offset(cursor.negative_offset);
     info.set_hold(cursor.hold);
     info.set_hold_bytes_max(cursor.hold_bytes_max);
-    info.set_set_ms(cursor.updated_ms);
-    info.set_hold_over(state_.retention().is_hold_exceeded(cursor, state_.archives()));
+    info.set_updated_ms(cursor.updated_ms);
+    info.set_hold_expired(state_.retention().is_hold_exceeded(cursor, state_.archives()));
     info.set_topic(id.topic);
     info.set_topic_name(std::string(state_.topics().name_of(id.topic)));
     info.set_lag_records(lag_of(id.topic, cursor));

@@ -65,7 +65,7 @@ Result<void> FaultRequests::execute(const pb::FaultRequest& request) {
             return error(Errc::bad_input, self_name + " does not support this type of fault",
                          "compare the output of raftctl version on both hosts");
     }
-    context_.log(LogLevel::info, "fault_over")("why", "cleared on request");
+    context_.log(LogLevel::info, "fault_cleared")("message", "cleared on request");
     peers_.on_faults_changed();
     return {};
 }
@@ -84,7 +84,7 @@ Result<void> FaultRequests::inject(FaultKind kind, const pb::FaultRequest& reque
         return error(Errc::bad_input, "the delay must be between 1us and 1m", "");
     for (auto [peer, direction] : channels) peers_.faults().set(kind, peer, direction, fault, context_.now);
     for (const std::string& line : peers_.fault_lines())
-        context_.log(LogLevel::warn, "fault")("what", line)("for_ms", request.for_ms());
+        context_.log(LogLevel::warn, "fault")("message", line)("for_ms", request.for_ms());
     peers_.on_faults_changed();
     return {};
 }
@@ -105,7 +105,7 @@ Result<void> FaultRequests::campaign() {
         return error(Errc::unavailable,
                      self_name + " cannot start an election: it is not a voter, or its disk is slow or full",
                      "raftctl why");
-    context_.log(LogLevel::warn, "fault")("what", "fault timeout")("term", raw(core.term()));
+    context_.log(LogLevel::warn, "fault")("message", "fault timeout")("term", raw(core.term()));
     return {};
 }
 

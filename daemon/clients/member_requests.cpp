@@ -388,7 +388,7 @@ void MemberRequests::end_turn() {
         return refuse(finished.from, error_of(raft::ChangeRefusal::not_leader));
     if (replica_.config_history().active().index < finished.first_entry->index) {
         const Error err = explain_failed_check(finished);
-        context_.log(LogLevel::warn, "members_change_failed")("why", err.message);
+        context_.log(LogLevel::warn, "members_change_failed")("message", err.message);
         return refuse(finished.from, err);
     }
     pb::Response response;

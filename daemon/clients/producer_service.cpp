@@ -335,7 +335,7 @@ void ProducerService::fill(pb::SequenceInfo& out, const BatchResult& result) {
 void ProducerService::fill_evicted(pb::ProducerResponse& out, const std::string& name) const {
     const EvictedProducer* evicted = state_.evicted_producers().find(name);
     out.set_name(name);
-    out.set_unsure(evicted == nullptr && state_.evicted_producers().is_incomplete());
+    out.set_uncertain(evicted == nullptr && state_.evicted_producers().is_incomplete());
     if (evicted == nullptr) return;
     out.set_last_sequence(evicted->last_sequence);
     out.set_records(evicted->records);
@@ -348,7 +348,7 @@ void ProducerService::fill(pb::ProducerResponse& out, const Producer& producer) 
     out.set_records(producer.records);
     out.set_name(producer.name);
     out.set_opened_index(producer.opened_index);
-    out.set_unsure(producer.history_unknown && producer.records == 0);
+    out.set_uncertain(producer.history_unknown && producer.records == 0);
 }
 
 void ProducerService::refuse(const Requester& to, Errc code, const std::string& message) const {

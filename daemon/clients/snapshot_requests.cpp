@@ -69,13 +69,13 @@ void SnapshotRequests::propose_boundary() {
     command.mutable_request()->mutable_take_snapshot();
     boundary_entry_ = id_of(replica_.propose(context_, command));
     proposed_ = true;
-    context_.log(LogLevel::info, "snapshot_asked")("index", raw(boundary_entry_.index));
+    context_.log(LogLevel::info, "snapshot_requested")("index", raw(boundary_entry_.index));
 }
 
 void SnapshotRequests::fill(pb::Snapshots& snapshots, Index from) const {
     snapshots.set_node_id(raw(context_.dir.identity.id));
     snapshots.set_name(context_.dir.identity.name);
-    snapshots.set_trouble(compaction_.last_error());
+    snapshots.set_last_error(compaction_.last_error());
     snapshots.set_feature_level(applier_.state().feature_level());
     const LogPoint begin = reader_.base();
     snapshots.set_first_lsn(raw(begin.lsn_next));

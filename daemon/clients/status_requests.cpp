@@ -31,7 +31,7 @@ std::vector<std::pair<const char*, uint64_t>> named_counters(const Counters& c, 
             {"append_bytes", c.append_bytes},
             {"appends_refused", c.appends_refused},
             {"appends_unknown", c.appends_unknown},
-            {"appends_repeated", c.appends_repeated},
+            {"appends_repeated", c.appends_duplicate},
             {"tail_bytes", c.tail_bytes},
             {"tail_frames", c.tail_frames},
             {"peer_messages_in", c.peer_messages_in},
@@ -43,12 +43,12 @@ std::vector<std::pair<const char*, uint64_t>> named_counters(const Counters& c, 
             {"scrub_passes", c.scrub_passes},
             {"scrub_percent", c.scrub_percent},
             {"scrub_bytes", c.scrub_bytes},
-            {"scrub_damages", c.scrub_damages},
+            {"scrub_damages", c.scrub_corruptions},
             {"repaired_holes", c.repaired_holes},
             {"repaired_entries", c.repaired_entries},
             {"repaired_files", c.repaired_files},
             {"log_reads", c.log_reads},
-            {"late_sends", c.late_sends},
+            {"late_sends", c.delayed_sends},
             {"chain_mismatches", c.chain_mismatches},
             {"elections", c.elections},
             {"wal_groups", w.groups},
@@ -273,7 +273,7 @@ void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) 
         if (!member.learner) status.add_voters(raw(member.id));
     for (const Member& member : view.membership.members.incoming)
         if (!member.learner) status.add_next_voters(raw(member.id));
-    status.set_certificates_end_s(static_cast<uint64_t>(context_.options.certificates_expiry_s));
+    status.set_certificates_expiry_s(static_cast<uint64_t>(context_.options.certificates_expiry_s));
     for (const auto& [name, value] : named_counters(context_.counters, wal_.counters()))
         (*status.mutable_counters())[name] = value;
 }

@@ -388,7 +388,7 @@ void TailService::on_read_done(const Key& key, uint64_t generation, const wal::R
             return end(*tail, TailCode::trimmed, raw(first_lsn()));
         case wal::ReadCode::corrupt:
         case wal::ReadCode::failed:
-            context_.log(LogLevel::error, "log_read_failed")("why", result.message);
+            context_.log(LogLevel::error, "log_read_failed")("message", result.message);
             return end(*tail, TailCode::damaged, 0);
     }
 }

@@ -64,7 +64,7 @@ void DiskMonitor::check_stall() {
         return;
     }
     const Duration duration = std::max(longest_stall_, context_.now - stalled_since_);
-    context_.log(LogLevel::info, "disk_moves_again")("ms", ms_of(duration))("full", wal_.is_disk_full());
+    context_.log(LogLevel::info, "disk_recovered")("ms", ms_of(duration))("full", wal_.is_disk_full());
 }
 
 Duration DiskMonitor::oldest_unsynced_age() const {

@@ -62,7 +62,7 @@ void EndRecorder::write() {
             if (job->result)
                 recorded_ = *job->boots.durable_end;
             else if (!has_failed_)
-                context_.log(LogLevel::warn, "durable_end_failed")("why", job->result.error().message);
+                context_.log(LogLevel::warn, "durable_end_failed")("message", job->result.error().message);
             has_failed_ = !job->result;
         });
 }

@@ -110,7 +110,7 @@ Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, con
               "install the version that the other members run, then restart this member");
     if (loaded && has_missed_snapshot(startup, *loaded, log_end))
         if (Result<State> snapshot_state = load_snapshot_state(startup)) {
-            startup.log(LogLevel::info, "state_rebuilt")("why", "a completed archive has no snapshot")(
+            startup.log(LogLevel::info, "state_rebuilt")("message", "a completed archive has no snapshot")(
                 "from", raw(startup.dir.base.index))("log_end", raw(log_end.index));
             return LoadedState{std::move(*snapshot_state), nullptr, Index{}, committed};
         }
@@ -119,8 +119,8 @@ Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, con
             "producers", loaded->producer_count())("log_end", raw(log_end.index));
         return LoadedState{std::move(*loaded), std::move(*store), committed, committed};
     }
-    startup.log(LogLevel::info, "state_rebuilt")("why", loaded.error().message)("from", raw(startup.dir.base.index))(
-        "log_end", raw(log_end.index));
+    startup.log(LogLevel::info, "state_rebuilt")("message", loaded.error().message)(
+        "from", raw(startup.dir.base.index))("log_end", raw(log_end.index));
     const bool empty = store && loaded.error().code == Errc::not_found;
     return LoadedState{load_base_state(startup), empty ? std::move(*store) : nullptr, Index{}, committed};
 }

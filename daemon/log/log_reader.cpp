@@ -146,7 +146,7 @@ void LogReader::collect_segment_reads() {
         PendingRead& pending = found.mapped();
         if (result->code == wal::ReadCode::corrupt && corrupt_entries_.size() < kCorruptEntriesMax &&
             corrupt_entries_.insert(result->first).second)
-            context_.log(LogLevel::error, "log_damaged")("why", result->message);
+            context_.log(LogLevel::error, "log_corrupt")("message", result->message);
         // If the segment was deleted or is unreadable, fall back to an archive with the same entries.
         const bool try_archive = result->code != wal::ReadCode::ok && result->code != wal::ReadCode::past_end &&
                                  pending.from == ReadFrom::segments_or_archives;

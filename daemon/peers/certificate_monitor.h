@@ -17,7 +17,7 @@ public:
         const int64_t remaining_s = expiry_s - context_.world.clock.wall_ms() / 1000;
         if (expiry_s != 0 && remaining_s < kExpiryWarningSeconds)
             alarms.emplace_back(
-                format_alarm(remaining_s > 0 ? AlarmKind::certificate_ends_soon : AlarmKind::certificate_ended));
+                format_alarm(remaining_s > 0 ? AlarmKind::certificate_expiring : AlarmKind::certificate_expired));
     }
 };
 

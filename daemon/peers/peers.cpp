@@ -222,7 +222,7 @@ std::optional<Peers::Incoming> Peers::take_delayed() {
 void Peers::tick_faults(Instant now) {
     if (!faults_.is_active()) return;
     if (faults_.tick(now)) {
-        context_.log(LogLevel::info, "fault_over")("why", "expired");
+        context_.log(LogLevel::info, "fault_cleared")("message", "expired");
         on_faults_changed();
     }
     while (auto message = faults_.take_due(now)) {
@@ -515,7 +515,7 @@ void Peers::finish_handshake(Conn& conn) {
     peer.backoff = {};
     peer.last_failure = {};
     link_changes_.push_back({peer.id, true});
-    context_.log(LogLevel::info, "peer_linked")("peer", peer.name)("id", raw(peer.id));
+    context_.log(LogLevel::info, "peer_connected")("peer", peer.name)("id", raw(peer.id));
 }
 
 /// Rejects the handshake and closes the connection. `claimed_id` is the ID in the Hello, if the peer dialed.
@@ -523,7 +523,7 @@ void Peers::refuse(Conn& conn, const HandshakeError& refusal, NodeId claimed_id)
     Peer* peer = find(claimed_id != NodeId{} ? claimed_id : conn.peer);
     if (peer == nullptr || peer->last_refusal != refusal.message)
         context_.log(LogLevel::warn, "peer_refused")("peer", raw(claimed_id != NodeId{} ? claimed_id : conn.peer))(
-            "why", refusal.message)("hint", refusal.hint);
+            "message", refusal.message)("hint", refusal.hint);
     send_frame(conn.id, encode_hello_reject(context_, refusal));
     if (peer != nullptr) {
         if (claimed_id == NodeId{}) peer->backoff = kBackoffMax;
@@ -563,7 +563,7 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
             fatal(ExitCode::directory_in_use, "the cluster rejected this member: " + refusal->message, refusal->hint);
         peer->backoff = kBackoffMax;
         if (peer->last_refusal != refusal->message)
-            context_.log(LogLevel::error, "refused_by_peer")("peer", raw(peer->id))("why", refusal->message)(
+            context_.log(LogLevel::error, "refused_by_peer")("peer", raw(peer->id))("message", refusal->message)(
                 "hint", refusal->hint);
         peer->last_refusal = refusal->message;
         peer->last_failure = {"refused: " + refusal->message, refusal->hint};

@@ -39,7 +39,7 @@ CheckpointRecord record_of(const Checkpoint& checkpoint) {
 
 const char* text_of(TrimReason reason) {
     switch (reason) {
-        case TrimReason::asked: return "asked";
+        case TrimReason::requested: return "requested";
         case TrimReason::bytes: return "bytes";
         case TrimReason::age: return "age";
         case TrimReason::records: return "records";
@@ -62,7 +62,7 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
     if (request.has_trim()) {
         TrimTarget trim{static_cast<TrimReason>(command.trim_reason()), Lsn{request.trim().before()}};
         // The policy may have been loosened since its trim was proposed.
-        if (trim.reason != TrimReason::asked)
+        if (trim.reason != TrimReason::requested)
             trim.before = std::min(trim.before, policy_trim_target(archives, end, header.timestamp_ms).before);
         effects = this->trim(trim, archives, end.lsn_next);
     } else if (request.has_change_retention()) {
@@ -401,8 +401,8 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
         const auto [name, topic] = *parsed;
         if (!record || name.empty() || name.size() > kCursorNameBytesMax || find_cursor(topic, name) != nullptr)
             return false;
-        add_cursor(topic, name) = {Lsn{record->lsn}, record->hold != 0,  record->hold_bytes_max,
-                                   record->set_ms,   record->changed_by, record->negative_offset};
+        add_cursor(topic, name) = {Lsn{record->lsn},   record->hold != 0,  record->hold_bytes_max,
+                                   record->updated_ms, record->changed_by, record->negative_offset};
         return topic == 0 || record->hold == 0;
     }
     if (auto id = parse_state_key(key, kCheckpointKeys)) {

@@ -27,7 +27,7 @@ inline constexpr size_t kCursorNameBytesMax = 128;
 
 /// The cause of a trim: an explicit request (`asked`) or a limit of the retention policy. The values match
 /// those in pb::Command.
-enum class TrimReason : uint32_t { asked, bytes, age, records };
+enum class TrimReason : uint32_t { requested, bytes, age, records };
 /// Returns the name of `reason`, such as "bytes", or "?" for an unknown value.
 const char* text_of(TrimReason reason);
 
@@ -42,7 +42,7 @@ struct RetentionPolicy {
 
 /// The LSN before which records should be trimmed, and the reason.
 struct TrimTarget {
-    TrimReason reason = TrimReason::asked;
+    TrimReason reason = TrimReason::requested;
     Lsn before{};  // 0 if there is nothing to trim
 };
 
@@ -107,11 +107,11 @@ struct RetentionResult {
         chunk_gap,         // the chunk starts beyond the bytes received so far
     };
     Rejection rejection = Rejection::none;
-    TrimReason reason = TrimReason::asked;    // set for a trim
-    Lsn trimmed_to{};                         // the new first LSN, or 0 if it did not change
-    TrimFloor floor{};                        // what limited the trim; `lsn` is 0 if nothing did
-    std::vector<uint64_t> dropped;            // IDs of the dropped checkpoints and uploads
-    std::vector<std::string> exceeded_holds;  // cursors whose hold was overridden for exceeding its limit
+    TrimReason reason = TrimReason::requested;  // set for a trim
+    Lsn trimmed_to{};                           // the new first LSN, or 0 if it did not change
+    TrimFloor floor{};                          // what limited the trim; `lsn` is 0 if nothing did
+    std::vector<uint64_t> dropped;              // IDs of the dropped checkpoints and uploads
+    std::vector<std::string> exceeded_holds;    // cursors whose hold was overridden for exceeding its limit
 };
 
 /// Holds the trim point, the retention policy, the cursors and the checkpoint catalog. Updates are

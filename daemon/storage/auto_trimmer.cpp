@@ -154,10 +154,10 @@ void AutoTrimmer::on_applied(const EntryHeader& header, const ApplyResult& effec
     for (uint64_t id : retention.dropped) context_.log(LogLevel::info, "checkpoint_dropped")("id", id);
     const std::span holds(retention.exceeded_holds);
     for (const std::string& name : holds.first(std::min(holds.size(), kLoggedHoldsMax)))
-        context_.log(LogLevel::warn, "hold_over")("cursor", name)("hint",
-                                                                  "the hold exceeds its byte limit and is now ignored");
+        context_.log(LogLevel::warn, "hold_expired")("cursor", name)(
+            "hint", "the hold exceeds its byte limit and is now ignored");
     if (holds.size() > kLoggedHoldsMax)
-        context_.log(LogLevel::warn, "hold_over")("others", holds.size() - kLoggedHoldsMax)(
+        context_.log(LogLevel::warn, "hold_expired")("others", holds.size() - kLoggedHoldsMax)(
             "hint", "raftctl cursor list shows all holds that exceed their limits");
     if (const Checkpoint* newest = state_.retention().latest_checkpoint())
         if (newest->committed == Index{header.index})
@@ -169,7 +169,7 @@ void AutoTrimmer::on_applied(const EntryHeader& header, const ApplyResult& effec
 void AutoTrimmer::log_trim(const RetentionResult& effects, uint64_t index) {
     if (effects.trimmed_to == Lsn{}) return;
     const Index first = state_.first_index();
-    const bool frees_files = first > logged_first_ || effects.reason == TrimReason::asked;
+    const bool frees_files = first > logged_first_ || effects.reason == TrimReason::requested;
     logged_first_ = first;
     context_.log(frees_files ? LogLevel::info : LogLevel::debug, frees_files ? "trimmed" : "trim_applied")(
         "index", index)("first_lsn", raw(effects.trimmed_to))("first_index", raw(first))("reason",

@@ -358,7 +358,7 @@ void Compaction::on_commit_done(Job& job, const Work& work) {
     next_revision_ = 0;
     pruned_ = was_pruned(*current_);
     reader_.set_archives(current_->archives);
-    if (failures_ != 0) context_.log(LogLevel::info, "snapshot_works_again")("failures", failures_);
+    if (failures_ != 0) context_.log(LogLevel::info, "snapshot_recovered")("failures", failures_);
     failures_ = 0;
     last_error_.clear();
     if (is_prune) {
@@ -444,7 +444,7 @@ void Compaction::retry_later(const std::string& reason) {
 
 void Compaction::report_error(const std::string& reason) {
     last_error_ = reason;
-    context_.log(LogLevel::warn, "snapshot_failed")("why", reason)("failures", failures_)(
+    context_.log(LogLevel::warn, "snapshot_failed")("message", reason)("failures", failures_)(
         "hint", "no data was lost; the log is kept and the snapshot will be retried");
 }
 

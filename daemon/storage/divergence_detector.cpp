@@ -91,7 +91,7 @@ void DivergenceDetector::compare_states(NodeId from, const proto::Trailer& trail
     context_.divergent.insert(from);
     if (!state_mismatches_.emplace(from, end).second) return;
     context_.log(LogLevel::error, "states_differ")("peer", context_.name_of(from))("entry", raw(end))(
-        "mine", to_hex(local))("theirs", to_hex(trailer.state_digest))(
+        "my_digest", to_hex(local))("peer_digest", to_hex(trailer.state_digest))(
         "hint", "raftctl verify --deep shows which members differ");
 }
 

@@ -51,7 +51,7 @@ FileRepair::FileRepair(Context& context, Peers& peers, LogReader& reader, Compac
 
 void FileRepair::report_corrupt(const std::string& name) {
     if (!is_needed(name) || !corrupt_.insert(name).second) return;
-    context_.log(LogLevel::warn, "repair_begun")("file", "snapshot/" + name);
+    context_.log(LogLevel::warn, "repair_started")("file", "snapshot/" + name);
     rounds_ = 0;
     retry_at_ = context_.now;
 }
@@ -177,7 +177,7 @@ void FileRepair::on_job_done(std::unique_ptr<Job> done) {
 }
 
 void FileRepair::on_source_failed(std::string_view reason) {
-    context_.log(LogLevel::info, "repair_refused")("by", raw(source()))("why", reason)("file", "snapshot/" + name_);
+    context_.log(LogLevel::info, "repair_refused")("by", raw(source()))("message", reason)("file", "snapshot/" + name_);
     fetcher_.disconnect();
     try_next_source();
 }

@@ -64,7 +64,8 @@ const wal::Hole* Repair::next_hole() {
                              [this](const wal::Hole& hole) { return wal_.has_space_to_repair(hole); });
     const bool has_space = next != holes.end();
     if (!has_space && !out_of_space_)
-        context_.log(LogLevel::warn, "repair_waits")("file", file_of(holes.front()))("why", "not enough disk space");
+        context_.log(LogLevel::warn, "repair_blocked")("file", file_of(holes.front()))("message",
+                                                                                       "not enough disk space");
     out_of_space_ = !has_space;
     return has_space ? &*next : nullptr;
 }
@@ -113,8 +114,8 @@ void Repair::begin(const wal::Hole& hole) {
     started_at_ = context_.now;
     source_ = {};
     range_.emplace(hole.from, hole.to);
-    context_.log(LogLevel::warn, "repair_begun")("first", raw(hole.from.index) + 1)("last", raw(hole.to.index))(
-        "what", hole.message);
+    context_.log(LogLevel::warn, "repair_started")("first", raw(hole.from.index) + 1)("last", raw(hole.to.index))(
+        "message", hole.message);
     try_memory();
 }
 
@@ -208,7 +209,7 @@ void Repair::exit_with_data_loss() {
 void Repair::on_fetch_done(EntryFetcher::Outcome&& outcome) {
     stage_ = Stage::idle;
     if (outcome.complete) return write_entries(std::move(outcome.range));
-    context_.log(LogLevel::info, "repair_refused")("by", context_.name_of(source_))("why", outcome.reason)(
+    context_.log(LogLevel::info, "repair_refused")("by", context_.name_of(source_))("message", outcome.reason)(
         "first", raw(hole_->from.index) + 1)("last", raw(hole_->to.index));
     if (outcome.definitive) refusals_[source_] = outcome.reason;
     round_conclusive_ = round_conclusive_ && refusals_.contains(source_);
@@ -229,7 +230,7 @@ void Repair::on_repair_done(const wal::RepairResult& done) {
     const bool hole_remains = is_hole_unchanged();
     if (!done.error_message.empty()) {
         back_off();
-        context_.log(LogLevel::warn, "repair_failed")("why", done.error_message);
+        context_.log(LogLevel::warn, "repair_failed")("message", done.error_message);
         hole_.reset();
         return;
     }
@@ -262,10 +263,10 @@ void Repair::add_alarms(std::vector<std::string>& alarms) const {
         if (std::find(alarms.begin(), alarms.end(), line) == alarms.end()) alarms.push_back(std::move(line));
     };
     for (const std::string& name : file_repair_.corrupt_files())
-        add(format_alarm(AlarmKind::damaged, "snapshot/" + name));
-    for (const wal::Hole& hole : wal_.holes()) add(format_alarm(AlarmKind::damaged, file_of(hole)));
+        add(format_alarm(AlarmKind::corrupt, "snapshot/" + name));
+    for (const wal::Hole& hole : wal_.holes()) add(format_alarm(AlarmKind::corrupt, file_of(hole)));
     if (out_of_space_ && !wal_.holes().empty())
-        add(format_alarm(AlarmKind::repair_waits, file_of(wal_.holes().front())));
+        add(format_alarm(AlarmKind::repair_blocked, file_of(wal_.holes().front())));
 }
 
 }  // namespace raftd::daemon

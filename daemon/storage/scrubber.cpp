@@ -90,7 +90,7 @@ void Scrubber::begin_verify(uint64_t run, Lsn from, Index upto) {
     report_ = {};
     report_.run = run;
     start(from, upto);
-    context_.log(LogLevel::info, "verify_begun")("archives", archives_.size())("upto", raw(upto));
+    context_.log(LogLevel::info, "verify_started")("archives", archives_.size())("upto", raw(upto));
 }
 
 uint64_t Scrubber::rate() const {
@@ -313,9 +313,9 @@ void Scrubber::on_state_read(StateJob& job) {
 }
 
 void Scrubber::report_corruption(Corruption corruption) {
-    context_.log(LogLevel::error, "verify_damage")("file", corruption.file)("entry", raw(corruption.first))(
-        "why", corruption.message);
-    if (background_) ++context_.counters.scrub_damages;
+    context_.log(LogLevel::error, "verify_corruption")("file", corruption.file)("entry", raw(corruption.first))(
+        "message", corruption.message);
+    if (background_) ++context_.counters.scrub_corruptions;
     if (corruption.file.starts_with("snapshot/")) corrupt_files_.push_back(corruption.file.substr(9));
     if (report_.corruptions.size() < kCorruptionsMax) report_.corruptions.push_back(std::move(corruption));
 }
@@ -362,11 +362,11 @@ void Scrubber::finish() {
     next_scrub_at_ =
         background_ ? context_.now + scrub_interval() : std::max(next_scrub_at_, context_.now + kReportLifetime);
     context_.log(LogLevel::info, background_ ? "scrub_done" : "verify_done")("entries", report_.entries)(
-        "bytes", report_.bytes)("archives", report_.archives)("damages", report_.corruptions.size());
+        "bytes", report_.bytes)("archives", report_.archives)("corruptions", report_.corruptions.size());
 }
 
 void Scrubber::add_alarms(std::vector<std::string>& alarms) const {
-    for (const std::string& file : alarms_) alarms.push_back(format_alarm(AlarmKind::damaged, file));
+    for (const std::string& file : alarms_) alarms.push_back(format_alarm(AlarmKind::corrupt, file));
 }
 
 }  // namespace raftd::daemon

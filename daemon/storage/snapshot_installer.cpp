@@ -148,7 +148,7 @@ void SnapshotInstaller::on_snapshot_offered(const raft::Output::InstallRequest& 
     last_error_.clear();
     missing_.clear();
     stage_ = Stage::waiting;
-    context_.log(LogLevel::info, "snapshot_wanted")("from", raw(install.from))("at", raw(install.last_included.index))(
+    context_.log(LogLevel::info, "snapshot_needed")("from", raw(install.from))("at", raw(install.last_included.index))(
         "last", raw(replica_.core().last()));
 }
 
@@ -388,7 +388,7 @@ void SnapshotInstaller::retry_later(std::string_view reason) {
     stage_ = Stage::waiting;
     retry_at_ = context_.now + kInstallRetryDelay * (1 << std::min(failures_, kInstallRetryDoublings));
     ++failures_;
-    context_.log(LogLevel::warn, "snapshot_fetch_failed")("why", reason)("failures", failures_)(
+    context_.log(LogLevel::warn, "snapshot_fetch_failed")("message", reason)("failures", failures_)(
         "hint", "the transfer will resume where it stopped");
 }
 
@@ -398,7 +398,7 @@ void SnapshotInstaller::cancel(std::string_view reason) {
     failures_ = 0;
     context_.dir.was_installing = false;
     remove_incoming_note();
-    context_.log(LogLevel::info, "snapshot_unneeded")("why", reason);
+    context_.log(LogLevel::info, "snapshot_unneeded")("message", reason);
 }
 
 std::optional<SnapshotInstaller::Progress> SnapshotInstaller::progress() const {

@@ -70,7 +70,7 @@ $ curl -X PUT 'URL/v1/cursors/billing?topic=orders&position=2'
 - With `topic`, the numbers in `from`, `to` and `/v1/records/LSN` are positions. A read without `topic` returns the
   records of all topics, and `"topic":null` marks the records of a deleted topic.
 - `expect_position` is not affected by appends to other topics. The value 1 requires the topic to be empty or missing.
-- A gateway queries the leader for the ID of a topic that it has not used recently, even for a `local` read.
+- A gateway queries the leader for the ID of a topic that it has not used recently, even for a `stale` read.
 - Deleting a topic requires `admin` in the gateway's own certificate too.
 - To read a topic's complete history, pass `from=1`, which fails with 410 if records were [trimmed](#trimmed-records).
 - A read that follows a missing topic returns 200 without `Raftd-Topic-Id` and waits for the topic, unless it has a
@@ -168,7 +168,7 @@ many records were committed:
 | any other gateway status | none | fix the cause, then send the body again |
 
 The `resolve` request works through any gateway and returns the final value of `committed`. Its `outcome` describes the
-unknown records: `committed`, `partial`, `never`, or `forgotten` if the cluster has dropped the gateway's producer in
+unknown records: `committed`, `partial`, `aborted`, or `forgotten` if the cluster has dropped the gateway's producer in
 the meantime. Neither `curl --retry` nor common proxies retry 422 or 424. However, they may retry after a timeout, a
 lost connection or a proxy's own error, and only a `sequence` makes that safe.
 

@@ -61,7 +61,7 @@ std::vector<FieldSchema> producer_fields(const FieldSchema& extra) {
             {"epoch", kInteger, "1", "Increases each time the producer is opened."},
             {"last_sequence", kInteger, "0", "The sequence number of the last committed batch, or 0."},
             {"records", kInteger, "0", "The number of records that the producer has committed."},
-            {"unsure", kBoolean, "false", "True if the cluster no longer knows the number of records."},
+            {"uncertain", kBoolean, "false", "True if the cluster no longer knows the number of records."},
             extra};
 }
 
@@ -82,14 +82,14 @@ const ObjectSchema kBatchOutcomeSchema{
     "BatchOutcome",
     {{"producer", kInteger, "7", "The producer's ID."},
      {"sequence", kInteger, "1", "The batch's sequence number."},
-     {"outcome", kString, R"("committed")", "`committed`, `never`, `open` or `forgotten`."},
+     {"outcome", kString, R"("committed")", "`committed`, `aborted`, `pending` or `forgotten`."},
      {"first_lsn", kInteger, "1", "The first record's LSN, if it is known.", kNullable},
      {"count", kInteger, "1", "The number of records, if it is known.", kNullable},
      {"first_position", kInteger, "", "The first record's position in its topic, if it is known.", kOptional}}};
 
 const ObjectSchema kReceiptOutcomeSchema{
     "ReceiptOutcome",
-    {{"outcome", kString, R"("partial")", "`committed`, `partial`, `never` or `forgotten`."},
+    {{"outcome", kString, R"("partial")", "`committed`, `partial`, `aborted` or `forgotten`."},
      {"committed", kInteger, "500", "The number of records of the body that were committed."},
      {"last_lsn", kInteger, "512", "The LSN of the last resolved record, if it is known.", kNullable}}};
 
@@ -123,8 +123,8 @@ const ObjectSchema kCursorSchema{
      {"lsn", kInteger, "1", "The LSN of the next record to read; null for the cursor of a topic.", kNullable},
      {"hold", kBoolean, "false", "True if the cursor prevents its unread records from being trimmed."},
      {"hold_max_bytes", kInteger, "null", "The size limit of the hold, if it has one.", kNullable},
-     {"hold_over", kBoolean, "false", "True if the hold exceeds its limit and no longer applies."},
-     {"set_ms", kInteger, kExampleTime, "When the cursor was last changed, in Unix milliseconds."},
+     {"hold_expired", kBoolean, "false", "True if the hold exceeds its limit and no longer applies."},
+     {"updated_ms", kInteger, kExampleTime, "When the cursor was last changed, in Unix milliseconds."},
      {"lag_records", kInteger, "3", "The number of records at or after the cursor."},
      {"lag_seconds", kNumber, "1.5", "The age of the oldest unprocessed record; null if unknown.", kNullable},
      {"trimmed", kBoolean, "false", "True if the record at the cursor was trimmed."}}};
@@ -177,7 +177,7 @@ const ObjectSchema kScrubSchema{"Scrub",
                                 {{"passes", kInteger, "0", "The number of completed passes."},
                                  {"percent", kInteger, "0", "The progress of the current pass."},
                                  {"bytes", kInteger, "0", "The number of bytes checked."},
-                                 {"damages", kInteger, "0", "The number of corruptions found."},
+                                 {"corruptions", kInteger, "0", "The number of corruptions found."},
                                  {"repaired_entries", kInteger, "0", "The number of repaired log entries."},
                                  {"repaired_files", kInteger, "0", "The number of repaired files."}}};
 
@@ -211,7 +211,7 @@ const ObjectSchema kMemberSchema{
      {"version", kString, R"("0.2.0")", "The version of raftd.", kNullable},
      {"install", kObject, "null", "The snapshot that the member is receiving.", kNullable, &kInstallSchema},
      {"scrub", kObject, "", "The counters of the background integrity check.", kNullable, &kScrubSchema},
-     {"certificates_end_s", kInteger, "null", "When a certificate first expires, in Unix seconds.", kNullable},
+     {"certificates_expiry_s", kInteger, "null", "When a certificate first expires, in Unix seconds.", kNullable},
      {"alarms", kStrings, "[]", "The names of the active alarms."},
      {"error", kString, "null", "Why the member did not respond.", kNullable}}};
 
@@ -273,7 +273,7 @@ const ObjectSchema kFindingSchema{
     {{"cause", kString, R"("member_down")", "A stable name for the problem."},
      {"member", kString, R"("n3")", "The affected member, if any.", kNullable},
      {"blocks", kBoolean, "false", "True if the problem prevents commits."},
-     {"what", kString, R"("n3 at 127.0.0.1:7203 is not responding")", "The problem, for people."},
+     {"message", kString, R"("n3 at 127.0.0.1:7203 is not responding")", "The problem, for people."},
      {"hint", kString, R"("raftctl start n3 on its machine")", "What to do, for people."}}};
 
 const ObjectSchema kDiagnosisSchema{"Diagnosis",

@@ -71,7 +71,7 @@ const std::vector<Route> kRoutes{
       {"bytes", ParamType::number,
        "truncate each record to this many bytes (`jsonl` only); `size` gives the full length"},
       {"stale", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
-      {"max_lag", ParamType::duration, "with `local`: fail if the member may be lagging by more than this duration"},
+      {"max_lag", ParamType::duration, "with `stale`: fail if the member may be lagging by more than this duration"},
       kReadTopic,
       kTopicId},
      "'URL/v1/records?from=first&count=3'"},
@@ -121,7 +121,7 @@ const std::vector<Route> kRoutes{
      Operation::open_producer,
      Permission::append,
      "Opens a producer and returns its `id`, `key`, `epoch`, `last_sequence` and `records` count. If "
-     "`unsure` is true, the cluster no longer knows how many records were appended under the name. Without "
+     "`uncertain` is true, the cluster no longer knows how many records were appended under the name. Without "
      "`name` or `id`, the request creates an anonymous producer.",
      {{"name", ParamType::name,
        "a persistent producer name of 1 to 128 bytes; fences the previous process that used the name"},
@@ -137,7 +137,7 @@ const std::vector<Route> kRoutes{
      Permission::append,
      "Returns the state of a producer, identified by ID or name.",
      {{"sequence", ParamType::number,
-       "return the `outcome` of this batch: `committed`, `never`, `open` or `forgotten`"},
+       "return the `outcome` of this batch: `committed`, `aborted`, `pending` or `forgotten`"},
       {"batches", ParamType::number, "also list up to this many of the latest batches, oldest first"},
       {"receipt", ParamType::opaque,
        "resolve an append that returned status 424; fences its batches that are still in flight"}},

@@ -43,7 +43,7 @@ bool Registration::run(Instant now) {
         expires_at_ = kNever;
         if (log_ != nullptr)
             LogLine(*log_, LogLevel::warn, "lease_expired")(
-                "why", call_.last_error() ? call_.last_error()->message : session_.pool().summary());
+                "message", call_.last_error() ? call_.last_error()->message : session_.pool().summary());
     }
     if (state_ != State::stopped && !call_.is_active() && now >= retry_at_) send_heartbeat(now);
     CHECK_EQ(expires_at_ != kNever, state_ == State::live || state_ == State::leaving);
@@ -129,11 +129,11 @@ void Registration::on_refusal(const Error& cause, Instant now) {
     if (std::exchange(last_refusal_, cause.message) == cause.message || log_ == nullptr) return;
     if (is_unsupported)
         LogLine(*log_, LogLevel::warn, "not_registered")(
-            "why", "the cluster is below feature level 3, which Kafka and replicated tokens need")(
+            "message", "the cluster is below feature level 3, which Kafka and replicated tokens need")(
             "hint", "upgrade all members, then run raftctl feature raise");
     else
         LogLine(*log_, cause.code == Errc::not_found ? LogLevel::warn : LogLevel::error, "not_registered")(
-            "why", cause.message)("hint", cause.hint);
+            "message", cause.message)("hint", cause.hint);
 }
 
 }  // namespace raftd::gateway

@@ -49,7 +49,7 @@ public:
         line("reason", rejection.reason)("peer", rejection.peer);
         if (!rejection.caller.empty()) line("caller", rejection.caller);
         if (!rejection.request.empty()) line("request", rejection.request);
-        if (!rejection.detail.empty()) line("why", rejection.detail.substr(0, kDetailBytesMax));
+        if (!rejection.detail.empty()) line("message", rejection.detail.substr(0, kDetailBytesMax));
         if (counter.suppressed > 0) line("suppressed", counter.suppressed);
         counter.suppressed = 0;
     }

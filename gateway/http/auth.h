@@ -32,7 +32,7 @@ bool is_allowed_origin(std::string_view origin, std::span<const std::string> hos
 std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request, ParsedRequest& parsed,
                                    conf::Token& token, Instant arrived_at = {});
 /// Returns true if a gateway that is cut off from the leader may authorize the request with its last known tokens. That
-/// is the case for status, metrics and local reads.
+/// is the case for status, metrics and stale reads.
 bool allows_stale_tokens(const ParsedRequest& parsed);
 
 /// Returns `text` with A to Z converted to lower case.

@@ -26,8 +26,8 @@ view::Json to_json(const pb::CursorInfo& cursor) {
         json.add("lsn", cursor.lsn());
     return json.add("hold", cursor.hold())
         .add("hold_max_bytes", view::null_if_empty(cursor.hold_bytes_max()))
-        .add("hold_over", cursor.hold_over())
-        .add("set_ms", cursor.set_ms())
+        .add("hold_expired", cursor.hold_expired())
+        .add("updated_ms", cursor.updated_ms())
         .add("lag_records", cursor.lag_records())
         .add("lag_seconds",
              cursor.has_lag_ms() ? std::optional(static_cast<double>(cursor.lag_ms()) / 1000) : std::nullopt)
@@ -45,7 +45,7 @@ view::Json to_json(const client::ProducerInfo& info) {
         .add("epoch", info.epoch)
         .add("last_sequence", info.last_sequence)
         .add("records", info.records)
-        .add("unsure", info.is_uncertain);
+        .add("uncertain", info.is_uncertain);
 }
 
 uint64_t parse_id(const std::string& text) {
@@ -286,7 +286,7 @@ private:
         if (response.error)
             outcome = "forgotten";
         else if (sequence == 0)
-            outcome = "never";
+            outcome = "aborted";
         else if (sequence == receipt_->unknown.back().sequence)
             outcome = "committed";
         const uint64_t last_lsn = response.batch ? raw(response.batch->first_lsn) + end_offset - 1 : 0;

@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 namespace raftd {
@@ -15,8 +16,8 @@ enum class AlarmKind : uint8_t {
     disk_full,
     disk_stalled,
     log_removed,
-    damaged,
-    repair_waits,
+    corrupt,
+    repair_blocked,
     snapshot,
     archiving_behind,
     state_store,
@@ -29,9 +30,9 @@ enum class AlarmKind : uint8_t {
     producers_full,
     limit_near,
     limit_reached,
-    certificate_ends_soon,
-    certificate_ended,
-    client_certificate_ends,
+    certificate_expiring,
+    certificate_expired,
+    client_certificate_expiring,
     reload_failed,
     fault,
 };
@@ -45,8 +46,8 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
         case AlarmKind::disk_full: return "disk_full";
         case AlarmKind::disk_stalled: return "disk_stalled";
         case AlarmKind::log_removed: return "log_removed";
-        case AlarmKind::damaged: return "damaged";
-        case AlarmKind::repair_waits: return "repair_waits";
+        case AlarmKind::corrupt: return "corrupt";
+        case AlarmKind::repair_blocked: return "repair_blocked";
         case AlarmKind::snapshot: return "snapshot";
         case AlarmKind::archiving_behind: return "archiving_behind";
         case AlarmKind::state_store: return "state_store";
@@ -59,9 +60,9 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
         case AlarmKind::producers_full: return "producers_full";
         case AlarmKind::limit_near: return "limit_near";
         case AlarmKind::limit_reached: return "limit_reached";
-        case AlarmKind::certificate_ends_soon: return "certificate_ends_soon";
-        case AlarmKind::certificate_ended: return "certificate_ended";
-        case AlarmKind::client_certificate_ends: return "client_certificate_ends";
+        case AlarmKind::certificate_expiring: return "certificate_expiring";
+        case AlarmKind::certificate_expired: return "certificate_expired";
+        case AlarmKind::client_certificate_expiring: return "client_certificate_expiring";
         case AlarmKind::reload_failed: return "reload_failed";
         case AlarmKind::fault: return "fault";
     }
@@ -97,11 +98,21 @@ struct AlarmParts {
     std::string_view name, detail;
 };
 
-/// Splits the published form of an alarm. The name may be unknown to this version. The result points into
-/// `text`.
+/// Splits the published form of an alarm, and replaces a name from version 0.2.0 with the current one. The name may be
+/// unknown to this version. The result may point into `text`.
 constexpr AlarmParts split_alarm(std::string_view text) {
+    constexpr std::pair<std::string_view, AlarmKind> kOldNames[] = {
+        {"damaged", AlarmKind::corrupt},
+        {"repair_waits", AlarmKind::repair_blocked},
+        {"certificate_ends_soon", AlarmKind::certificate_expiring},
+        {"certificate_ended", AlarmKind::certificate_expired},
+        {"client_certificate_ends", AlarmKind::client_certificate_expiring},
+    };
     const size_t space = std::min(text.find(' '), text.size());
-    return {text.substr(0, space), text.substr(std::min(space + 1, text.size()))};
+    AlarmParts parts{text.substr(0, space), text.substr(std::min(space + 1, text.size()))};
+    for (const auto& [old_name, kind] : kOldNames)
+        if (parts.name == old_name) parts.name = alarm_name(kind);
+    return parts;
 }
 
 }  // namespace raftd

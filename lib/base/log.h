@@ -1,4 +1,4 @@
-// Structured logging in the form `event key=value ...`. Event names are a stable interface
+// Structured logging in the form `event key=value ...`. Event names are listed in the reference
 // (docs/reference/operations.md). A LogSink adds the timestamp and writes the line. LogLine skips all formatting if the
 // level is disabled.
 #pragma once

@@ -120,7 +120,7 @@ static_assert(sizeof(RetentionRecord) == 64);
 
 /// The stored position and hold of a cursor.
 struct CursorRecord {
-    uint64_t lsn, hold_bytes_max, set_ms;
+    uint64_t lsn, hold_bytes_max, updated_ms;
     uint32_t hold, reserved;
     ChangeId changed_by{};        // omitted from the encoding if it and the next field are 0
     int64_t negative_offset = 0;  // omitted from the encoding if it is 0

@@ -153,7 +153,7 @@ def restart(cluster, name):
     recovered = events(cluster, name, since, "wal_recovered")
     state = events(cluster, name, since, "state_loaded")
     if state is None:  # rebuilt from the snapshot, so that the missing snapshot is taken
-        state = events(cluster, name, since, 'state_rebuilt why="a completed archive has no snapshot"')
+        state = events(cluster, name, since, 'state_rebuilt message="a completed archive has no snapshot"')
     if state is None:
         raise AssertionError(f"{name} lost its stored state when it was killed")
     current = events(cluster, name, since, "state_current")

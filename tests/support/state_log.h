@@ -85,7 +85,7 @@ public:
         request.mutable_take_snapshot();
         return add_request(request);
     }
-    LoggedEntry trim(uint64_t before, TrimReason reason = TrimReason::asked) {
+    LoggedEntry trim(uint64_t before, TrimReason reason = TrimReason::requested) {
         pb::Command command;
         command.mutable_request()->mutable_trim()->set_before(before);
         command.set_trim_reason(static_cast<pb::Command::TrimReason>(reason));

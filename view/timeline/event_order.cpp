@@ -73,7 +73,7 @@ std::optional<int64_t> find_disconnect_time(const std::vector<LogEvent>& events,
                                             int64_t from_ms, int64_t to_ms) {
     std::map<uint32_t, int64_t> lost;
     for (const LogEvent& event : events) {
-        const bool linked = event.name() == "peer_linked";
+        const bool linked = event.name() == "peer_connected";
         if (event.time_ms < from_ms || event.time_ms > to_ms || (!linked && event.name() != "peer_lost")) continue;
         if (event.field("peer") != name) continue;
         if (linked)

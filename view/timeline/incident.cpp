@@ -28,23 +28,23 @@ constexpr EventDescription kEventDescriptions[] = {
     {"disk_slow", Kind::fault, "has a slow disk"},
     {"feature_raise", Kind::note, "raises the feature level"},
     {"history_differs", Kind::fault, "has a log that diverges from a peer's"},
-    {"hold_over", Kind::note, "a cursor's hold exceeded its limit and was released", true},
-    {"log_damaged", Kind::fault, "cannot read part of its log"},
+    {"hold_expired", Kind::note, "a cursor's hold exceeded its limit and was released", true},
+    {"log_corrupt", Kind::fault, "cannot read part of its log"},
     {"peer_refused", Kind::fault, "refuses a connection"},
     {"refused_by_peer", Kind::fault, "has its connection refused by another member"},
     {"removed", Kind::config_changed, "is no longer a member"},
-    {"repair_begun", Kind::fault, "starts repairing corrupt data from other members"},
+    {"repair_started", Kind::fault, "starts repairing corrupt data from other members"},
     {"repair_failed", Kind::fault, "cannot repair corrupt data"},
-    {"repair_waits", Kind::fault, "does not have enough disk space to repair corrupt data"},
+    {"repair_blocked", Kind::fault, "does not have enough disk space to repair corrupt data"},
     {"repaired", Kind::note, "has repaired corrupt data"},
     {"snapshot_installed", Kind::snapshot, "installs a snapshot because its log is too far behind the leader's"},
     {"states_differ", Kind::fault, "has replicated state that differs from another member's"},
     {"trimmed", Kind::note, "old records are trimmed", true},
-    {"verify_damage", Kind::fault, "finds a corrupt file"},
+    {"verify_corruption", Kind::fault, "finds a corrupt file"},
 };
 /// Events that change a member's state or that begin or end an interval.
 constexpr std::string_view kStateChangeEvents[] = {"alarm_cleared", "alarm_raised", "became_leader",
-                                                   "configuration", "following",    "peer_linked",
+                                                   "configuration", "following",    "peer_connected",
                                                    "peer_lost",     "recovered",    "stopping"};
 const EventDescription* find_description(std::string_view event) {
     const auto* it = std::ranges::find(kEventDescriptions, event, &EventDescription::event);
@@ -130,7 +130,7 @@ void TimelineBuilder::add_events(const std::vector<LogEvent>& events, int64_t no
             on_role_change(event);
         else if (type == "alarm_raised" || type == "alarm_cleared")
             on_alarm(event);
-        else if (type == "peer_lost" || type == "peer_linked")
+        else if (type == "peer_lost" || type == "peer_connected")
             on_link_change(event);
         else if (type == "configuration")
             on_configuration(event);
@@ -197,8 +197,7 @@ void TimelineBuilder::on_exit(const LogEvent& event) {
         add(event, Kind::exited, node_name(event.node) + " stops responding",
             "its process exited or it is partitioned from the network" + suffix);
     else
-        add(event, Kind::exited, node_name(event.node) + " exits with an error",
-            event.field("why") + event.field("what") + suffix);
+        add(event, Kind::exited, node_name(event.node) + " exits with an error", event.field("message") + suffix);
     for (const auto& [alarm, index] : state.alarms) timeline_.faults[index].until = event_time(event);
     state.alarms.clear();
     for (auto lost = lost_links_.begin(); lost != lost_links_.end();) {
@@ -303,7 +302,7 @@ void TimelineBuilder::on_link_change(const LogEvent& event) {
     const uint32_t other = find_node(event.field("peer"));
     if (other == 0) return;
     const NodePair pair = std::minmax(event.node, other);
-    if (event.name() == "peer_linked") return end_link_outage(pair, event_time(event));
+    if (event.name() == "peer_connected") return end_link_outage(pair, event_time(event));
     if (!states_[event.node].is_down && !states_[other].is_down) lost_links_.try_emplace(pair, event);
 }
 
@@ -334,7 +333,8 @@ void TimelineBuilder::on_other_event(const LogEvent& event) {
     const EventDescription* description = find_description(event.name());
     if (description == nullptr || (description->is_cluster_wide && !seen_events_.insert(event.line).second)) return;
     const std::string ms = event.field("ms");
-    const std::string cause = event.name() == "disk_slow" ? fmt::format("a write took {} ms", ms) : event.field("why");
+    const std::string cause =
+        event.name() == "disk_slow" ? fmt::format("a write took {} ms", ms) : event.field("message");
     const std::string text =
         description->is_cluster_wide ? description->text : node_name(event.node) + " " + description->text;
     if (std::exchange(states_[event.node].last_message, text + cause) == text + cause) return;

@@ -91,7 +91,7 @@ public:
     void write(const PageInfo& info) {
         json_.open('{');
         json_.key("title").write_values(info.title);
-        json_.key("about").write_values(info.description);
+        json_.key("description").write_values(info.description);
         json_.key("command").write_values(info.command);
         json_.key("steps").write_values(int{timeline_.uses_step_time});
         json_.key("end").write_values(to_us(timeline_.end));
@@ -116,13 +116,13 @@ private:
     static int64_t to_us_or_never(Instant at) { return at == kNever ? -1 : at.ns / 1000; }
 
     void write_events() {
-        json_.key("moments").open('[');
+        json_.key("events").open('[');
         for (const Timeline::Event& item : timeline_.events)
             json_.open('[')
                 .write_values(to_us(item.at), static_cast<int>(item.kind), item.node, item.term, item.text, item.cause,
                               item.raw, item.scenario_line)
                 .close(']');
-        json_.close(']').key("troubles").open('[');
+        json_.close(']').key("faults").open('[');
         for (const Timeline::Fault& item : timeline_.faults)
             json_.open('[')
                 .write_values(to_us(item.from), to_us_or_never(item.until), item.node, item.peer, item.text)
@@ -133,7 +133,7 @@ private:
         json_.close(']');
     }
     void write_members() {
-        json_.key("stands").open('[');
+        json_.key("states").open('[');
         for (const Timeline::MemberState& item : timeline_.member_states)
             json_.write_values(to_us(item.at), item.node, static_cast<int>(item.role), item.term, item.leader);
         json_.close(']').key("terms").open('[');
@@ -197,7 +197,7 @@ private:
                                item.to, template_id);
             for (size_t i = 0; i < numbers.size(); ++i) json_.write_values(last[i](numbers[i]));
         }
-        json_.close(']').key("words").open('[');
+        json_.close(']').key("templates").open('[');
         for (const std::string& text : templates) json_.write_values(text);
         json_.close(']');
     }

@@ -253,7 +253,7 @@ class Log:
         To continue an input, use resume() instead.
 
         Raises:
-            Refused: With the code `unsure` if the cluster no longer knows the number.
+            Refused: With the code `uncertain` if the cluster no longer knows the number.
         """
         self._check_named()
         return self._with_producer(Producer.take_over)["records"]
@@ -270,7 +270,7 @@ class Log:
 
         Raises:
             Refused: With the code `different_input` if `records` is too short or differs from the latest committed
-                batches, or `unsure` if the cluster no longer knows how many records were committed.
+                batches, or `uncertain` if the cluster no longer knows how many records were committed.
         """
         def take_over(producer, end):
             state = producer.take_over(end)

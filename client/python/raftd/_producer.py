@@ -103,7 +103,7 @@ class Producer:
         except Refused as refusal:  # This refusal says nothing about the append.
             reason = refusal
         if unknown.is_committed is False:
-            raise Refused("never", "the append was not committed and never will be")
+            raise Refused("aborted", "the append was not committed and never will be")
         if unknown.is_committed is None or reason:
             raise unknown from reason
         return _committed(found)
@@ -117,8 +117,8 @@ class Producer:
                 raise
             self._state = self._unresolved = self._fenced = None
             state = self._open(end)
-        if state["unsure"]:
-            raise Refused("unsure", f"the cluster no longer knows how many records {self._name} has appended: it "
+        if state["uncertain"]:
+            raise Refused("uncertain", f"the cluster no longer knows how many records {self._name} has appended: it "
                           "dropped the producer, or was restored with --to", "read the log to find where to continue")
         return state
 

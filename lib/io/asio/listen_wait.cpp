@@ -36,12 +36,12 @@ bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string&
         if (!delay_reason) {
             if (has_own && is_loopback_alias(address, *own))
                 LogLine(world.log, LogLevel::warn, "listen_loopback")("address", text)(
-                    "why", address.host + " resolves to the loopback address " + host_of(*own) +
-                               ", so other machines cannot connect")("hint", "raftctl doctor");
+                    "message", address.host + " resolves to the loopback address " + host_of(*own) +
+                                   ", so other machines cannot connect")("hint", "raftctl doctor");
             return true;
         }
         if (std::exchange(logged, *delay_reason) != *delay_reason) {
-            LogLine(world.log, LogLevel::warn, "listen_waiting")("address", text)("why", *delay_reason)(
+            LogLine(world.log, LogLevel::warn, "listen_waiting")("address", text)("message", *delay_reason)(
                 "hint",
                 "startup will continue as soon as the address is available; if it is wrong, correct it and "
                 "restart");

@@ -73,7 +73,7 @@ int LogFile::open_or_use_stderr() {
     const int error_number = open();
     if (error_number == 0 || error_number == ENOENT || error_number == ENOTDIR) return error_number;
     LogLine(*this, LogLevel::warn, "log_file_failed")("path", options_.path)(
-        "why", std::generic_category().message(error_number));
+        "message", std::generic_category().message(error_number));
     return 0;
 }
 

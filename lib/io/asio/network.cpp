@@ -48,8 +48,8 @@ void RealNetwork::send(ConnId id, std::span<const Slice> parts) {
     for (const Slice& part : parts) conn->queue.push(part);
     if (queued_bytes(id) >= high_water(*conn)) conn->above_high_water = true;
     if (conn->queue.bytes() > options_.queued_bytes_max) {
-        LogLine(log_, LogLevel::warn, "connection_dropped")("why", "the send queue is too long")("bytes",
-                                                                                                 conn->queue.bytes());
+        LogLine(log_, LogLevel::warn, "connection_dropped")("message", "the send queue is too long")(
+            "bytes", conn->queue.bytes());
         disconnect(*conn, CloseReason::timed_out);
         return;
     }
@@ -235,7 +235,7 @@ bool RealNetwork::dispatch_frames(Connection& conn, Handler& handler, TurnBudget
         if (status == FrameReader::Status::invalid) {
             const bool is_tls = conn.accepted && conn.tls == nullptr &&
                                 is_tls_record_start({reinterpret_cast<const std::byte*>(&header), sizeof header});
-            LogLine(log_, LogLevel::warn, "bad_frame")("why",
+            LogLine(log_, LogLevel::warn, "bad_frame")("message",
                                                        is_tls ? "the peer uses TLS, but this member has no certificate"
                                                               : proto::text_of(conn.reader.last_error()))(
                 "peer", text_of(remote_address(conn.socket.native_handle())));

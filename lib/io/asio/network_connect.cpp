@@ -272,7 +272,7 @@ void RealNetwork::accept_connections(Listener& listener) {
 
 void RealNetwork::pause_accepting(Listener& listener, Duration pause, const std::string& reason) {
     if (listener.pause == Duration{})
-        LogLine(log_, LogLevel::warn, "accept_paused")("address", listener.address)("why", reason)(
+        LogLine(log_, LogLevel::warn, "accept_paused")("address", listener.address)("message", reason)(
             "clients", accepted_clients_ + accepted_admins_);
     listener.pause = pause;
     listener.waiting = true;

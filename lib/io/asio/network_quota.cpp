@@ -50,7 +50,7 @@ void RealNetwork::drop_slowest_reader() {
         if (conn->accounted_bytes > 0 && (slowest == nullptr || backlog_score(*conn) > backlog_score(*slowest)))
             slowest = conn.get();
     if (slowest == nullptr) return;
-    LogLine(log_, LogLevel::warn, "connection_dropped")("why", "the client is not reading its responses")(
+    LogLine(log_, LogLevel::warn, "connection_dropped")("message", "the client is not reading its responses")(
         "client", slowest->address)("bytes", slowest->accounted_bytes);
     slowest->state == Connection::State::open ? disconnect(*slowest, CloseReason::timed_out) : destroy(*slowest);
 }
@@ -124,7 +124,7 @@ void RealNetwork::drop_oldest_partial_frame() {
 }
 
 void RealNetwork::drop_partial_frame(Connection& conn) {
-    LogLine(log_, LogLevel::warn, "connection_dropped")("why", "timed out waiting for the rest of a frame")(
+    LogLine(log_, LogLevel::warn, "connection_dropped")("message", "timed out waiting for the rest of a frame")(
         "client", conn.address)("bytes", conn.reader.pending_bytes());
     disconnect(conn, CloseReason::timed_out);
 }

@@ -85,8 +85,8 @@ void RealNetwork::log_lookup(const std::string& host, const Resolution& result) 
     const bool is_failing = !result.error.empty();
     if (std::exchange(hosts_.at(host).is_failing, is_failing) == is_failing) return;
     if (is_failing)
-        LogLine(log_, LogLevel::warn, "lookup_failed")("host", host)("why", result.error)("uses_last_address",
-                                                                                          !result.addresses.empty());
+        LogLine(log_, LogLevel::warn, "lookup_failed")("host", host)("message", result.error)(
+            "uses_last_address", !result.addresses.empty());
     else
         LogLine(log_, LogLevel::info, "lookup_recovered")("host", host);
 }

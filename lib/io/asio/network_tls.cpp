@@ -82,7 +82,7 @@ void RealNetwork::continue_handshake(Connection& conn) {
 
 /// Sends the TLS alert before closing the connection, regardless of any further input.
 void RealNetwork::fail_handshake(Connection& conn) {
-    LogLine(log_, LogLevel::warn, "tls_refused")("peer", conn.address)("why", conn.tls->failure_message());
+    LogLine(log_, LogLevel::warn, "tls_refused")("peer", conn.address)("message", conn.tls->failure_message());
     conn.queue.clear();
     if (!conn.accepted) {
         flush_connection(conn);

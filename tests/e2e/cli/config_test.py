@@ -96,7 +96,7 @@ class Settings(unittest.TestCase):
                         member.terminate()
                 self.assertEqual(member.returncode, 0)
                 self.assertEqual({line[0] for line in log.read_text().splitlines()}, {begins})
-                self.assertIn("settings_doubtful", log.read_text())
+                self.assertIn("settings_warning", log.read_text())
 
     def test_unknown_key_suggests_closest_match(self):
         self.refused(lambda text: text + "\n[raft]\nelection_timout = \"2s\"\n"

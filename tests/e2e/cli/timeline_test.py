@@ -10,7 +10,7 @@ from tests.harness.browser import PROGRAM, Browser
 from tests.harness.cluster import BUILD, ENVIRONMENT, ROOT, Cluster, main
 
 DRAWN = "new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))"
-LIST = "[...document.querySelectorAll('#story li')].map((one) => one.textContent)"
+LIST = "[...document.querySelectorAll('#events li')].map((one) => one.textContent)"
 OLDER = "<!doctype html> of last week"
 EVENT = "document.getElementById('event').textContent"
 
@@ -40,21 +40,21 @@ class SimulatorTimeline(unittest.TestCase):
                       if "is killed" in text and "it was the leader of term 1" in text)
         self.assertIn("is down", " ".join(events[killed:killed + 3]))
         self.assertTrue(any(" becomes the leader of term 2" in text for text in events[killed:]), events)
-        self.assertIn("election", self.browser.run("document.getElementById('picture').getAttribute('aria-label')"))
+        self.assertIn("election", self.browser.run("document.getElementById('plot').getAttribute('aria-label')"))
         self.assertTrue(self.browser.run("document.documentElement.scrollHeight <= innerHeight"))
 
     def test_zoom_reveals_messages_and_click_shows_details(self):
         browser = self.browser
-        browser.run("document.getElementById('picture').focus()")
-        self.assertIn("zoom in", browser.run("document.getElementById('shown').textContent"))
+        browser.run("document.getElementById('plot').focus()")
+        self.assertIn("zoom in", browser.run("document.getElementById('range').textContent"))
         for _ in range(12):
             browser.press("+", text="+")
-        browser.wait("!document.getElementById('shown').textContent.includes('zoom in')", "the timeline shows messages")
+        browser.wait("!document.getElementById('range').textContent.includes('zoom in')", "the timeline shows messages")
         browser.run(DRAWN)
         x, y = browser.run("""(() => {
             const middle = ([x0, y0, x1, y1]) => [(x0 + x1) / 2, (y0 + y1) / 2];
             const one = spots.find((one) => one.line && one.item.took > 0 && spot(...middle(one.line)) === one.item);
-            const box = document.getElementById('picture').getBoundingClientRect(), [x, y] = middle(one.line);
+            const box = document.getElementById('plot').getBoundingClientRect(), [x, y] = middle(one.line);
             return [box.x + x, box.y + y];
         })()""")
         for kind in ("mousePressed", "mouseReleased"):
@@ -62,14 +62,14 @@ class SimulatorTimeline(unittest.TestCase):
         self.assertRegex(browser.run(EVENT), r"In flight for .* t\d+ .*deliver n\d n\d")
 
         browser.press("0", text="0")
-        browser.wait("document.getElementById('shown').textContent.startsWith('0.0 s')", "the zoom is reset")
+        browser.wait("document.getElementById('range').textContent.startsWith('0.0 s')", "the zoom is reset")
         before = browser.run(EVENT)
         browser.press("ArrowDown")
         self.assertNotEqual(browser.run(EVENT), before)
 
     def test_shows_logs_at_selected_time(self):
         browser = self.browser
-        browser.run("""[...document.querySelectorAll('#story button')]
+        browser.run("""[...document.querySelectorAll('#events button')]
             .find((one) => one.textContent.includes(' becomes the leader of term 2')).click()""")
         browser.run(DRAWN)
         terms = browser.wait("[...document.querySelectorAll('#logs i')].map((one) => one.textContent).join('')", "logs")
@@ -115,7 +115,7 @@ class Incident(unittest.TestCase):
         self.assertIn("demo is degraded", browser.run("document.title"))
         self.assertIn(f"{missing}: no response", browser.run("document.getElementById('notes').textContent"))
         self.assertTrue(browser.run("document.getElementById('logs').hidden"))  # events do not record log contents
-        browser.run(f"""[...document.querySelectorAll('#story button')]
+        browser.run(f"""[...document.querySelectorAll('#events button')]
             .find((one) => one.textContent.includes('{leader} becomes leader (term {term})')).click()""")
         self.assertIn(f"became_leader term={term} leader={leader}", browser.run(EVENT))
 
@@ -176,8 +176,8 @@ class Examples(unittest.TestCase):
         self.assertEqual(len(pages), 11)
         for page in pages:
             browser.open(page)
-            self.assertEqual(browser.run("moments.filter((one) => one.kind === 'fails').map((one) => one.text)"), [])
-            self.assertGreater(browser.run("moments.filter((one) => one.kind === 'leads').length"), 0, page)
+            self.assertEqual(browser.run("events.filter((one) => one.kind === 'failed').map((one) => one.text)"), [])
+            self.assertGreater(browser.run("events.filter((one) => one.kind === 'elected').length"), 0, page)
         self.assertEqual(browser.events_of("Runtime.exceptionThrown"), [])
 
 

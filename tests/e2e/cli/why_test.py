@@ -38,7 +38,7 @@ class Why(unittest.TestCase):
         def found():
             code, findings = self.why(cluster, *words)
             for one in findings:
-                self.assertTrue(one["what"] and one["hint"], one)
+                self.assertTrue(one["message"] and one["hint"], one)
                 if one["cause"] == cause and member in (None, one["member"]):
                     return code, one
             return None
@@ -62,7 +62,7 @@ class Why(unittest.TestCase):
     def test_diagnoses_stopped_cluster(self):
         cluster = self.cluster()
         cluster.run("stop")
-        code, one = self.finding(cluster, "nobody_answers")
+        code, one = self.finding(cluster, "no_response")
         self.assertEqual((code, one["blocks"], one["hint"]), (3, True, "raftctl start"))
         self.follow(cluster, one["hint"])
         self.wait_healthy(cluster)
@@ -73,7 +73,7 @@ class Why(unittest.TestCase):
         cluster.kill(*others)
         code, one = self.finding(cluster, "no_quorum")
         self.assertEqual((code, one["blocks"]), (4, True))
-        self.assertEqual(one["what"], "only 1 of 3 voters are responding; a quorum needs 2")
+        self.assertEqual(one["message"], "only 1 of 3 voters are responding; a quorum needs 2")
         self.follow(cluster, one["hint"])
         self.wait_healthy(cluster)
 
@@ -109,9 +109,9 @@ class Why(unittest.TestCase):
                 kept = file.read_bytes()
                 file.write_bytes(b"nonsense\n")
                 self.assertIn(f"hint: {method}; ", cluster.run("start", name, check=1).stderr)
-                code, one = self.finding(cluster, "member_ended", member=name)
+                code, one = self.finding(cluster, "member_exited", member=name)
                 self.assertEqual(code, 10)
-                self.assertIn(file.name, one["what"])
+                self.assertIn(file.name, one["message"])
                 self.assertTrue(one["hint"].startswith(method), one["hint"])
                 if file.name != "identity.toml":
                     file.write_bytes(kept)
@@ -123,9 +123,9 @@ class Why(unittest.TestCase):
         cluster = self.cluster()
         leader, others = self.followers(cluster)
         cluster.run("fault", "disconnect", others[0], "--from", leader, "--for", "10m")
-        code, one = self.finding(cluster, "link_cut", member=others[0])
+        code, one = self.finding(cluster, "link_down", member=others[0])
         self.assertEqual((code, one["blocks"]), (10, False))
-        self.assertIn(f"messages from leader {leader} are not reaching {others[0]},", one["what"])
+        self.assertIn(f"messages from leader {leader} are not reaching {others[0]},", one["message"])
         _, injected = self.finding(cluster, "fault", member=others[0])
         self.follow(cluster, injected["hint"])
         self.wait_healthy(cluster)
@@ -134,8 +134,8 @@ class Why(unittest.TestCase):
         cluster = self.cluster()
         leader, others = self.followers(cluster)
         cluster.run("fault", "disconnect", others[0], "--to", leader, "--for", "10m")
-        _, one = self.finding(cluster, "link_cut", member=others[0])
-        self.assertIn(f"messages from {others[0]} are not reaching leader {leader},", one["what"])
+        _, one = self.finding(cluster, "link_down", member=others[0])
+        self.assertIn(f"messages from {others[0]} are not reaching leader {leader},", one["message"])
         cluster.run("fault", "clear", others[0])
         self.wait_healthy(cluster)
 
@@ -166,7 +166,7 @@ class Why(unittest.TestCase):
         cluster.kill(*lost)
         code, one = self.finding(cluster, "joint_half")
         self.assertEqual((code, one["blocks"]), (4, True))
-        self.assertIn("new voters; missing: " + ", ".join(lost), one["what"])
+        self.assertIn("new voters; missing: " + ", ".join(lost), one["message"])
         self.follow(cluster, one["hint"])
         self.assertEqual(change.wait(TIMEOUT), 0)
         cluster.run("wait", "members-stable", "--timeout", "30s")
@@ -288,7 +288,7 @@ class Why(unittest.TestCase):
         self.assertEqual((code, one["hint"]), (0, "raftctl get 1"))
         self.follow(cluster, one["hint"])
         _, one = self.finding(cluster, "lsn_beyond_end", "2")
-        self.assertEqual(one["what"], "record 2 does not exist; the last LSN is 1")
+        self.assertEqual(one["message"], "record 2 does not exist; the last LSN is 1")
         self.follow(cluster, one["hint"])
         cluster.run("why", "0", check=2)
         cluster.run("why", "nonsense", check=2)
@@ -304,7 +304,7 @@ class Why(unittest.TestCase):
         try:
             code, one = self.finding(cluster, "lsn_waits", "1")
             self.assertEqual((code, one["blocks"]), (4, True))
-            self.assertIn(f"is in {leader}'s log", one["what"])
+            self.assertIn(f"is in {leader}'s log", one["message"])
             self.finding(cluster, "member_silent", "1", member=others[0])
         finally:
             for name in others:

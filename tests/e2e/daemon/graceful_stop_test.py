@@ -30,7 +30,7 @@ class GracefulStop(unittest.TestCase):
             for _ in range(5):
                 old = cluster.wait_leader()
                 cluster.run("stop", old)
-                self.assertEqual(len(events(cluster, old, "handed_over")), 1, current_log(cluster, old)[-5:])
+                self.assertEqual(len(events(cluster, old, "leadership_transferred")), 1, current_log(cluster, old)[-5:])
                 load.progress()
                 cluster.run("start", old)
             self.appends_never_fail(cluster, load)
@@ -64,7 +64,7 @@ class GracefulStop(unittest.TestCase):
                 cluster.wait_leader()
                 cluster.run("stop")
                 for name in cluster.names:
-                    self.assertEqual(events(cluster, name, "handed_over"), [])
+                    self.assertEqual(events(cluster, name, "leadership_transferred"), [])
                     lines = current_log(cluster, name)
                     stopping = next(n for n, line in enumerate(lines) if " stopping " in line)
                     self.assertFalse([line for line in lines[stopping:] if " became_leader " in line], name)
@@ -74,7 +74,7 @@ class GracefulStop(unittest.TestCase):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
             cluster.run("stop")
-            self.assertEqual(events(cluster, "n1", "handed_over"), [])
+            self.assertEqual(events(cluster, "n1", "leadership_transferred"), [])
 
 
 if __name__ == "__main__":

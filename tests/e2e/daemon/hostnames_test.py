@@ -118,7 +118,7 @@ class Lookups(unittest.TestCase):
                 gateway.terminate()
                 self.assertEqual(gateway.wait(TIMEOUT), 0)
             until(lambda: "lookup_failed host=n1.test" in cluster.log("n3"), "the warning")
-            self.assertIn("n1.test", cluster.causes()["address_unavailable"]["what"])
+            self.assertIn("n1.test", cluster.causes()["address_unavailable"]["message"])
             lookups = (cluster.hosts / "lookups").read_text().splitlines()
             self.assertEqual(lookups.count(f"{cluster.pid('n3')} n1.test"), 1)
             cluster.run("stop", "n3")
@@ -130,13 +130,13 @@ class Lookups(unittest.TestCase):
             cluster.configure("n1", "listen", peer=f"127.0.0.1:{BASE_PORT}", client=f"127.0.0.1:{BASE_PORT + 100}")
             cluster.run("start")
             for response in (None, "hang"):
-                links = cluster.log("n2").count("peer_linked")
+                links = cluster.log("n2").count("peer_connected")
                 cluster.resolve("n1", response)
                 cluster.kill("n1")
                 # Without a name server, n1 cannot connect to n2, so only n2 can restore the link.
                 with unittest.mock.patch.dict(ENVIRONMENT, RAFTD_SHIM_HOSTS=str(cluster.work)):
                     cluster.run("start", "n1", "--wait", "none")
-                until(lambda links=links: cluster.log("n2").count("peer_linked") > links, f"a link with {response}")
+                until(lambda links=links: cluster.log("n2").count("peer_connected") > links, f"a link with {response}")
             self.assertRegex(cluster.log("n2"), "lookup_failed host=n1.test .* uses_last_address=true")
             cluster.resolve("n1", "127.0.0.1")
             until(lambda: "lookup_recovered host=n1.test" in cluster.log("n2"), "the recovery")
@@ -154,7 +154,7 @@ class Boot(unittest.TestCase):
                     until(lambda cause=cause: member.poll() is not None
                           or re.search(f"listen_waiting .*{cause}", output()), cause)
                     self.assertIsNone(member.poll(), output())
-                    self.assertIn(cause, cluster.causes()["address_unavailable"]["what"])
+                    self.assertIn(cause, cluster.causes()["address_unavailable"]["message"])
                 cluster.resolve("n1", "127.0.0.1")
                 until(lambda: cluster.run("status", check=False).returncode == 0, "the start")
                 cluster.run("append", "one")
@@ -192,7 +192,7 @@ class Boot(unittest.TestCase):
             # The running member still has the loopback address after the name has been corrected.
             cluster.resolve("n1", "224.0.0.2")
             causes = cluster.causes()
-            self.assertIn("127.0.1.1", causes["listens_on_loopback"]["what"])
+            self.assertIn("127.0.1.1", causes["listens_on_loopback"]["message"])
             self.assertEqual([item for item in causes.values() if item["hint"].startswith("raftctl restart")], [])
 
 

@@ -31,7 +31,7 @@ class LimitCase(unittest.TestCase):
         code = 10 if name == "limit_reached" else 0
         self.assertIn(message, self.cluster.run("status", "--check", "-q", check=code).stderr)
         findings = json.loads(self.cluster.run("why", "-o", "json", check=code).stdout)["findings"]
-        self.assertEqual([(item["cause"], item["what"]) for item in findings if item["cause"].startswith("limit")],
+        self.assertEqual([(item["cause"], item["message"]) for item in findings if item["cause"].startswith("limit")],
                          [(name, message)])
         until(lambda: f'name="{name}",limit="{limit}"}} 1' in self.metrics(), "the gateway exports the alarm")
         self.cluster.run("wait", "healthy")

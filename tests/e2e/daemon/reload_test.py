@@ -24,7 +24,7 @@ class Reload(unittest.TestCase):
     def test_sighup_applies_reloadable_settings(self):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
-            self.assertIn("taken=none at_next_start=none", self.reload(cluster, "reloaded"))
+            self.assertIn("applied=none at_next_start=none", self.reload(cluster, "reloaded"))
             cluster.configure("n1", "logging", level="error")
             cluster.configure("n1", "log", disk_free_min="1TiB", buffer_bytes="2MiB")
             # This level suppresses the `reloaded` line, so observe the effect of the new settings instead.
@@ -39,7 +39,7 @@ class Reload(unittest.TestCase):
             cluster.configure("n1", "log", disk_free_min="256MiB")
             line = self.reload(cluster, "reloaded")
             for name in ("log.disk_free_min", "logging.level", "limits.tails_max"):
-                self.assertIn(name, line.split("taken=")[1].split()[0])
+                self.assertIn(name, line.split("applied=")[1].split()[0])
             self.assertEqual(line.split("at_next_start=")[1].split()[0], "log.buffer_bytes")
             self.assertEqual(cluster.records("n1")[0], (1, "one"))
             cluster.run("append", "three")

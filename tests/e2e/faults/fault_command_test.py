@@ -64,7 +64,7 @@ class Faults(unittest.TestCase):
         self.assertEqual(self.alarms(self.leader), [])
         until(lambda: self.cluster.records(self.leader) == [(1, "without it")], "the record on the old leader")
         events = self.cluster.run("events", self.leader, "-n", 100).stdout
-        for kind in ("fault ", "fault_over "):
+        for kind in ("fault ", "fault_cleared "):
             self.assertIn(kind, events)
 
     def test_disconnect_can_select_direction_and_peer(self):
@@ -75,7 +75,7 @@ class Faults(unittest.TestCase):
                               [("disconnect", "to", other), ("disconnect", "from", self.leader),
                                ("disconnect", "from", other)])
         self.cluster.run("append", "goes on")
-        until(lambda: json.loads(self.fault("show", one, "-o", "json").stdout)["lost"] > 0, "a lost message")
+        until(lambda: json.loads(self.fault("show", one, "-o", "json").stdout)["dropped"] > 0, "a lost message")
         self.fault("clear", one)
         self.assertEqual(self.fault("show", one).stdout, f"{one}: no faults\n")
         self.cluster.run("wait", "healthy")
@@ -95,8 +95,8 @@ class Faults(unittest.TestCase):
             load.progress()
             for name in self.cluster.names:
                 counts = json.loads(self.fault("show", name, "-o", "json").stdout)
-                self.assertGreater(counts["late"], 0)
-                self.assertGreater(counts["doubled"], 0)
+                self.assertGreater(counts["delayed"], 0)
+                self.assertGreater(counts["duplicated"], 0)
                 self.fault("clear", name)
             load.progress()
             load.finish()

@@ -68,7 +68,7 @@ class HungDisk(unittest.TestCase):
                 reason = json.loads(cluster.run("why", "-o", "json", check=False).stdout)["findings"]
                 own = next(finding for finding in reason if finding["cause"] == "disk_stalled")
                 self.assertEqual((own["member"], own["blocks"]), (old, False))
-                self.assertRegex(own["what"], r"a write has been waiting [\d.]+ s for fsync")
+                self.assertRegex(own["message"], r"a write has been waiting [\d.]+ s for fsync")
             until(lambda: not self.stalled(old), "the alarm is cleared")
             load.progress(50)
             load.finish()
@@ -77,9 +77,9 @@ class HungDisk(unittest.TestCase):
         verify(cluster, load.writers)
         self.assertGreaterEqual(self.member(old)["sync_max_ms"], 1000)
         log = (cluster.dir / old / "raftd.log").read_text()
-        self.assertGreaterEqual(int(re.search(r" disk_moves_again ms=(\d+)", log)[1]), 1000)
+        self.assertGreaterEqual(int(re.search(r" disk_recovered ms=(\d+)", log)[1]), 1000)
         self.assertEqual(len(self.events_of(old, "disk_stalled")), 1)
-        self.assertEqual(len(self.events_of(old, "disk_moves_again")), 1)
+        self.assertEqual(len(self.events_of(old, "disk_recovered")), 1)
 
     @long_tier
     def test_hung_follower_under_heavy_load_keeps_memory_bounded(self):

@@ -42,7 +42,7 @@ class CounterWriter:
         try:
             committed = self.append(log, json.dumps([value, label]), counter, position)
         except raftd.Refused as refusal:
-            if refusal.code not in ("condition_failed", "never", "unavailable", "busy"):
+            if refusal.code not in ("condition_failed", "aborted", "unavailable", "busy"):
                 raise
             self.counts[refusal.code] += 1
             return

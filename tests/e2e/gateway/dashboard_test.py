@@ -13,7 +13,7 @@ from tests.harness.cluster import Cluster, main, until
 from tests.harness.lossy_proxy import LossyProxy
 
 STATE = "document.getElementById('state').textContent"
-FOUND = "document.getElementById('found')"
+FOUND = "document.getElementById('findings')"
 RECORDS = "[...document.querySelectorAll('#records tbody tr')].map((row) => row.lastChild.textContent)"
 EVENTS = "[...document.querySelectorAll('#events tr')].map((row) => row.lastChild.textContent)"
 RECORD_TEXT = "document.querySelector('#record pre').textContent"
@@ -89,7 +89,7 @@ class Dashboard(unittest.TestCase):
             return self.browser.run(f"summarize({json.dumps(events)}).map((row) => row.text)")
 
         lost = (0, "n1", "recovered", None), (20, "n1", "peer_lost", "n2")
-        linked = (80, "n1", "peer_linked", "n2")
+        linked = (80, "n1", "peer_connected", "n2")
         self.assertEqual(rows(*lost, linked), ["n1 started."])
         self.assertIn("n2 was disconnected from n1.", rows(*lost))
         self.assertIn("n2 was disconnected from n1.", rows(*lost, (50, "n2", "recovered", None), linked))
@@ -106,7 +106,7 @@ class Dashboard(unittest.TestCase):
         self.search("job 12")
         browser.wait(f"{RECORDS}.join() === 'Job 120,Job 12'", "the matching records")
         self.search(".*" + MARKUP)
-        browser.wait("document.getElementById('which').textContent === '0 matching records'", "an empty result")
+        browser.wait("document.getElementById('heading').textContent === '0 matching records'", "an empty result")
         self.search("")
         browser.wait(f"{RECORDS}.length === 50 && {RECORDS}[0] === 'Job 120'", "the newest records")
 
@@ -122,7 +122,7 @@ class Dashboard(unittest.TestCase):
         self.click("close")
         browser.wait("location.hash === ''", "the link to be cleared")
         browser.run("location.hash = '#record=99'")
-        browser.wait("document.getElementById('trouble').textContent.startsWith('Record 99: ')", "an error")
+        browser.wait("document.getElementById('notice').textContent.startsWith('Record 99: ')", "an error")
 
     def test_lists_cursors_with_lag(self):
         self.cluster.run("append", "a", "b", "c")
@@ -171,11 +171,11 @@ class Dashboard(unittest.TestCase):
         browser.wait(f"document.getElementById('record').open && {RECORD_TEXT} === 'hi'", "the record dialog")
         self.click("close")
         send("DELETE", "/v1/topics/mail")
-        browser.wait("document.getElementById('trouble').textContent === 'Topic mail was deleted.'", "a notice")
+        browser.wait("document.getElementById('notice').textContent === 'Topic mail was deleted.'", "a notice")
         browser.wait(f"{RECORDS}[0] === 'plain'", "the entire log")
 
         browser.run("location.hash = '#topic=later'")
-        browser.wait("document.getElementById('trouble').textContent.startsWith('Waiting for topic later')", "a notice")
+        browser.wait("document.getElementById('notice').textContent.startsWith('Waiting for topic later')", "a notice")
         send("POST", "/v1/records?topic=later", b"first")
         wait_for_rows("records", [0, 4], [["1", "first"]])
 
@@ -207,7 +207,7 @@ class Dashboard(unittest.TestCase):
         browser = self.browser
         os.kill(int((self.cluster.dir / "n1" / "raftgate.pid").read_text()), signal.SIGKILL)
         browser.wait(f"{STATE}.startsWith('No updates for ')", "a warning that updates have stopped")
-        self.assertIn("is not responding", browser.run("document.getElementById('sentence').textContent"))
+        self.assertIn("is not responding", browser.run("document.getElementById('details').textContent"))
         self.assertEqual(browser.run(f"{FOUND}.querySelector('code').textContent"), "raftctl start")
         self.cluster.run("start")
         browser.wait(f"{STATE} === 'demo is healthy'", "updates to resume")
@@ -254,8 +254,8 @@ class Dashboard(unittest.TestCase):
 
         reach("#pause")
         browser.press("Enter", 13, "\r")
-        browser.wait("document.getElementById('which').textContent === 'Records (paused)'", "a pause")
-        reach("#place")
+        browser.wait("document.getElementById('heading').textContent === 'Records (paused)'", "a pause")
+        reach("#target")
         browser.call("Input.insertText", text="30")
         browser.press("Enter", 13, "\r")
         browser.wait("document.querySelector('#records [aria-current]')?.lastChild.textContent === '30'", "record 30")

@@ -360,7 +360,8 @@ class Security(unittest.TestCase):
             self.assertEqual(states(cluster), {"n1": "up", "n2": "up"})
             self.assertEqual(request(f"https://{addresses(other_dir)['n2']}/v1/status", token=token,
                                      ca=other_dir / "tls/clients-ca.pem")[0], 200)
-            cluster.run("tls", "gateway", "n2", "--host", "log.example.org", "--permissions", "admin", "--into", "../issued")
+            cluster.run("tls", "gateway", "n2", "--host", "log.example.org", "--permissions", "admin",
+                        "--into", "../issued")
             cluster.run("tls", "renew", "n2", "--into", "../renewed")
             shutil.copytree(cluster.work / "renewed", other_dir / "n2/tls", dirs_exist_ok=True)
             shown = json.loads(raftctl("tls", "show", "-o", "json", cwd=other_dir).stdout)["certificates"]

@@ -184,7 +184,7 @@ class Authentication(unittest.TestCase):
             return [alarm for member in self.cluster.status()["members"] for alarm in member["alarms"]]
 
         self.cluster.run("tls", "gateway", "n1", "--host", "localhost", "--host", "127.0.0.1", "--days", 3)
-        until(lambda: "certificate_ends_soon" in alarms(), "the alarm")
+        until(lambda: "certificate_expiring" in alarms(), "the alarm")
         self.assertIn("n1/tls/gate.pem expires", self.cluster.run("tls", "show").stderr)
         self.assertIn("n1/tls/gate.pem expires", self.cluster.run("doctor", check=False).stdout)
         self.cluster.run("tls", "renew")
@@ -246,16 +246,16 @@ class Dashboard(unittest.TestCase):
             state = "document.getElementById('state')?.textContent"
 
             def enter(token):
-                browser.wait("!document.getElementById('who').hidden", "the token prompt")
+                browser.wait("!document.getElementById('login').hidden", "the token prompt")
                 browser.run("document.getElementById('token').focus()")
                 browser.call("Input.insertText", text=token)
                 browser.press("Enter", 13, "\r")
 
             enter("raftd_wrong")
-            browser.wait("document.getElementById('who-why').textContent.includes('revoked')", "the rejection")
+            browser.wait("document.getElementById('login-error').textContent.includes('revoked')", "the rejection")
             enter(site.token("alice", "read"))
             browser.wait(f"{state} === 'demo is healthy'", "the cluster state")
-            browser.wait("document.getElementById('foot').textContent.includes('the first expires on')",
+            browser.wait("document.getElementById('summary').textContent.includes('the first expires on')",
                          "the expiry date")
             browser.run("window.old = true")
             browser.call("Page.reload")

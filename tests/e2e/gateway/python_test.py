@@ -510,7 +510,7 @@ class Restores(unittest.TestCase):
                                ("wrong_cluster", lambda: next(running.tail(1, follow=True))),
                                *(("wrong_cluster", lambda log=log: next(log.tail(1, follow=True)))
                                  for log in (listing, waiting, streaming)),
-                               ("unsure", restarted.take_over), ("unsure", lambda: restarted.resume("abc"))):
+                               ("uncertain", restarted.take_over), ("uncertain", lambda: restarted.resume("abc"))):
                 with self.assertRaises(raftd.Refused) as caught:
                     call()
                 self.assertEqual(caught.exception.code, code)

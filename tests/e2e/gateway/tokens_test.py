@@ -120,7 +120,8 @@ class Tokens(unittest.TestCase):
             self.assertIn("raftctl token import", cluster.run("token", "revoke", users[0], check=7).stderr)
             self.assertEqual(json.loads(cluster.run("token", "import", "-o", "json").stdout)["imported"], len(users))
             self.assertEqual(status(cluster.dir, users[-1]), 200)
-            self.assertIn("limit is 10000", cluster.run("token", "create", "x", "--permissions", "read", check=7).stderr)
+            refused = cluster.run("token", "create", "x", "--permissions", "read", check=7)
+            self.assertIn("limit is 10000", refused.stderr)
             cluster.run("token", "revoke", users[-1])
             self.assertEqual(status(cluster.dir, users[-1]), 401)
 

@@ -232,7 +232,8 @@ class Operations(unittest.TestCase):
                 self.skipTest("NOT TESTED: gateways in the dashboard (chromium-headless-shell is not installed)")
             with Browser() as browser:
                 browser.open(cluster.url() + "/")
-                browser.wait("document.querySelector('#found').textContent.includes('listener outside')", "the problem")
+                browser.wait("document.querySelector('#findings').textContent.includes('listener outside')",
+                             "the problem")
                 browser.wait(f"document.querySelector('#gateways').innerText.includes('outside={FIRST}')", "the row")
 
 

@@ -142,7 +142,8 @@ class Authentication(unittest.TestCase):
                 "-X", "sasl.username=ignored", "-X", f"sasl.password={password}"]
 
     def with_token(self, name, permissions):
-        return self.with_password(self.cluster.run("token", "create", name, "--permissions", permissions).stdout.strip())
+        created = self.cluster.run("token", "create", name, "--permissions", permissions)
+        return self.with_password(created.stdout.strip())
 
     def assert_fails(self, message, *arguments):
         self.assertIn(message, self.cluster.kcat(*arguments, stdin="forbidden\n", check=1).stderr)

@@ -37,7 +37,7 @@ class Checkpoints(unittest.TestCase):
         self.run_("checkpoint", "put", "nothing.bin", "--upto", 20, check=6)
         done = self.run_("checkpoint", "put", "state.bin", "--upto", 20, "--trim", "--yes", "-o", "json")
         put = json.loads(done.stdout)
-        self.assertEqual((put["upto"], put["size"], put["whole"]), (20, len(data), True))
+        self.assertEqual((put["upto"], put["size"], put["complete"]), (20, len(data), True))
         self.assertEqual(put["sha256"], hashlib.sha256(data).hexdigest())
         self.assertEqual(self.fetched(), data)
         out = subprocess.run(["raftctl", "checkpoint", "get"], cwd=self.cluster.dir, env=ENVIRONMENT,
@@ -111,7 +111,7 @@ class Checkpoints(unittest.TestCase):
         upload.wait(60)
         self.run_("checkpoint", "get", check=6)
         left = self.listed()
-        self.assertEqual([c["whole"] for c in left], [False])
+        self.assertEqual([c["complete"] for c in left], [False])
         data = self.create("small.bin", 70_000)
         self.run_("checkpoint", "put", "small.bin", "--upto", 1)
         self.assertEqual(self.fetched(), data)
@@ -150,7 +150,7 @@ class Checkpoints(unittest.TestCase):
             load.progress(20)
             load.finish()
         self.assertEqual(self.fetched(), data)
-        self.assertEqual([c["whole"] for c in self.listed() if c["received"] == c["size"]], [True])
+        self.assertEqual([c["complete"] for c in self.listed() if c["received"] == c["size"]], [True])
 
 
 if __name__ == "__main__":

@@ -256,7 +256,7 @@ class ExactlyOnce(unittest.TestCase):
             process.kill()
             process.communicate()
             cluster.run("append", "--producer", number, "--batch", 1, "a", "b", "c")
-            self.assertIn("never", cluster.run("append", "--resolve", f"{number}:3", check=6).stdout)
+            self.assertIn("aborted", cluster.run("append", "--resolve", f"{number}:3", check=6).stdout)
             cluster.run("append", "--producer", 20261220, "a")
             named = cluster.run("append", "--resolve", "20261220:1", check=2)
             hint = re.search(r"hint: raftctl (append --resolve \S+)", named.stderr)[1].split()
@@ -296,18 +296,18 @@ class ExactlyOnce(unittest.TestCase):
             self.assertEqual(process.returncode, 5, errors)
             requested = re.search(r"--resolve (\d+:\d+)", errors)[1]
             response = json.loads(cluster.run("append", "--resolve", requested, "-o", "json", check=False).stdout)
-            self.assertIn(response["outcome"], ("committed", "never"))
+            self.assertIn(response["outcome"], ("committed", "aborted"))
             present = "second" in [r for _, r in cluster.records(cluster.wait_leader())]
             self.assertEqual(present, response["outcome"] == "committed")
             again = cluster.run("append", "--resolve", requested, check=0 if present else 6)
-            self.assertTrue(again.stdout.startswith("committed at LSN" if present else "never"), again.stdout)
+            self.assertTrue(again.stdout.startswith("committed at LSN" if present else "aborted"), again.stdout)
             self.assertEqual(present, "second" in [r for _, r in cluster.records("n1")])
 
     def test_resolve_reports_each_outcome(self):
         with Cluster(3) as cluster:
             cluster.run("append", "--producer", "job", "a", "b")
             self.assertEqual(cluster.run("append", "--resolve", "job:1").stdout, "committed at LSNs 1 to 2\n")
-            self.assertEqual(cluster.run("append", "--resolve", "job:2", check=5).stdout.split(":")[0], "still open")
+            self.assertEqual(cluster.run("append", "--resolve", "job:2", check=5).stdout.split(":")[0], "pending")
             cluster.run("append", "--resolve", "nobody:1", check=6)
             cluster.run("append", "--resolve", "nonsense", check=2)
             line = json.loads(cluster.run("append", "-o", "jsonl", "c").stdout)

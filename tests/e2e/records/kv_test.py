@@ -178,7 +178,7 @@ class Linearizable(unittest.TestCase):
               f"{max(map(len, histories.values()))} commands on the busiest key; "
               f"stale reads planted in {len(long)}, all found; "
               f"checkpoint at LSN {checkpoints[-1]['upto'] if checkpoints else 0}")
-        self.assertTrue(any(item["whole"] for item in checkpoints))
+        self.assertTrue(any(item["complete"] for item in checkpoints))
         self.assertGreater(max(server.start_lsn for server in servers), 1, "no kvd started from a checkpoint")
 
 

@@ -105,7 +105,7 @@ class Certificates(unittest.TestCase):
         self.assertIn("hint: raftctl stop && raftctl start", done.stderr)
         after = self.files()
         for name, text in before.items():
-            expected = text.replace(b"\n[tls]\n", b'\n[tls]\nfolder = "tls"\n') if name.endswith("raftd.toml") else text
+            expected = text.replace(b"\n[tls]\n", b'\n[tls]\ndir = "tls"\n') if name.endswith("raftd.toml") else text
             self.assertEqual(after[name], expected, name)
         self.assertIn("TLS is already set up", self.run_("tls", "init").stderr)
         self.assertEqual(self.files(), after)
@@ -117,10 +117,10 @@ class Certificates(unittest.TestCase):
         changed = {name for name, text in self.files().items() if text != before[name]}
         renewed = {"n2/tls/member.pem", "n2/tls/gate.pem"}
         self.assertEqual(changed, renewed, "the key must not change, so that it always matches the certificate")
-        self.assertEqual({name for name, item in self.shown().items() if item["ends_soon"]}, renewed)
+        self.assertEqual({name for name, item in self.shown().items() if item["expires_soon"]}, renewed)
         self.assertIn("hint: raftctl tls renew", self.run_("tls", "show").stderr)
         self.run_("tls", "renew")
-        self.assertFalse(any(item["ends_soon"] for item in self.shown().values()))
+        self.assertFalse(any(item["expires_soon"] for item in self.shown().values()))
         self.assertEqual(self.files()["tls/authority/members-ca.pem"], before["tls/authority/members-ca.pem"])
 
     def test_renew_into_serves_remote_member(self):
@@ -240,7 +240,7 @@ class Reloading(unittest.TestCase):
             cluster.configure("n1", "limits", tails_max=0)
             seen = len(log.read_text())
             cluster.signal("n1", signal.SIGHUP)
-            until(lambda: "taken=certificate" in log.read_text()[seen:], "the certificate reload")
+            until(lambda: "applied=certificate" in log.read_text()[seen:], "the certificate reload")
 
 
 class Joining(unittest.TestCase):

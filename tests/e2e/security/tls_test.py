@@ -131,7 +131,7 @@ class TlsCluster(unittest.TestCase):
         self.cluster.run("tls", "renew")
         self.assertNotEqual(serial(), before)
         def reloaded():
-            return re.findall(r" reloaded taken=(\S+) ", (self.cluster.dir / "n2" / "raftd.log").read_text())
+            return re.findall(r" reloaded applied=(\S+) ", (self.cluster.dir / "n2" / "raftd.log").read_text())
         seen = len(reloaded())
         for name in self.cluster.names:
             self.cluster.signal(name, signal.SIGHUP)
@@ -188,13 +188,13 @@ class TlsCluster(unittest.TestCase):
         for words, raised in ((["--days", "20"], True), ([], False)):
             self.cluster.run("tls", "renew", "n2", *words)
             self.cluster.signal("n2", signal.SIGHUP)
-            until(lambda: ("certificate_ends_soon" in alarms()) == raised, f"the alarm: {raised}")
+            until(lambda: ("certificate_expiring" in alarms()) == raised, f"the alarm: {raised}")
 
     def test_an_expiring_client_certificate_raises_alarm(self):
         """The client's operator may never see a warning, and the client fails abruptly at expiry."""
         def alarms():
             return {alarm for item in self.cluster.status().get("members", []) for alarm in item["alarms"]}
-        named = "client_certificate_ends client=ingest"
+        named = "client_certificate_expiring client=ingest"
         for days, raised in ((20, True), (60, False)):
             directory = self.cluster.work / f"ingest-{days}"
             self.cluster.run("tls", "client", "ingest", "--permissions", "append", "--days", days, "--into", directory)

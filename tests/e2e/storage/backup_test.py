@@ -169,7 +169,7 @@ class Backup(unittest.TestCase):
             self.assertTrue(archive.stem.endswith(hashlib.sha256(content).hexdigest()[:32]), archive)
         for command in ("inspect", "verify"):
             inspected = json.loads(cluster.run("snapshot", command, file, "-o", "json").stdout)
-            self.assertTrue(inspected["good"])
+            self.assertTrue(inspected["ok"])
             self.assertEqual(len(inspected["files"]), 1 + len(archives))
         out = subprocess.run(["raftctl", "snapshot", "save", "-", "-q"], cwd=cluster.dir, env=ENVIRONMENT,
                              capture_output=True, check=True).stdout

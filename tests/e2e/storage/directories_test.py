@@ -167,7 +167,7 @@ class Directories(unittest.TestCase):
                     stderr=file) as member:
                 try:
                     until(lambda: member.poll() is not None or cluster.leader(), "the start")
-                    for event in ("log_file_failed", "admin_socket_failed", "wal_damage_survived"):
+                    for event in ("log_file_failed", "admin_socket_failed", "wal_corruption_tolerated"):
                         self.assertIn(event, output.read_text())
                     cluster.run("append", "one")
                     cluster.run("snapshot", "save", cluster.work / "saved.tar")

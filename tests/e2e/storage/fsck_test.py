@@ -58,19 +58,19 @@ class Fsck(unittest.TestCase):
         (self.data / "notes.txt").write_text("mine")
 
         found = self.fsck("n1", check=8)
-        by_file = {find["file"]: find for find in found["finds"]}
-        self.assertEqual(by_file[f"wal/{segment.name}"]["weight"], "repairable")
+        by_file = {find["file"]: find for find in found["findings"]}
+        self.assertEqual(by_file[f"wal/{segment.name}"]["severity"], "repairable")
         self.assertEqual(by_file[f"wal/{segment.name}"]["offset"], seal[5])
-        self.assertEqual(by_file["state"]["weight"], "repairable")
+        self.assertEqual(by_file["state"]["severity"], "repairable")
         for name in ("boots.tmp", "snapshot/archive.tmp", "notes.txt"):
-            self.assertEqual(by_file[name]["weight"], "leftover")
-        self.assertEqual((found["good"], found["damages"], found["repaired"]), (False, 2, 0))
+            self.assertEqual(by_file[name]["severity"], "leftover")
+        self.assertEqual((found["ok"], found["corruptions"], found["repaired"]), (False, 2, 0))
 
         lines = self.cluster.run("fsck", "n1", "--repair", "-o", "jsonl").stdout.splitlines()
-        self.assertEqual([json.loads(line)["kind"] for line in lines], ["find"] * 5 + ["directory"])
+        self.assertEqual([json.loads(line)["kind"] for line in lines], ["finding"] * 5 + ["directory"])
         summary = json.loads(lines[-1])["directory"]
-        self.assertEqual((summary["good"], summary["damages"], summary["repaired"]), (True, 0, 4))
-        self.assertEqual([find["file"] for find in self.fsck("n1")["finds"]], ["notes.txt"])
+        self.assertEqual((summary["ok"], summary["corruptions"], summary["repaired"]), (True, 0, 4))
+        self.assertEqual([find["file"] for find in self.fsck("n1")["findings"]], ["notes.txt"])
         self.assertTrue((self.data / "notes.txt").exists())
         self.cluster.run("start")
         self.cluster.run("wait", "healthy")
@@ -100,7 +100,7 @@ class Fsck(unittest.TestCase):
         flip(self.data / "identity.toml", 150)
         found = self.fsck("n1", "--repair", check=8)
         self.assertEqual(found["repaired"], 0)
-        self.assertIn("identity.toml", [find["file"] for find in found["finds"]])
+        self.assertIn("identity.toml", [find["file"] for find in found["findings"]])
         self.assertTrue((self.data / "boots.tmp").exists())
         others = self.cluster.run("fsck", "n2", "n3").stdout
         self.assertEqual(others.count("result    good"), 2)

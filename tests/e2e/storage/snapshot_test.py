@@ -22,7 +22,7 @@ def member(cluster, name):
 class Snapshot(unittest.TestCase):
     def expect_good(self, cluster):
         verified = json.loads(cluster.run("snapshot", "verify", "-o", "json").stdout)
-        self.assertTrue(verified["good"], verified)
+        self.assertTrue(verified["ok"], verified)
         self.assertGreaterEqual(len(verified["files"]), len(cluster.names))
         # The zstd tool can decompress each archive, and the content matches the hash in the file name.
         for file in archives(cluster, cluster.names[0]):

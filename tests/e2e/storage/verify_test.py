@@ -33,7 +33,7 @@ class Verify(unittest.TestCase):
                     found = verify(cluster, "--deep", code=10)
                     self.assertFalse(found["identical"])
                     self.assertEqual(found["differences"], [])
-                    self.assertEqual({n["member"] for n in found["not_compared"] if n["what"] != "state"}, {victim})
+                    self.assertEqual({n["member"] for n in found["not_compared"] if n["subject"] != "state"}, {victim})
                     cluster.run("start", victim, "--wait", "none")
                     while not cluster.status().get("state") == "healthy":
                         self.assertEqual(cluster.run("verify", "-o", "json", check=False).returncode % 10, 0)
@@ -61,14 +61,14 @@ class Verify(unittest.TestCase):
             by_file = {d["file"]: d for d in found["differences"]}
             self.assertEqual(set(by_file), {f"snapshot/{archive.name}", f"wal/{segment.name}"}, found)
             in_archive, in_segment = by_file[f"snapshot/{archive.name}"], by_file[f"wal/{segment.name}"]
-            self.assertEqual((in_archive["kind"], in_archive["member"]), ("damage", "n2"))
+            self.assertEqual((in_archive["kind"], in_archive["member"]), ("corruption", "n2"))
             first, last = map(int, archive.name.split("-")[:2])
             self.assertTrue(first <= in_archive["index"] <= last, found)
             self.assertEqual(in_segment["member"], "n3")
             self.assertGreater(in_segment["index"], 0)
             self.assertGreater(in_segment["lsn"], 1500)
             self.assertEqual({m["name"]: m["alarms"] for m in cluster.status()["members"]}["n1"], [])
-            self.assertIn("verify_damage", cluster.run("events").stdout)
+            self.assertIn("verify_corruption", cluster.run("events").stdout)
             # A member that finds corruption repairs it from the other members.
             for file in (f"wal/{segment.name}", f"snapshot/{archive.name}"):
                 until(lambda file=file: f"repaired file={file}" in cluster.run("events").stdout, f"repair of {file}")

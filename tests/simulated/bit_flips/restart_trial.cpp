@@ -167,7 +167,7 @@ bool RestartTrial::is_settled() const {
     const daemon::Node& node = *members_[kVictim].node;
     if (node.has_holes() || node.core().leader() == NodeId{} || node.core().commit() < original_.last) return false;
     const std::string dump = node.dump();
-    return dump.find("alarm=damaged") == std::string::npos && dump.find("scrub_passes=0\n") == std::string::npos;
+    return dump.find("alarm=corrupt") == std::string::npos && dump.find("scrub_passes=0\n") == std::string::npos;
 }
 
 void RestartTrial::compare_with_original(const DiskContent& after) const {

@@ -70,7 +70,7 @@ struct BitRotFixture : SimFixture {
         expect_states_equal();
         expect_full_reads();
         for (uint32_t i = 1; i <= cluster.count(); ++i) {
-            EXPECT_FALSE(has_alarm(i, "damaged")) << i;
+            EXPECT_FALSE(has_alarm(i, "corrupt")) << i;
             stop(i);
             cluster.start(i);
             ASSERT_TRUE(cluster.is_up(i));

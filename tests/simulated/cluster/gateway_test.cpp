@@ -191,7 +191,7 @@ TEST(SimGateway, ResponsesMatchCommittedRecords) {
         for (const GatewayUpload& upload : uploads)
             EXPECT_EQ(committed[upload.name], upload.claimed) << "seed " << seed << ": " << upload.response.body;
     }
-    for (const char* result : {"200", "412", "422", "424", "503", "committed", "partial", "never"})
+    for (const char* result : {"200", "412", "422", "424", "503", "committed", "partial", "aborted"})
         EXPECT_GT(outcomes[result], 0) << "no upload had the result " << result;
 }
 

@@ -38,7 +38,7 @@ TEST(SimRepair, RepairsFollowerLogUnderLoad) {
     world.cluster.start(member);
     ASSERT_TRUE(world.cluster.is_up(member));
     EXPECT_TRUE(world.cluster.node(member)->has_holes());
-    EXPECT_TRUE(world.has_alarm(member, "damaged wal/"));
+    EXPECT_TRUE(world.has_alarm(member, "corrupt wal/"));
     const uint64_t before = world.cluster.checker().committed();
     world.run_until([&] { return world.is_intact(member); });
     EXPECT_EQ(world.cluster.node(member)->repair_counts().holes, 3u);
@@ -137,7 +137,7 @@ TEST(SimRepair, RepairsLogArchivesAndStateOfTwoMembersUnderLoad) {
         for (uint32_t member : members)
             world.run_until([&] {
                 const daemon::Node::RepairCounts repaired = world.cluster.node(member)->repair_counts();
-                return repaired.holes == 1 && repaired.files != 0 && !world.has_alarm(member, "damaged");
+                return repaired.holes == 1 && repaired.files != 0 && !world.has_alarm(member, "corrupt");
             });
         world.run_until([&] { return world.leader() != 0 && world.cluster.checker().committed() > before; });
         world.expect_all_intact();
@@ -346,13 +346,13 @@ TEST(SimRepair, WaitsForDiskSpace) {
     disk.set_free_bytes(160u << 10);
     world.cluster.start(member);
     world.run_until([&] { return world.cluster.is_up(member) && world.cluster.node(member)->has_holes(); });
-    world.run_until([&] { return world.has_alarm(member, "repair_waits"); });
+    world.run_until([&] { return world.has_alarm(member, "repair_blocked"); });
     world.run_for(seconds(3));
     EXPECT_EQ(repair_calls, 0u);
     EXPECT_TRUE(world.cluster.node(member)->has_holes());
     disk.set_capacity(UINT64_MAX);
     world.run_until([&] { return world.is_intact(member); });
-    EXPECT_FALSE(world.has_alarm(member, "repair_waits"));
+    EXPECT_FALSE(world.has_alarm(member, "repair_blocked"));
     EXPECT_GT(repair_calls, 0u);
     world.expect_all_intact();
 }

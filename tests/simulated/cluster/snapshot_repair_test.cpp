@@ -93,8 +93,8 @@ TEST(SimRepair, UnrepairableFileDoesNotBlockOtherRepairs) {
     world.run_for(seconds(20));
     EXPECT_EQ(world.cluster.node(member)->repair_counts().files, 1u);
     for (uint32_t i = 1; i <= 3; ++i) EXPECT_TRUE(world.cluster.is_up(i));
-    EXPECT_TRUE(world.has_alarm(member, "damaged snapshot/" + archives[1].name()));
-    EXPECT_FALSE(world.has_alarm(member, "damaged snapshot/" + archives[3].name()));
+    EXPECT_TRUE(world.has_alarm(member, "corrupt snapshot/" + archives[1].name()));
+    EXPECT_FALSE(world.has_alarm(member, "corrupt snapshot/" + archives[3].name()));
 }
 
 // The source detects the corruption while it sends the snapshot.
@@ -210,7 +210,7 @@ TEST_F(LostArchive, IsNotAssumedAfterTransientOpenError) {
     EXPECT_EQ(chain_status_in(1), pb::Chain::UNREADABLE);
     disk.fault_hook = nullptr;
     EXPECT_EQ(chain_status_in(1), pb::Chain::AVAILABLE);
-    EXPECT_FALSE(world.has_alarm(member, "damaged"));
+    EXPECT_FALSE(world.has_alarm(member, "corrupt"));
 }
 
 }  // namespace

@@ -97,11 +97,11 @@ TEST_F(SimVerify, ReportsBitFlipInArchive) {
     EXPECT_EQ(report.corruptions(0).file(), "snapshot/" + name);
     EXPECT_GE(report.corruptions(0).first(), raw(cluster.node(member)->snapshot()->archives.at(2).first()));
     EXPECT_LE(report.corruptions(0).first(), raw(cluster.node(member)->snapshot()->archives.at(2).last()));
-    EXPECT_FALSE(has_alarm(leader(), "damaged"));
+    EXPECT_FALSE(has_alarm(leader(), "corrupt"));
     // The archive is repaired from another member.
     run_until([&] { return cluster.node(member)->repair_counts().files == 1; });
     EXPECT_EQ(verify_to_end(member, 6).corruptions_size(), 0);
-    EXPECT_FALSE(has_alarm(member, "damaged"));
+    EXPECT_FALSE(has_alarm(member, "corrupt"));
 }
 
 TEST_F(SimVerify, ReportsBitFlipInSegmentAndContinues) {
@@ -122,7 +122,7 @@ TEST_F(SimVerify, ReportsBitFlipInSegmentAndContinues) {
     EXPECT_GT(report.entries(), report.entries_total() / 2);
     // Detecting the corruption also triggers a repair.
     run_until([&] { return cluster.node(member)->repair_counts().holes == 1; });
-    EXPECT_FALSE(has_alarm(member, "damaged wal/" + victim));
+    EXPECT_FALSE(has_alarm(member, "corrupt wal/" + victim));
     EXPECT_EQ(verify_to_end(member, 8).corruptions_size(), 0);
 }
 

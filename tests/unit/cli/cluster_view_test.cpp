@@ -127,7 +127,7 @@ TEST(ClusterView, IsHealthyOnlyIfAppendsAreAcceptedAndAllCanWrite) {
     using enum ClusterState;
     for (const Case& test_case : std::vector<Case>{
              {"", {{"clock_skew member=n2"}, {}, {"retention_held cursor=a"}}, healthy, "5 records"},
-             {"", {{}, {"damaged wal/1"}}, degraded, "5 records; n2 has a corrupt file"},
+             {"", {{}, {"corrupt wal/1"}}, degraded, "5 records; n2 has a corrupt file"},
              {"", {{}, {}, {"snapshot"}}, degraded, "so its log keeps growing"},
              {"disk_full",
               {{"disk_full"}, {"disk_full"}, {"disk_full"}},
@@ -555,7 +555,7 @@ TEST(RestartObstacle, TheOtherVotersMustBeAbleToCommit) {
     };
     EXPECT_EQ(obstacle("clock_skew", true), "");
     EXPECT_EQ(obstacle("clock_skew", false), "n2 has not caught up");
-    for (const char* alarm : {"log_removed", "disk_stalled", "disk_full", "damaged wal/1", "chain_mismatch"})
+    for (const char* alarm : {"log_removed", "disk_stalled", "disk_full", "corrupt wal/1", "chain_mismatch"})
         EXPECT_EQ(obstacle(alarm, true), std::string("n2 ") + find_alarm(alarm)->description);
     EXPECT_EQ(obstacle("disk_full", true, "disk_full"), "") << "appends are refused anyway";
     EXPECT_NE(obstacle("log_removed", true, "disk_full"), "");

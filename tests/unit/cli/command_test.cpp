@@ -91,10 +91,11 @@ TEST(Text, QuotesShellWords) {
 // `start` and `why` show the daemon's exit reason and hint, but never those of an earlier run.
 TEST(ExitReason, UsesOnlyTheLastRun) {
     ExitReason reason = find_exit_reason(
-        {"T info recovered member=n1", "T error start_failed why=\"no room\" hint=\"make \\\"room\\\"\" exit=20"});
+        {"T info recovered member=n1", "T error start_failed message=\"no room\" hint=\"make \\\"room\\\"\" exit=20"});
     EXPECT_EQ(reason.message, "no room (exit code 20)");
     EXPECT_EQ(reason.hint, "make \"room\"");
-    EXPECT_EQ(find_exit_reason({"T error fatal why=\"no room\" exit=20", "T info recovered member=n1"}).message, "");
+    EXPECT_EQ(find_exit_reason({"T error fatal message=\"no room\" exit=20", "T info recovered member=n1"}).message,
+              "");
     EXPECT_EQ(find_exit_reason({"T error check_failed left=1 right=2"}).message, "check_failed left=1 right=2");
     EXPECT_EQ(find_exit_reason({}).message, "");
 }
@@ -106,15 +107,16 @@ TEST(ExitReason, IsTheSameInBothLogFormats) {
             line.pop_back();
             return line;
         };
-        const std::string fatal = format("fatal why=\"no /d\xc3\xa4ta,} \\\\ \\x0a\" hint=mount exit=20");
+        const std::string fatal = format("fatal message=\"no /d\xc3\xa4ta,} \\\\ \\x0a\" hint=mount exit=20");
         EXPECT_EQ(find_exit_reason({fatal}).message, "no /d\xc3\xa4ta,} \\ \\x0a (exit code 20)");
         EXPECT_EQ(find_exit_reason({fatal}).hint, "mount");
         EXPECT_EQ(find_exit_reason({fatal, format("recovered member=n1")}).message, "");
-        EXPECT_EQ(find_exit_reason({format("reload_failed why=\"a fatal typo\"")}).message, "");
+        EXPECT_EQ(find_exit_reason({format("fatal why=\"from 0.2.0\"")}).message, "from 0.2.0");
+        EXPECT_EQ(find_exit_reason({format("reload_failed message=\"a fatal typo\"")}).message, "");
         EXPECT_EQ(find_exit_reason({format("check_failed right=2 level=1")}).message, "check_failed right=2 level=1");
-        const std::string refused = format("refused_by_peer why=\"another cluster\"");
+        const std::string refused = format("refused_by_peer message=\"another cluster\"");
         EXPECT_EQ(find_peer_refusal({refused}).message, "another cluster");
-        EXPECT_EQ(find_peer_refusal({refused, format("peer_linked peer=n2")}).message, "");
+        EXPECT_EQ(find_peer_refusal({refused, format("peer_connected peer=n2")}).message, "");
     }
 }
 

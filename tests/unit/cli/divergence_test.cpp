@@ -143,7 +143,7 @@ TEST(Divergence, ReportsDisjointAndCorruptLogs) {
     FakeMemberLogs corrupt_logs{{{"n1", {0, 900}}, {"n2", {0, 900, 300, {450}}}, {"n3", {0, 900}}}};
     const Comparison corruption = corrupt_logs.compare();
     ASSERT_EQ(corruption.differences.size(), 1u);
-    EXPECT_STREQ(corruption.differences.front().kind, "damage");
+    EXPECT_STREQ(corruption.differences.front().kind, "corruption");
     EXPECT_EQ(corruption.differences.front().member, "n2");
     EXPECT_EQ(corruption.differences.front().file, "wal/4");
 }

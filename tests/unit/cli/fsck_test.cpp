@@ -156,39 +156,39 @@ TEST(Fsck, ReportsEachCorruptionWithFileAndOffset) {
     };
     const std::string segment = first_segment();
     const std::vector<Case> cases = {
-        {"identity", flip("identity.toml", 100), "damaged identity identity.toml 0"},
+        {"identity", flip("identity.toml", 100), "corrupt identity identity.toml 0"},
         {"one copy of the boot state", flip("boots", 24), "repairable boots boots"},
         {"both copies",
          [&](FsckMember& m) {
              flip("boots", 24)(m);
              flip("boots", (16 << 10) + 24)(m);
          },
-         "damaged boots boots 0"},
+         "corrupt boots boots 0"},
         {"CURRENT", flip("snapshot/CURRENT", 20), "repairable snapshot snapshot/CURRENT"},
         {"two bytes of CURRENT",
          [&](FsckMember& m) { flip("snapshot/CURRENT", 20)(m), flip("snapshot/CURRENT", 21)(m); },
-         "damaged snapshot snapshot/"},
-        {"segment header", flip(segment, 20), "damaged log " + segment + " 0"},
+         "corrupt snapshot snapshot/"},
+        {"segment header", flip(segment, 20), "corrupt log " + segment + " 0"},
         {"seal", flip(segment, wal::kSealOffset + 9), "repairable log " + segment + " 4096"},
-        {"group header", flip(segment, wal::kFirstGroupOffset + 20), "damaged log " + segment + " 8192"},
+        {"group header", flip(segment, wal::kFirstGroupOffset + 20), "corrupt log " + segment + " 8192"},
         {"entry", flip(segment, wal::kFirstGroupOffset + wal::kGroupHeaderBytes + 10),
-         "damaged log " + segment + " 8320"},
-        {"archive", [&](FsckMember& m) { flip(m.find_file("snapshot", "1-"), 30)(m); }, "damaged snapshot snapshot/1-"},
+         "corrupt log " + segment + " 8320"},
+        {"archive", [&](FsckMember& m) { flip(m.find_file("snapshot", "1-"), 30)(m); }, "corrupt snapshot snapshot/1-"},
         {"archive missing",
          [](FsckMember& m) {
              m.storage.remove(m.path(m.find_file("snapshot", "1-")));
              m.storage.sync_dir(m.path("snapshot"));
          },
-         "damaged snapshot snapshot/1-"},
+         "corrupt snapshot snapshot/1-"},
         {"state file", [&](FsckMember& m) { flip(m.find_file("snapshot", "state-"), 70)(m); },
-         "damaged snapshot snapshot/state-"},
-        {"manifest", [&](FsckMember& m) { flip(m.find_file("snapshot", "manifest-", 1), 70)(m); }, "damaged snapshot "},
+         "corrupt snapshot snapshot/state-"},
+        {"manifest", [&](FsckMember& m) { flip(m.find_file("snapshot", "manifest-", 1), 70)(m); }, "corrupt snapshot "},
         {"store", [](FsckMember& m) { m.store.open_error = error(Errc::damaged, "state: checksum mismatch"); },
          "repairable state state"},
         {"store ahead of the log", [](FsckMember& m) { m.store.content.last_marker->applied.index = m.last.index + 1; },
-         "damaged log wal"},
+         "corrupt log wal"},
         {"store of another history", [](FsckMember& m) { m.store.content.last_marker->applied.chain ^= 1; },
-         "damaged log wal"},
+         "corrupt log wal"},
         {"store of another member", [](FsckMember& m) { m.store.content.last_marker->incarnation.low ^= 1; },
          "repairable state state"},
         {"store that cannot be opened",

@@ -154,9 +154,9 @@ TEST(Incident, BackwardClockJumpDoesNotStretchTimeline) {
 TEST(Incident, IgnoresBriefLinkLoss) {
     const Timeline timeline =
         make_timeline(cluster_with_members_up(3),
-                      after_startup({"1000 n2 peer_lost peer=n3 id=3", "1100 n2 peer_linked peer=n3 id=3",
+                      after_startup({"1000 n2 peer_lost peer=n3 id=3", "1100 n2 peer_connected peer=n3 id=3",
                                      "2000 n2 peer_lost peer=n3 id=3", "2000 n3 peer_lost peer=n2 id=2",
-                                     "4500 n3 peer_linked peer=n2 id=2", "4500 n2 peer_linked peer=n3 id=3"}));
+                                     "4500 n3 peer_connected peer=n2 id=2", "4500 n2 peer_connected peer=n3 id=3"}));
     EXPECT_EQ(timeline_summary(timeline, 200), "2000: n2 and n3 lose their connection\n");
     ASSERT_EQ(timeline.faults.size(), 1u);
     EXPECT_EQ(timeline.faults[0].until - timeline.faults[0].from, milliseconds(2500));
@@ -181,15 +181,15 @@ TEST(Incident, AssumesCurrentLeaderWithoutElectionEvents) {
 }
 
 TEST(EventEntry, ParsesTextAndJsonIdentically) {
-    const std::string text = "2027-01-15T08:00:00.250Z warn peer_refused peer=2 why=\"says \\\"n1\\\"\"";
+    const std::string text = "2027-01-15T08:00:00.250Z warn peer_refused peer=2 message=\"says \\\"n1\\\"\"";
     const std::string json =
-        R"({"time":"2027-01-15T08:00:00.250Z","level":"warn","event":"peer_refused","peer":2,"why":"says \"n1\""})";
+        R"({"time":"2027-01-15T08:00:00.250Z","level":"warn","event":"peer_refused","peer":2,"message":"says \"n1\""})";
     for (const std::string& line : {text, json}) {
         const auto event = parse_event_entry("n3", line);
         ASSERT_TRUE(event) << line;
         EXPECT_EQ(event->time_ms, kEightOClockMs + 250);
         EXPECT_EQ(event->member, "n3");
-        EXPECT_EQ(event->line, "peer_refused peer=2 why=\"says \\\"n1\\\"\"");
+        EXPECT_EQ(event->line, "peer_refused peer=2 message=\"says \\\"n1\\\"\"");
     }
     for (const char* line : {"", "{", "{}", "Segmentation fault", "2027-01-15T08:00:00.250Z"})
         EXPECT_FALSE(parse_event_entry("n3", line)) << line;
@@ -233,14 +233,14 @@ TEST_F(MemberHistoryTest, ReadsMessagesFromBlackBox) {
     box.record_step(core, {Instant{} + seconds(502), raft::ev::Tick{}});
     write("blackbox-1800000009.bin", as_text(box.bytes()));
     write("blackbox-1800000001.bin", "of another build");
-    write("raftd.log", "2027-01-15T08:00:08.900Z error check_failed what=\"x\"\n");
+    write("raftd.log", "2027-01-15T08:00:08.900Z error check_failed message=\"x\"\n");
     const MemberHistory history = read_member_history(member, nullptr);
     EXPECT_EQ(history.unreadable_black_boxes, 1u);
     ASSERT_EQ(history.messages.size(), 1u);
     EXPECT_EQ(history.messages[0].time_us, (kEightOClockMs + 6900) * 1000);
 
     const Timeline timeline =
-        build_incident(cluster_with_members_up(3), parse_test_events({"0 n1 peer_linked peer=n2 id=2"}),
+        build_incident(cluster_with_members_up(3), parse_test_events({"0 n1 peer_connected peer=n2 id=2"}),
                        history.messages, kEightOClockMs + 10'000)
             .timeline;
     ASSERT_EQ(timeline.messages.size(), 1u);

@@ -158,7 +158,7 @@ const StringSetting kTlsDirSetting{"tls", "dir", "tls"};
 
 TEST(NodeFileEdit, AddsSettingToItsSection) {
     const std::string edited = *edit_node_toml(kMemberFile, kTlsDirSetting);
-    EXPECT_EQ(edited, replace_first(kMemberFile, "[tls]\n", "[tls]\nfolder = \"tls\"\n"));
+    EXPECT_EQ(edited, replace_first(kMemberFile, "[tls]\n", "[tls]\ndir = \"tls\"\n"));
     EXPECT_EQ(*edit_node_toml(edited, kTlsDirSetting), edited);
 }
 
@@ -168,8 +168,7 @@ TEST(NodeFileEdit, RewritesAValueInPlace) {
 }
 
 TEST(NodeFileEdit, AddsMissingSection) {
-    const std::string without_section = replace_first(kMemberFile, "[tls]\n", ""),
-                      section = "\n[tls]\nfolder = \"tls\"\n";
+    const std::string without_section = replace_first(kMemberFile, "[tls]\n", ""), section = "\n[tls]\ndir = \"tls\"\n";
     EXPECT_EQ(*edit_node_toml(without_section, kTlsDirSetting), without_section + section);
     const std::string ends_with_section = replace_first(kMemberFile, "\n[logging]\nlevel = \"debug\"\n", "[logging]");
     EXPECT_EQ(*edit_node_toml(ends_with_section, {"logging", "level", "warn"}),

@@ -131,7 +131,7 @@ TEST_F(AutoTrimTest, ExceededHoldLogsEvent) {
     set_retention(2);
     harness.append_records(30, std::string(1000, 'a'));
     ASSERT_TRUE(harness.run_until([&] { return harness.node().state().first_lsn() > Lsn{1}; }));
-    EXPECT_EQ(harness.count_events("hold_over cursor=reader"), 1);
+    EXPECT_EQ(harness.count_events("hold_expired cursor=reader"), 1);
 }
 
 // Otherwise one trim could write 10,000 lines in one turn.
@@ -143,8 +143,8 @@ TEST_F(AutoTrimTest, ManyExceededHoldsAreSummarized) {
     harness.append_records(2);
     set_retention(1);
     ASSERT_TRUE(harness.run_until([&] { return harness.node().state().first_lsn() > Lsn{1}; }));
-    EXPECT_EQ(harness.count_events("hold_over cursor="), 32);
-    EXPECT_EQ(harness.count_events("hold_over others=8"), 1);
+    EXPECT_EQ(harness.count_events("hold_expired cursor="), 32);
+    EXPECT_EQ(harness.count_events("hold_expired others=8"), 1);
 }
 
 // Otherwise the leader would create a new archive every second.

@@ -27,7 +27,7 @@ struct ClientConnectionsTest : RequestFixture, testing::Test {
     }
     /// Returns the clients that have a certificate expiry alarm, each followed by a space.
     std::string expiring_clients() {
-        const std::string prefix = "client_certificate_ends client=";
+        const std::string prefix = "client_certificate_expiring client=";
         const pb::Status response = status();
         std::string names;
         for (const std::string& alarm : response.alarms())

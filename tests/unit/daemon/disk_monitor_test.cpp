@@ -206,7 +206,7 @@ struct DiskMonitorTest : testing::Test {
 
 TEST_F(DiskMonitorTest, ShortStallsLogNoEvents) {
     for (int64_t ms : {1, 10, 100, 200}) hang_for(milliseconds(ms));
-    for (const char* kind : {"disk_slow", "disk_stalled", "disk_moves_again"}) EXPECT_FALSE(event_ms(kind)) << kind;
+    for (const char* kind : {"disk_slow", "disk_stalled", "disk_recovered"}) EXPECT_FALSE(event_ms(kind)) << kind;
     EXPECT_GE(status().sync_max_ms(), 200);
     EXPECT_LT(status().sync_max_ms(), 260);
     EXPECT_GE(status().sync_p99_ms(), 100) << "there are few samples, and the histogram must not saturate at 57 ms";
@@ -256,14 +256,14 @@ TEST_F(DiskMonitorTest, ReportsStartAndDurationOfStall) {
     ASSERT_TRUE(event_ms("disk_stalled"));
     EXPECT_GE(*event_ms("disk_stalled"), 1000u);
     EXPECT_LT(*event_ms("disk_stalled"), 1100u);
-    EXPECT_FALSE(event_ms("disk_moves_again"));
+    EXPECT_FALSE(event_ms("disk_recovered"));
     EXPECT_GE(status().unsynced_ms(), 10'000u);
     ASSERT_EQ(status().alarms_size(), 1);
     EXPECT_EQ(status().alarms(0), "disk_stalled");
     harness.run_for(seconds(25));
-    ASSERT_TRUE(event_ms("disk_moves_again"));
-    EXPECT_GE(*event_ms("disk_moves_again"), 30'000u);
-    EXPECT_LT(*event_ms("disk_moves_again"), 30'200u);
+    ASSERT_TRUE(event_ms("disk_recovered"));
+    EXPECT_GE(*event_ms("disk_recovered"), 30'000u);
+    EXPECT_LT(*event_ms("disk_recovered"), 30'200u);
     EXPECT_EQ(status().alarms_size(), 0);
     EXPECT_GE(status().sync_max_ms(), 30'000);
 }

@@ -59,8 +59,8 @@ TEST(Events, TruncatesLongLineAtCharacterBoundary) {
     for (size_t shift = 0; shift < 4; ++shift) {
         std::string reason(shift, 'x');
         while (reason.size() < 5000) reason += "\xf0\x9f\x8c\xb2";  // 4 bytes per character
-        LogLine(events, LogLevel::warn, "peer_refused")("why", reason);
-        EXPECT_EQ(sink.lines.back().size(), std::string("peer_refused why=").size() + reason.size());
+        LogLine(events, LogLevel::warn, "peer_refused")("message", reason);
+        EXPECT_EQ(sink.lines.back().size(), std::string("peer_refused message=").size() + reason.size());
         std::string line = events.since(shift, 1).front().line;
         EXPECT_LE(line.size(), EventLog::kLineBytesMax);
         EXPECT_GT(line.size(), EventLog::kLineBytesMax - 8);
@@ -69,7 +69,7 @@ TEST(Events, TruncatesLongLineAtCharacterBoundary) {
         EXPECT_TRUE(line.ends_with("\xf0\x9f\x8c\xb2"));
     }
     // Invalid UTF-8 is also truncated.
-    LogLine(events, LogLevel::warn, "peer_refused")("why", std::string(5000, '\x80'));
+    LogLine(events, LogLevel::warn, "peer_refused")("message", std::string(5000, '\x80'));
     EXPECT_LE(events.since(4, 1).front().line.size(), EventLog::kLineBytesMax);
 }
 

@@ -87,7 +87,7 @@ void expect_no_hole(FakeSources& sources) {
     ASSERT_TRUE(sources.run_until([&] { return !sources.node().has_holes(); }));
     sources.run_for(milliseconds(200));
     ASSERT_FALSE(sources.harness.exit_status()) << sources.harness.exit_status()->message;
-    EXPECT_FALSE(sources.has_alarm("repair_waits"));
+    EXPECT_FALSE(sources.has_alarm("repair_blocked"));
     const LogPoint end = sources.node().log_end();
     sources.start();
     EXPECT_FALSE(sources.node().has_holes());
@@ -335,7 +335,7 @@ TEST(HoleRepair, ClearsDiskSpaceAlarmWhenHoleIsTruncated) {
     FakeSources sources;
     sources.edit_reply = [&](HoleReply&) { sources.harness.storage.set_free_bytes(600u << 10); };
     start_with_hole(sources);
-    ASSERT_TRUE(sources.run_until([&] { return sources.has_alarm("repair_waits"); }));
+    ASSERT_TRUE(sources.run_until([&] { return sources.has_alarm("repair_blocked"); }));
     sources.replace_after(sources.reference.end(0) + 1);
     expect_no_hole(sources);
 }

@@ -76,10 +76,10 @@ TEST_F(LogReaderArchiveTest, LimitsRecordedCorruptEntries) {
     for (uint64_t index = 100; index < 164; ++index) reader->corrupt_entries().insert(Index{index});
     ASSERT_TRUE(rig.storage.flip_bit(rig.wal->path_of_entry(end.index), wal::kFirstGroupOffset + 40, 1));
     EXPECT_EQ(read({By::index, 6, 1, end.index}).code, wal::ReadCode::corrupt);
-    EXPECT_FALSE(has_logged("log_damaged"));
+    EXPECT_FALSE(has_logged("log_corrupt"));
     reader->corrupt_entries().clear();
     read({By::index, 6, 1, end.index});
-    EXPECT_TRUE(has_logged("log_damaged"));
+    EXPECT_TRUE(has_logged("log_corrupt"));
 }
 
 // The log point before entry 1 also has timestamp 0, but it is not an entry.

@@ -63,9 +63,9 @@ TEST(NodeProcess, ExpiringAndExpiredCertificatesRaiseDifferentAlarms) {
     ObservedHarness harness;
     harness.options.certificates_expiry_s = kWallStartMs / 1000 + 60;
     harness.start();
-    EXPECT_TRUE(harness.has_alarm("certificate_ends_soon"));
+    EXPECT_TRUE(harness.has_alarm("certificate_expiring"));
     harness.clock.wall_offset_ms = 61'000;
-    EXPECT_TRUE(harness.has_alarm("certificate_ended"));
+    EXPECT_TRUE(harness.has_alarm("certificate_expired"));
 }
 
 // The black box is read only after a failed check, so no other test would notice if it were empty.

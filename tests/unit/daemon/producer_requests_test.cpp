@@ -191,10 +191,10 @@ TEST_F(ProducerRequestsTest, EvictedProducerResumesByName) {
     append(returned, 3);
     // Only one evicted name is kept. Evicting `job` displaces `other`.
     append(open_after_idle("third"), 1);
-    EXPECT_TRUE(rpc_ok(query_request("other", 0, 0)).unsure());
-    EXPECT_TRUE(open_after_idle("other").unsure()) << "its earlier appends are forgotten";
+    EXPECT_TRUE(rpc_ok(query_request("other", 0, 0)).uncertain());
+    EXPECT_TRUE(open_after_idle("other").uncertain()) << "its earlier appends are forgotten";
     append(rpc_ok(open_request("other")), 1);
-    EXPECT_FALSE(rpc_ok(open_request("other")).unsure()) << "its history is known after a new append";
+    EXPECT_FALSE(rpc_ok(open_request("other")).uncertain()) << "its history is known after a new append";
 }
 
 // A client that keeps registering producers must not lock out other clients.

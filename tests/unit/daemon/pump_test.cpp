@@ -123,7 +123,7 @@ TEST_F(LeaderPumpTest, OffersSnapshotWhenFetchedEntriesAreCompacted) {
     EXPECT_TRUE(harness.run_until(
         [&] { return ObservedHarness::has_received(harness.peer(3), proto::FrameType::install_snapshot); }));
     EXPECT_EQ(follower_last, Index{});
-    EXPECT_FALSE(harness.has_alarm("damaged"));
+    EXPECT_FALSE(harness.has_alarm("corrupt"));
 }
 
 // Another leader may have replaced the entries, which would then be sent with the old term.
@@ -301,9 +301,9 @@ TEST_F(SnapshotPumpTest, InstallClearsCorruptSegmentAlarm) {
     harness.before_opening(
         ".wal", [] {}, EIO);
     harness.send_request(verify);
-    ASSERT_TRUE(harness.run_until([&] { return harness.has_alarm("damaged wal/"); }));
+    ASSERT_TRUE(harness.run_until([&] { return harness.has_alarm("corrupt wal/"); }));
     install();
-    EXPECT_FALSE(harness.has_alarm("damaged"));
+    EXPECT_FALSE(harness.has_alarm("corrupt"));
 }
 
 // The snapshot would replace the only copy of the entries that this member has committed.

@@ -195,7 +195,7 @@ TEST(RetentionState, DistinguishesUploadsByHash) {
 
 // Log lines use these names for the limit that caused a trim.
 TEST(RetentionState, TrimReasonsHaveStableNames) {
-    EXPECT_STREQ(text_of(TrimReason::asked), "asked");
+    EXPECT_STREQ(text_of(TrimReason::requested), "requested");
     EXPECT_STREQ(text_of(TrimReason::bytes), "bytes");
     EXPECT_STREQ(text_of(TrimReason::age), "age");
     EXPECT_STREQ(text_of(TrimReason::records), "records");

@@ -102,7 +102,7 @@ TEST(Scrubber, ReportsCorrectFileWhenFirstRequestedRecordIsCorrupt) {
     EXPECT_EQ(report.corruptions(0).file(), log.file_of(30));
     EXPECT_EQ(report.corruptions(0).first(), 30u);
     EXPECT_EQ(report.corruptions(0).lsn(), 30u);
-    EXPECT_FALSE(log.harness.has_alarm("damaged " + log.file_of(1)));
+    EXPECT_FALSE(log.harness.has_alarm("corrupt " + log.file_of(1)));
 }
 
 // Regression test: the segment used to be treated as compacted, so the rest of the log was skipped and the
@@ -121,7 +121,7 @@ TEST(Scrubber, ReportsMissingSegmentAsCorruption) {
         EXPECT_EQ(report.corruptions(0).file(), file);
         EXPECT_EQ(report.corruptions(0).last(), last);
         EXPECT_EQ(report.corruptions(1).first(), 38u);
-        EXPECT_TRUE(log.harness.has_alarm("damaged " + file));
+        EXPECT_TRUE(log.harness.has_alarm("corrupt " + file));
     }
 }
 

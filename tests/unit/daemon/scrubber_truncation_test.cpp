@@ -83,7 +83,7 @@ TEST(ScrubberTruncation, ReplacingCorruptEntriesClearsReportAndAlarm) {
     ASSERT_FALSE(scrub.poll().done());
     scrub.replace_after(Index{5});
     scrub.finish();
-    EXPECT_EQ(scrub.harness.node().dump().find("alarm=damaged"), std::string::npos);
+    EXPECT_EQ(scrub.harness.node().dump().find("alarm=corrupt"), std::string::npos);
 }
 
 // Otherwise the alarm would name a nonexistent file until the next scrub.
@@ -100,10 +100,10 @@ TEST(ScrubberTruncation, CompactingCorruptSegmentClearsAlarm) {
         ".wal", [] {}, EIO);
     harness.send_request(verify);
     harness.run_for(seconds(1));
-    ASSERT_TRUE(harness.has_alarm("damaged wal/"));
+    ASSERT_TRUE(harness.has_alarm("corrupt wal/"));
     harness.take_snapshot();
     harness.run_for(milliseconds(200));
-    EXPECT_FALSE(harness.has_alarm("damaged"));
+    EXPECT_FALSE(harness.has_alarm("corrupt"));
 }
 
 }  // namespace

@@ -58,7 +58,7 @@ TEST_F(ServingFilesTest, IoErrorIsNotReportedAsGoneOrCorrupt) {
                 const Reply reply = fetch_chunk(name);
                 harness.storage.fault_hook = nullptr;
                 EXPECT_EQ(code_of(reply), reply.bytes == expected ? proto::FileCode::ok : proto::FileCode::failed);
-                EXPECT_FALSE(has_alarm("damaged"));
+                EXPECT_FALSE(has_alarm("corrupt"));
             }
         }
 }
@@ -82,7 +82,7 @@ TEST_F(ServingFilesTest, ReadPastEndReturnsEmptyChunk) {
             const Reply reply = fetch_chunk(name, size + excess);
             EXPECT_EQ(code_of(reply), proto::FileCode::ok) << name;
             EXPECT_EQ(reply.bytes, "");
-            EXPECT_FALSE(has_alarm("damaged")) << name;
+            EXPECT_FALSE(has_alarm("corrupt")) << name;
         }
 }
 
@@ -133,7 +133,7 @@ TEST(SnapshotFiles, DoesNotRepairUnreferencedFiles) {
         sources.run_for(milliseconds(100));
         EXPECT_EQ(sources.replies.size(), has_snapshot ? 4u : 2u);
         EXPECT_EQ(sources.dial_count, 0);
-        EXPECT_FALSE(sources.has_alarm("damaged"));
+        EXPECT_FALSE(sources.has_alarm("corrupt"));
     }
 }
 
@@ -204,7 +204,7 @@ TEST(SnapshotFiles, TrimCanFreeFileDuringRepair) {
         sources.interceptor.release();
         sources.expect_snapshot(6);
         EXPECT_EQ(sources.leftovers(), std::vector<std::string>{});
-        EXPECT_FALSE(sources.has_alarm("damaged"));
+        EXPECT_FALSE(sources.has_alarm("corrupt"));
         EXPECT_LE(sources.dial_count, 1);
     });
 }
@@ -337,7 +337,7 @@ TEST(SnapshotFiles, StoppingMemberStartsNoRepair) {
     sources.start();
     sources.verify();
     ASSERT_TRUE(
-        sources.run_until([&] { return sources.has_alarm("damaged snapshot/") && sources.node().has_holes(); }));
+        sources.run_until([&] { return sources.has_alarm("corrupt snapshot/") && sources.node().has_holes(); }));
     sources.run_for(milliseconds(50));
     const int before = sources.dial_count;
     sources.in_one_turn([&] { sources.harness.run_for(seconds(1)), sources.harness.stop(); });

@@ -235,7 +235,7 @@ TEST_F(GatewayTest, AProducerCannotBeUsedWithoutItsKey) {
     EXPECT_EQ(post("/v1/producers?id=1&epoch=1" + key, "").status, 403);
     EXPECT_EQ(wait_for_response(http.send_request("DELETE", "/v1/producers/1?epoch=1" + key)).status, 403);
     EXPECT_EQ(get("/v1/producers/1?receipt=" + key.substr(5) + ".0.2.1").status, 403);
-    EXPECT_EQ(get("/v1/producers/1?sequence=2").value("outcome"), "open");
+    EXPECT_EQ(get("/v1/producers/1?sequence=2").value("outcome"), "pending");
     EXPECT_EQ(get("/v1/producers/1").value("epoch"), "1");
 }
 

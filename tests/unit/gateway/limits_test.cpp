@@ -330,7 +330,7 @@ TEST_F(GatewayLimits, RejectionsAreCountedAndLoggedWithARateLimit) {
     for (int i = 0; i < 50; ++i) get("/v1/records?token=secret");
     get("/nowhere");
     ASSERT_EQ(log.lines.size(), 6u);
-    EXPECT_TRUE(log.lines[0].starts_with("rejected reason=400 peer=127.0.0.1 request=\"GET /v1/records\" why="))
+    EXPECT_TRUE(log.lines[0].starts_with("rejected reason=400 peer=127.0.0.1 request=\"GET /v1/records\" message="))
         << log.lines[0];
     EXPECT_EQ(log.lines[0].find("secret"), std::string::npos);
     cluster.run_for(seconds(11));

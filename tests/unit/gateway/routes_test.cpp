@@ -45,7 +45,8 @@ TEST(Routes, ValidateParameterValues) {
     for (const char* bad : {"count=0", "count=", "count=-1", "count=99999999999999999999", "from=abc", "from=0",
                             "follow=perhaps", "max_lag=5", "max_lag=1us", "count=1&count=2", "count=%zz", "count=%4"})
         EXPECT_TRUE(describe_routing("GET", std::string("/v1/records?") + bad).starts_with("400 ")) << bad;
-    for (const char* good : {"count=1", "from=-2h", "follow=1", "follow=false", "max_lag=500ms", "", "&&", "last=5"})
+    for (const char* good :
+         {"count=1", "from=-2h", "follow=1", "follow=false", "max_lag=500ms", "", "&&", "last=5", "stale", "local"})
         EXPECT_EQ(describe_routing("GET", std::string("/v1/records?") + good), "/v1/records") << good;
     EXPECT_TRUE(describe_routing("PUT", "/v1/cursors/c").starts_with("400 missing parameter `lsn`"));
 }

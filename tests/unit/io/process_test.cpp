@@ -32,13 +32,13 @@ std::string read_whole_file(const std::string& path) {
 /// Returns the line that the log file would contain for a LogLine with these values.
 std::string format_test_line(bool json, std::string_view text, int number) {
     CapturingLog log;
-    LogLine(log, LogLevel::warn, "went_wrong")("why", text)("count", number)("fatal", false)("peer", "");
+    LogLine(log, LogLevel::warn, "went_wrong")("message", text)("count", number)("fatal", false)("peer", "");
     return format_log_line(json, 1795266000123, LogLevel::warn, log.lines.at(0));
 }
 
 TEST(LogFile, FormatsTextAndJsonLines) {
     EXPECT_EQ(format_test_line(false, "no disk", 7),
-              "2026-11-21T13:00:00.123Z warn went_wrong why=\"no disk\" count=7 fatal=false peer=\"\"\n");
+              "2026-11-21T13:00:00.123Z warn went_wrong message=\"no disk\" count=7 fatal=false peer=\"\"\n");
     EXPECT_EQ(format_test_line(true, "no disk", -7),
               "{\"time\":\"2026-11-21T13:00:00.123Z\",\"level\":\"warn\",\"event\":\"went_wrong\","
               "\"why\":\"no disk\",\"count\":-7,\"fatal\":false,\"peer\":\"\"}\n");

@@ -38,7 +38,7 @@ struct TopicTails : TopicFixture {
             });
         });
     }
-    bool has_corruption_alarm() const { return harness.node().dump().find("alarm=damaged") != std::string::npos; }
+    bool has_corruption_alarm() const { return harness.node().dump().find("alarm=corrupt") != std::string::npos; }
     uint64_t now_ms() { return rpc("retention {}").retained().time_ms(); }
 };
 

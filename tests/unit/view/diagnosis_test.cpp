@@ -95,7 +95,7 @@ TEST(Diagnosis, HealthyClusterHasNoFindings) {
 TEST(Diagnosis, ReportsThatNoMemberResponds) {
     LogTails log_tails = {{"n1", {true, false, {}}}, {"n2", {true, false, {}}}, {"n3", {true, false, {}}}};
     auto findings = diagnose_responses({failure_from(1), failure_from(2), failure_from(3)}, log_tails);
-    EXPECT_EQ(findings.front().cause, "nobody_answers");
+    EXPECT_EQ(findings.front().cause, "no_response");
     EXPECT_EQ(findings.front().hint, "raftctl start");
     EXPECT_TRUE(findings.front().blocks_commits);
 }
@@ -142,7 +142,7 @@ TEST(Diagnosis, ReportsUnexpectedExit) {
     LogTails log_tails = {{"n3", {true, false, {"the disk failed to sync (exit code 20)", ""}}}};
     auto findings =
         diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
-    EXPECT_EQ(summarize_causes(findings), "member_ended n3");
+    EXPECT_EQ(summarize_causes(findings), "member_exited n3");
     EXPECT_NE(findings.front().message.find("exit code 20"), std::string::npos);
 }
 
@@ -176,7 +176,7 @@ TEST(Diagnosis, ReportsDirectionOfOneWayLinkFailure) {
     leader.response->mutable_status()->set_election_timeout_ms(1000);
     follower_status(leader, 1).set_heard_ago_ms(1500);
     auto findings = diagnose_responses({leader, status_from(2, "follower"), third});
-    EXPECT_EQ(summarize_causes(findings), "link_cut n3");
+    EXPECT_EQ(summarize_causes(findings), "link_down n3");
     EXPECT_EQ(findings.front().message, "messages from leader n1 are not reaching n3, although the connection is open");
     third.response->mutable_status()->set_leader(1);
     findings = diagnose_responses({leader, status_from(2, "follower"), third});
@@ -312,8 +312,8 @@ TEST(Diagnosis, ReportsStallDurationAndFreeSpace) {
 TEST(Diagnosis, HintNamesAffectedMember) {
     auto findings =
         diagnose_responses({status_from(1, "leader"), status_from(2, "follower", {"log_removed"}),
-                            status_from(3, "follower", {"retention_held cursor=slow", "certificate_ends_soon"})});
-    ASSERT_EQ(summarize_causes(findings), "log_removed n2, retention_held n3, certificate_ends_soon n3");
+                            status_from(3, "follower", {"retention_held cursor=slow", "certificate_expiring"})});
+    ASSERT_EQ(summarize_causes(findings), "log_removed n2, retention_held n3, certificate_expiring n3");
     EXPECT_TRUE(
         findings[0].hint.starts_with("if the directory was only moved, move it back; otherwise rebuild the "
                                      "member with raftctl member replace n2 --local"))

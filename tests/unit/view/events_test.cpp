@@ -2,6 +2,8 @@
 
 #include <gtest/gtest.h>
 
+#include "view/alarms.h"
+
 namespace raftd::view {
 namespace {
 
@@ -14,7 +16,7 @@ Fields parse_event_fields(std::string_view text) {
 }
 
 TEST(LogRecord, PreservesEveryByteInBothFormats) {
-    LogRecord record{"2027-01-15T08:00:00.250Z", "warn", "x", {{"level", "3"}, {"why", "\\x41\\u0041"}}};
+    LogRecord record{"2027-01-15T08:00:00.250Z", "warn", "x", {{"level", "3"}, {"message", "\\x41\\u0041"}}};
     for (int byte = 0; byte < 256; ++byte) record.fields.back().second += static_cast<char>(byte);
     for (const std::string& line : {record.time + " warn " + record.event_text(), record.to_json()}) {
         const LogRecord parsed = LogRecord::parse(line);
@@ -27,8 +29,18 @@ TEST(EventFields, SplitAtUnquotedSpaces) {
     EXPECT_EQ(parse_event_fields("stopping"), (Fields{{"event", "stopping"}}));
     EXPECT_EQ(parse_event_fields("became_leader term=7 leader=n1"),
               (Fields{{"event", "became_leader"}, {"term", "7"}, {"leader", "n1"}}));
-    EXPECT_EQ(parse_event_fields("peer_refused why=\"claims to be \\\"n1\\\", a copy\" peer=2"),
-              (Fields{{"event", "peer_refused"}, {"why", "claims to be \"n1\", a copy"}, {"peer", "2"}}));
+    EXPECT_EQ(parse_event_fields("peer_refused message=\"claims to be \\\"n1\\\", a copy\" peer=2"),
+              (Fields{{"event", "peer_refused"}, {"message", "claims to be \"n1\", a copy"}, {"peer", "2"}}));
+}
+
+// During a rolling upgrade, some members still run version 0.2.0.
+TEST(OldNames, AreReplacedInEventsAndAlarms) {
+    EXPECT_EQ(make_event_entry(1, "n1", "log_damaged why=\"a b\"").line, "log_corrupt message=\"a b\"");
+    EXPECT_EQ(make_event_entry(1, "n1", "trimmed a=\"half").line, "trimmed a=\"half");
+    EXPECT_EQ(parse_event_entry("n1", "2027-01-15T08:00:00.250Z info peer_linked peer=n2")->line,
+              "peer_connected peer=n2");
+    ASSERT_NE(find_alarm("damaged wal/1"), nullptr);
+    EXPECT_EQ(find_alarm("damaged wal/1")->kind, AlarmKind::corrupt);
 }
 
 TEST(EventFields, TolerateTruncatedLine) {

@@ -79,9 +79,9 @@ TEST(Metrics, UsesSecondsAndRatios) {
 
 TEST(Metrics, AlarmsWithSameNameShareOneSeries) {
     pb::Status status = status_of_n1();
-    for (const char* alarm : {"damaged wal/a", "damaged wal/b", "disk_full"}) status.add_alarms(alarm);
+    for (const char* alarm : {"corrupt wal/a", "corrupt wal/b", "disk_full"}) status.add_alarms(alarm);
     EXPECT_EQ(sample_lines(collect_metrics(one_member_view(status), ""), "raftd_alarm"),
-              "raftd_alarm{cluster=\"demo\",member=\"n1\",name=\"damaged\"} 2\n"
+              "raftd_alarm{cluster=\"demo\",member=\"n1\",name=\"corrupt\"} 2\n"
               "raftd_alarm{cluster=\"demo\",member=\"n1\",name=\"disk_full\"} 1\n");
 }
 

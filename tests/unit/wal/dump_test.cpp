@@ -48,7 +48,7 @@ TEST(WalDump, ShowsEveryPartOfValidSegment) {
     SegmentDump second = dump_by_id(rig.storage, 2, DumpFormat::jsonl);
     EXPECT_EQ(second.corruption_count, 0u);
     EXPECT_EQ(count_lines(second.text, "{\"kind\":\"group\",\"at\":8192,"), 1u) << second.text;
-    EXPECT_NE(second.text.find("\"begins_anew\":"), std::string::npos);  // the keys are published
+    EXPECT_NE(second.text.find("\"reset\":"), std::string::npos);  // the keys are published
     EXPECT_EQ(dump_by_id(rig.storage, 3).text.substr(0, 6), "unused");
 }
 
@@ -58,12 +58,12 @@ TEST(WalDump, ReportsCorruptionAndContinues) {
     rig.storage.flip_bit(segment_path("d/wal", 1), kFirstGroupOffset + 5, 1);
     SegmentDump dumped = dump_by_id(rig.storage, 1);
     EXPECT_EQ(dumped.corruption_count, 1u);
-    EXPECT_EQ(count_lines(dumped.text, "damage at=8192 "), 1u) << dumped.text;
+    EXPECT_EQ(count_lines(dumped.text, "corruption at=8192 "), 1u) << dumped.text;
     EXPECT_EQ(count_lines(dumped.text, "group "), 2u);
     rig.storage.flip_bit(segment_path("d/wal", 1), 9, 1);
     dumped = dump_by_id(rig.storage, 1);
     EXPECT_GE(dumped.corruption_count, 1u);
-    EXPECT_EQ(count_lines(dumped.text, "damage at=0 "), 1u) << dumped.text;
+    EXPECT_EQ(count_lines(dumped.text, "corruption at=0 "), 1u) << dumped.text;
 }
 
 // Checksums cannot detect blocks that were written incorrectly, but cross-checks with other blocks can.
@@ -157,7 +157,7 @@ TEST(WalDump, ReportsUnreadableHeaderAsCorrupt) {
     const SegmentDump dumped = dump_by_id(rig.storage, 1);
     EXPECT_FALSE(dumped.is_unused);
     EXPECT_EQ(dumped.corruption_count, 1u);
-    EXPECT_EQ(dumped.text, "damage at=0 what=\"read failed: Input/output error\"\n");
+    EXPECT_EQ(dumped.text, "corruption at=0 message=\"read failed: Input/output error\"\n");
 }
 
 TEST(WalDump, ReportsZeroedHeaderBeforeGroupsAsCorrupt) {
