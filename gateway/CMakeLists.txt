@@ -1,6 +1,5 @@
 raftd_add_library(raftd_gateway PCH raftd_daemon_pch
     SOURCES
-        api/api_docs.cpp
         api/openapi.cpp
         api/responses.cpp
         api/routes.cpp

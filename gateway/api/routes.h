@@ -139,7 +139,4 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
 /// Decodes %XX escapes. Returns std::nullopt if an escape is malformed. Does not convert `+` to a space.
 std::optional<std::string> percent_decode(std::string_view text);
 
-/// Returns the contents of docs/reference/http.md, generated from routes().
-std::string render_api_docs();
-
 }  // namespace raftd::gateway

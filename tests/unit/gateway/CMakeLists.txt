@@ -1,5 +1,6 @@
 raftd_add_unit_tests(gateway
     SOURCES
+        api_docs_test.cpp
         append_test.cpp
         auth_test.cpp
         checkpoint_test.cpp

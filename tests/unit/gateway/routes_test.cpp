@@ -3,10 +3,6 @@
 
 #include <gtest/gtest.h>
 
-#include <cstdlib>
-#include <fstream>
-
-#include "conf/load.h"
 #include "gateway/http/auth.h"
 
 namespace raftd::gateway {
@@ -93,15 +89,6 @@ TEST(HostCheck, RequiresExactlyOneHostHeader) {
     EXPECT_EQ(check_host_and_origin(request, {})->status, 400);
     request.headers.clear();
     EXPECT_EQ(check_host_and_origin(request, {})->status, 400);
-}
-
-// docs/reference/http.md is generated from the route table. Run `UPDATE_DOCS=1 build-dev/test_gateway` to update it.
-TEST(Routes, MatchGeneratedDocs) {
-    const std::string file = std::string(RAFTD_SOURCE_DIR) + "/docs/reference/http.md";
-    if (std::getenv("UPDATE_DOCS") != nullptr) std::ofstream(file) << render_api_docs();
-    const auto page = conf::read_text_file(file);
-    ASSERT_TRUE(page) << page.error().message;
-    EXPECT_EQ(*page, render_api_docs());
 }
 
 }  // namespace

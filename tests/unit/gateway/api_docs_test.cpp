@@ -1,5 +1,11 @@
 // Generates docs/reference/http.md from the route table and the response schemas.
+#include <gtest/gtest.h>
+
+#include <cstdlib>
+#include <fstream>
+
 #include "base/format.h"
+#include "conf/load.h"
 #include "conf/units.h"
 #include "gateway/api/responses.h"
 
@@ -281,8 +287,6 @@ std::string describe_response(const ResponseSchema& response) {
     return text;
 }
 
-}  // namespace
-
 std::string render_api_docs() {
     std::string page(kIntroSection);
     page +=
@@ -301,4 +305,14 @@ std::string render_api_docs() {
     return page + "\n" + std::string(kUsageSections) + std::string(kErrorsSection);
 }
 
+// docs/reference/http.md is generated from the route table. Run `UPDATE_DOCS=1 build-dev/test_gateway` to update it.
+TEST(Routes, MatchGeneratedDocs) {
+    const std::string file = std::string(RAFTD_SOURCE_DIR) + "/docs/reference/http.md";
+    if (std::getenv("UPDATE_DOCS") != nullptr) std::ofstream(file) << render_api_docs();
+    const auto page = conf::read_text_file(file);
+    ASSERT_TRUE(page) << page.error().message;
+    EXPECT_EQ(*page, render_api_docs());
+}
+
+}  // namespace
 }  // namespace raftd::gateway
