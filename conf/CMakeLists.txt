@@ -9,7 +9,7 @@ raftd_add_library(raftd_conf PCH raftd_fmt_pch
         settings_table.cpp
         tokens.cpp
         units.cpp
-    LINK raftd_base fmt::fmt PkgConfig::TOML OpenSSL::Crypto)
+    LINK raftd_base fmt::fmt PkgConfig::TOML raftd_sha256)
 
 # This library is separate because it is compiled with less optimization. Programs link it last, so that the linker
 # prefers the optimized copies of inline functions in the other libraries.

@@ -1,12 +1,9 @@
 #include "conf/tokens.h"
 
-#include <openssl/evp.h>
-
 #include <algorithm>
-#include <array>
 
-#include "base/check.h"
 #include "base/format.h"
+#include "base/sha256.h"
 
 namespace raftd::conf {
 namespace {
@@ -61,12 +58,6 @@ std::string render_tokens(const Tokens& tokens) {
     return text;
 }
 
-std::string hash_token(std::string_view token) {
-    std::array<unsigned char, kHashDigits / 2> hash;
-    CHECK_EQ(EVP_Digest(token.data(), token.size(), hash.data(), nullptr, EVP_sha256(), nullptr), 1);
-    std::string text;
-    for (unsigned char byte : hash) text += {"0123456789abcdef"[byte >> 4], "0123456789abcdef"[byte & 15]};
-    return text;
-}
+std::string hash_token(std::string_view token) { return to_hex(sha256_of(as_bytes(token))); }
 
 }  // namespace raftd::conf

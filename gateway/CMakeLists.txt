@@ -37,7 +37,7 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         kafka/record_batch.cpp
         kafka/topic_requests.cpp
         member_files.cpp
-    LINK raftd_client raftd_view raftd_conf fmt::fmt OpenSSL::Crypto PkgConfig::KAFKA_CODECS)
+    LINK raftd_client raftd_view raftd_conf fmt::fmt raftd_sha256 PkgConfig::KAFKA_CODECS)
 
 raftd_add_program(raftgate LINK raftd_gateway raftd_asio raftd_argument_parser)
 

@@ -15,7 +15,6 @@ raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
         fetched_file.cpp
         file_names.cpp
         incoming.cpp
-        sha256.cpp
         snapshot_dir.cpp
         state/leveldb_store.cpp
         state/state_format.cpp
@@ -23,7 +22,7 @@ raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
         state/topic_table.cpp
         state_file.cpp
         topic_rows.cpp
-    LINK raftd_io raftd_proto fmt::fmt nlohmann_json::nlohmann_json OpenSSL::Crypto)
+    LINK raftd_io raftd_proto fmt::fmt nlohmann_json::nlohmann_json raftd_sha256)
 target_link_libraries(raftd_snapshot PRIVATE leveldb::leveldb PkgConfig::ZSTD)
 
 # The files that include the JSON parser form their own unity batch, with less optimization.
@@ -32,6 +31,6 @@ add_library(raftd_json OBJECT
     genesis.cpp
     snapshot_manifest.cpp)
 raftd_unity_build(raftd_json ${RAFTD_UNITY_FILES})
-target_link_libraries(raftd_json PRIVATE raftd_io fmt::fmt nlohmann_json::nlohmann_json OpenSSL::Crypto)
+target_link_libraries(raftd_json PRIVATE raftd_io fmt::fmt nlohmann_json::nlohmann_json raftd_sha256)
 target_compile_options(raftd_json PRIVATE ${RAFTD_JSON_OPTIONS})
 target_sources(raftd_snapshot PRIVATE $<TARGET_OBJECTS:raftd_json>)

@@ -11,9 +11,9 @@
 #include "base/checksum.h"
 #include "base/codec.h"
 #include "base/format.h"
+#include "base/sha256.h"
 #include "snapshot/archive_index.h"
 #include "snapshot/file_io.h"
-#include "snapshot/sha256.h"
 
 namespace raftd::snapshot {
 namespace {

@@ -6,8 +6,8 @@
 // jobs.
 #pragma once
 
+#include "base/sha256.h"
 #include "snapshot/archive.h"
-#include "snapshot/sha256.h"
 
 namespace raftd::snapshot {
 

@@ -1,14 +1,11 @@
 // The genesis manifest is canonical JSON: sorted keys, no whitespace and one trailing newline. Equal content
 // therefore has the same bytes and hash on every machine. The parser accepts only this form.
-#include <openssl/evp.h>
-
-#include <array>
-
+#include "snapshot/genesis.h"
 #include "base/checksum.h"
 #include "base/features.h"
 #include "base/format.h"
+#include "base/sha256.h"
 #include "base/uuid.h"
-#include "snapshot/genesis.h"
 #include "snapshot/manifest_json.h"
 
 namespace raftd::snapshot {
@@ -42,13 +39,11 @@ Genesis genesis_from_json(const Json& json) {
 
 Incarnation genesis_incarnation(ClusterId cluster, NodeId member) {
     std::string text = to_hex(cluster) + ":" + std::to_string(raw(member));
-    std::array<unsigned char, EVP_MAX_MD_SIZE> digest{};
-    unsigned int bytes = 0;
-    if (EVP_Digest(text.data(), text.size(), digest.data(), &bytes, EVP_sha256(), nullptr) != 1) return {};
+    const Sha256 digest = sha256_of(as_bytes(text));
     Incarnation incarnation;
     for (size_t i = 0; i < 8; ++i) {
-        incarnation.high = incarnation.high << 8 | digest[i];
-        incarnation.low = incarnation.low << 8 | digest[i + 8];
+        incarnation.high = incarnation.high << 8 | std::to_integer<uint64_t>(digest[i]);
+        incarnation.low = incarnation.low << 8 | std::to_integer<uint64_t>(digest[i + 8]);
     }
     return incarnation;
 }

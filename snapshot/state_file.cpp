@@ -8,7 +8,7 @@
 #include "base/check.h"
 #include "base/codec.h"
 #include "base/format.h"
-#include "snapshot/sha256.h"
+#include "base/sha256.h"
 
 namespace raftd::snapshot {
 namespace {

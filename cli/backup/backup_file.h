@@ -6,10 +6,10 @@
 #include <optional>
 #include <string>
 
+#include "base/sha256.h"
 #include "client/backup_fetcher.h"
 #include "io/files.h"
 #include "snapshot/backup/tar.h"
-#include "snapshot/sha256.h"
 
 namespace raftd::cli {
 
@@ -47,7 +47,7 @@ public:
     /// Returns the number of archive bytes written so far.
     uint64_t bytes() const { return tar_.bytes(); }
     /// Returns the SHA-256 digest of the archive. Call once, after finish().
-    snapshot::Sha256 sha256() { return hasher_.finish(); }
+    Sha256 sha256() { return hasher_.finish(); }
 
 private:
     Result<void> write_bytes(ByteView bytes);
@@ -59,7 +59,7 @@ private:
     io::FileId file_ = io::kNoFile;
     bool has_temp_file_ = false, force_ = false;
     uint64_t offset_ = 0;
-    snapshot::Sha256Hasher hasher_;
+    Sha256Hasher hasher_;
     snapshot::TarWriter tar_;
 };
 

@@ -14,12 +14,12 @@
 
 #include "base/checksum.h"
 #include "base/format.h"
+#include "base/sha256.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
 #include "cli/framework/flags.h"
 #include "cli/records/trim_preview.h"
 #include "snapshot/archive.h"
-#include "snapshot/sha256.h"
 
 namespace raftd::cli {
 namespace {
@@ -31,8 +31,6 @@ struct CheckpointOptions {
     bool force = false;           // get: overwrite an existing file
     ConfirmOptions confirm = {};  // applies to --trim
 };
-
-using snapshot::Sha256;
 
 struct FileCloser {
     void operator()(std::FILE* file) const { std::fclose(file); }
@@ -92,7 +90,7 @@ public:
             file.file_.reset(std::fopen(path.c_str(), "rb"));
         }
         if (!file.file_) return file_read_error(path);
-        snapshot::Sha256Hasher hasher;
+        Sha256Hasher hasher;
         while (file.read_block()) {
             hasher.add(file.unread_);
             file.size_ += file.unread_.size();
@@ -166,7 +164,7 @@ void report_transfer_progress(const Context& context, uint64_t& transferred, uin
 /// Passes the stored bytes of a checkpoint to `write`, and fails if they do not match its SHA-256.
 Result<void> download_verified(const Context& context, client::Client& client, const client::Checkpoint& checkpoint,
                                const std::function<Result<void>(ByteView)>& write) {
-    snapshot::Sha256Hasher hasher;
+    Sha256Hasher hasher;
     uint64_t fetched = 0;
     TRY_VOID(client.get_checkpoint(checkpoint, [&](ByteView bytes) -> Result<void> {
         if (is_interrupted()) return interrupted_error();

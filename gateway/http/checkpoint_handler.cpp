@@ -3,13 +3,11 @@
 // An upload is buffered completely, because each part that is sent to the leader carries the SHA-256 of all data.
 // The members never verify that hash, so the gateway does: an upload succeeds only after it has been read back, and a
 // download sends its last part only if the hash matches.
-#include <openssl/evp.h>
-
 #include <charconv>
 
 #include "base/check.h"
 #include "base/format.h"
-#include "base/text.h"
+#include "base/sha256.h"
 #include "client/checkpoint_parts.h"
 #include "gateway/backend/quotas.h"
 #include "gateway/http/request_handler.h"
@@ -18,7 +16,6 @@ namespace raftd::gateway {
 namespace {
 
 using client::Checkpoint;
-using Digest = decltype(Checkpoint::sha256);
 
 constexpr uint64_t kCheckpointWindowBytes = 512u << 10;
 /// Covers the copies of the part that is in flight: the request, its frame and the connection's send buffer.
@@ -26,36 +23,12 @@ constexpr uint64_t kPartCopiesBytes = 768u << 10;
 /// An upload gives up after the leader has refused this many parts, although the list showed no reason to.
 constexpr uint32_t kPartRefusalsMax = 3;
 
-/// Computes the SHA-256 of data that is supplied in pieces.
-class DigestBuilder {
-public:
-    DigestBuilder() { reset(); }
-    void add(std::string_view bytes) { CHECK_EQ(EVP_DigestUpdate(state_.get(), bytes.data(), bytes.size()), 1); }
-    /// Returns the hash of the data that was added since the previous call.
-    Digest finish() {
-        Digest digest{};
-        CHECK_EQ(EVP_DigestFinal_ex(state_.get(), reinterpret_cast<unsigned char*>(digest.data()), nullptr), 1);
-        reset();
-        return digest;
-    }
-
-private:
-    void reset() { CHECK_EQ(EVP_DigestInit_ex(state_.get(), EVP_sha256(), nullptr), 1); }
-    const std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> state_{EVP_MD_CTX_new(), EVP_MD_CTX_free};
-};
-
-std::string format_digest(const Digest& digest) {
-    std::string text;
-    for (const std::byte byte : digest) append_hex(text, "", static_cast<unsigned char>(byte));
-    return text;
-}
-
 view::Json checkpoint_json(const Checkpoint& checkpoint) {
     return view::Json::object()
         .add("id", checkpoint.id)
         .add("upto", raw(checkpoint.upto))
         .add("size", checkpoint.size)
-        .add("sha256", format_digest(checkpoint.sha256))
+        .add("sha256", to_hex(checkpoint.sha256))
         .add("complete", checkpoint.is_complete)
         .add("time_ms", checkpoint.time_ms);
 }
@@ -118,11 +91,11 @@ public:
             return;
         }
         body_ += chunk.bytes;
-        digest_.add(chunk.bytes);
+        hasher_.add(as_bytes(chunk.bytes));
         needs_read_ = !chunk.is_last;
         if (!chunk.is_last) return;
         checkpoint_.size = body_.size();
-        checkpoint_.sha256 = digest_.finish();
+        checkpoint_.sha256 = hasher_.finish();
         enter(Step::queued);
     }
 
@@ -306,7 +279,7 @@ private:
         while (!has_begun_ || context_.http.queued_bytes(id_) == 0) {
             if (tail.next(entry) == 0) return tail.has_ended() && fail(tail_error(tail));
             const std::string part = client::extract_checkpoint_part(checkpoint_, read_bytes_, entry[0].data);
-            digest_.add(part);
+            hasher_.add(as_bytes(part));
             read_bytes_ += part.size();
             if (read_bytes_ == checkpoint_.size) return finish(part);
             if (!is_upload() && !part.empty()) send(part);
@@ -330,13 +303,13 @@ private:
                                                                {"Cache-Control", "no-store"},
                                                                {"X-Content-Type-Options", "nosniff"},
                                                                {"Raftd-Upto", std::to_string(raw(checkpoint_.upto))},
-                                                               {"Raftd-Sha256", format_digest(checkpoint_.sha256)}}}));
+                                                               {"Raftd-Sha256", to_hex(checkpoint_.sha256)}}}));
         if (!part.empty()) context_.http.send_body(id_, part);
     }
 
     /// Verifies the hash and completes the response. Always returns true.
     bool finish(std::string_view last_part) {
-        if (digest_.finish() != checkpoint_.sha256) {
+        if (hasher_.finish() != checkpoint_.sha256) {
             const std::string message = fmt::format(
                 "the stored checkpoint for LSN {} does not match its SHA-256, because another client uploaded "
                 "different bytes under that hash",
@@ -370,7 +343,7 @@ private:
     Instant deadline_;  // for the current step
     std::optional<HttpError> error_;
     Checkpoint checkpoint_;  // until the leader has responded, only what the request says; `upto` is 0 for `latest`
-    DigestBuilder digest_;
+    Sha256Hasher hasher_;
     std::string body_;
     uint64_t reserved_bytes_ = 0, read_bytes_ = 0;
     uint32_t refusals_ = 0;

@@ -13,5 +13,9 @@ raftd_add_library(raftd_base PCH raftd_std_pch
         uuid.cpp
     LINK Boost::headers PkgConfig::XXHASH)
 
+# This library is separate because raftd_base is part of raftd::raft, which must not depend on OpenSSL.
+raftd_add_library(raftd_sha256 SOURCES sha256.cpp LINK raftd_base)
+target_link_libraries(raftd_sha256 PRIVATE OpenSSL::Crypto)
+
 # The upgrade tests replace this object file with a build that has a higher feature level.
 set_source_files_properties(features.cpp PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)

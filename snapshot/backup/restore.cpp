@@ -5,11 +5,11 @@
 #include <cerrno>
 
 #include "base/format.h"
+#include "base/sha256.h"
 #include "snapshot/backup/restored_state.h"
 #include "snapshot/datadir/cluster_config.h"
 #include "snapshot/datadir/data_dir.h"
 #include "snapshot/file_io.h"
-#include "snapshot/sha256.h"
 #include "snapshot/state/state_format.h"
 
 namespace raftd::snapshot {

@@ -3,8 +3,8 @@
 // the manifest to match.
 #include "snapshot/backup/restore.h"
 
+#include "base/sha256.h"
 #include "snapshot/datadir/cluster_config.h"
-#include "snapshot/sha256.h"
 #include "tests/fuzz/require.h"
 #include "tests/support/archive_log.h"
 #include "tests/support/memory_files.h"

@@ -57,8 +57,8 @@ HEAVY = {
     "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.cpp", "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "daemon/*", "cli/*", "examples/kv/*"],
-    "openssl/": ["snapshot/*", "lib/base/*", "lib/io/asio/tls*", "cli/tls/authority.cpp", "conf/tokens.cpp",
-                 "lib/io/asio/health_probe.cpp", "gateway/http/checkpoint_handler.cpp", "examples/kv/checkpoint.cpp"],
+    "openssl/": ["lib/base/sha256.cpp", "lib/io/asio/tls*", "lib/io/asio/health_probe.cpp", "cli/tls/authority.cpp",
+                 "examples/kv/checkpoint.cpp"],
     "leveldb/": ["snapshot/state/leveldb_store.cpp", "tests/*"],
     "gtest/": ["tests/*"],
 }

@@ -1,14 +1,19 @@
-// Incremental SHA-256. Unlike a checksum, SHA-256 also detects deliberate modification.
+// SHA-256. Unlike a checksum, SHA-256 also detects deliberate modification. Link raftd_sha256 to use this file.
 #pragma once
 
 #include <array>
 #include <memory>
+#include <string>
 
 #include "base/bytes.h"
 
-namespace raftd::snapshot {
+namespace raftd {
 
 using Sha256 = std::array<std::byte, 32>;
+
+Sha256 sha256_of(ByteView bytes);
+/// Returns `hash` as 64 lowercase hexadecimal digits.
+std::string to_hex(const Sha256& hash);
 
 /// Computes the SHA-256 of data that is supplied in pieces.
 class Sha256Hasher {
@@ -26,4 +31,4 @@ private:
     std::unique_ptr<Context> context_;
 };
 
-}  // namespace raftd::snapshot
+}  // namespace raftd

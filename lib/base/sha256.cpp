@@ -1,10 +1,25 @@
-#include "snapshot/sha256.h"
+#include "base/sha256.h"
 
 #include <openssl/evp.h>
 
 #include "base/check.h"
+#include "base/text.h"
 
-namespace raftd::snapshot {
+namespace raftd {
+
+Sha256 sha256_of(ByteView bytes) {
+    Sha256 hash;
+    CHECK_EQ(EVP_Digest(bytes.data(), bytes.size(), reinterpret_cast<unsigned char*>(hash.data()), nullptr,
+                        EVP_sha256(), nullptr),
+             1);
+    return hash;
+}
+
+std::string to_hex(const Sha256& hash) {
+    std::string text;
+    for (const std::byte byte : hash) append_hex(text, "", static_cast<unsigned char>(byte));
+    return text;
+}
 
 struct Sha256Hasher::Context {
     EVP_MD_CTX* md = EVP_MD_CTX_new();
@@ -29,4 +44,4 @@ Sha256 Sha256Hasher::finish() {
     return sum;
 }
 
-}  // namespace raftd::snapshot
+}  // namespace raftd
