@@ -122,7 +122,7 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
     print_snapshot_results(context, members, differences.empty() && missing == 0);
     if (!differences.empty()) {
         const Error failure = error(Errc::damaged, "the members have different archives: " + differences.front(),
-                                    "run raftctl snapshot verify on each machine to find the corrupt files");
+                                    "run raftctl verify --deep to find the corrupt files");
         return finish_output(context.output == Output::text ? fail(context, failure) : ExitCode::damaged);
     }
     if (missing == 0) {

@@ -1,5 +1,5 @@
 // `raftctl snapshot inspect` and `verify`: print the metadata of archives, backups and data directories, and
-// verify their contents. Both commands read the files directly.
+// verify the contents of archives and backups. Both commands read the files directly.
 
 #include <algorithm>
 #include <filesystem>
@@ -70,22 +70,20 @@ std::vector<Inspection> inspect_backup(Result<snapshot::BackupReader> backup, co
 }
 
 /// Inspects the files of the snapshot that CURRENT refers to, and checks each file against the manifest.
-std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& data_dir, bool verify_contents) {
+std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& data_dir) {
     const std::string snapshot_dir = data_dir + "/snapshot";
     auto current = snapshot::read_current(files, snapshot_dir);
     if (!current) return {{snapshot_dir + "/CURRENT", current.error()}};
     std::vector<Inspection> inspections;
     if (!current->snapshot) return inspections;
     for (const ArchiveInfo& archive : current->snapshot->archives) {
-        inspections.push_back(inspect_archive(files, snapshot_dir + "/" + archive.name(), verify_contents));
+        inspections.push_back(inspect_archive(files, snapshot_dir + "/" + archive.name(), false));
         Inspection& inspection = inspections.back();
         if (inspection.info && *inspection.info != archive)
             inspection.info =
                 error(Errc::damaged, inspection.path + " at byte 0: the archive does not match the manifest");
     }
-    if (!verify_contents) return inspections;
-    auto state = snapshot::StateFile::open(files, snapshot_dir, current->snapshot->state);
-    if (!state) inspections.push_back({snapshot_dir + "/" + current->snapshot->state.name, state.error()});
+
     return inspections;
 }
 
@@ -107,21 +105,24 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
             const std::string dir = resolve_data_dir(file);  // removes trailing slashes
             TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::read));
             add(inspect_backup(open_backup_dir(files, dir), dir, verify_contents));
-        } else if (std::filesystem::is_directory(file, ec))
-            add(inspect_data_dir(files, resolve_data_dir(file), verify_contents));
-        else if (snapshot::looks_like_backup(files, file))
+        } else if (std::filesystem::is_directory(file, ec)) {
+            if (verify_contents)
+                return error(Errc::bad_input, file + " is not a backup directory",
+                             "check a stopped member with raftctl fsck " + shell_quote(argument) +
+                                 ", and running members with raftctl verify --deep");
+            add(inspect_data_dir(files, resolve_data_dir(file)));
+        } else if (snapshot::looks_like_backup(files, file))
             add(inspect_backup(snapshot::BackupReader::open(files, file), file, verify_contents));
         else if (auto opened = snapshot::ArchiveReader::open(files, file);
                  !opened && opened.error().code == Errc::damaged && !file.ends_with(".zst"))
-            return error(Errc::bad_input, file + " is not an archive, a backup or a data directory",
-                         "raftctl snapshot verify --help");
+            return error(Errc::bad_input, file + " is not an archive or a backup", "raftctl snapshot verify --help");
         else
             inspections.push_back(inspect_archive(files, file, verify_contents));
     }
     if (!options.files.empty()) return inspections;
     TRY(cluster, find_local_cluster(context));
     TRY(members, local_members(cluster, {}));
-    for (const LocalMember& member : members) add(inspect_data_dir(files, member.data_dir, verify_contents));
+    for (const LocalMember& member : members) add(inspect_data_dir(files, member.data_dir));
     return inspections;
 }
 
@@ -184,8 +185,7 @@ ExitCode report_inspections(const Context& context, const std::vector<Inspection
     const auto archives = static_cast<uint64_t>(
         std::ranges::count_if(inspections, [](const Inspection& inspection) { return !inspection.backup; }));
     if (inspections.empty()) print_note(context, "no snapshot has been taken yet");
-    if (inspections.empty() && verify_contents) return finish_output(ExitCode::degraded);
-    if (verify_contents && !inspections.empty()) print_note(context, format_count(archives, "archive") + " verified");
+    if (verify_contents) print_note(context, format_count(archives, "archive") + " verified");
     return finish_output(ExitCode::success);
 }
 
@@ -205,17 +205,21 @@ Result<ExitCode> snapshot_verify(const Context& context, const SnapshotFilesOpti
 }  // namespace
 
 void add_snapshot_files(Command& snapshot) {
-    const std::string files =
-        "archives, backup files or directories, data directories or member names; default: all members on this machine";
     Command& inspect = snapshot.add_subcommand(
         {.name = "inspect",
          .summary = "show the metadata of archives and backups",
          .examples = "raftctl snapshot inspect\nraftctl snapshot inspect n1/data/snapshot/*.zst"});
-    inspect.add_string("FILE", inspect.set_handler(snapshot_inspect).files, files);
-    Command& verify = snapshot.add_subcommand({.name = "verify",
-                                               .summary = "read archives and verify every entry, chain and hash",
-                                               .examples = "raftctl snapshot verify\nraftctl snapshot verify n1/data"});
-    verify.add_string("FILE", verify.set_handler(snapshot_verify).files, files);
+    inspect.add_string("FILE", inspect.set_handler(snapshot_inspect).files,
+                       "archives, backup files or directories, data directories or member names; default: all members "
+                       "on this machine");
+    Command& verify = snapshot.add_subcommand(
+        {.name = "verify",
+         .summary = "verify every entry, chain and hash of backups and archives",
+         .examples = "raftctl snapshot verify backup.tar\nraftctl snapshot verify n1/data/snapshot/*.zst"});
+    verify
+        .add_string("FILE", verify.set_handler(snapshot_verify).files,
+                    "backup files, backup directories or archives; for a data directory, use fsck")
+        .required();
 }
 
 }  // namespace raftd::cli

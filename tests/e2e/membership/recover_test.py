@@ -119,8 +119,8 @@ class Recover(unittest.TestCase):
             self.recovered(cluster, cluster.dir, cluster.work / "fourth")
             self.assertEqual(cluster.records("n1"), [*expected, (232, "behind the restore")])
             cluster.run("snapshot", "take")
-            cluster.run("snapshot", "verify")
             cluster.run("stop")
+            cluster.run("fsck")
             archive = sorted((cluster.dir / "n1" / "data" / "snapshot").glob("*.zst"))[0]
             content = bytearray(archive.read_bytes())
             content[40] ^= 1

@@ -142,7 +142,7 @@ class Backup(unittest.TestCase):
                 self.assertEqual(self.records(alone, "n3"), self.records(alone, "n1"))
                 self.assertEqual(alone.run("verify").returncode, 0)
                 self.assertTrue(old_endpoint)
-                alone.run("snapshot", "verify")
+                alone.run("verify", "--deep")
                 # Back up the restored cluster from one of the added members, and restore that backup too.
                 second, _ = self.save(alone, cluster.work / "second.tar", "--member", "n3")
                 complete = self.records(alone, "n1")
@@ -334,7 +334,7 @@ class Backup(unittest.TestCase):
                 resumed = short.run("append", "--producer", "job", "--resume", stdin="first\nsecond\n")
                 self.assertEqual(resumed.stdout, "20\n")
                 short.run("snapshot", "take")
-                short.run("snapshot", "verify")
+                short.run("verify", "--deep")
             timed = cluster.work / "timed"
             restore(cluster, file, timed, "--to", f"@{stamps[11] / 1000:.3f}", "--base-port", PORTS)
             with Restored(cluster.work, timed, ["n1"]) as short:
@@ -561,7 +561,7 @@ class Incremental(unittest.TestCase):
             (directory / "CURRENT").write_text("corrupt\n")
             self.assert_refused(cluster, directory, "and save again", code=8)
             (directory / "CURRENT").unlink()
-            cluster.run("snapshot", "verify", directory, check=6)
+            cluster.run("snapshot", "verify", directory, check=2)
             self.assertEqual(save_into(cluster, directory)["fetched_archives"], 0)
             cluster.run("trim", "--before", 3, "--yes")
             until(lambda: not (cluster.dir / "n1/data/snapshot" / archive.name).exists(), "the trim")

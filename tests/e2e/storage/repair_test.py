@@ -66,7 +66,6 @@ class Repair(unittest.TestCase):
                 cluster.run("snapshot", "verify", save)
             cluster.run("stop")
             cluster.run("fsck", "n1/data")
-            cluster.run("snapshot", "verify", "n1/data")
             cluster.run("recover", "--force-new-cluster", "n1/data", "--dry-run")
 
     def test_reader_gets_correct_records_despite_corruption(self):

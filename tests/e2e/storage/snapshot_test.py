@@ -21,9 +21,10 @@ def member(cluster, name):
 
 class Snapshot(unittest.TestCase):
     def expect_good(self, cluster):
-        verified = json.loads(cluster.run("snapshot", "verify", "-o", "json").stdout)
-        self.assertTrue(verified["ok"], verified)
-        self.assertGreaterEqual(len(verified["files"]), len(cluster.names))
+        listed = json.loads(cluster.run("snapshot", "inspect", "-o", "json").stdout)["files"]
+        self.assertGreaterEqual(len(listed), len(cluster.names))
+        cluster.run("snapshot", "verify", *(item["file"] for item in listed))
+        cluster.run("verify", "--deep")
         # The zstd tool can decompress each archive, and the content matches the hash in the file name.
         for file in archives(cluster, cluster.names[0]):
             content = subprocess.run(["zstd", "-dcq", file], capture_output=True, check=True).stdout
@@ -113,7 +114,7 @@ class Snapshot(unittest.TestCase):
             content = bytearray(file.read_bytes())
             content[100] ^= 0x10
             file.write_bytes(content)
-            bad = cluster.run("snapshot", "verify", check=8)
+            bad = cluster.run("snapshot", "verify", file, check=8)
             self.assertIn(f"{file.name} at byte 0", bad.stderr)
             records = cluster.records("n1")
             self.assertEqual(len(records), 4500)
@@ -121,7 +122,7 @@ class Snapshot(unittest.TestCase):
             read = cluster.run("tail", "-n", "all", "--member", "n2", check=False)
             if read.returncode == 0:
                 self.assertEqual(cluster.records("n2"), records)
-            until(lambda: cluster.run("snapshot", "verify", check=False).returncode == 0, "the repair of the archive")
+            until(lambda: cluster.run("snapshot", "verify", file, check=False).returncode == 0, "the repair")
             self.assertEqual(cluster.records("n2"), records)
             self.assertEqual(cluster.run("append", "on").stdout.strip(), "4501")
 
