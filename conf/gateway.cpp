@@ -1,6 +1,7 @@
 #include "conf/gateway.h"
 
 #include "base/format.h"
+#include "base/gateway_limits.h"
 #include "base/topic.h"
 #include "conf/listeners.h"
 #include "conf/member_address.h"
@@ -14,8 +15,6 @@ constexpr uint64_t kGatewayCountMax = 1'000'000;
 /// Connections must leave this much memory for the minimums and the margin of gateway::MemoryBudget.
 constexpr uint64_t kOtherBytesMin = 104u << 20;
 constexpr uint64_t kMemoryBytesMin = 128u << 20;
-// These two values are also in lib/proto/gateways.h, on which conf/ must not depend.
-constexpr uint64_t kListenersMax = 8, kBrokerIdMin = 1'000'000;
 constexpr size_t kListenerNameBytesMax = 32;
 constexpr std::string_view kSigningSecretLabel = "raftgate signing secret: ";
 
@@ -109,8 +108,8 @@ void read_listeners(const toml::node& node, ProblemReport& report, GatewaySettin
         else
             read_listener(*value.as_table(), report, settings.listener(name.str()));
     }
-    if (settings.kafka.size() > kListenersMax)
-        report.add_at(node.source(), "kafka", fmt::format("a gateway can have {} listeners", kListenersMax));
+    if (settings.kafka.size() > kKafkaListenersMax)
+        report.add_at(node.source(), "kafka", fmt::format("a gateway can have {} listeners", kKafkaListenersMax));
 }
 
 }  // namespace
@@ -154,8 +153,8 @@ Result<void> resolve_listeners(GatewaySettings& settings, const MemberSpec* memb
     std::erase_if(settings.kafka, [&](const KafkaListenerSettings& listener) {
         return member != nullptr && listener.name == kDefaultListener && listener.listen.empty();
     });
-    if (settings.kafka.size() > kListenersMax)
-        return error(Errc::bad_input, fmt::format("a gateway can have {} Kafka listeners", kListenersMax));
+    if (settings.kafka.size() > kKafkaListenersMax)
+        return error(Errc::bad_input, fmt::format("a gateway can have {} Kafka listeners", kKafkaListenersMax));
     for (KafkaListenerSettings& listener : settings.kafka) {
         const auto fail = [&](std::string_view problem, std::string hint = {}) {
             return error(Errc::bad_input, fmt::format("Kafka listener `{}`: {}", listener.name, problem), hint);
@@ -215,7 +214,7 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
         for (std::string* file : {&settings.certificate, &settings.key, &settings.signing_secret_file})
             if (!file->empty()) *file = resolve_relative_to_file(path, *file);
         settings.kafka_partitions = reader.read_number("kafka_partitions", 1, kTopicsPerCommandMax, 1);
-        settings.broker_id = reader.read_number("broker_id", kBrokerIdMin, INT32_MAX, 0);
+        settings.broker_id = reader.read_number("broker_id", kStandaloneBrokerIdMin, INT32_MAX, 0);
         if (const toml::node* listeners = root->get("kafka")) read_listeners(*listeners, report, settings);
         read_limits(*root, reader, settings);
     }

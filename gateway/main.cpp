@@ -109,7 +109,7 @@ void add_listener_options(conf::ArgumentParser& parser, Arguments& arguments) {
                           int32_t id = 0;
                           const char* end = std::from_chars(text.data(), text.data() + text.size(), id).ptr;
                           arguments.broker_id = static_cast<uint64_t>(std::max(id, 0));
-                          return *end == '\0' && arguments.broker_id >= proto::kStandaloneBrokerIdMin;
+                          return *end == '\0' && arguments.broker_id >= kStandaloneBrokerIdMin;
                       });
     parser.add_option("--exposure MODE",
                       "`unencrypted` allows any address without TLS, so anyone who can reach it can\n"

@@ -176,9 +176,9 @@ std::string GatewayView::subject() const {
 std::optional<ListenerAddress> locate_listener(const conf::MemberSpec& member, const std::string& configured,
                                                const std::string& directory) {
     std::optional<conf::HostPort> address = conf::parse_host_port(configured);
-    const std::optional<conf::HostPort> client = conf::parse_host_port(member.client);
-    if (!address || !client) return std::nullopt;
-    if (conf::is_wildcard_host(address->host)) address->host = client->host;
+    if (!address) return std::nullopt;
+    address->host = conf::reachable_host(configured, {}, &member);
+    if (address->host.empty()) return std::nullopt;
     std::error_code ignored;
     const bool is_local =
         conf::is_loopback(member.peer) ||

@@ -129,13 +129,12 @@ Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo
     row.set_can_append(!conn.principal || (has_permission(conn.principal->permissions, Permission::append) &&
                                            has_permission(conn.principal->permissions, Permission::read)));
     const bool has_valid_id =
-        !row.is_standalone() || row.id() == 0 || (row.id() >= proto::kStandaloneBrokerIdMin && row.id() <= INT32_MAX);
+        !row.is_standalone() || row.id() == 0 || (row.id() >= kStandaloneBrokerIdMin && row.id() <= INT32_MAX);
     const auto is_valid = [&row](const pb::KafkaListener& listener) {
         return proto::find_listener(row, listener.name()) == &listener && listener.port() <= UINT16_MAX;
     };
     if (!has_valid_id || !std::ranges::all_of(row.listeners(), is_valid) || row.incarnation() == 0 ||
-        row.ByteSizeLong() > kGatewayInfoBytesMax ||
-        static_cast<uint64_t>(row.listeners_size()) > proto::kKafkaListenersMax ||
+        row.ByteSizeLong() > kGatewayInfoBytesMax || static_cast<uint64_t>(row.listeners_size()) > kKafkaListenersMax ||
         (row.state() != GatewayInfo::LIVE && row.state() != GatewayInfo::STOPPED))
         return error(Errc::conflict, "the gateway's ID, name or addresses are invalid or too long");
     row.clear_alarms();

@@ -5,14 +5,12 @@
 #include <algorithm>
 #include <climits>
 
+#include "base/gateway_limits.h"
 #include "proto/control.pb.h"
 
 namespace raftd::proto {
 
 inline constexpr uint64_t kStandaloneGatewaysMax = 128;
-inline constexpr uint64_t kKafkaListenersMax = 8;  // per gateway
-/// The lowest broker ID of a standalone gateway. Lower IDs belong to members.
-inline constexpr uint64_t kStandaloneBrokerIdMin = 1'000'000;
 inline constexpr uint64_t kTokensMax = 10'000;
 /// The most groups, and the most members in all groups together, that a coordinator serves.
 inline constexpr uint64_t kGroupsMax = 1000, kGroupMembersMax = 10'000;

@@ -121,9 +121,9 @@ private:
     void change_gateway(uint64_t number) {
         pb::Request request;
         pb::GatewayInfo& gateway = *request.mutable_change_gateway();
-        gateway.set_id(proto::kStandaloneBrokerIdMin + number), gateway.set_incarnation(1);
+        gateway.set_id(kStandaloneBrokerIdMin + number), gateway.set_incarnation(1);
         gateway.set_is_standalone(true), gateway.set_can_append(true);
-        for (uint64_t i = 0; i < proto::kKafkaListenersMax; ++i) gateway.add_listeners()->set_name(name_of(i, 64));
+        for (uint64_t i = 0; i < kKafkaListenersMax; ++i) gateway.add_listeners()->set_name(name_of(i, 64));
         emit_(log_.add_gateway_request(request));
         if (coordinator_epoch_ == 0) coordinator_epoch_ = last_index();
     }

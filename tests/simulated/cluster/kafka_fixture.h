@@ -37,7 +37,7 @@ inline Values values_of(const std::string& batch, int64_t offset) {
 class KafkaGateway final : public sim::GatewayProcess {
 public:
     static constexpr uint32_t kFirstHost = 180;
-    static constexpr int32_t kFirstBrokerId = proto::kStandaloneBrokerIdMin;
+    static constexpr int32_t kFirstBrokerId = kStandaloneBrokerIdMin;
 
     KafkaGateway(sim::SimFixture& world, int32_t number, uint64_t seed, Duration timeout, uint32_t host_offset = 0)
         : GatewayProcess(world, kFirstHost + host_offset + static_cast<uint32_t>(number),
