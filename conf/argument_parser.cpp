@@ -23,9 +23,10 @@ void ArgumentParser::add_flag(const std::string& name, bool& target, const std::
 }
 
 void ArgumentParser::add_option(const std::string& name, const std::string& description,
-                                std::function<bool(const std::string&)> store) {
-    app_->add_option(name.substr(0, name.find(' ')))->take_all()->check([store](const std::string& value) {
-        return store(value) ? std::string() : "invalid value `" + value + "`";
+                                std::function<bool(const std::string&)> store, const std::string& expected) {
+    const std::string advice = expected.empty() ? "" : "; expected " + expected;
+    app_->add_option(name.substr(0, name.find(' ')))->take_all()->check([store, advice](const std::string& value) {
+        return store(value) ? std::string() : "invalid value `" + value + "`" + advice;
     });
     CLI::detail::format_help(flags_help_, name, description, kFlagColumnWidth);
 }

@@ -25,9 +25,10 @@ public:
     /// Adds a flag without a value. parse() sets `target` to true if the flag is given.
     void add_flag(const std::string& name, bool& target, const std::string& description);
     /// Adds a flag with a value, such as `--seed N`. parse() calls `store` for each occurrence, in order.
-    /// `store` returns false if the value is invalid.
+    /// `store` returns false if the value is invalid. The error then says that `expected` was expected, unless
+    /// that is empty.
     void add_option(const std::string& name, const std::string& description,
-                    std::function<bool(const std::string&)> store);
+                    std::function<bool(const std::string&)> store, const std::string& expected = {});
     /// Adds a flag with a value. parse() stores the value of the last occurrence in `target`.
     void add_string(const std::string& name, std::string& target, const std::string& description);
 

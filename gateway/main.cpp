@@ -104,13 +104,16 @@ void add_listener_options(conf::ArgumentParser& parser, Arguments& arguments) {
                       "tell the Kafka clients of a listener to connect to [NAME=]HOST:PORT, for\n"
                       "example behind a port mapping; may be repeated",
                       add_to(arguments.advertise));
-    parser.add_option("--broker-id N", "without --config: be the Kafka broker N, from 1000000 to 2147483647",
-                      [&arguments](const std::string& text) {
-                          int32_t id = 0;
-                          const char* end = std::from_chars(text.data(), text.data() + text.size(), id).ptr;
-                          arguments.broker_id = static_cast<uint64_t>(std::max(id, 0));
-                          return *end == '\0' && arguments.broker_id >= kStandaloneBrokerIdMin;
-                      });
+    const std::string broker_ids = fmt::format("from {} to {}", kStandaloneBrokerIdMin, INT32_MAX);
+    parser.add_option(
+        "--broker-id N", "without --config: be the Kafka broker N, " + broker_ids,
+        [&arguments](const std::string& text) {
+            int32_t id = 0;
+            const char* end = std::from_chars(text.data(), text.data() + text.size(), id).ptr;
+            arguments.broker_id = static_cast<uint64_t>(std::max(id, 0));
+            return *end == '\0' && arguments.broker_id >= kStandaloneBrokerIdMin;
+        },
+        "a number " + broker_ids);
     parser.add_option("--exposure MODE",
                       "`unencrypted` allows any address without TLS, so anyone who can reach it can\n"
                       "read and append records; default: `loopback`, or the setting in raftd.toml",

@@ -129,6 +129,7 @@ void track_retention(const EntryHeader& header, ByteView body, SourceRetention& 
     retention.has_had_policy |= request.has_change_retention();
     retention.feature_level = std::max(retention.feature_level, request.raise_feature().to());
     retention.has_token_command |= request.has_change_tokens();
+    retention.has_kafka_groups |= request.has_store_groups();
 }
 
 }  // namespace
@@ -257,8 +258,10 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
         TRY_VOID(state.for_each([&](std::string_view key, std::string_view value) {
             if (key == snapshot::kRetentionKey)
                 retention.state = snapshot::decode_retention_record(value).value_or(retention.state);
-            if (pb::GatewayState shared; key == snapshot::kGatewaysKey && shared.ParseFromString(std::string(value)))
+            if (pb::GatewayState shared; key == snapshot::kGatewaysKey && shared.ParseFromString(std::string(value))) {
                 retention.has_token_command = shared.tokens().version() != 0;
+                retention.has_kafka_groups = !shared.groups().empty();
+            }
             const auto cursor = snapshot::parse_cursor_key(key);
             if (!cursor || source.truncation) return;  // a restore point in the archives drops all cursors
             if (const auto record = snapshot::decode_cursor_record(value); record && record->hold != 0)

@@ -67,6 +67,7 @@ struct SourceRetention {
     std::optional<EntryHeader> last_deletion;
     uint32_t feature_level = 1;
     bool has_token_command = false;  // gateways no longer use their token files
+    bool has_kafka_groups = false;   // the members of a consumer group were stored
 };
 /// Returns the retention state after the last entry of `source`. The first LSN and the holds are for information
 /// only: a cluster also considers the byte limits of holds when it applies a trim. Errors: damaged; too_new; io.

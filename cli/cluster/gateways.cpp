@@ -303,6 +303,13 @@ void reconcile_gateways(const Context& context, LocatedCluster cluster, const st
     }
     if (!started.urls.empty() || !names.empty()) wait_for_gateways(context, cluster, names);
     print_gateway_addresses(context, started);
+    const auto has_kafka = [&](const conf::MemberSpec& member) {
+        return conf::has_kafka_listener(member) && (names.empty() || std::ranges::count(names, member.name) != 0);
+    };
+    if (std::ranges::none_of(cluster.spec->members, has_kafka)) return;
+    // A leader without a table of gateways is below feature level 3. Other problems may be gone in a moment.
+    const ClusterView view = observe_with_gateways(cluster, kRegistrationQueryTimeout);
+    if (view.leader != nullptr && view::find_gateway_table(view) == nullptr) print_kafka_warnings(context, view);
 }
 
 Result<std::vector<std::string>> stop_gateways(const Context& context, const std::vector<LocalMember>& members,

@@ -83,7 +83,6 @@ std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& da
             inspection.info =
                 error(Errc::damaged, inspection.path + " at byte 0: the archive does not match the manifest");
     }
-
     return inspections;
 }
 
@@ -111,13 +110,14 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
                              "check a stopped member with raftctl fsck " + shell_quote(argument) +
                                  ", and running members with raftctl verify --deep");
             add(inspect_data_dir(files, resolve_data_dir(file)));
-        } else if (snapshot::looks_like_backup(files, file))
+        } else if (snapshot::looks_like_backup(files, file)) {
             add(inspect_backup(snapshot::BackupReader::open(files, file), file, verify_contents));
-        else if (auto opened = snapshot::ArchiveReader::open(files, file);
-                 !opened && opened.error().code == Errc::damaged && !file.ends_with(".zst"))
+        } else if (auto opened = snapshot::ArchiveReader::open(files, file);
+                   !opened && opened.error().code == Errc::damaged && !file.ends_with(".zst")) {
             return error(Errc::bad_input, file + " is not an archive or a backup", "raftctl snapshot verify --help");
-        else
+        } else {
             inspections.push_back(inspect_archive(files, file, verify_contents));
+        }
     }
     if (!options.files.empty()) return inspections;
     TRY(cluster, find_local_cluster(context));

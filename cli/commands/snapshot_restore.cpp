@@ -23,6 +23,7 @@
 #include "cli/local/credentials.h"
 #include "cli/local/local_member.h"
 #include "cli/tls/tls_files.h"
+#include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "snapshot/state/leveldb_store.h"
@@ -353,6 +354,7 @@ std::string format_survivor(const RestoreSource& member) {
 /// What the operator must do before the new cluster can safely delete records again, or serve Kafka clients.
 struct SuspendedRetention {
     uint32_t feature_level = 1;
+    bool had_tokens = false, had_kafka_groups = false;
     std::string resume_command;  // empty if there was no policy
     std::map<std::string, snapshot::CursorRecord> dropped_holds;
 };
@@ -441,6 +443,9 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     if (retention.last_deletion) warn_about_deletion(context, source, *retention.last_deletion);
     source.first_lsn = std::max(source.first_lsn, Lsn{retention.state.first_lsn});
     suspended.feature_level = retention.feature_level;
+    // Until the first token command, the tokens of a cluster with TLS are in files.
+    suspended.had_tokens = retention.has_token_command || source_uses_tls(source).value_or(false);
+    suspended.had_kafka_groups = retention.has_kafka_groups;
     suspended.resume_command = format_retention_command(retention.state);
     return suspended;
 }
@@ -492,15 +497,19 @@ void warn_about_tls(const Context& context, const RestoreSource& source) {
                    "init has created its certificates. Clients need new certificates and tokens too");
 }
 
-void warn_about_gateways(const Context& context, uint32_t feature_level) {
-    print_note(context,
-               "the new cluster has no tokens, gateway registrations or stored members of Kafka consumer groups. "
-               "Create tokens again instead of copying a token file, which may list revoked tokens");
-    if (feature_level < kGatewayFeatureLevel)
+void warn_about_gateways(const Context& context, const RestoredCluster& cluster, const SuspendedRetention& original) {
+    if (original.had_tokens)
+        print_note(context,
+                   "the new cluster has no tokens. Create them again instead of copying a token file, which may list "
+                   "revoked tokens");
+    if (original.had_kafka_groups)
+        print_note(context, "the members of Kafka consumer groups must join the new cluster again");
+    if (original.feature_level < kGatewayFeatureLevel &&
+        std::ranges::any_of(cluster.spec.members, conf::has_kafka_listener))
         print_note(context,
                    fmt::format("warning: the new cluster is at feature level {}, so Kafka is unavailable until "
                                "you start the cluster and run raftctl feature raise",
-                               feature_level));
+                               original.feature_level));
 }
 
 void print_restore_result(const Context& context, const RestoreSource& source, const RestoredCluster& cluster,
@@ -518,7 +527,7 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
         Json json = add_retention_json(restore_result_to_json(source, cluster, options.recover), retention);
         json.add("feature_level", uint64_t{retention.feature_level});
         print_json(json.add("dir", cluster.dir).add("genesis", genesis).add("members", members));
-        warn_about_gateways(context, retention.feature_level);
+        warn_about_gateways(context, cluster, retention);
         warn_about_retention(context, retention);
         return warn_about_tls(context, source);
     }
@@ -526,7 +535,7 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
                                     to_hex(cluster.spec.id), format_names_with_ids(cluster.spec),
                                     format_record_range(raw(source.first_lsn), raw(source.last.lsn_next)),
                                     source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));
-    warn_about_gateways(context, retention.feature_level);
+    warn_about_gateways(context, cluster, retention);
     warn_about_retention(context, retention);
     warn_about_tls(context, source);
     const auto enclosing = find_enclosing_cluster();

@@ -152,7 +152,14 @@ class Tokens(unittest.TestCase):
             self.assertEqual([status(cluster.dir, token) for token in (done.stdout.strip(), "wrong")], [200, 401])
             self.assertIn("raftctl feature raise", cluster.run("token", "import", check=7).stderr)
             cluster.run("snapshot", "save", "../old.tar")
-            restored = raftctl("snapshot", "restore", "old.tar", "old", cwd=cluster.work)
+            self.assertNotIn("Kafka", raftctl("snapshot", "restore", "old.tar", "old", cwd=cluster.work).stderr)
+            # A cluster that was created by version 0.2.0 keeps settings which that version can read.
+            self.assertIn('\nfolder = "tls"', (cluster.dir / "n1/raftd.toml").read_text())
+            changed = cluster.run("member", "set", "n1", "--kafka", f"127.0.0.1:{BASE_PORT + 9}")
+            self.assertRegex(changed.stderr, "Kafka ports stay closed .* raftctl feature raise")
+            config = re.sub(r'(?m)^id = "\w+"', f'id = "{"1" * 32}"', toml.read_text())
+            (cluster.work / "new.toml").write_text(config)
+            restored = raftctl("snapshot", "restore", "old.tar", "kafka", "--config", "new.toml", cwd=cluster.work)
             self.assertRegex(restored.stderr, "Kafka is unavailable until .* raftctl feature raise")
             cluster.run("feature", "raise")
             for token in (create(cluster.dir, "bob"), done.stdout.strip()):
@@ -167,8 +174,8 @@ class Tokens(unittest.TestCase):
             for words in (["snapshot", "restore", "backup.tar", "new"],
                           ["recover", "--force-new-cluster", "demo/n1/data", "--into", "new", "--yes"]):
                 printed = raftctl(*words, cwd=cluster.work).stderr
-                self.assertIn("has no tokens, gateway registrations or stored members", printed)
-                self.assertNotIn("feature raise", printed)
+                self.assertIn("has no tokens", printed)
+                self.assertNotIn("Kafka", printed)
                 directory = cluster.work / "new"
                 raftctl("tls", "init", cwd=directory)
                 (directory / "tls/tokens").write_text(token_file("revoked"))

@@ -141,7 +141,7 @@ class Settings(unittest.TestCase):
                                    (["--kafka", "a=9092"], "not a valid HOST:PORT"),
                                    (["--kafka", f"{REMOTE_HOST}:1"], "--exposure unencrypted"),
                                    (["--kafka", "0.0.0.0:1"], "add --advertise default=HOST:PORT"),
-                                   (["--broker-id", "7"], "--broker-id"),
+                                   (["--broker-id", "7"], "from 1000000 to 2147483647"),
                                    (["--exposure", "yes"], "--exposure")):
                 process, log = start_standalone(self, cluster, "--listen", FIRST, *flags)
                 self.assertIn(process.wait(TIMEOUT), (2, 9))
