@@ -26,7 +26,7 @@ const char* describe_deferral(AppendCode code, NodeId leader) {
     }
 }
 
-std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem& item, const Batch& batch) {
+std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem& item, const EncodedBatch& batch) {
     const Errc errc = classify_append_code(item.code).errc;
     switch (item.code) {
         case AppendCode::too_large: return make_shared_error(errc, "the batch exceeds the member's size limit");
@@ -48,7 +48,7 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
 }
 
 /// Returns the reason why no cluster can accept `batch`, or nullptr if the batch is well formed.
-const char* find_problem(const Batch& batch) {
+const char* find_problem(const EncodedBatch& batch) {
     if (batch.problem != nullptr) return batch.problem;
     if (batch.count == 0) return "a batch must have at least one record and be smaller than 4 GiB";
     if (batch.expected_topic_id != 0 && batch.topic.empty()) return "a topic ID requires a topic";
@@ -96,7 +96,7 @@ void Appender::check_invariants() const {
     CHECK_IMPLIES(halt_error_, options_.stop_on_failure);
 }
 
-uint64_t Appender::submit(Batch&& batch, Instant now) {
+uint64_t Appender::submit(EncodedBatch&& batch, Instant now) {
     if (window_.size() >= options_.window_batches) return 0;
     if (bytes_ > 0 && bytes_ + batch.frame.size() > options_.window_bytes) return 0;
     if (reportable_ == window_.size()) progress_at_ = now;
@@ -116,7 +116,7 @@ uint64_t Appender::submit(Batch&& batch, Instant now) {
     return first_ticket_ + window_.size() - 1;
 }
 
-bool Appender::take_result(AppendResult& into) {
+bool Appender::take_result(AppendReceipt& into) {
     if (window_.empty() || window_.front().state != State::done) return false;
     if (window_.front().absorbed != 0) share_result();
     into = std::move(window_.front().result);
@@ -130,7 +130,7 @@ bool Appender::take_result(AppendResult& into) {
 
 /// Copies the result of the oldest batch to the appends that it absorbed, with the LSNs of their own records.
 void Appender::share_result() {
-    const AppendResult& shared = window_.front().result;
+    const AppendReceipt& shared = window_.front().result;
     uint32_t offset = shared.count;
     const auto end = window_.begin() + 1 + window_.front().absorbed;
     for (auto part = window_.begin() + 1; part != end; ++part) {
@@ -590,7 +590,7 @@ bool Appender::select_connection() {
 /// Returns true if the batch is within the cluster's size limits. Otherwise refuses the batch.
 bool Appender::check_size_limits(Pending& pending, Instant now) {
     const Limits& limits = pool_.limits();
-    const Batch& batch = pending.batch;
+    const EncodedBatch& batch = pending.batch;
     if (pending.is_in_doubt) return true;  // checked before the first attempt
     std::string message;
     if (batch.record_bytes_max > limits.record_bytes_max)
@@ -614,7 +614,7 @@ bool Appender::has_deleted_topic(const Pending& pending) const {
 
 /// Takes the ID of the batch's topic from the cache, or starts a lookup.
 void Appender::look_up_topic(Pending& pending) {
-    Batch& batch = pending.batch;
+    EncodedBatch& batch = pending.batch;
     const TopicId cached = topics_.find_cached(batch.topic);
     batch.topic_id = batch.expected_topic_id == 0 || batch.expected_topic_id == cached ? cached : 0;
     if (batch.topic_id == 0) pending.lookup = topics_.look_up(batch.topic, batch.may_create_topic());
@@ -636,8 +636,8 @@ bool Appender::check_topic(Pending& pending, Instant now) {
 }
 
 /// Returns true if the batch may share an entry with `first`, because it cannot fail for a reason of its own.
-bool Appender::can_combine(const Pending& pending, const Batch& first) const {
-    const Batch& batch = pending.batch;
+bool Appender::can_combine(const Pending& pending, const EncodedBatch& first) const {
+    const EncodedBatch& batch = pending.batch;
     const TopicId topic = pending.lookup ? pending.lookup->id : batch.topic_id;
     if (topic != first.topic_id || batch.topic != first.topic || batch.has_metadata) return false;
     return pending.state == State::queued && !pending.was_sent && !batch.is_conditional() && !batch.series &&
@@ -658,7 +658,7 @@ void Appender::combine_waiting() {
         part->lookup.reset();
         if (part != first) part->state = State::done;  // take_result() reaches the slot only after `first`
     }
-    first->batch = Batch::concatenate(parts_);
+    first->batch = EncodedBatch::concatenate(parts_);
     first->absorbed = static_cast<uint32_t>(parts_.size() - 1);
     bytes_ += first->batch.frame.size();
     parts_.clear();

@@ -50,7 +50,7 @@ namespace raftd::client {
 /// - A batch with an outcome has an error if and only if it is not committed, and no longer counts in bytes().
 class Appender {
 public:
-    Appender(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const ClientOptions& options,
+    Appender(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const SessionOptions& options,
              uint32_t& last_stream)
         : network_(network),
           pool_(pool),
@@ -61,9 +61,9 @@ public:
 
     /// Queues `batch` for the next turn and returns its ticket. Returns 0 and queues nothing if the window is
     /// full.
-    uint64_t submit(Batch&& batch, Instant now);
+    uint64_t submit(EncodedBatch&& batch, Instant now);
     /// Moves the outcome of the oldest batch to `into`. Returns false if that batch has no outcome yet.
-    bool take_result(AppendResult& into);
+    bool take_result(AppendReceipt& into);
     /// Refuses, with `cause`, all queued batches that cannot be in a leader's log.
     void cancel_unsent(const Error& cause);
     /// Makes the appender open its producer even if there is no batch to send.
@@ -111,7 +111,7 @@ public:
 private:
     enum class State : uint8_t { queued, sent, deferred, done };
     struct Pending {
-        Batch batch;
+        EncodedBatch batch;
         State state = State::queued;
         bool is_in_doubt = false;  // an earlier attempt may be in a log
         bool was_sent = false;     // the content of the batch must not change anymore
@@ -119,7 +119,7 @@ private:
         // The error to refuse the batch with if reopening the producer shows that it was not committed.
         std::shared_ptr<const Error> deferred_error;
         std::shared_ptr<const TopicLookup> lookup;  // set until the topic's ID is known
-        AppendResult result;
+        AppendReceipt result;
         uint64_t sequence() const { return result.sequence; }
     };
     /// The connection that the batches are sent on.
@@ -197,7 +197,7 @@ private:
     bool has_deleted_topic(const Pending& pending) const;
     void look_up_topic(Pending& pending);
     bool check_topic(Pending& pending, Instant now);
-    bool can_combine(const Pending& pending, const Batch& first) const;
+    bool can_combine(const Pending& pending, const EncodedBatch& first) const;
     void combine_waiting();
     void share_result();
     void add_frame(Pending& pending);
@@ -207,7 +207,7 @@ private:
     io::Network& network_;
     ConnectionPool& pool_;
     TopicResolver& topics_;
-    const ClientOptions& options_;
+    const SessionOptions& options_;
     Producer producer_;
     LeaderCall query_;  // resolves the batches of a fenced producer, one at a time
     bool is_producer_required_ = false;
@@ -225,13 +225,13 @@ private:
     uint64_t seen_term_ = 0;     // the latest term with a known leader
     TopicId deleted_topic_ = 0;  // from the latest `no_topic` response
 
-    std::shared_ptr<const Error> halt_error_;    // set once ClientOptions::stop_on_failure refuses all new batches
+    std::shared_ptr<const Error> halt_error_;    // set once SessionOptions::stop_on_failure refuses all new batches
     bool had_unknown_ = false;                   // the caller may still resolve a batch, so the producer stays open
     std::map<uint64_t, InDoubtBatch> in_doubt_;  // by first ticket
     uint64_t resent_count_ = 0;
 
     std::vector<Slice> send_buffers_;
-    std::vector<Batch> parts_;  // scratch space of combine_waiting()
+    std::vector<EncodedBatch> parts_;  // scratch space of combine_waiting()
 };
 
 }  // namespace raftd::client

@@ -35,7 +35,7 @@ std::unique_ptr<Runner> make_asio_runner(std::shared_ptr<const io::asio::TlsKeys
     return std::make_unique<AsioRunner>(options);
 }
 
-Result<Client> Client::open(ClientOptions options) {
+Result<Client> Client::open(SessionOptions options) {
     if (options.endpoints.empty()) return error(Errc::bad_input, "no endpoint given");
     for (const std::string& endpoint : options.endpoints)
         if (io::asio::Address to; !io::asio::parse_address(endpoint, to) || to.service == "0")

@@ -8,18 +8,19 @@ namespace raftd::client {
 namespace {
 
 /// Writes the request header of a batch whose body is complete.
-void write_draft(Batch& batch) {
+void write_draft(EncodedBatch& batch) {
     proto::AppendRequest append{};
     append.size = sizeof append;
-    append.draft = make_batch_header(batch.count, batch.frame.view().subspan(Batch::kHeaderBytes));
+    append.draft = make_batch_header(batch.count, batch.frame.view().subspan(EncodedBatch::kHeaderBytes));
     append.draft.flags = batch.has_metadata ? kEntryHasMetadata : 0;
     std::memcpy(batch.frame.data() + proto::kFrameHeaderBytes, &append, sizeof append);
 }
 
 }  // namespace
 
-Batch Batch::encode(std::span<const ByteView> records, std::span<const ByteView> metadata, int64_t base_time_ms) {
-    Batch batch;
+EncodedBatch EncodedBatch::encode(std::span<const ByteView> records, std::span<const ByteView> metadata,
+                                  int64_t base_time_ms) {
+    EncodedBatch batch;
     uint64_t payload_bytes = 0;
     for (ByteView record : records) {
         payload_bytes += record.size();
@@ -38,12 +39,12 @@ Batch Batch::encode(std::span<const ByteView> records, std::span<const ByteView>
     return batch;
 }
 
-Batch Batch::concatenate(std::span<const Batch> parts) {
-    Batch batch;
+EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
+    EncodedBatch batch;
     batch.topic = parts.front().topic;
     batch.topic_id = parts.front().topic_id;
     uint64_t total_bytes = kHeaderBytes;
-    for (const Batch& part : parts) {
+    for (const EncodedBatch& part : parts) {
         total_bytes += part.body_bytes();
         batch.count += part.count;
         batch.record_bytes_max = std::max(batch.record_bytes_max, part.record_bytes_max);
@@ -51,7 +52,7 @@ Batch Batch::concatenate(std::span<const Batch> parts) {
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
     std::byte* lengths = batch.frame.data() + kHeaderBytes;
     std::byte* payload = lengths + body_bytes_for(batch.count, 0);
-    for (const Batch& part : parts) {
+    for (const EncodedBatch& part : parts) {
         const ByteView body = part.frame.view().subspan(kHeaderBytes);
         const size_t lengths_bytes = body_bytes_for(part.count, 0);
         lengths = std::ranges::copy(body.first(lengths_bytes), lengths).out;
@@ -61,14 +62,14 @@ Batch Batch::concatenate(std::span<const Batch> parts) {
     return batch;
 }
 
-uint64_t Batch::body_checksum() const {
+uint64_t EncodedBatch::body_checksum() const {
     proto::AppendRequest append;
     std::memcpy(&append, frame.data() + proto::kFrameHeaderBytes, sizeof append);
     append.draft.topic = topic_id;
     return batch_fingerprint(append.draft);
 }
 
-void Batch::append_frame(std::vector<Slice>& buffers, const SendParams& params) const {
+void EncodedBatch::append_frame(std::vector<Slice>& buffers, const SendParams& params) const {
     const bool is_resend = frame.chunk()->is_shared();
     Slice prefix = is_resend ? Slice::copy_of(frame.view().first(kHeaderBytes)) : frame;
     proto::AppendRequest append;

@@ -33,7 +33,7 @@ struct BatchSeries {
 };
 
 /// An encoded append request. append_frame() completes its header for each attempt.
-struct Batch {
+struct EncodedBatch {
     Slice frame;  // space for the headers, followed by the body
     uint32_t count = 0;
     uint64_t record_bytes_max = 0;             // size of the largest record
@@ -62,12 +62,12 @@ struct Batch {
     /// Encodes `records` as a batch. If there are no records or they need 4 GiB or more, the result has a
     /// `count` of 0 and the appender refuses it. `metadata` must be empty or have one item per record
     /// (base/record_metadata.h), whose timestamps are relative to `base_time_ms`.
-    static Batch encode(std::span<const ByteView> records, std::span<const ByteView> metadata = {},
-                        int64_t base_time_ms = 0);
-    static Batch encode(ByteView record) { return encode({&record, 1}); }
+    static EncodedBatch encode(std::span<const ByteView> records, std::span<const ByteView> metadata = {},
+                               int64_t base_time_ms = 0);
+    static EncodedBatch encode(ByteView record) { return encode({&record, 1}); }
     /// Returns a batch with the records of all `parts`, in order. The parts must have records, the same topic
     /// and no metadata, and their total size must be below 4 GiB.
-    static Batch concatenate(std::span<const Batch> parts);
+    static EncodedBatch concatenate(std::span<const EncodedBatch> parts);
 };
 
 }  // namespace raftd::client

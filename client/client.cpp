@@ -70,13 +70,13 @@ Result<Checkpoint> extract_checkpoint(const LeaderResponse& response) {
 /// byte `length`.
 Result<void> download(Client& client, const Checkpoint& checkpoint, uint64_t length,
                       const std::function<Result<void>(ByteView)>& write) {
-    TailOptions options;
+    TailRequest options;
     options.from = StartPosition::command_index;
     options.value = checkpoint.id;
     Tail stream = client.tail(options);
     uint64_t offset = 0;
     while (offset < length) {
-        Record records[32];
+        StreamRecord records[32];
         const size_t count = stream.next(records, milliseconds(100));
         for (size_t i = 0; i < count && offset < length; ++i) {
             const std::string data = extract_checkpoint_part(checkpoint, offset, records[i].data);
@@ -117,7 +117,7 @@ void Client::Impl::pump() {
     }
 }
 
-Client::Client(std::unique_ptr<Runner> runner, ClientOptions options)
+Client::Client(std::unique_ptr<Runner> runner, SessionOptions options)
     : impl_(std::make_unique<Impl>(std::move(runner), std::move(options))) {}
 Client::~Client() {
     if (!impl_) return;
@@ -137,25 +137,25 @@ Client& Client::operator=(Client&& other) noexcept {
     return *this;
 }
 
-Batch make_batch(std::span<const std::string_view> records, Lsn expected_lsn) {
+EncodedBatch make_batch(std::span<const std::string_view> records, Lsn expected_lsn) {
     std::vector<ByteView> views;
     views.reserve(records.size());
     for (std::string_view record : records) views.push_back(as_bytes(record));
-    Batch batch = Batch::encode(views);
+    EncodedBatch batch = EncodedBatch::encode(views);
     batch.expected_lsn = expected_lsn;
     return batch;
 }
 
-AppendResult Client::append(std::span<const std::string_view> records, Lsn expected_lsn) {
+AppendReceipt Client::append(std::span<const std::string_view> records, Lsn expected_lsn) {
     return append_batch(make_batch(records, expected_lsn));
 }
 
-AppendResult Client::append_batch(const Batch& batch) {
+AppendReceipt Client::append_batch(const EncodedBatch& batch) {
     const auto scope = impl_->use_check.enter();
-    std::optional<AppendResult> result;
+    std::optional<AppendReceipt> result;
     uint64_t ticket = 0;
     auto collect = [&] {
-        AppendResult finished;
+        AppendReceipt finished;
         while (!result && impl_->session.take_result(finished)) {
             if (finished.ticket == ticket)
                 result = std::move(finished);
@@ -176,12 +176,12 @@ uint64_t Client::submit(std::span<const std::string_view> records, Lsn expected_
     return submit_batch(make_batch(records, expected_lsn));
 }
 
-uint64_t Client::submit_batch(Batch batch) {
+uint64_t Client::submit_batch(EncodedBatch batch) {
     const auto scope = impl_->use_check.enter();
     return impl_->session.submit(std::move(batch));
 }
 
-size_t Client::poll(std::span<AppendResult> out, Duration wait) {
+size_t Client::poll(std::span<AppendReceipt> out, Duration wait) {
     const auto scope = impl_->use_check.enter();
     size_t count = 0;
     auto collect = [&] {
@@ -259,7 +259,7 @@ uint64_t parse_producer_id(std::string_view text) {
 
 }  // namespace
 
-Result<Resolution> Client::resolve(const AppendResult& unknown, const std::function<bool()>& should_cancel) {
+Result<Resolution> Client::resolve(const AppendReceipt& unknown, const std::function<bool()>& should_cancel) {
     TRY(resolution, resolve_batch(unknown, should_cancel));
     if (resolution.first_lsn == Lsn{}) return resolution;
     resolution.first_lsn = resolution.first_lsn + unknown.offset;
@@ -269,7 +269,7 @@ Result<Resolution> Client::resolve(const AppendResult& unknown, const std::funct
 }
 
 /// Resolves the entire batch that contains the records of `unknown`.
-Result<Resolution> Client::resolve_batch(const AppendResult& unknown, const std::function<bool()>& should_cancel) {
+Result<Resolution> Client::resolve_batch(const AppendReceipt& unknown, const std::function<bool()>& should_cancel) {
     if (unknown.outcome != Outcome::unknown || unknown.producer == 0)
         return error(Errc::bad_input,
                      "an append can be resolved only if its outcome is unknown and it was sent by a producer");
@@ -327,7 +327,7 @@ int Client::wait_fd() {
 Instant Client::now() const { return impl_->now(); }
 int64_t Client::wall_ms() const { return impl_->runner->clock().wall_ms(); }
 
-Tail Client::tail(const TailOptions& options) {
+Tail Client::tail(const TailRequest& options) {
     const auto scope = impl_->use_check.enter();
     return {*impl_, options};
 }
@@ -371,7 +371,7 @@ ClusterInfo Client::cluster() const {
     return info;
 }
 
-Tail::Tail(Client::Impl& impl, const TailOptions& options)
+Tail::Tail(Client::Impl& impl, const TailRequest& options)
     : impl_(&impl), id_(static_cast<uint64_t>(impl.session.open_tail(options))) {}
 Tail::Tail(Tail&& other) noexcept : impl_(std::exchange(other.impl_, nullptr)), id_(other.id_) {}
 Tail::~Tail() {
@@ -381,7 +381,7 @@ Tail::~Tail() {
     impl_->pump();
 }
 
-size_t Tail::next(std::span<Record> out, Duration wait) {
+size_t Tail::next(std::span<StreamRecord> out, Duration wait) {
     const auto scope = impl_->use_check.enter();
     TailStream& stream = impl_->session.tail(TailId{id_});
     size_t count = stream.next(out);
@@ -483,7 +483,7 @@ std::vector<Reply> Client::call_each(const pb::Request& request, const std::func
         Instant deadline;
     };
     Session& session = impl_->session;
-    const ClientOptions& options = session.options();
+    const SessionOptions& options = session.options();
     std::vector<Reply> replies(options.endpoints.size());
     std::vector<PendingCall> pending;
     for (size_t next = 0; next < replies.size() || !pending.empty();) {

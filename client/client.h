@@ -49,12 +49,12 @@ struct ClusterInfo {
 };
 
 /// Encodes a copy of `records` as one batch.
-Batch make_batch(std::span<const std::string_view> records, Lsn expected_lsn = {});
+EncodedBatch make_batch(std::span<const std::string_view> records, Lsn expected_lsn = {});
 
 /// A client of one cluster. Follows leader changes and reconnects automatically. Not thread-safe: calls on a
 /// Client and its tails must not overlap, so callbacks must not use the Client either.
 ///
-/// Functions that send a request to the leader block for at most ClientOptions::timeout per request. They
+/// Functions that send a request to the leader block for at most SessionOptions::timeout per request. They
 /// fail with `unreachable` if no member can be reached, and with `unavailable` if no leader responds. A
 /// change that may have taken effect although it was not acknowledged fails with `unknown`.
 class Client {
@@ -62,9 +62,9 @@ public:
     /// Creates a client for the cluster at `options.endpoints`. The client connects on first use. Fails with
     /// `bad_input` if there is no endpoint, an endpoint is not a valid address or the send window is zero.
     /// Also fails if the files in `options.tls_dir` cannot be loaded.
-    static Result<Client> open(ClientOptions options);
+    static Result<Client> open(SessionOptions options);
     /// Creates a client that performs its I/O through `runner`. Intended for tests.
-    Client(std::unique_ptr<Runner> runner, ClientOptions options);
+    Client(std::unique_ptr<Runner> runner, SessionOptions options);
     /// Closes the connections without waiting. Batches that have no outcome yet may or may not be committed.
     ~Client();
     Client(Client&&) noexcept;
@@ -74,20 +74,20 @@ public:
     /// The outcomes of batches from earlier calls to submit() remain available to poll().
     ///
     /// If `expected_lsn` is not 0, the batch is committed only if its first record gets that LSN. Otherwise
-    /// the batch is refused with `conflict`, and AppendResult::observed holds the next LSN of the log.
-    AppendResult append(std::span<const std::string_view> records, Lsn expected_lsn = {});
+    /// the batch is refused with `conflict`, and AppendReceipt::observed holds the next LSN of the log.
+    AppendReceipt append(std::span<const std::string_view> records, Lsn expected_lsn = {});
     /// Appends a braced list of records as one atomic batch and blocks until it has an outcome. Without this
     /// overload, append({"one", "two"}) would treat the strings as the begin and end of a single record.
-    AppendResult append(std::initializer_list<std::string_view> records, Lsn expected_lsn = {}) {
+    AppendReceipt append(std::initializer_list<std::string_view> records, Lsn expected_lsn = {}) {
         return append({records.begin(), records.size()}, expected_lsn);
     }
     /// Appends a single record and blocks until it has an outcome. If `expected_lsn` is not 0, the record is
     /// refused unless it gets that LSN.
-    AppendResult append(std::string_view record, Lsn expected_lsn = {}) { return append({&record, 1}, expected_lsn); }
+    AppendReceipt append(std::string_view record, Lsn expected_lsn = {}) { return append({&record, 1}, expected_lsn); }
     /// Appends an encoded batch, which may have a topic, and blocks until it has an outcome.
-    AppendResult append_batch(const Batch& batch);
+    AppendReceipt append_batch(const EncodedBatch& batch);
     /// Queues an encoded batch, which may have a topic. Returns its ticket, or 0 if the send window is full.
-    uint64_t submit_batch(Batch batch);
+    uint64_t submit_batch(EncodedBatch batch);
 
     /// Queues a copy of `records` as one atomic batch and returns immediately. The next call to poll() sends
     /// the batch, so an event loop must call poll() before it waits on wait_fd(). poll() later reports the
@@ -95,7 +95,7 @@ public:
     /// first record would get.
     ///
     /// Returns a ticket that identifies the batch in the results of poll(). Returns 0 if the send window
-    /// (ClientOptions::window_bytes and window_batches) is full. In that case nothing was queued: call poll()
+    /// (SessionOptions::window_bytes and window_batches) is full. In that case nothing was queued: call poll()
     /// and try again.
     uint64_t submit(std::span<const std::string_view> records, Lsn expected_lsn = {});
     /// Queues a braced list of records as one atomic batch. Returns its ticket, or 0 if the send window is
@@ -108,7 +108,7 @@ public:
     /// Sends queued batches, processes responses and stores the outcomes of finished batches in `out`, in
     /// ticket order. Blocks for at most `wait` until the first outcome is available, and does not block if no
     /// batch is pending. Returns the number of outcomes stored.
-    size_t poll(std::span<AppendResult> out, Duration wait);
+    size_t poll(std::span<AppendReceipt> out, Duration wait);
     /// Returns the number of submitted batches whose outcome poll() has not reported yet.
     uint64_t pending_appends() const;
     /// Returns a summary of the batches that may have reached a leader but have no outcome yet.
@@ -117,21 +117,21 @@ public:
     void cancel_unsent();
 
     /// Opens the client's producer without waiting for the first append, and returns its state. Blocks for at
-    /// most `wait`. Fails with `bad_input` if ClientOptions::producer is not a valid name. After
+    /// most `wait`. Fails with `bad_input` if SessionOptions::producer is not a valid name. After
     /// `unavailable` or `unreachable`, the client keeps trying during later calls.
     Result<ProducerInfo> open_producer(Duration wait);
     /// Returns the latest batches that the cluster remembers for the client's producer, newest first, as of
     /// the time when the producer was opened. The producer must be open. Fails with `unavailable` or
-    /// `unreachable` after ClientOptions::timeout, or once `should_cancel` returns true.
+    /// `unreachable` after SessionOptions::timeout, or once `should_cancel` returns true.
     Result<std::vector<BatchInfo>> last_batches(const std::function<bool()>& should_cancel = {});
     /// Determines whether an append of this client with Outcome::unknown was committed. Can be called before
     /// or after further appends. An uncommitted batch of a named producer stays `pending` until the next
     /// append or open_producer(). If the append was combined with others, the result covers only its own records.
     ///
     /// Fails with `bad_input` if the outcome is not unknown or the batch was sent without a producer. Fails
-    /// with `unavailable` or `unreachable` after ClientOptions::timeout, or once `should_cancel` returns
+    /// with `unavailable` or `unreachable` after SessionOptions::timeout, or once `should_cancel` returns
     /// true.
-    Result<Resolution> resolve(const AppendResult& unknown, const std::function<bool()>& should_cancel = {});
+    Result<Resolution> resolve(const AppendReceipt& unknown, const std::function<bool()>& should_cancel = {});
     /// Determines whether the batch that `producer` sent under `sequence` was committed, typically on behalf
     /// of another process. `producer` is treated as an ID if it is a number, and otherwise as a name.
     ///
@@ -141,7 +141,7 @@ public:
     ///
     /// Fails with `not_found` if no producer with that name has ever appended, and with `bad_input` if the
     /// number is the name of a producer but not an ID. Fails with `unavailable` or `unreachable` after
-    /// ClientOptions::timeout, or once `should_cancel` returns true.
+    /// SessionOptions::timeout, or once `should_cancel` returns true.
     Result<Resolution> resolve(std::string_view producer, uint64_t sequence,
                                const std::function<bool()>& should_cancel = {});
 
@@ -222,17 +222,17 @@ public:
     // returns early if the result is true. To use Reply and MemberCall, include client/member_call.h.
 
     /// Sends `request` to the leader and returns the response, which may itself contain an error. Retries for
-    /// at most ClientOptions::timeout, and then fails with `unavailable` or `unreachable`, or with `unknown`
+    /// at most SessionOptions::timeout, and then fails with `unavailable` or `unreachable`, or with `unknown`
     /// if a change may have taken effect.
     Result<pb::Response> call_leader(const pb::Request& request, const std::function<bool()>& should_cancel = {});
     /// Sends `request` to all endpoints concurrently and returns one reply for each, in the order of
-    /// ClientOptions::endpoints. Each member gets the full timeout. Failures are reported in the replies.
+    /// SessionOptions::endpoints. Each member gets the full timeout. Failures are reported in the replies.
     std::vector<Reply> call_each(const pb::Request& request, const std::function<bool()>& should_cancel = {});
     /// Opens a dedicated connection to the member at `endpoint`, for a series of requests. Does not block.
     /// The result is valid until the client is destroyed.
     MemberCall& open_call(const std::string& endpoint);
     /// Blocks until the next response arrives on `call` and returns it. The reply reports a failure if the
-    /// connection closes, ClientOptions::timeout expires or `should_cancel` returns true.
+    /// connection closes, SessionOptions::timeout expires or `should_cancel` returns true.
     Reply wait(MemberCall& call, const std::function<bool()>& should_cancel = {});
 
     /// Returns a file descriptor for an external event loop. The descriptor becomes readable when poll() or
@@ -247,7 +247,7 @@ public:
 
     /// Starts reading the log as described by `options`, without blocking. Errors are reported by
     /// Tail::failure(). The tail must not outlive the client.
-    Tail tail(const TailOptions& options);
+    Tail tail(const TailRequest& options);
 
     /// Blocks for at most `wait` until a handshake with any member has completed. Fails with `unreachable`,
     /// with `conflict` if the endpoints belong to another cluster, with `denied` if TLS authentication fails,
@@ -257,7 +257,7 @@ public:
     /// leader is known or the leader cannot be reached.
     bool connect_leader(Duration wait);
     /// Returns true if retrying cannot help: every endpoint has rejected the handshake or, with
-    /// ClientOptions::fail_fast, has repeatedly refused the connection.
+    /// SessionOptions::fail_fast, has repeatedly refused the connection.
     bool has_fatal_error() const;
     /// Returns what the client currently knows about the cluster, without contacting a member.
     ClusterInfo cluster() const;
@@ -265,7 +265,7 @@ public:
 private:
     friend class Tail;
     struct Impl;
-    Result<Resolution> resolve_batch(const AppendResult& unknown, const std::function<bool()>& should_cancel);
+    Result<Resolution> resolve_batch(const AppendReceipt& unknown, const std::function<bool()>& should_cancel);
     Result<std::vector<TopicInfo>> find_topics(std::span<const std::string> names, bool may_create);
     Result<void> change_cursor(std::string request);
     std::unique_ptr<Impl> impl_;
@@ -282,7 +282,7 @@ public:
     /// Stores the next records in `out` and returns their number. Blocks for at most `wait` until the first
     /// record arrives. Returns 0 on timeout or if has_ended() is true. The data of the records is valid until
     /// the next call to next().
-    size_t next(std::span<Record> out, Duration wait);
+    size_t next(std::span<StreamRecord> out, Duration wait);
     /// Blocks for at most `wait` until the start `end` or `last_n` is fixed, so that the tail includes every later
     /// append, or until the tail has ended. Returns false on timeout.
     bool wait_for_start(Duration wait);
@@ -307,7 +307,7 @@ public:
 
 private:
     friend class Client;
-    Tail(Client::Impl& impl, const TailOptions& options);
+    Tail(Client::Impl& impl, const TailRequest& options);
     Client::Impl* impl_;
     uint64_t id_;
 };

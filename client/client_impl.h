@@ -14,7 +14,7 @@
 namespace raftd::client {
 
 struct Client::Impl {
-    Impl(std::unique_ptr<Runner> the_runner, ClientOptions options)
+    Impl(std::unique_ptr<Runner> the_runner, SessionOptions options)
         : runner(std::move(the_runner)), session(runner->network(), runner->clock(), std::move(options)) {}
 
     Instant now() { return runner->clock().now(); }
@@ -41,7 +41,7 @@ struct Client::Impl {
     std::unique_ptr<Runner> runner;  // declared first because the session uses its network
     Session session;
     Instant pumped_at{};
-    std::deque<AppendResult> finished_appends;  // collected by append() and kept for poll()
+    std::deque<AppendReceipt> finished_appends;  // collected by append() and kept for poll()
 };
 
 }  // namespace raftd::client

@@ -33,7 +33,7 @@ bool is_stale(const pb::Status& status) {
 
 }  // namespace
 
-ConnectionPool::ConnectionPool(io::Network& network, const ClientOptions& options)
+ConnectionPool::ConnectionPool(io::Network& network, const SessionOptions& options)
     : network_(network), options_(options), random_(options.seed), cluster_(options.cluster) {
     for (const std::string& address : options.endpoints) {
         Link& link = links_.emplace_back();

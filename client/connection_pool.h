@@ -3,7 +3,7 @@
 // connections.
 //
 // The pool only uses members of the configured cluster, or else of the first cluster that it reaches. Each
-// connection attempt ends within ClientOptions::dial_timeout.
+// connection attempt ends within SessionOptions::dial_timeout.
 #pragma once
 
 #include <functional>
@@ -81,7 +81,7 @@ public:
         std::string last_attempt;      // result of the last attempt, as text
     };
 
-    ConnectionPool(io::Network& network, const ClientOptions& options);
+    ConnectionPool(io::Network& network, const SessionOptions& options);
     ~ConnectionPool();
     ConnectionPool(const ConnectionPool&) = delete;
     ConnectionPool& operator=(const ConnectionPool&) = delete;
@@ -93,10 +93,10 @@ public:
     void expire(Instant now);
     /// Returns how long to wait for a silent member before retrying elsewhere, for requests that are safe to
     /// retry. This is two election timeouts (at least 250 ms), but at most a quarter of
-    /// ClientOptions::timeout.
+    /// SessionOptions::timeout.
     Duration silence_timeout() const;
     /// Monitors `link` while the caller awaits frames on it. Call in every turn of the wait. A silent
-    /// connection is pinged, and is closed after `timeout` (at most ClientOptions::timeout). A connection
+    /// connection is pinged, and is closed after `timeout` (at most SessionOptions::timeout). A connection
     /// does not count as silent while the member keeps acknowledging or sending bytes, because a large frame may
     /// take longer than the timeout.
     void watch(Link& link, Duration timeout) {
@@ -191,7 +191,7 @@ private:
     }
 
     io::Network& network_;
-    const ClientOptions& options_;
+    const SessionOptions& options_;
     Random random_;
     std::vector<Link> links_;
     std::optional<ClusterId> cluster_;

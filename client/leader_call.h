@@ -50,7 +50,7 @@ Slice make_request_frame(uint32_t stream, std::string_view request);
 /// Runs one request to the leader at a time, with retries. Single-threaded and sans-I/O.
 class LeaderCall {
 public:
-    LeaderCall(io::Network& network, ConnectionPool& pool, const ClientOptions& options, uint32_t& last_stream)
+    LeaderCall(io::Network& network, ConnectionPool& pool, const SessionOptions& options, uint32_t& last_stream)
         : network_(network), pool_(pool), options_(options), last_stream_(last_stream) {}
 
     /// Cancels the current request and schedules the serialized `request` for the next turn. Only errors and
@@ -91,7 +91,7 @@ private:
 
     io::Network& network_;
     ConnectionPool& pool_;
-    const ClientOptions& options_;
+    const SessionOptions& options_;
     uint32_t& last_stream_;
     std::string request_;
     std::string precondition_;             // a serialized Request with only that field; empty if the call adds none

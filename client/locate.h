@@ -21,7 +21,7 @@ inline Result<PositionLocation> locate_position(Client& client, const TopicInfo&
                              .to = Lsn{position},
                              .topic = topic.name,
                              .topic_id = topic.id});
-    for (Record record; !tail.has_ended();)
+    for (StreamRecord record; !tail.has_ended();)
         if (tail.next({&record, 1}, seconds(1)) != 0) return PositionLocation{position, record.lsn};
     const std::optional<Error> failure = tail.failure();
     if (failure && (failure->code != Errc::not_found || failure->reason == Reason::no_topic)) return *failure;

@@ -6,7 +6,7 @@
 namespace raftd::client {
 namespace {
 
-ClientOptions single_endpoint_options(ClientOptions options, const std::string& endpoint) {
+SessionOptions single_endpoint_options(SessionOptions options, const std::string& endpoint) {
     options.endpoints = {endpoint};
     options.dial_timeout = options.timeout * 2;  // so that the caller's timeout expires first
     return options;
@@ -14,7 +14,7 @@ ClientOptions single_endpoint_options(ClientOptions options, const std::string& 
 
 }  // namespace
 
-MemberCall::MemberCall(io::Network& network, const ClientOptions& options, const std::string& endpoint)
+MemberCall::MemberCall(io::Network& network, const SessionOptions& options, const std::string& endpoint)
     : network_(network), options_(single_endpoint_options(options, endpoint)), pool_(network_, options_) {}
 
 void MemberCall::send(const pb::Request& request) {

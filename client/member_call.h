@@ -15,7 +15,7 @@ using proto::Reply;
 /// A connection to one member, which need not be the leader. Never retries. Single-threaded and sans-I/O.
 class MemberCall {
 public:
-    MemberCall(io::Network& network, const ClientOptions& options, const std::string& endpoint);
+    MemberCall(io::Network& network, const SessionOptions& options, const std::string& endpoint);
 
     /// Queues `request`. Requests are sent in order once the handshake has completed.
     void send(const pb::Request& request);
@@ -39,7 +39,7 @@ private:
     const ConnectionPool::Link& link() const { return pool_.links().front(); }
 
     io::Network& network_;
-    ClientOptions options_;
+    SessionOptions options_;
     ConnectionPool pool_;
     uint32_t last_stream_ = 0;
     std::deque<Slice> requests_;  // not sent yet

@@ -26,7 +26,7 @@ public:
         refused,    // the cluster refused the open request, for example for an invalid name
     };
 
-    Producer(io::Network& network, ConnectionPool& pool, const ClientOptions& options, uint32_t& last_stream)
+    Producer(io::Network& network, ConnectionPool& pool, const SessionOptions& options, uint32_t& last_stream)
         : options_(options), call_(network, pool, options, last_stream) {}
 
     State state() const { return state_; }
@@ -88,7 +88,7 @@ public:
 private:
     void on_open_response(const LeaderResponse& response, Instant now);
 
-    const ClientOptions& options_;
+    const SessionOptions& options_;
     LeaderCall call_;
     State state_ = State::unopened;
     ProducerInfo info_;

@@ -24,7 +24,7 @@ std::optional<T> unless_zero(T value) {
     return value == T{} ? std::nullopt : std::optional<T>(value);
 }
 
-AppendResult to_public_result(const client::AppendResult& source) {
+AppendResult to_public_result(const client::AppendReceipt& source) {
     AppendResult result{Ticket{source.ticket}, source.outcome, source.count};
     if (source.sequence != 0) result.id = BatchId{source.producer, source.sequence, source.offset};
     if (source.outcome == Outcome::committed) {
@@ -45,8 +45,8 @@ AppendResult to_public_result(const client::AppendResult& source) {
 
 /// Encodes an append. Internally 0 means that there is no condition, so an expected LSN or position of 0 becomes
 /// another number that no record can get.
-client::Batch to_internal_batch(std::span<const std::string_view> records, const AppendOptions& options) {
-    client::Batch batch = client::make_batch(records);
+client::EncodedBatch to_internal_batch(std::span<const std::string_view> records, const AppendOptions& options) {
+    client::EncodedBatch batch = client::make_batch(records);
     batch.expected_lsn = options.expected_lsn == Lsn{} ? Lsn{UINT64_MAX} : options.expected_lsn.value_or(Lsn{});
     batch.expected_position = options.expected_position == 0u ? UINT64_MAX : options.expected_position.value_or(0);
     batch.topic = options.topic.value_or("");
@@ -85,12 +85,12 @@ std::optional<Lsn> to_internal_position(std::optional<uint64_t> position) {
 
 }  // namespace
 
-Result<client::ClientOptions> to_internal_options(const ClientOptions& options) {
+Result<client::SessionOptions> to_internal_options(const ClientOptions& options) {
     if (options.timeout.count() <= 0) return error(Errc::bad_input, "timeout must be positive");
     // An empty string usually comes from a missing setting. It must not silently disable TLS or fencing.
     if (options.tls_dir == "") return error(Errc::bad_input, "tls_dir must not be an empty string");
     if (options.producer == "") return error(Errc::bad_input, "producer must not be an empty string");
-    client::ClientOptions converted;
+    client::SessionOptions converted;
     converted.endpoints = options.endpoints;
     converted.starts_at_random_endpoint = true;
     converted.tls_dir = options.tls_dir.value_or("");
@@ -125,7 +125,7 @@ std::optional<Ticket> Client::submit(const Batch& records, const AppendOptions& 
 
 std::vector<AppendResult> Client::poll(std::chrono::milliseconds wait) {
     std::vector<AppendResult> results;
-    std::array<client::AppendResult, 64> buffer;
+    std::array<client::AppendReceipt, 64> buffer;
     for (size_t count = buffer.size(); count == buffer.size();) {
         count = impl_->internal.poll(buffer, results.empty() ? to_bounded_duration(wait) : Duration{});
         for (size_t i = 0; i < count; ++i) results.push_back(to_public_result(buffer[i]));
@@ -137,7 +137,7 @@ uint64_t Client::pending_appends() const { return impl_->internal.pending_append
 
 Result<Resolution> Client::resolve(const AppendResult& unknown) {
     const BatchId id = unknown.id.value_or(BatchId{});
-    client::AppendResult converted;
+    client::AppendReceipt converted;
     converted.ticket = raw(unknown.ticket);
     converted.outcome = unknown.outcome;
     converted.producer = id.producer;

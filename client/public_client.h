@@ -31,6 +31,6 @@ inline Duration to_bounded_duration(std::chrono::milliseconds time) {
 
 /// Converts public options to internal ones. Fails with `bad_input` if the timeout is not positive or an optional
 /// string is set but empty. client::Client::open() checks the rest.
-Result<client::ClientOptions> to_internal_options(const ClientOptions& options);
+Result<client::SessionOptions> to_internal_options(const ClientOptions& options);
 
 }  // namespace raftd

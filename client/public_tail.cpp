@@ -5,7 +5,7 @@ namespace raftd {
 namespace {
 
 /// `is_position` is true if `start` comes from From::position().
-Result<void> check_tail_arguments(const client::TailOptions& start, bool is_position, const TailOptions& options) {
+Result<void> check_tail_arguments(const client::TailRequest& start, bool is_position, const TailOptions& options) {
     const bool has_number = start.from == client::StartPosition::lsn;
     if (options.topic && ((has_number && !is_position) || options.to))
         return error(Errc::bad_input, "the tail of a topic cannot start or end at an LSN",
@@ -44,7 +44,7 @@ struct Tail::Impl {
     bool has_topic = false;
     std::optional<Error> failure;  // the error that next() returns from now on
     bool has_reported_failure = false;
-    std::array<client::Record, 64> buffer;
+    std::array<client::StreamRecord, 64> buffer;
     size_t position = 0, count = 0;  // next() has yet to return the records in [position, count)
 };
 
@@ -61,7 +61,7 @@ Tail Client::tail(From from, const TailOptions& options) { return open_tail(from
 
 /// If `topic_id` is not 0, the tail reads that topic instead of the one that currently has the name `options.topic`.
 Tail Client::open_tail(From from, const TailOptions& options, uint64_t topic_id) {
-    client::TailOptions converted;
+    client::TailRequest converted;
     switch (from.kind_) {
         case From::Kind::first: converted.from = client::StartPosition::first; break;
         case From::Kind::end: converted.from = client::StartPosition::end; break;
@@ -135,7 +135,7 @@ Result<std::optional<Record>> Tail::next(std::optional<std::chrono::milliseconds
         }
         if (wait) return std::optional<Record>();
     }
-    const client::Record& record = state.buffer[state.position++];
+    const client::StreamRecord& record = state.buffer[state.position++];
     const Timestamp time{std::chrono::milliseconds(static_cast<int64_t>(record.timestamp_ms))};
     const auto position = record.topic != 0 ? std::optional(record.position) : std::nullopt;
     return std::optional(Record{record.lsn, as_text(record.data), time, record.topic_name, position});

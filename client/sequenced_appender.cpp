@@ -12,7 +12,7 @@ namespace {
 
 using proto::AppendCode;
 
-std::string describe_response(const proto::AppendResponseItem& item, uint64_t producer, const Batch& batch) {
+std::string describe_response(const proto::AppendResponseItem& item, uint64_t producer, const EncodedBatch& batch) {
     const std::string label = "producer " + std::to_string(producer), value = std::to_string(item.lsn_first);
     switch (item.code) {
         case AppendCode::not_leader: return "no leader accepted the append";
@@ -36,7 +36,7 @@ std::string describe_response(const proto::AppendResponseItem& item, uint64_t pr
 
 }  // namespace
 
-uint64_t SequencedAppender::submit(Batch batch, const BatchId& batch_id, Instant now) {
+uint64_t SequencedAppender::submit(EncodedBatch batch, const BatchId& batch_id, Instant now) {
     if (pending_.size() >= options_.window_batches) return 0;
     if (bytes_ > 0 && bytes_ + batch.frame.size() > options_.window_bytes) return 0;
     Pending& pending = pending_[++last_ticket_];
@@ -52,7 +52,7 @@ uint64_t SequencedAppender::submit(Batch batch, const BatchId& batch_id, Instant
     return last_ticket_;
 }
 
-bool SequencedAppender::take_result(AppendResult& into) {
+bool SequencedAppender::take_result(AppendReceipt& into) {
     if (finished_.empty()) return false;
     into = std::move(finished_.back());
     finished_.pop_back();
@@ -101,7 +101,7 @@ void SequencedAppender::on_result(const proto::AppendResponseItem& item, uint64_
     const PendingIterator it = attempt ? pending_.find(attempt.mapped()) : pending_.end();
     if (it == pending_.end()) return;
     Pending& pending = it->second;
-    AppendResult& result = pending.result;
+    AppendReceipt& result = pending.result;
     const AppendCodeInfo info = classify_append_code(item.code);
     switch (info.outcome) {
         case AttemptOutcome::committed:

@@ -24,17 +24,17 @@ public:
     };
     /// Creates an appender with its own connections, because a rejection would stall a session's appends on a
     /// shared connection.
-    SequencedAppender(io::Network& network, const ClientOptions& options)
+    SequencedAppender(io::Network& network, const SessionOptions& options)
         : network_(network), options_(options), pool_(network, options_) {}
 
     /// Queues `batch` under `batch_id` and returns its ticket. Returns 0 and queues nothing if the window is
     /// full. A batch for a topic must have its `topic_id` set.
-    uint64_t submit(Batch batch, const BatchId& batch_id, Instant now);
+    uint64_t submit(EncodedBatch batch, const BatchId& batch_id, Instant now);
     /// Moves the outcome of any finished batch to `into`, or returns false if there is none. After a
     /// conflict, `observed` depends on `refusal`: it is the current epoch (fenced), the last sequence number
     /// (out_of_order) or the next LSN or position (condition). `is_duplicate` is false if an earlier attempt of this
     /// object may have committed the batch.
-    bool take_result(AppendResult& into);
+    bool take_result(AppendReceipt& into);
     /// Stops retrying the batch and frees its share of the window. take_result() will not report the batch,
     /// which may still be committed. Requires: take_result() has been called until it returned false, and has
     /// not reported `ticket`.
@@ -50,9 +50,9 @@ public:
 
 private:
     struct Pending {
-        Batch batch;
+        EncodedBatch batch;
         BatchId id;
-        AppendResult result;
+        AppendReceipt result;
         Instant deadline{};               // when the batch times out
         bool sent = false;                // in flight on conn_
         bool had_no_predecessor = false;  // no lower sequence was pending at the last out_of_order
@@ -72,14 +72,14 @@ private:
     void expire_overdue(Instant now);
 
     io::Network& network_;
-    const ClientOptions options_;
+    const SessionOptions options_;
     ConnectionPool pool_;
     std::map<uint64_t, Pending> pending_;  // by ticket, so batches are sent in submission order
     // The tickets of the attempts that await a response, by stream ID. Each attempt has its own stream ID, so that a
     // late response to an earlier attempt cannot refuse a batch that the current attempt commits (H10).
     std::map<uint32_t, uint64_t> attempts_;
     uint32_t last_stream_ = 0;
-    std::vector<AppendResult> finished_;
+    std::vector<AppendReceipt> finished_;
     uint64_t last_ticket_ = 0, bytes_ = 0;
     io::ConnId conn_ = io::kNoConn;
     std::vector<Slice> send_buffers_;

@@ -6,7 +6,7 @@
 
 namespace raftd::client {
 
-Session::Session(io::Network& network, io::Clock& clock, ClientOptions options)
+Session::Session(io::Network& network, io::Clock& clock, SessionOptions options)
     : network_(network),
       clock_(clock),
       options_(std::move(options)),
@@ -70,7 +70,7 @@ void Session::close_producer() {
     if (frame.size() != 0 && link != nullptr) network_.send(link->conn, {&frame, 1});
 }
 
-TailId Session::open_tail(TailOptions options) {
+TailId Session::open_tail(TailRequest options) {
     TailId id{++last_tail_id_};
     tails_.emplace(
         id, std::make_unique<TailStream>(network_, pool_, topics_, options_, std::move(options), last_tail_stream_));

@@ -20,16 +20,16 @@ enum class TailId : uint64_t {};
 /// submits new work, which the next end_turn() sends. Single-threaded.
 class Session : public io::Handler {
 public:
-    Session(io::Network& network, io::Clock& clock, ClientOptions options);
+    Session(io::Network& network, io::Clock& clock, SessionOptions options);
 
     void handle(io::Event& event) override;
     void end_turn(Instant now) override;
 
     /// Queues `batch` and returns its ticket. Returns 0 if the window is full; call take_result() and try
     /// again.
-    uint64_t submit(Batch batch) { return appender_.submit(std::move(batch), clock_.now()); }
+    uint64_t submit(EncodedBatch batch) { return appender_.submit(std::move(batch), clock_.now()); }
     /// Moves the outcome of the oldest batch to `into`. Returns false if that batch has no outcome yet.
-    bool take_result(AppendResult& into) { return appender_.take_result(into); }
+    bool take_result(AppendReceipt& into) { return appender_.take_result(into); }
     /// Refuses, with `cause`, all queued batches that cannot be in a leader's log.
     void cancel_unsent(const Error& cause) { appender_.cancel_unsent(cause); }
     const Appender& appender() const { return appender_; }
@@ -39,7 +39,7 @@ public:
     /// Returns the resolver that the session's appends and tails use. Other callers may share it.
     TopicResolver& topics() { return topics_; }
 
-    TailId open_tail(TailOptions options);
+    TailId open_tail(TailRequest options);
     /// Returns the open tail with `id`. The reference is valid until close_tail().
     TailStream& tail(TailId id) { return *tails_.at(id); }
     void close_tail(TailId id);
@@ -71,12 +71,12 @@ public:
         needs_leader_ = leader;
     }
     const ConnectionPool& pool() const { return pool_; }
-    const ClientOptions& options() const { return options_; }
+    const SessionOptions& options() const { return options_; }
 
 private:
     io::Network& network_;
     io::Clock& clock_;
-    ClientOptions options_;
+    SessionOptions options_;
     ConnectionPool pool_;
     uint32_t last_request_stream_ = 0;  // last stream ID of a control request
     TopicResolver topics_;

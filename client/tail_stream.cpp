@@ -39,8 +39,8 @@ void send_fixed_frame(io::Network& network, io::ConnId conn, proto::FrameType ty
 
 }  // namespace
 
-TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const ClientOptions& options,
-                       TailOptions tail, uint32_t& last_stream)
+TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const SessionOptions& options,
+                       TailRequest tail, uint32_t& last_stream)
     : network_(network),
       pool_(pool),
       topics_(topics),
@@ -612,7 +612,7 @@ bool TailStream::next_entry() {
     return false;
 }
 
-size_t TailStream::next(std::span<Record> out) {
+size_t TailStream::next(std::span<StreamRecord> out) {
     buffer_.pinned.clear();
     size_t count = 0;
     while (count < out.size()) {

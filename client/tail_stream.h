@@ -2,13 +2,13 @@
 //
 // Records are delivered in LSN order, without gaps or duplicates, across members and reconnects. The client
 // verifies the body, position and hash chain of every entry itself, so a diverging history is always reported
-// as an error (H24). TailOptions::window_bytes bounds the unconsumed data.
+// as an error (H24). TailRequest::window_bytes bounds the unconsumed data.
 //
 // A tail moves to another member if its member stops responding, receives no new entries, or keeps the tail waiting
 // while it catches up (docs/decisions/0038-paused-processes.md).
 //
 // A tail of one topic receives only that topic's entries. The client then verifies each entry's body and chain value,
-// and detects gaps by position. In such a tail, positions take the place of LSNs (see TailOptions).
+// and detects gaps by position. In such a tail, positions take the place of LSNs (see TailRequest).
 #pragma once
 
 #include <deque>
@@ -48,12 +48,12 @@ namespace raftd::client {
 class TailStream {
 public:
     /// Creates a tail that starts in the next turn. `last_stream` is the session's counter for stream IDs.
-    TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const ClientOptions& options,
-               TailOptions tail, uint32_t& last_stream);
+    TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const SessionOptions& options,
+               TailRequest tail, uint32_t& last_stream);
 
     /// Stores received records in `out` and returns their number, which is 0 if none is available. The data
     /// of the records is valid until the next call.
-    size_t next(std::span<Record> out);
+    size_t next(std::span<StreamRecord> out);
     /// Returns true if no more records will arrive and all received records were consumed.
     bool has_ended() const { return is_finished() && buffer_.frames.empty(); }
     /// Returns the error that ended the tail early, if any: not_found (trimmed, beyond the end or
@@ -76,7 +76,7 @@ public:
     /// For a tail of one topic that is caught up, returns an LSN up to which the topic has no further record.
     Lsn caught_up_lsn() const { return topic_.caught_up_lsn; }
     /// Returns and clears the IDs of the topics whose deletion next() has passed. Requires
-    /// TailOptions::with_deletions. The deletions may follow records that the latest call to next() returned.
+    /// TailRequest::with_deletions. The deletions may follow records that the latest call to next() returned.
     std::vector<TopicId> take_deleted_topics() { return std::exchange(deleted_topics_, {}); }
 
     bool owns_stream(uint32_t stream) const { return is_streaming() && stream == stream_.id; }
@@ -205,8 +205,8 @@ private:
     io::Network& network_;
     ConnectionPool& pool_;
     TopicResolver& topics_;
-    const ClientOptions& options_;
-    TailOptions tail_options_;
+    const SessionOptions& options_;
+    TailRequest tail_options_;
     uint32_t& last_stream_;
 
     State state_ = State::connecting;

@@ -27,7 +27,7 @@ struct TopicLookup {
 /// Looks up and caches topic IDs. A lookup has no timeout of its own. Single-threaded and sans-I/O.
 class TopicResolver {
 public:
-    TopicResolver(io::Network& network, ConnectionPool& pool, const ClientOptions& options, uint32_t& last_stream)
+    TopicResolver(io::Network& network, ConnectionPool& pool, const SessionOptions& options, uint32_t& last_stream)
         : options_(options), call_(network, pool, options, last_stream) {}
 
     /// Returns the cached ID of the topic `name`, or 0 if no ID is cached. The topic may have been deleted since.
@@ -35,7 +35,7 @@ public:
     /// Starts a linearizable lookup, which completes in a later turn. If the topic does not exist, creates it if
     /// `may_create` is true, and otherwise fails with Reason::no_topic. An invalid name fails immediately.
     std::shared_ptr<const TopicLookup> look_up(std::string name, bool may_create);
-    /// Adds an ID to the cache. Empties a cache that has reached ClientOptions::topic_cache_bytes.
+    /// Adds an ID to the cache. Empties a cache that has reached SessionOptions::topic_cache_bytes.
     void remember(const std::string& name, TopicId id);
     /// Removes `name` from the cache if it maps to the deleted topic `id`.
     void forget(const std::string& name, TopicId id);
@@ -53,7 +53,7 @@ private:
     void start_request();
     void on_response(const LeaderResponse& response);
 
-    const ClientOptions& options_;
+    const SessionOptions& options_;
     LeaderCall call_;
     std::deque<std::shared_ptr<TopicLookup>> waiting_, sent_;
     size_t lookups_to_send_alone_ = 0;  // at the front of waiting_

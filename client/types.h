@@ -28,7 +28,7 @@ using raftd::TopicInfo;
 using raftd::TrimResult;
 
 /// Settings for Client::open(). Only `endpoints` is required.
-struct ClientOptions {
+struct SessionOptions {
     /// Addresses of one or more members, as `host:port` or `unix:PATH`. The other members are discovered.
     std::vector<std::string> endpoints = {};
     /// The directory with client.pem, client.key and members-ca.pem, as created by `raftctl tls client`. If
@@ -92,7 +92,7 @@ enum class Refusal : uint8_t {
 };
 
 /// The result of one append. Appends that were combined into one batch share its outcome and sequence number.
-struct AppendResult {
+struct AppendReceipt {
     uint64_t ticket = 0;  // as returned by Client::submit()
     Outcome outcome = Outcome::refused;
     uint32_t count = 0;   // number of records in the append
@@ -124,7 +124,7 @@ struct BatchInfo {
     uint32_t count = 0;
     Term term{};
     uint64_t timestamp_ms = 0;
-    uint64_t body_checksum = 0;   // see Batch::body_checksum()
+    uint64_t body_checksum = 0;   // see EncodedBatch::body_checksum()
     uint64_t first_position = 0;  // 0 if the batch has no topic or the position is no longer known
 };
 
@@ -156,7 +156,7 @@ struct UnresolvedAppends {
     uint64_t first_sequence = 0, last_sequence = 0;
 };
 
-/// Where a tail starts. `value` refers to TailOptions::value.
+/// Where a tail starts. `value` refers to TailRequest::value.
 enum class StartPosition : uint8_t {
     lsn,            // at LSN `value`; with `follow`, waits if that LSN is beyond the end
     first,          // at the oldest available record
@@ -170,7 +170,7 @@ enum class StartPosition : uint8_t {
 ///
 /// In a tail of one topic, positions take the place of LSNs: in `value` and `to`, and in the results of next_lsn(),
 /// commit_lsn() and nearest_lsn().
-struct TailOptions {
+struct TailRequest {
     StartPosition from = StartPosition::first;
     uint64_t value = 0;          // the argument of `from`
     std::optional<Lsn> to = {};  // the last LSN to read, inclusive
@@ -186,7 +186,7 @@ struct TailOptions {
     std::string member = {};           // if not empty, read only from the member with this name
     std::string topic = {};            // if not empty, read only the topic with this name
     TopicId topic_id = 0;              // if not 0, read only the topic with this ID, without looking up the name
-    bool with_topic_names = false;     // set Record::topic_name in a tail of the entire log
+    bool with_topic_names = false;     // set StreamRecord::topic_name in a tail of the entire log
     bool with_deletions = false;       // collect the deletions for TailStream::take_deleted_topics()
     /// If true, trimmed_before() also works for a tail of one topic that starts at a time. That costs one more read.
     bool with_trim_check = false;
@@ -223,7 +223,7 @@ struct TopicPage {
 };
 
 /// A record read from the log. The views are valid until the next call to Tail::next().
-struct Record {
+struct StreamRecord {
     Lsn lsn{};
     ByteView data;
     Term term{};                // the Raft term in which the record was appended

@@ -69,14 +69,14 @@ io::HttpHeaders preflight_headers(const io::HttpRequest& request) {
             {"Access-Control-Max-Age", "600"}};
 }
 
-client::ClientOptions query_options(const GatewayOptions& options) {
-    client::ClientOptions session = options.session;
+client::SessionOptions query_options(const GatewayOptions& options) {
+    client::SessionOptions session = options.session;
     session.topic_cache_bytes = MemoryBudget(options.settings).topic_cache_bytes;
     return session;
 }
 
-client::ClientOptions append_options(const GatewayOptions& options) {
-    client::ClientOptions session = options.session;
+client::SessionOptions append_options(const GatewayOptions& options) {
+    client::SessionOptions session = options.session;
     session.window_bytes = std::min(session.window_bytes, MemoryBudget(options.settings).append_window_bytes());
     return session;
 }

@@ -21,7 +21,7 @@ namespace raftd::gateway {
 
 /// The configuration of a Gateway.
 struct GatewayOptions {
-    client::ClientOptions session;
+    client::SessionOptions session;
     std::optional<conf::ClusterSpec> spec = {};  // supplies the member names if no member responds
     std::optional<Principal> principal = {};     // the gateway's own identity; set only with TLS
     conf::GatewaySettings settings = {};

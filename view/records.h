@@ -65,7 +65,7 @@ private:
 /// Appends `data` to `into` with the given framing. If `escape` is true, writes control bytes as \xNN so that
 /// the output is safe for a terminal.
 void write_record(std::string& into, Framing framing, ByteView data, bool escape);
-/// The optional parts of a record in JSON. See client::Record for the meaning of the fields.
+/// The optional parts of a record in JSON. See client::StreamRecord for the meaning of the fields.
 struct RecordExtras {
     uint64_t topic = 0, position = 0;
     std::string_view topic_name = {};

@@ -36,7 +36,7 @@ std::string connect_error_hint(const LocatedCluster& cluster, const Error& failu
 
 }  // namespace
 
-boost::system::result<ClusterConnection, ExitCode> connect(const Context& context, client::ClientOptions options,
+boost::system::result<ClusterConnection, ExitCode> connect(const Context& context, client::SessionOptions options,
                                                            Requirement requirement) {
     auto cluster = find_cluster(context);
     if (!cluster) return fail(context, cluster.error());

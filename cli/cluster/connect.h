@@ -26,7 +26,7 @@ struct ClusterConnection {
 /// down to elect one, fails without waiting for the timeout.
 ///
 /// On failure, prints the error and returns the exit code.
-boost::system::result<ClusterConnection, ExitCode> connect(const Context& context, client::ClientOptions options = {},
+boost::system::result<ClusterConnection, ExitCode> connect(const Context& context, client::SessionOptions options = {},
                                                            Requirement requirement = Requirement::leader);
 
 /// Prints `error` after `prefix`, with a hint and the result of the last attempt on each endpoint, and

@@ -36,7 +36,7 @@ client::Client make_client(const std::vector<std::string>& endpoints, std::optio
                            Duration timeout) {
     // The runner's timeout is longer so that the client's timeout expires first.
     auto runner = client::make_asio_runner(current_credentials(), timeout * 2);
-    client::ClientOptions options;
+    client::SessionOptions options;
     options.endpoints = endpoints;
     options.cluster = cluster_id;
     options.timeout = timeout;

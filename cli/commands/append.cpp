@@ -210,7 +210,7 @@ private:
     }
 
     void collect_results() {
-        client::AppendResult results[256];
+        client::AppendReceipt results[256];
         while (size_t count = client_.poll(results, Duration{})) {
             for (size_t i = 0; i < count; ++i) on_result(results[i]);
             if (!output_.empty() && !output_failed_ && !write_stdout(output_)) output_failed_ = true;
@@ -219,7 +219,7 @@ private:
         }
     }
 
-    void on_result(const client::AppendResult& result) {
+    void on_result(const client::AppendReceipt& result) {
         if (result.outcome != client::Outcome::committed) {
             if (result.outcome == client::Outcome::unknown)
                 in_doubt_.add(result.count, result.producer, result.sequence, result.sequence);
@@ -246,7 +246,7 @@ private:
         }
     }
 
-    std::string result_to_json_line(const client::AppendResult& result) const {
+    std::string result_to_json_line(const client::AppendReceipt& result) const {
         auto if_known = [&result](uint64_t value) {
             return result.first_lsn == Lsn{} ? std::nullopt : std::optional(value);
         };
@@ -501,7 +501,7 @@ Result<ExitCode> run_append(const Context& context, const AppendOptions& given) 
                      "specify one or the other");
     if (options.in_flight == 0) return error(Errc::bad_input, "--in-flight must be at least 1");
     TRY(bytes, total_input_bytes(options.files));
-    client::ClientOptions session;
+    client::SessionOptions session;
     session.stop_on_failure = true;
     session.automatic_batching = false;  // --batch and --linger determine the batches
     session.window_batches = options.in_flight;

@@ -138,7 +138,7 @@ private:
         for (size_t i = 0; i < count; ++i) {
             Instant sent_at = send_times_.front();
             send_times_.pop_front();
-            const client::AppendResult& result = results_[i];
+            const client::AppendReceipt& result = results_[i];
             if (is_draining_) continue;
             if (result.outcome == client::Outcome::refused) ++stats_.refused;
             if (result.outcome == client::Outcome::unknown) ++stats_.unknown;
@@ -161,7 +161,7 @@ private:
     bool is_draining_ = false;
     std::vector<std::string_view> records_;
     std::deque<Instant> send_times_;  // one for each pending append, oldest first
-    client::AppendResult results_[256];
+    client::AppendReceipt results_[256];
     Instant next_due_{}, measure_from_{}, last_ack_{};
 };
 
@@ -226,7 +226,7 @@ std::optional<ExitCode> confirm_if_log_in_use(const Context& context, ClusterCon
 Result<ExitCode> bench_append(const Context& context, const BenchAppendOptions& options) {
     if (options.batch == 0 || (options.in_flight == 0 && options.rate == 0))
         return error(Errc::bad_input, "--batch and --in-flight must be at least 1");
-    client::ClientOptions session;
+    client::SessionOptions session;
     session.window_batches = std::max(options.in_flight, 1u << 16);
     session.window_bytes = 256u << 20;
     session.exactly_once = !options.no_producer;
@@ -247,14 +247,14 @@ Result<ExitCode> bench_append(const Context& context, const BenchAppendOptions& 
 Result<ExitCode> bench_tail(const Context& context, const BenchTailOptions& options) {
     TRY(connection, connect(context));
     client::Client& client = connection.client;
-    client::TailOptions tail_options;
+    client::TailRequest tail_options;
     tail_options.linearizable = !options.stale;
     tail_options.member = options.node;
     Duration cpu_before = cpu_time();
     Instant start = client.now();
     client::Tail tail = client.tail(tail_options);
     uint64_t records = 0, bytes = 0;
-    std::vector<client::Record> buffer(1024);
+    std::vector<client::StreamRecord> buffer(1024);
     while (!tail.has_ended()) {
         size_t count = tail.next(buffer, milliseconds(100));
         for (size_t i = 0; i < count; ++i) bytes += buffer[i].data.size();

@@ -85,7 +85,7 @@ private:
     Instant next_due_, last_ack_;
     Duration longest_gap_{};
     uint64_t ticket_ = 0;
-    client::AppendResult results_[256];
+    client::AppendReceipt results_[256];
 };
 
 class FailoverBench {
@@ -232,7 +232,7 @@ Json gaps_to_json(const std::vector<Duration>& gaps, Duration timeout) {
 }
 
 Result<ExitCode> bench_failover(const Context& context, const BenchFailoverOptions& options) {
-    client::ClientOptions session;
+    client::SessionOptions session;
     session.window_batches = 1u << 16;
     session.window_bytes = 256u << 20;
     TRY(connection, connect(context, session));

@@ -20,7 +20,7 @@ struct GetOptions {
     std::string node;
 };
 
-ExitCode print_record(const Context& context, const GetOptions& options, const client::Record& record) {
+ExitCode print_record(const Context& context, const GetOptions& options, const client::StreamRecord& record) {
     std::string output;
     if (context.output == Output::text) {
         bool is_terminal = ::isatty(STDOUT_FILENO) != 0;
@@ -70,7 +70,7 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
     const auto scope = find_scope(context, connection.client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
-    client::TailOptions tail_options;
+    client::TailRequest tail_options;
     scope->apply_to(tail_options);
     tail_options.with_topic_names = context.output != Output::text;
     tail_options.from = client::StartPosition::lsn;
@@ -80,7 +80,7 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     tail_options.max_lag_ms = max_lag;
     tail_options.member = options.node;
     client::Tail tail = connection.client.tail(tail_options);
-    client::Record record;
+    client::StreamRecord record;
     while (tail.next({&record, 1}, milliseconds(100)) == 0) {
         if (is_interrupted()) return ExitCode::interrupted;
         if (!tail.has_ended()) continue;

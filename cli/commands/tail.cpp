@@ -43,7 +43,7 @@ constexpr size_t kOutputBufferBytes = 128u << 10;
 /// The range of records selected by --from, --to, -n and --count.
 struct TailRange {
     TopicScope scope;
-    client::TailOptions tail;
+    client::TailRequest tail;
     uint64_t to_ms = UINT64_MAX;  // last timestamp to include, if --to is a time
     uint64_t count = UINT64_MAX;
     bool counts_back_from_to = false;  // -n with --to: select the `tail.value` records ending at --to
@@ -140,14 +140,14 @@ Result<TailRange> parse_tail_range(const Context& context, const TailOptions& op
 
 /// Returns the LSN or position of the first record after --to, or std::nullopt if there is no such record yet.
 Result<std::optional<Lsn>> first_lsn_after(client::Client& client, const TailRange& range, bool stale) {
-    client::TailOptions tail_options = range.tail;
+    client::TailRequest tail_options = range.tail;
     tail_options.follow = false;
     tail_options.linearizable = !stale;
     tail_options.from = tail_options.to ? client::StartPosition::lsn : client::StartPosition::time_ms;
     tail_options.value = (tail_options.to ? raw(*tail_options.to) : range.to_ms) + 1;
     tail_options.to = {};
     client::Tail tail = client.tail(tail_options);
-    client::Record record;
+    client::StreamRecord record;
     while (tail.next({&record, 1}, milliseconds(100)) == 0) {
         if (is_interrupted()) return error(Errc::failed, "interrupted");
         if (!tail.has_ended()) continue;
@@ -218,7 +218,7 @@ public:
         std::optional<client::Tail> tail(client_.tail(range_.tail));
         is_done_ = range_.count == 0;
         while (!is_done_) {
-            client::Record records[512];
+            client::StreamRecord records[512];
             size_t count = tail->next(records, Duration{});
             if (auto checked = check_start(*tail); !checked) return fail_run(checked.error());
             on_records({records, count});
@@ -283,8 +283,8 @@ private:
                                              range_.tail.value, tail.commit_lsn()));
     }
 
-    void on_records(std::span<const client::Record> records) {
-        for (const client::Record& record : records) {
+    void on_records(std::span<const client::StreamRecord> records) {
+        for (const client::StreamRecord& record : records) {
             if (printed_ >= range_.count || record.timestamp_ms > range_.to_ms) {
                 is_done_ = true;
                 return;
@@ -300,7 +300,7 @@ private:
         if (printed_ >= range_.count) is_done_ = true;
     }
 
-    void format_record(const client::Record& record) {
+    void format_record(const client::StreamRecord& record) {
         if (context_.output == Output::text) {
             if (options_.with_lsn) output_ += std::to_string(raw(record.lsn)) + "\t";
             if (options_.with_position) output_ += std::to_string(record.position) + "\t";
@@ -431,7 +431,7 @@ private:
 Result<ExitCode> run_tail(const Context& context, const TailOptions& options) {
     // Use a separate clock, so that usage errors are reported before connecting.
     TRY(range, parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms()));
-    client::ClientOptions session;
+    client::SessionOptions session;
     session.starts_at_random_endpoint = !options.stale;
     bool can_cancel = true;  // becomes false, because the cursor must still be committed after Ctrl-C
     session.should_cancel = [&can_cancel] { return can_cancel && is_interrupted(); };

@@ -190,7 +190,7 @@ Result<void> add_token_puts(const Context& context, const LocatedCluster& cluste
     constexpr uint64_t kTokenBytes = 160, kOverheadBytes = 256, kBatchBytesMin = 4096;
     uint64_t bytes_max = kBatchBytesMin;
     if (kOverheadBytes + tokens.size() * kTokenBytes > bytes_max) {
-        client::ClientOptions options;
+        client::SessionOptions options;
         options.endpoints = cluster.endpoints;
         options.tls_dir = cluster.tls_dir;
         TRY(connection, client::Client::open(std::move(options)));

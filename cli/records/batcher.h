@@ -58,7 +58,7 @@ public:
             records.push_back(std::string_view(bytes_).substr(from, end - from));
             from = end;
         }
-        client::Batch batch = client::make_batch(records, options_.expect);
+        client::EncodedBatch batch = client::make_batch(records, options_.expect);
         batch.topic_id = topic_;
         batch.expected_position = options_.expect_position;
         if (client_.submit_batch(std::move(batch)) == 0) return false;

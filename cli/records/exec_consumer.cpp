@@ -44,7 +44,7 @@ private:
     }
 
     client::Tail open_tail() {
-        client::TailOptions tail{.from = client::StartPosition::lsn,
+        client::TailRequest tail{.from = client::StartPosition::lsn,
                                  .value = raw(next_),
                                  .follow = options_.follow,
                                  .with_topic_names = true};
@@ -56,7 +56,7 @@ private:
     Result<void> consume() {
         std::optional<client::Tail> tail(open_tail());
         while (!is_interrupted() && processed_ < options_.count && next_ <= options_.to) {
-            client::Record record;
+            client::StreamRecord record;
             const Duration wait = next_ == attempted_ ? milliseconds(100) : Duration{};  // commit before waiting
             const size_t count = tail->next({&record, 1}, wait);
             if (count != 0) {
@@ -84,7 +84,7 @@ private:
         return {};
     }
 
-    Result<void> process(const client::Record& record) {
+    Result<void> process(const client::StreamRecord& record) {
         const Lsn number = scope_.number_of(record);
         auto result = run_shell_command(options_.command, record, fmt::format("{} {}", scope_.unit(), number), [&] {
             if (is_interrupted() && !std::exchange(has_noted_interrupt_, true))

@@ -19,7 +19,7 @@ Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool stale, bool follow) {
     return static_cast<uint32_t>(ms);
 }
 
-std::string record_to_json(const client::Record& record, DataEncoding data) {
+std::string record_to_json(const client::StreamRecord& record, DataEncoding data) {
     return format_record_json(raw(record.lsn), record.timestamp_ms, record.data, data, UINT64_MAX,
                               {record.topic, record.position, record.topic_name, record.metadata});
 }

@@ -14,6 +14,6 @@ Result<void> check_data_flag(const Context& context, DataEncoding data, const st
 /// the value is out of range, or if the flag is used without --stale or with --follow.
 Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool stale, bool follow);
 /// Returns `record` as a JSON object that starts with the schema version, without a newline.
-std::string record_to_json(const client::Record& record, DataEncoding data);
+std::string record_to_json(const client::StreamRecord& record, DataEncoding data);
 
 }  // namespace raftd::cli

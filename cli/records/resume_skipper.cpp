@@ -23,7 +23,7 @@ Result<void> ResumeSkipper::skip(ByteView record) {
     if (partial_batch_.size() < expected.count) return {};
     std::vector<ByteView> views;
     for (const std::string& text : partial_batch_) views.push_back(as_bytes(text));
-    client::Batch batch = client::Batch::encode(views);
+    client::EncodedBatch batch = client::EncodedBatch::encode(views);
     batch.topic_id = topic_;
     if (batch.body_checksum() != expected.body_checksum) {
         // The checksum covers the topic's ID, so it does not show which of the two differs.

@@ -20,7 +20,7 @@ Error shell_command_error(const std::string& label, int error_number) {
 }
 
 /// Returns the environment of this process with the variables that describe `record`.
-std::vector<std::string> record_environment(const client::Record& record) {
+std::vector<std::string> record_environment(const client::StreamRecord& record) {
     std::vector<std::string> variables{fmt::format("RAFTD_LSN={}", record.lsn),
                                        fmt::format("RAFTD_TIMESTAMP_MS={}", record.timestamp_ms)};
     if (record.topic != 0) {
@@ -67,7 +67,8 @@ int spawn_shell(const std::string& command, std::vector<std::string> variables, 
     return code;
 }
 
-Result<pid_t> start_shell_command(const std::string& command, const client::Record& record, const std::string& label) {
+Result<pid_t> start_shell_command(const std::string& command, const client::StreamRecord& record,
+                                  const std::string& label) {
     // With an in-memory file instead of a pipe, raftctl cannot block on a command that does not read its input, and
     // the command cannot receive a partial record if raftctl is killed.
     const int input = ::memfd_create("record", MFD_CLOEXEC);
@@ -82,7 +83,7 @@ Result<pid_t> start_shell_command(const std::string& command, const client::Reco
 
 }  // namespace
 
-Result<void> run_shell_command(const std::string& command, const client::Record& record, const std::string& label,
+Result<void> run_shell_command(const std::string& command, const client::StreamRecord& record, const std::string& label,
                                const std::function<void()>& on_wait) {
     // If the parent process left SIGCHLD ignored, the kernel would discard the exit status. The signal is blocked so
     // that it stays pending for sigtimedwait().

@@ -15,14 +15,14 @@ struct TopicScope : client::TopicInfo {
     bool is_topic() const { return !name.empty(); }
     /// Returns the word for a record's number in messages.
     const char* unit() const { return is_topic() ? "position" : "LSN"; }
-    Lsn number_of(const client::Record& record) const { return is_topic() ? Lsn{record.position} : record.lsn; }
+    Lsn number_of(const client::StreamRecord& record) const { return is_topic() ? Lsn{record.position} : record.lsn; }
     /// Returns the flag that selects this scope in a hint, with a leading space, or an empty string.
     std::string flag() const {
         if (!is_topic()) return "";
         return (name[0] == '-' ? " --topic=" : " --topic ") + name;
     }
     /// Restricts `tail` to this scope.
-    void apply_to(client::TailOptions& tail) const {
+    void apply_to(client::TailRequest& tail) const {
         tail.topic = name;
         tail.topic_id = id;
     }

@@ -13,7 +13,7 @@ namespace {
 /// Returns the LSN of the first record with a timestamp of `time_ms` or later, or `end` if there is none.
 Result<Lsn> first_lsn_since(client::Client& client, uint64_t time_ms, Lsn end) {
     client::Tail tail = client.tail({.from = client::StartPosition::time_ms, .value = time_ms});
-    client::Record record;
+    client::StreamRecord record;
     while (!is_interrupted()) {
         if (tail.next({&record, 1}, milliseconds(100)) != 0) return record.lsn;
         if (!tail.has_ended()) continue;

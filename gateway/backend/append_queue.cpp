@@ -14,11 +14,13 @@ constexpr uint64_t kSmallBatchBytes = 64u << 10;
 constexpr uint64_t kConditionalBytesMax = 1u << 20;
 
 /// Returns the topic whose next position decides the batch's condition, or 0 if the next LSN decides it.
-TopicId condition_subject(const client::Batch& batch) { return batch.expected_position != 0 ? batch.topic_id : 0; }
+TopicId condition_subject(const client::EncodedBatch& batch) {
+    return batch.expected_position != 0 ? batch.topic_id : 0;
+}
 
 }  // namespace
 
-AppendQueue::AppendQueue(io::Network& network, io::Clock& clock, const client::ClientOptions& options)
+AppendQueue::AppendQueue(io::Network& network, io::Clock& clock, const client::SessionOptions& options)
     : network_(network), clock_(clock), options_(options), sequenced_{{network, options}} {
     plain_.current = open_session();
     conditional_.current = open_session();
@@ -51,7 +53,8 @@ void AppendQueue::insert_fairly(Queue& queue, QueuedBatch batch) {
     queue.insert(position, std::move(batch));
 }
 
-uint64_t AppendQueue::submit(client::Batch batch, const std::optional<client::SequencedAppender::BatchId>& batch_id,
+uint64_t AppendQueue::submit(client::EncodedBatch batch,
+                             const std::optional<client::SequencedAppender::BatchId>& batch_id,
                              const std::string& caller) {
     if (!batch_id) queued_bytes_ += batch.frame.size();
     QueuedBatch queued{++last_ticket_, std::move(batch), batch_id.value_or(client::SequencedAppender::BatchId{}),
@@ -66,7 +69,7 @@ uint64_t AppendQueue::submit(client::Batch batch, const std::optional<client::Se
     return last_ticket_;
 }
 
-std::optional<client::AppendResult> AppendQueue::take_result(uint64_t ticket) {
+std::optional<client::AppendReceipt> AppendQueue::take_result(uint64_t ticket) {
     CHECK_LE(ticket, last_ticket_);
     const auto it = results_.find(ticket);
     if (it == results_.end() || !it->second) return std::nullopt;
@@ -178,7 +181,7 @@ void AppendQueue::release_sequenced(uint64_t ticket) {
 }
 
 void AppendQueue::refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn observed) {
-    client::AppendResult result;
+    client::AppendReceipt result;
     result.count = queued->batch.count;
     result.refusal = refusal;
     result.observed = observed;
@@ -204,7 +207,7 @@ void AppendQueue::expire(Queue& queue, Instant now) {
 
 /// Refuses the queued batches whose conditions were false at the moment when the leader decided the conditional batch
 /// with `ticket`. This is linearizable for batches that were already queued when the decided batch was sent.
-void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::AppendResult& result) {
+void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::AppendReceipt& result) {
     const auto by_position = conditions_.find(result.topic);
     const TopicId subject = by_position != conditions_.end() && by_position->second.ticket == ticket ? result.topic : 0;
     const uint64_t last_ticket = conditions_.extract(subject).mapped().last_ticket;
@@ -226,7 +229,7 @@ void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::Append
     }
 }
 
-void AppendQueue::store_result(uint64_t ticket, client::AppendResult result) {
+void AppendQueue::store_result(uint64_t ticket, client::AppendReceipt result) {
     const auto it = results_.find(ticket);
     if (it == results_.end()) return;
     CHECK(!it->second);  // a batch has one outcome
@@ -234,7 +237,7 @@ void AppendQueue::store_result(uint64_t ticket, client::AppendResult result) {
     has_new_outcome_ = true;
 }
 
-void AppendQueue::store_result(TicketMap& tickets, client::AppendResult result) {
+void AppendQueue::store_result(TicketMap& tickets, client::AppendReceipt result) {
     const uint64_t ticket = tickets.extract(result.ticket).mapped();
     store_result(ticket, std::move(result));
 }
@@ -242,7 +245,7 @@ void AppendQueue::store_result(TicketMap& tickets, client::AppendResult result) 
 /// Stores the outcomes that one of the lane's sessions has reported. Returns true if any of them is unknown.
 bool AppendQueue::collect_results(Lane& lane, LaneSession& sender) {
     bool has_unknown = false;
-    client::AppendResult result;
+    client::AppendReceipt result;
     while (sender.session->take_result(result)) {
         has_unknown |= result.outcome == client::Outcome::unknown;
         if (&lane == &conditional_) refuse_failed_conditions(sender.tickets.at(result.ticket), result);
@@ -258,7 +261,7 @@ void AppendQueue::collect_results() {
         if (has_unknown) retire_session(*lane);
         if (lane->retired && lane->retired->tickets.empty()) lane->retired.reset();
     }
-    client::AppendResult result;
+    client::AppendReceipt result;
     while (sequenced_.appender.take_result(result)) {
         release_sequenced(sequenced_.tickets.at(result.ticket));
         store_result(sequenced_.tickets, std::move(result));

@@ -34,16 +34,16 @@ namespace raftd::gateway {
 /// - `queued_bytes_` is the size of the batches in the plain and conditional queues.
 class AppendQueue {
 public:
-    AppendQueue(io::Network& network, io::Clock& clock, const client::ClientOptions& options);
+    AppendQueue(io::Network& network, io::Clock& clock, const client::SessionOptions& options);
 
     /// Queues `batch` and returns a ticket for take_result(). A batch that is still queued after the timeout
     /// is refused as busy. `batch_id` is the caller's producer, epoch and sequence number, if any. Such a
     /// sequenced batch counts against the share of the send window that `caller` may use.
-    uint64_t submit(client::Batch batch, const std::optional<client::SequencedAppender::BatchId>& batch_id,
+    uint64_t submit(client::EncodedBatch batch, const std::optional<client::SequencedAppender::BatchId>& batch_id,
                     const std::string& caller);
     /// Returns the outcome of the ticket's batch and releases the ticket, or returns std::nullopt if the
     /// outcome is still pending.
-    std::optional<client::AppendResult> take_result(uint64_t ticket);
+    std::optional<client::AppendReceipt> take_result(uint64_t ticket);
     /// Discards the ticket's outcome and stops retrying a sequenced batch. The batch may still be committed
     /// if it has left the queue.
     void abandon(uint64_t ticket);
@@ -77,7 +77,7 @@ public:
 private:
     struct QueuedBatch {
         uint64_t ticket;
-        client::Batch batch;
+        client::EncodedBatch batch;
         client::SequencedAppender::BatchId batch_id;
         Instant expires_at;
         std::string caller;
@@ -137,9 +137,9 @@ private:
     void dequeue(Queue& queue, Queue::iterator queued);
     void refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn observed = {});
     void expire(Queue& queue, Instant now);
-    void refuse_failed_conditions(uint64_t ticket, const client::AppendResult& result);
-    void store_result(uint64_t ticket, client::AppendResult result);
-    void store_result(TicketMap& tickets, client::AppendResult result);
+    void refuse_failed_conditions(uint64_t ticket, const client::AppendReceipt& result);
+    void store_result(uint64_t ticket, client::AppendReceipt result);
+    void store_result(TicketMap& tickets, client::AppendReceipt result);
     bool collect_results(Lane& lane, LaneSession& sender);
     void collect_results();
     /// Aborts if an invariant is violated. Otherwise returns true, so that the call can be the argument of DCHECK.
@@ -147,7 +147,7 @@ private:
 
     io::Network& network_;
     io::Clock& clock_;
-    client::ClientOptions options_;
+    client::SessionOptions options_;
     Lane plain_, conditional_;
     /// The conditional batches in flight, by the topic whose position they expect. The key for an expected LSN is 0.
     std::map<TopicId, ConditionInFlight> conditions_;
@@ -155,7 +155,7 @@ private:
     std::string signing_secret_;
     std::optional<ClusterFacts> cluster_;
     /// Has each ticket that is neither released nor abandoned, with its outcome once the batch is decided.
-    std::map<uint64_t, std::optional<client::AppendResult>> results_;
+    std::map<uint64_t, std::optional<client::AppendReceipt>> results_;
     uint64_t last_ticket_ = 0, queued_bytes_ = 0;
     bool has_new_outcome_ = false;  // an outcome was stored since the start of end_turn()
     Instant read_deadline_ = kNever;

@@ -28,7 +28,7 @@ public:
     void run() {
         if (!tail_) return;
         client::TailStream& tail = session_.tail(*tail_);
-        client::Record unused[1];
+        client::StreamRecord unused[1];
         if (tail.next(unused) == 0 && !tail.has_ended()) return;
         failed_probe_at_ = tail.failure() ? started_at_ : kDistantPast;
         session_.close_tail(*tail_);

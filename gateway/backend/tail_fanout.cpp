@@ -36,7 +36,7 @@ struct BinaryHeader {
 
 }  // namespace
 
-void RecordFormat::encode(std::string& text, const client::Record& record, std::string_view id_suffix) const {
+void RecordFormat::encode(std::string& text, const client::StreamRecord& record, std::string_view id_suffix) const {
     if (kind == Kind::framed) return view::write_record(text, framing, record.data, false);
     if (kind == Kind::binary) {
         const BinaryHeader header{record.timestamp_ms, record.base_time_ms, static_cast<uint32_t>(record.data.size()),
@@ -57,7 +57,7 @@ void RecordFormat::encode(std::string& text, const client::Record& record, std::
     text += kind == Kind::event_stream ? "\n\n" : "\n";
 }
 
-client::Record RecordFormat::decode_binary(ByteReader& reader) {
+client::StreamRecord RecordFormat::decode_binary(ByteReader& reader) {
     const auto header = reader.get<BinaryHeader>();
     return {.data = reader.get_bytes(header.data_bytes),
             .timestamp_ms = header.timestamp_ms,
@@ -65,7 +65,8 @@ client::Record RecordFormat::decode_binary(ByteReader& reader) {
             .base_time_ms = header.base_time_ms};
 }
 
-void EncodedRecords::append(const RecordFormat& format, const client::Record& record, std::string_view id_suffix) {
+void EncodedRecords::append(const RecordFormat& format, const client::StreamRecord& record,
+                            std::string_view id_suffix) {
     format.encode(buffer_, record, id_suffix);
     end_offsets_.push_back(dropped_bytes_ + buffer_.size());
 }
@@ -106,7 +107,7 @@ std::string_view TailFanout::Channel::read(Lsn& next, size_t bytes_max) const {
 }
 
 /// Keeps between one and two times `kept_bytes`. Readers fetch a larger record through their own tails.
-void TailFanout::Channel::append(const client::Record& record, uint64_t kept_bytes) {
+void TailFanout::Channel::append(const client::StreamRecord& record, uint64_t kept_bytes) {
     if (format_.kind == RecordFormat::Kind::none) {
         ++first_;
         return;
@@ -186,7 +187,7 @@ std::vector<TopicId> TailFanout::run(Instant now) {
 
 void TailFanout::read_records(Instant now) {
     client::TailStream& tail = session_.tail(*tail_);
-    client::Record records[kFanoutReadRecords];
+    client::StreamRecord records[kFanoutReadRecords];
     uint64_t bytes_read = 0, appends = 0, timestamp_ms = UINT64_MAX;
     // A buffer can take four times the kept bytes. The channels get two thirds of the memory, and channels of topics
     // get half of that if there are any.
@@ -196,7 +197,7 @@ void TailFanout::read_records(Instant now) {
     while (bytes_read < kFanoutReadBytes) {
         const size_t count = tail.next(records);
         if (count == 0) break;
-        for (const client::Record& record : std::span(records, count)) {
+        for (const client::StreamRecord& record : std::span(records, count)) {
             if (record.lsn < next_lsn_) continue;
             bytes_read += std::max<uint64_t>(record.data.size() + record.metadata.size(), 1);
             // The records of one append have the same timestamp.
@@ -219,7 +220,7 @@ void TailFanout::read_records(Instant now) {
     open_tail(next_lsn_ - 1, batch_delay_ms);  // starting at the next record would skip the deletions before it
 }
 
-void TailFanout::distribute(const client::Record& record, uint64_t log_kept_bytes) {
+void TailFanout::distribute(const client::StreamRecord& record, uint64_t log_kept_bytes) {
     next_lsn_ = record.lsn + 1;
     for (auto entry = channels_.begin(); entry != channels_.end() && entry->first == 0; ++entry) {
         entry->second->append(record, log_kept_bytes);
@@ -238,7 +239,7 @@ void TailFanout::distribute(const client::Record& record, uint64_t log_kept_byte
 }
 
 /// All channels of topics share their memory, so that a busy topic gets a useful buffer among thousands of idle ones.
-void TailFanout::append_to_topic(Channel& channel, const client::Record& record) {
+void TailFanout::append_to_topic(Channel& channel, const client::StreamRecord& record) {
     if (channel.has_record(Lsn{record.position})) return;  // the first reader's own tail was ahead of the shared tail
     if (channel.buffering_) {
         topic_bytes_ -= channel.records_.memory_bytes();

@@ -35,18 +35,18 @@ struct RecordFormat {
     std::string topic_name = {};
 
     /// Returns the number by which the response counts `record`: its position in `topic`, or otherwise its LSN.
-    Lsn number_of(const client::Record& record) const { return topic != 0 ? Lsn{record.position} : record.lsn; }
+    Lsn number_of(const client::StreamRecord& record) const { return topic != 0 ? Lsn{record.position} : record.lsn; }
     /// Appends the encoded record to `text`. `id_suffix` follows the record's number in the ID of an event.
-    void encode(std::string& text, const client::Record& record, std::string_view id_suffix = {}) const;
+    void encode(std::string& text, const client::StreamRecord& record, std::string_view id_suffix = {}) const;
     /// Reads one record that was encoded as Kind::binary. The result points into the reader's buffer.
-    static client::Record decode_binary(ByteReader& reader);
+    static client::StreamRecord decode_binary(ByteReader& reader);
     bool operator==(const RecordFormat&) const = default;
 };
 
 /// A queue of consecutive encoded records.
 class EncodedRecords {
 public:
-    void append(const RecordFormat& format, const client::Record& record, std::string_view id_suffix = {});
+    void append(const RecordFormat& format, const client::StreamRecord& record, std::string_view id_suffix = {});
     /// Returns as many complete records starting at index `next` as fit in `bytes_max`, but at least one, and
     /// advances `next` past them. The view is valid until the queue changes. Requires that `next` is below size().
     std::string_view read(uint64_t& next, size_t bytes_max) const;
@@ -102,8 +102,8 @@ private:
     void open_tail(Lsn from, uint32_t batch_delay_ms);
     bool may_have_passed(TopicId topic, Lsn after) const;
     void read_records(Instant now);
-    void distribute(const client::Record& record, uint64_t log_kept_bytes);
-    void append_to_topic(Channel& channel, const client::Record& record);
+    void distribute(const client::StreamRecord& record, uint64_t log_kept_bytes);
+    void append_to_topic(Channel& channel, const client::StreamRecord& record);
     void release_memory(Channel& channel);
     void verify_topic(Channel& channel);
     void close_topic(TopicId topic);
@@ -155,7 +155,7 @@ public:
 
 private:
     friend class TailFanout;
-    void append(const client::Record& record, uint64_t kept_bytes);
+    void append(const client::StreamRecord& record, uint64_t kept_bytes);
     void close();
 
     TailFanout& fanout_;

@@ -14,7 +14,7 @@
 namespace raftd::gateway {
 namespace {
 
-using client::AppendResult;
+using client::AppendReceipt;
 using client::Outcome;
 using client::Refusal;
 using client::SequencedAppender;
@@ -39,14 +39,14 @@ struct BatchBuilder {
         bytes += as_text(record);
         end_offsets.push_back(bytes.size());
     }
-    client::Batch build() const {
+    client::EncodedBatch build() const {
         std::vector<ByteView> records;
         size_t start = 0;
         for (size_t end : end_offsets) {
             records.push_back(as_bytes(std::string_view(bytes).substr(start, end - start)));
             start = end;
         }
-        return client::Batch::encode(records);
+        return client::EncodedBatch::encode(records);
     }
 };
 
@@ -55,7 +55,7 @@ Framing parse_framing(const ParsedRequest& parsed) {
 }
 
 /// Returns the response for a refused batch. `next_field` names the number that a failed condition reports.
-HttpError to_append_error(const AppendResult& result, const char* next_field) {
+HttpError to_append_error(const AppendReceipt& result, const char* next_field) {
     HttpError http_error = to_http_error(*result.error);
     const auto add_observed = [&](Reason reason, const char* name) {
         http_error.error.reason = reason;
@@ -90,7 +90,7 @@ HttpError to_append_error(const AppendResult& result, const char* next_field) {
 
 /// Returns true if a batch with the ID of a deleted topic may have been refused only because of that ID. For example,
 /// the ID is part of the checksum that identifies a retry. The leader checks a condition only if the topic exists.
-bool may_depend_on_topic_id(const AppendResult& refused) {
+bool may_depend_on_topic_id(const AppendReceipt& refused) {
     const Errc code = refused.error->code;
     return (code == Errc::not_found || code == Errc::conflict) && refused.refusal != Refusal::condition;
 }
@@ -181,7 +181,7 @@ public:
     }
     uint64_t buffered_bytes() const override {
         uint64_t bytes = builder_.bytes.capacity() + builder_.end_offsets.capacity() * sizeof(size_t);
-        for (const client::Batch& batch : unsubmitted_) bytes += batch.frame.size();
+        for (const client::EncodedBatch& batch : unsubmitted_) bytes += batch.frame.size();
         for (const Submitted& submitted : in_flight_) bytes += submitted.bytes;
         return bytes + (splitter_ ? splitter_->buffer_bytes() : 0);
     }
@@ -190,12 +190,12 @@ private:
     struct Submitted {
         uint64_t ticket;
         size_t bytes;
-        client::Batch batch;  // kept only for a series or a topic, which may have to be submitted again
+        client::EncodedBatch batch;  // kept only for a series or a topic, which may have to be submitted again
     };
     /// Collects the outcomes from the first batch that was not committed up to the last one submitted.
     struct Failure {
-        AppendResult first;
-        std::vector<client::Batch> batches = {};
+        AppendReceipt first;
+        std::vector<client::EncodedBatch> batches = {};
         bool is_busy = false;
         bool is_temporary = true;
     };
@@ -245,11 +245,12 @@ private:
         while (!unsubmitted_.empty() && in_flight_.size() < kRequestBatchesMax) {
             // The other batches wait for the condition, because they go through a different session.
             if (is_conditional_ && record_count_ == 0 && !in_flight_.empty()) return;
-            client::Batch batch = std::move(unsubmitted_.front());
+            client::EncodedBatch batch = std::move(unsubmitted_.front());
             unsubmitted_.pop_front();
             batch.series = series_;
             batch.topic_id = topic_.id();
-            in_flight_.push_back({0, batch.frame.size(), series_ || batch.topic_id != 0 ? batch : client::Batch()});
+            in_flight_.push_back(
+                {0, batch.frame.size(), series_ || batch.topic_id != 0 ? batch : client::EncodedBatch()});
             in_flight_.back().ticket = context_.append_queue.submit(std::move(batch), batch_id_, caller_);
         }
     }
@@ -331,7 +332,7 @@ private:
         if (!body_bytes_ || is_body_complete_) builder_.bytes.shrink_to_fit();  // no more data may arrive for long
     }
 
-    void record_commit(const AppendResult& result) {
+    void record_commit(const AppendReceipt& result) {
         if (record_count_ == 0) first_lsn_ = result.first_lsn;
         if (record_count_ == 0) first_position_ = result.first_position;
         last_position_ = result.first_position == 0 ? 0 : result.first_position + result.count - 1;
@@ -420,7 +421,7 @@ private:
     std::optional<view::RecordSplitter> splitter_;
     std::optional<SequencedAppender::BatchId> batch_id_;
     BatchBuilder builder_;
-    std::deque<client::Batch> unsubmitted_;
+    std::deque<client::EncodedBatch> unsubmitted_;
     std::deque<Submitted> in_flight_;
     std::shared_ptr<client::BatchSeries> series_;  // null if the request is a single batch
     std::optional<Failure> failure_;

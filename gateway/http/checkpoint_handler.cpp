@@ -275,7 +275,7 @@ private:
                    fail(quota_error("timed out waiting for enough free memory to read the checkpoint",
                                     "caller_buffer_bytes_max and memory_bytes_max"));
         client::TailStream& tail = context_.session.tail(*tail_);
-        client::Record entry[1];
+        client::StreamRecord entry[1];
         while (!has_begun_ || context_.http.queued_bytes(id_) == 0) {
             if (tail.next(entry) == 0) return tail.has_ended() && fail(tail_error(tail));
             const std::string part = client::extract_checkpoint_part(checkpoint_, read_bytes_, entry[0].data);

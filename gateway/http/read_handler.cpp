@@ -107,7 +107,7 @@ private:
     bool is_bounded() const { return query_.count != kUnbounded || query_.tail.to || query_.to_ms != kUnbounded; }
     bool is_blocked() const { return context_.http.queued_bytes(id_) > 0; }
     Lsn awaited_lsn() const { return next_lsn_ != Lsn{} ? next_lsn_ : log_end_; }
-    Lsn number_of(const client::Record& record) const { return query_.record_format.number_of(record); }
+    Lsn number_of(const client::StreamRecord& record) const { return query_.record_format.number_of(record); }
 
     /// Returns true if the response has ended, and false if the reader waits for its topic to be created.
     bool handle_lookup_error(const HttpError& http_error, Instant now) {
@@ -132,7 +132,7 @@ private:
         is_awaiting_topic_ = false;
         progress_at_ = now;
         if (!is_event_stream()) return;
-        const client::TailOptions& start = query_.tail;
+        const client::TailRequest& start = query_.tail;
         if (start.from == StartPosition::lsn)
             send_id(std::to_string(start.value - 1));
         else
@@ -145,7 +145,7 @@ private:
             if (query_.count == 0) return finish(now);
             if (!tail_ && !open_tail(now)) return false;
             client::TailStream& tail = context_.session.tail(*tail_);
-            client::Record records[kRecordsPerRead];
+            client::StreamRecord records[kRecordsPerRead];
             const size_t count = tail.next({records, std::min<uint64_t>(kRecordsPerRead, query_.count)});
             if (is_finding_end() && (count > 0 || (tail.has_ended() && !tail.failure()))) {
                 last_lsn_ = count > 0 ? raw(number_of(records[0])) - 1 : tail.commit_lsn();
@@ -175,7 +175,7 @@ private:
 
     /// Returns false if the reader has to wait for memory.
     bool open_tail(Instant now) {
-        client::TailOptions options = query_.tail;
+        client::TailRequest options = query_.tail;
         if (is_finding_end()) {
             options.from = StartPosition::time_ms;
             options.value = query_.to_ms + 1;
@@ -237,7 +237,7 @@ private:
     }
 
     /// Sends the headers when the first record has arrived. Returns true if that completes the response.
-    bool set_start(const client::Record& first, const client::TailStream& tail, Instant now) {
+    bool set_start(const client::StreamRecord& first, const client::TailStream& tail, Instant now) {
         if (!query_.tail.follow) last_lsn_ = std::min(last_lsn_, std::max(tail.commit_lsn(), raw(number_of(first))));
         set_position(number_of(first));
         if (query_.is_single) return begin_single(first, now);
@@ -280,10 +280,10 @@ private:
         channel_.reset();
     }
 
-    void encode(std::span<const client::Record> records) {
+    void encode(std::span<const client::StreamRecord> records) {
         const bool has_suffix = is_event_stream() && is_bounded();
         needs_channel_ = false;
-        for (const client::Record& record : records) {
+        for (const client::StreamRecord& record : records) {
             is_last_chunk_ = record.timestamp_ms > query_.to_ms;
             if (is_last_chunk_) return;
             pending_.append(query_.record_format, record,
@@ -347,7 +347,7 @@ private:
         context_.http.send_body(id_, is_event_stream() ? ":\n\n" : " ");
     }
 
-    bool begin_single(const client::Record& record, Instant now) {
+    bool begin_single(const client::StreamRecord& record, Instant now) {
         io::HttpResponse response_head{200,
                                        {{"Content-Type", "application/octet-stream"},
                                         {"X-Content-Type-Options", "nosniff"},
@@ -432,7 +432,7 @@ private:
             return false;
         }
         // Reading an empty log, or starting right after the last record, gives an empty result, not an error.
-        const client::TailOptions& options = query_.tail;
+        const client::TailRequest& options = query_.tail;
         const bool is_next = options.value == raw(tail.nearest_lsn()) + 1 && !query_.is_single;
         const bool is_empty =
             failure && failure->code == Errc::not_found && (options.from != StartPosition::lsn || is_next);

@@ -37,7 +37,7 @@ struct ReadQuery {
     std::string start_in_future_topic();
 
     RecordFormat record_format;
-    client::TailOptions tail;
+    client::TailRequest tail;
     bool is_single = false;                           // the request is for the bytes of one record
     uint64_t count = kUnbounded, to_ms = kUnbounded;  // maximum number of records; latest timestamp
     std::optional<HttpError> parse_error;

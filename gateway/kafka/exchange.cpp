@@ -43,7 +43,7 @@ const TopicListing::Partition* TopicListing::find(const std::string& topic, int3
     return &found->second[static_cast<size_t>(index)];
 }
 
-const client::Record* Lookahead::peek() {
+const client::StreamRecord* Lookahead::peek() {
     if (next_ == count_) {
         next_ = 0;
         count_ = session_.tail(id_).next(records_);

@@ -39,14 +39,14 @@ struct TopicListing {
 /// A tail that a connection reads one record at a time.
 class Lookahead {
 public:
-    Lookahead(client::Session& session, client::TailOptions options)
+    Lookahead(client::Session& session, client::TailRequest options)
         : session_(session), id_(session.open_tail(std::move(options))) {}
     ~Lookahead() { session_.close_tail(id_); }
     Lookahead(const Lookahead&) = delete;
     Lookahead& operator=(const Lookahead&) = delete;
 
     /// Returns the next record without consuming it, or nullptr if no record is available.
-    const client::Record* peek();
+    const client::StreamRecord* peek();
     /// Consumes the record that peek() has returned.
     void pop() { ++next_; }
     const client::TailStream& stream() const { return session_.tail(id_); }
@@ -54,7 +54,7 @@ public:
 private:
     client::Session& session_;
     const client::TailId id_;
-    std::array<client::Record, 64> records_;
+    std::array<client::StreamRecord, 64> records_;
     size_t next_ = 0, count_ = 0;
 };
 

@@ -268,7 +268,7 @@ private:
         if (client_.tail && client_.tail_partition != item.partition && is_full_) return true;  // keeps the read-ahead
         if (!client_.tail || client_.tail_partition != item.partition) {
             client_.tail = std::make_unique<Lookahead>(exchange_.backend.session,
-                                                       client::TailOptions{.from = client::StartPosition::lsn,
+                                                       client::TailRequest{.from = client::StartPosition::lsn,
                                                                            .value = item.reader.next,
                                                                            .window_bytes = kFetchWindowBytes,
                                                                            .topic_id = *item.reader.topic});
@@ -276,7 +276,7 @@ private:
             client_.tail_opened_in = client_.fetch_count;
         }
         Lookahead& tail = *client_.tail;
-        for (const client::Record* record; (record = tail.peek()) != nullptr && add(item, *record);) tail.pop();
+        for (const client::StreamRecord* record; (record = tail.peek()) != nullptr && add(item, *record);) tail.pop();
         item.reader.end = std::max({item.reader.end, item.reader.next, tail.stream().commit_lsn() + 1});
         if (!item.is_open()) return true;
         if (!tail.stream().has_ended()) return false;
@@ -288,7 +288,7 @@ private:
     }
 
     /// Adds the item's next record if it fits. The first record of a response always fits.
-    bool add(Item& item, const client::Record& record) {
+    bool add(Item& item, const client::StreamRecord& record) {
         const uint64_t other_bytes = bytes_ - item.batch.size();
         const uint64_t limit =
             bytes_ == 0 ? UINT64_MAX : std::min(item.bytes_max, bytes_max_ - std::min(bytes_max_, other_bytes));
@@ -362,13 +362,13 @@ bool find_offset(Exchange& exchange, const TopicListing& listing, const TopicLis
     if (!client.tail || !client.tail_partition.empty())
         client.tail = std::make_unique<Lookahead>(
             exchange.backend.session,
-            client::TailOptions{.from = is_earliest ? client::StartPosition::first : client::StartPosition::time_ms,
+            client::TailRequest{.from = is_earliest ? client::StartPosition::first : client::StartPosition::time_ms,
                                 .value = is_earliest ? 0 : static_cast<uint64_t>(timestamp),
                                 .window_bytes = 1,
                                 .topic_id = partition.id});
     client.tail_partition.clear();
     const client::TailStream& stream = client.tail->stream();
-    if (const client::Record* record = client.tail->peek()) {
+    if (const client::StreamRecord* record = client.tail->peek()) {
         result.offset = static_cast<int64_t>(partition.id != 0 ? record->position : raw(record->lsn)) - 1;
         if (!is_earliest) result.timestamp = static_cast<int64_t>(record->timestamp_ms);
     } else if (!stream.has_ended()) {

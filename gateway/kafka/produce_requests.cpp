@@ -33,7 +33,7 @@ Failure query_failure(const Error& cause) {
 }
 
 /// Returns the error for a batch that was not committed.
-Failure append_failure(const client::AppendResult& result) {
+Failure append_failure(const client::AppendReceipt& result) {
     const std::string& message = result.error->message;
     if (result.outcome == client::Outcome::unknown) return {ErrorCode::request_timed_out, message};
     if (result.refusal == client::Refusal::disk_full) return {ErrorCode::kafka_storage_error, message};
@@ -110,7 +110,7 @@ private:
         uint64_t ticket = 0, bytes = 0;
         bool is_confirmed = false;                               // `topic` does not come from the cache
         std::shared_ptr<const client::TopicLookup> lookup = {};  // confirms `topic`
-        client::Batch batch = {};  // kept while a batch without idempotence may have to be submitted again
+        client::EncodedBatch batch = {};  // kept while a batch without idempotence may have to be submitted again
         std::unique_ptr<const DecodedBatch> decoded = {};  // likewise for an idempotent batch
         uint32_t epoch = 0;                                // of the proxied producer with which the batch was sent
 
@@ -219,7 +219,7 @@ private:
             if (!complete_lookup(*item, now)) return false;
         const auto series = std::make_shared<client::BatchSeries>();
         for (Item* item : std::exchange(refused_, {})) {
-            client::Batch batch = std::exchange(item->batch, {});
+            client::EncodedBatch batch = std::exchange(item->batch, {});
             in_flight_bytes_ -= item->bytes;
             batch.series = series;
             if (!item->has_failed()) append(*item, std::move(batch), std::nullopt);
@@ -281,7 +281,7 @@ private:
         return !item.has_failed();
     }
 
-    void append(Item& item, client::Batch batch, const std::optional<client::SequencedAppender::BatchId>& id) {
+    void append(Item& item, client::EncodedBatch batch, const std::optional<client::SequencedAppender::BatchId>& id) {
         batch.topic_id = item.topic;
         in_flight_bytes_ += item.bytes = batch.frame.size() + (item.decoded ? sizeof(DecodedBatch) : 0);
         item.ticket = queue_.submit(std::move(batch), id, exchange_.caller());
@@ -343,7 +343,7 @@ private:
 
     /// Returns the committed batch that has the item's sequence number and contents, or nullptr if there is none.
     static const ProducerState::Batch* find_original(const Item& item, const ProducerState& state) {
-        client::Batch batch = item.decoded->batch;
+        client::EncodedBatch batch = item.decoded->batch;
         batch.topic_id = item.topic;
         for (const ProducerState::Batch& stored : state.recent)
             if (std::cmp_equal(stored.records_before % kSequenceModulus, item.place.sequence) &&
@@ -440,7 +440,7 @@ private:
         if (client_.series->has_failed && !exchange_.is_oldest()) return;  // an earlier request may find the cause
         for (; !in_flight_.empty() && !exchange_.is_finished(); in_flight_.pop_front()) {
             Item& item = *in_flight_.front();
-            const std::optional<client::AppendResult> result = queue_.take_result(item.ticket);
+            const std::optional<client::AppendReceipt> result = queue_.take_result(item.ticket);
             if (!result) return;
             if (result->refusal == client::Refusal::no_topic) {
                 exchange_.backend.session.topics().forget(item.partition(), item.topic);
@@ -469,7 +469,7 @@ private:
     }
 
     /// Updates the state of the item's producer with the outcome. Returns true if the batch has to be submitted again.
-    bool update_producer(const Item& item, const client::AppendResult& result) {
+    bool update_producer(const Item& item, const client::AppendReceipt& result) {
         const auto state = client_.producers.find(item.producer);
         if (state != client_.producers.end() && state->second.last.producer == result.producer &&
             state->second.last.epoch == item.epoch) {
@@ -484,7 +484,7 @@ private:
                 result.refusal == client::Refusal::out_of_order);
     }
 
-    void on_failure(Item& item, const client::AppendResult& result) {
+    void on_failure(Item& item, const client::AppendReceipt& result) {
         item.fail(append_failure(result));
         if (item.producer.empty()) return;
         if (result.outcome == client::Outcome::unknown || result.refusal == client::Refusal::fenced)

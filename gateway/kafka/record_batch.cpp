@@ -72,12 +72,13 @@ std::optional<std::string_view> take_record(std::string_view& input, int32_t off
 }
 
 /// Returns a hash of the values, keys and headers of the records in `batch`, whose metadata items are `items`.
-uint32_t hash_contents(const client::Batch& batch, std::span<const ByteView> values, std::span<const ByteView> items) {
+uint32_t hash_contents(const client::EncodedBatch& batch, std::span<const ByteView> values,
+                       std::span<const ByteView> items) {
     uint64_t value_bytes = 0;
     for (ByteView value : values) value_bytes += value.size();
-    uint64_t hash =
-        checksum(batch.frame.view().subspan(client::Batch::kHeaderBytes, body_bytes_for(values.size(), value_bytes)),
-                 values.size());
+    uint64_t hash = checksum(
+        batch.frame.view().subspan(client::EncodedBatch::kHeaderBytes, body_bytes_for(values.size(), value_bytes)),
+        values.size());
     for (ByteView item : items) {
         std::string_view rest = as_text(item);
         take_varint(rest);  // the timestamp
@@ -86,7 +87,8 @@ uint32_t hash_contents(const client::Batch& batch, std::span<const ByteView> val
     return static_cast<uint32_t>(hash);
 }
 
-std::optional<client::Batch> convert_records(const BatchHeader& header, std::string_view input, uint32_t& content_tag) {
+std::optional<client::EncodedBatch> convert_records(const BatchHeader& header, std::string_view input,
+                                                    uint32_t& content_tag) {
     if (header.record_count > std::ssize(input) / kEncodedRecordBytesMin) return std::nullopt;
     std::vector<ByteView> values, metadata;
     values.reserve(static_cast<size_t>(header.record_count));
@@ -101,7 +103,7 @@ std::optional<client::Batch> convert_records(const BatchHeader& header, std::str
         metadata.push_back(as_bytes(std::string_view(items).substr(start)));
     }
     if (!input.empty()) return std::nullopt;
-    client::Batch batch = client::Batch::encode(values, metadata, header.base_time_ms);
+    client::EncodedBatch batch = client::EncodedBatch::encode(values, metadata, header.base_time_ms);
     if (header.producer_id >= 0) content_tag = hash_contents(batch, values, metadata);
     return batch;
 }
@@ -117,7 +119,8 @@ uint64_t decoded_bytes_max(std::string_view encoded, const client::Limits& limit
     BatchHeader header;
     Codec::decoder(encoded)(header);
     const bool is_compressed = (header.attributes & BatchHeader::kCompressionMask) != 0;
-    return client::Batch::kHeaderBytes + std::min(body_bytes_max(limits), is_compressed ? UINT64_MAX : encoded.size());
+    return client::EncodedBatch::kHeaderBytes +
+           std::min(body_bytes_max(limits), is_compressed ? UINT64_MAX : encoded.size());
 }
 
 DecodedBatch decode_batch(std::string_view encoded, const client::Limits& limits) {
@@ -137,7 +140,7 @@ DecodedBatch decode_batch(std::string_view encoded, const client::Limits& limits
     }
     if (records.size() > body_bytes_max(limits)) return {too_large_failure(limits)};
     uint32_t content_tag = 0;
-    std::optional<client::Batch> batch = convert_records(header, records, content_tag);
+    std::optional<client::EncodedBatch> batch = convert_records(header, records, content_tag);
     if (!batch)
         return {{ErrorCode::invalid_record, "a record is malformed, or the counts or offsets are inconsistent"}};
     if (batch->record_bytes_max > limits.record_bytes_max ||
@@ -154,7 +157,7 @@ void seal_batch(BatchHeader header, std::string& batch) {
     patch_int32(batch, BatchHeader::kCrcEnd - 4, batch_crc(batch));
 }
 
-bool RecordBatchWriter::try_add(const client::Record& record, int64_t offset, uint64_t bytes_max) {
+bool RecordBatchWriter::try_add(const client::StreamRecord& record, int64_t offset, uint64_t bytes_max) {
     const std::optional<RecordMetadata> decoded = RecordMetadata::decode(record.metadata);
     const RecordMetadata metadata = decoded.value_or(RecordMetadata());
     const int64_t time_ms = decoded ? wrapping_add(record.base_time_ms, static_cast<uint64_t>(metadata.time_delta_ms))

@@ -37,7 +37,7 @@ struct BatchHeader {
 struct DecodedBatch {
     Failure failure = {};  // if set, the other fields are meaningless
     BatchHeader header = {};
-    client::Batch batch = {};
+    client::EncodedBatch batch = {};
     uint32_t content_tag = 0;  // for an idempotent producer: a hash of the records without their timestamps
 };
 
@@ -53,7 +53,7 @@ void seal_batch(BatchHeader header, std::string& batch);
 class RecordBatchWriter {
 public:
     /// Adds `record` at `offset` and returns true, unless the batch would then be larger than `bytes_max`.
-    bool try_add(const client::Record& record, int64_t offset, uint64_t bytes_max);
+    bool try_add(const client::StreamRecord& record, int64_t offset, uint64_t bytes_max);
     /// Returns the size of the batch, which is 0 without records.
     uint64_t size() const { return bytes_.size(); }
     /// Returns the encoded batch, or an empty string if no record was added. The writer must not be used afterward.

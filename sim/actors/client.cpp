@@ -26,7 +26,7 @@ void SimClient::set_members(std::vector<std::string> names, std::vector<std::str
 
 void SimClient::start() {
     machine_ = std::make_unique<Machine>(kernel_, storage_, disk_, clock_, network_, 100 + number_, random_.next());
-    client::ClientOptions options;
+    client::SessionOptions options;
     options.endpoints = addresses_;
     options.timeout = load_.timeout;
     if (has_seen_producer_ && (!load_.restarts_often || random_.chance(0.5))) options.producer = load_.producer;
@@ -137,7 +137,8 @@ bool SimClient::submit(bool is_probe) {
         views[i] = record;
     }
     const std::span<const ByteView> records(views.data(), count);
-    client::Batch batch = load_.topics != 0 && !is_probe ? make_topic_batch(records) : client::Batch::encode(records);
+    client::EncodedBatch batch =
+        load_.topics != 0 && !is_probe ? make_topic_batch(records) : client::EncodedBatch::encode(records);
     if (load_.topics != 0) oracle_.on_submitted(first, batch);
     if (batch.topic_id != 0) batch.topic.clear();
     if (session_->submit(std::move(batch)) == 0) return false;
@@ -151,11 +152,11 @@ bool SimClient::submit(bool is_probe) {
 
 /// Consecutive batches usually have the same topic, or none, so that they can be combined. A condition expects the
 /// topic's committed end, and therefore races with every append in flight.
-client::Batch SimClient::make_topic_batch(std::span<const ByteView> records) {
+client::EncodedBatch SimClient::make_topic_batch(std::span<const ByteView> records) {
     std::vector<ByteView> metadata;
     if (random_.chance(0.1))
         for (ByteView record : records) metadata.push_back(record.first(ClientOracle::kRecordBytesMin));
-    client::Batch batch = client::Batch::encode(records, metadata);
+    client::EncodedBatch batch = client::EncodedBatch::encode(records, metadata);
     if (random_.chance(0.3)) topic_ = random_.chance(0.2) ? "" : random_topic_name(random_, load_.topics);
     batch.topic = topic_;
     const TopicId id = oracle_.topics().find(topic_);
@@ -170,7 +171,7 @@ void SimClient::record_outcome(History::Outcome outcome, Lsn first) {
 }
 
 void SimClient::collect_outcomes() {
-    client::AppendResult result;
+    client::AppendReceipt result;
     while (session_->take_result(result)) {
         CHECK(!window_.empty());
         PendingAppend append = window_.front();
@@ -195,7 +196,7 @@ void SimClient::collect_outcomes() {
     }
 }
 
-void SimClient::on_committed(const PendingAppend& append, const client::AppendResult& result) {
+void SimClient::on_committed(const PendingAppend& append, const client::AppendReceipt& result) {
     ++acked_;
     if (is_named_) named_acked_ += append.count;
     probes_acked_ += append.is_probe;
@@ -292,7 +293,7 @@ void SimClient::run_tail(Instant now) {
         coverage_.hit(CoveragePoint::tail_moved);
     }
     if (!tail_) {
-        client::TailOptions options{.with_topic_names = load_.topics != 0};
+        client::TailRequest options{.with_topic_names = load_.topics != 0};
         options.from = client::StartPosition::lsn;
         if (random_.chance(0.2) && raw(tail_next_) > 1)
             tail_next_ = Lsn{raw(tail_next_) - random_.below(std::min<uint64_t>(raw(tail_next_), 50))};
@@ -307,7 +308,7 @@ void SimClient::run_tail(Instant now) {
         return;
     }
     client::TailStream& tail = session_->tail(*tail_);
-    std::array<client::Record, 64> records;
+    std::array<client::StreamRecord, 64> records;
     while (size_t count = tail.next(records)) {
         for (size_t i = 0; i < count; ++i) {
             if (records[i].lsn != tail_next_)
@@ -331,7 +332,7 @@ void SimClient::run_read(Instant now) {
         }
         read_lsn_ = oracle_.acked_end() - 1;
         read_seen_ = false;
-        client::TailOptions options{.with_topic_names = load_.topics != 0};
+        client::TailRequest options{.with_topic_names = load_.topics != 0};
         options.from = client::StartPosition::lsn;
         options.value = raw(read_lsn_);
         options.to = read_lsn_;
@@ -340,7 +341,7 @@ void SimClient::run_read(Instant now) {
         return;
     }
     client::TailStream& read = session_->tail(*read_);
-    std::array<client::Record, 8> records;
+    std::array<client::StreamRecord, 8> records;
     while (size_t count = read.next(records))
         for (size_t i = 0; i < count; ++i) {
             oracle_.on_delivered(records[i]);
@@ -363,7 +364,7 @@ bool SimClient::open_topic_read(Instant now) {
     if (!appending_ || !load_.follow) return false;
     const bool is_due = now >= next_topic_read_;
     if (is_due) {
-        client::TailOptions options = topic_reader_->random_options(random_, random_topic_name(random_, load_.topics));
+        client::TailRequest options = topic_reader_->random_options(random_, random_topic_name(random_, load_.topics));
         if (random_.chance(0.6)) options.member = random_member_name();
         topic_reader_->open(options);
         next_topic_read_ = now + (options.follow ? random_below(random_, seconds(4)) : seconds(3));
@@ -393,14 +394,14 @@ void SimClient::read_all(const std::string& name) {
 void SimClient::run_full_read() {
     if (full_read_member_.empty() || full_read_end_ >= 0 || (topic_reader_ && !topic_reader_->is_complete())) return;
     if (!full_read_) {
-        client::TailOptions options{.with_topic_names = load_.topics != 0};
+        client::TailRequest options{.with_topic_names = load_.topics != 0};
         options.member = full_read_member_;
         full_read_lsn_ = 0;
         full_read_ = session_->open_tail(options);
         return;
     }
     client::TailStream& tail = session_->tail(*full_read_);
-    std::array<client::Record, 64> records;
+    std::array<client::StreamRecord, 64> records;
     while (size_t count = tail.next(records))
         for (size_t i = 0; i < count; ++i) {
             if (full_read_lsn_ == 0 && records[i].lsn <= oracle_.first_lsn())

@@ -102,11 +102,11 @@ private:
         bool is_probe;
     };
     bool submit(bool is_probe);
-    client::Batch make_topic_batch(std::span<const ByteView> records);
+    client::EncodedBatch make_topic_batch(std::span<const ByteView> records);
     void collect_outcomes();
     /// Records the outcome of the oldest pending append in the run's history.
     void record_outcome(History::Outcome outcome, Lsn first = {});
-    void on_committed(const PendingAppend& append, const client::AppendResult& result);
+    void on_committed(const PendingAppend& append, const client::AppendReceipt& result);
     void check_producer();
     void check_record_count(const client::ProducerInfo& info);
     void run_tail(Instant now);

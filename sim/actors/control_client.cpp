@@ -6,7 +6,7 @@ void ControlClient::restart(std::vector<std::string> endpoints) {
     session_.reset();
     machine_.reset();
     machine_ = std::make_unique<Machine>(kernel_, storage_, disk_, clock_, network_, host_, random_.next());
-    client::ClientOptions options;
+    client::SessionOptions options;
     options.endpoints = std::move(endpoints);
     options.timeout = seconds(6);  // each attempt gets half of this
     options.seed = random_.next();

@@ -11,13 +11,13 @@ std::string random_topic_name(Random& random, uint32_t count) {
     return fmt::format("t{}", 1 + random.below(1 + random.below(count)));
 }
 
-client::TailOptions TopicReader::random_options(Random& random, const std::string& name) const {
+client::TailRequest TopicReader::random_options(Random& random, const std::string& name) const {
     constexpr uint64_t kRecordsMax = 200;  // most reads are short, so that their cost does not grow with the log
     const TopicId id = oracle_.topics().find(name);
     const uint64_t end = id == 0 ? 1 : oracle_.topics().at(id).next_position();
     const uint64_t position =
         random.chance(0.5) ? random.between(1, end) : end + 3 - random.below(std::min(end, uint64_t{30}));
-    client::TailOptions options;
+    client::TailRequest options;
     options.topic = name;
     options.wait_for_topic = false;  // the refusal is checked against the model
     if (random.chance(0.2)) options.topic_id = id;
@@ -38,7 +38,7 @@ client::TailOptions TopicReader::random_options(Random& random, const std::strin
     return options;
 }
 
-void TopicReader::open(const client::TailOptions& options) {
+void TopicReader::open(const client::TailRequest& options) {
     if (tail_) session_.close_tail(*tail_);
     tail_ = session_.open_tail(options);
     options_ = options;
@@ -72,7 +72,7 @@ bool TopicReader::poll() {
     const uint64_t next_before = next_;
     client::TailStream& tail = session_.tail(*tail_);
     if (tail.topic_id() != 0) id_ = tail.topic_id();
-    std::array<client::Record, 64> records;
+    std::array<client::StreamRecord, 64> records;
     while (const size_t count = tail.next(records))
         for (size_t i = 0; i < count; ++i) check_record(records[i]);
     if (!tail.has_ended()) return next_ != next_before;
@@ -81,7 +81,7 @@ bool TopicReader::poll() {
     return false;
 }
 
-void TopicReader::check_record(const client::Record& record) {
+void TopicReader::check_record(const client::StreamRecord& record) {
     require(record.topic == id_ && topic().name == options_.topic, "returned a record of another topic");
     oracle_.on_delivered(record);
     if (next_ == 0) {

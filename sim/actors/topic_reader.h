@@ -17,9 +17,9 @@ public:
         : session_(session), oracle_(oracle), coverage_(coverage), expects_corruption_(expects_corruption) {}
 
     /// Returns options for reading the topic `name` from a random start, with a random end and consistency.
-    client::TailOptions random_options(Random& random, const std::string& name) const;
+    client::TailRequest random_options(Random& random, const std::string& name) const;
     /// Opens a tail, and closes the previous one if it is still open.
-    void open(const client::TailOptions& options);
+    void open(const client::TailRequest& options);
     /// Checks the records that have arrived. If the tail has ended, checks the reason and closes the tail. Returns
     /// true if records were consumed, in which case the session may have credit to grant.
     bool poll();
@@ -32,7 +32,7 @@ public:
 
 private:
     uint64_t start_at(const CommitMark& mark) const;
-    void check_record(const client::Record& record);
+    void check_record(const client::StreamRecord& record);
     void check_end(const client::TailStream& tail);
     void require(bool holds, std::string_view problem) const;
     const TopicChecker::Topic& topic() const { return oracle_.topics().at(id_); }
@@ -42,7 +42,7 @@ private:
     Coverage& coverage_;
     bool expects_corruption_, is_complete_ = false;
     std::optional<client::TailId> tail_;
-    client::TailOptions options_;
+    client::TailRequest options_;
     CommitMark opened_at_, visible_;  // the tail must reflect at least `visible_`
     TopicId id_ = 0;                  // may be outdated until the tail has confirmed an ID
     uint64_t next_ = 0;               // the position of the next record; 0 before the first one

@@ -87,13 +87,13 @@ void ClientOracle::check_location(RecordId id, const RecordState& state) const {
         fail_run("{} is at position {}, but its batch expected {}", describe(id), position, sent.expected_position);
 }
 
-void ClientOracle::on_submitted(RecordId first, const client::Batch& batch) {
+void ClientOracle::on_submitted(RecordId first, const client::EncodedBatch& batch) {
     for (uint32_t i = 0; i < batch.count; ++i)
         state_of({first.client, first.seq + i}).submission = static_cast<uint32_t>(submissions_.size());
     submissions_.push_back({batch.topic, first.seq, batch.expected_position, batch.has_metadata, commit_mark()});
 }
 
-void ClientOracle::check_topic_result(RecordId first, const client::AppendResult& result) {
+void ClientOracle::check_topic_result(RecordId first, const client::AppendReceipt& result) {
     const Submission& sent = submissions_[state_of(first).submission];
     if (result.outcome == client::Outcome::committed && result.first_lsn != Lsn{}) {
         const auto [topic, position] = topics().locate(result.first_lsn);
@@ -177,7 +177,7 @@ void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
     assign_lsn(id, raw(lsn), "delivered");
 }
 
-void ClientOracle::on_delivered(const client::Record& record) {
+void ClientOracle::on_delivered(const client::StreamRecord& record) {
     const bool is_foreign = !foreign_prefix.empty() && as_text(record.data).starts_with(foreign_prefix);
     if (is_foreign) {
         records_by_lsn_.resize(std::max<size_t>(raw(record.lsn) + 1, records_by_lsn_.size()));

@@ -60,12 +60,12 @@ public:
     /// Records that a reader received `record` at `lsn`, and checks the record against earlier observations.
     void on_delivered(Lsn lsn, ByteView record);
     /// Like on_delivered() for the record's LSN and data, but also checks its topic, position, topic name and metadata.
-    void on_delivered(const client::Record& record);
+    void on_delivered(const client::StreamRecord& record);
     /// Records the topic, the condition and the metadata flag of a batch. A record's metadata must be its first
     /// kRecordBytesMin bytes. Requires a run with topics.
-    void on_submitted(RecordId first, const client::Batch& batch);
+    void on_submitted(RecordId first, const client::EncodedBatch& batch);
     /// Checks the position or the refusal in the result of an append that was passed to on_submitted().
-    void check_topic_result(RecordId first, const client::AppendResult& result);
+    void check_topic_result(RecordId first, const client::AppendReceipt& result);
     const TopicChecker& topics() const { return *checker_.topics; }
     CommitMark commit_mark() const { return checker_.commit_mark(); }
     uint64_t committed_time_ms() const { return checker_.committed_time_ms(); }

@@ -50,7 +50,7 @@ inline std::string seal(const BatchHeader& header, const std::string& records) {
 /// Returns the values of the records in a valid batch.
 inline Values values_of(const DecodedBatch& decoded) {
     Values values;
-    const ByteView body = decoded.batch.frame.view().subspan(client::Batch::kHeaderBytes);
+    const ByteView body = decoded.batch.frame.view().subspan(client::EncodedBatch::kHeaderBytes);
     RecordReader reader(make_batch_header(decoded.batch.count, body), body);
     while (const auto record = reader.next()) values.emplace_back(as_text(*record));
     return values;

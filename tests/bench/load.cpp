@@ -183,7 +183,7 @@ private:
     };
 
     bool open_client() {
-        client::ClientOptions settings;
+        client::SessionOptions settings;
         settings.endpoints = {options_.address};
         settings.window_batches = std::max(settings.window_batches, options_.in_flight);
         settings.automatic_batching = options_.protocol == "client";
@@ -291,7 +291,7 @@ private:
         uint64_t position = 0;
         if (!topics_.empty()) {
             TopicInfo& topic = topics_[sent_ % topics_.size()];
-            client::Batch batch = client::Batch::encode(record);
+            client::EncodedBatch batch = client::EncodedBatch::encode(record);
             batch.topic = topic.name;
             if (options_.is_conditional) batch.expected_position = topic.next_position;
             if (client_->submit_batch(std::move(batch)) == 0) return false;
@@ -394,7 +394,7 @@ private:
     std::vector<std::unique_ptr<Connection>> connections_;
     std::vector<pollfd> poll_fds_;
     std::optional<client::Client> client_;  // if set, there are no connections_
-    std::vector<client::AppendResult> outcomes_;
+    std::vector<client::AppendReceipt> outcomes_;
     std::vector<TopicInfo> topics_;
     std::vector<Pending> pending_;
     std::vector<std::byte> body_, record_;
@@ -424,7 +424,7 @@ bool sum_entries(ByteView entries, TailResult& result) {
 Result<void> read_records(const std::string& address, const std::string& topic, bool is_scan, TailResult& result) {
     TRY(client, client::Client::open({.endpoints = {address}}));
     TRY_VOID(client.connect(seconds(10)));
-    std::vector<client::Record> records(1024);
+    std::vector<client::StreamRecord> records(1024);
     const int64_t start = now_ns();
     TopicId wanted = 0;
     if (is_scan) {
@@ -433,7 +433,7 @@ Result<void> read_records(const std::string& address, const std::string& topic, 
     }
     client::Tail tail = client.tail({.topic = is_scan ? "" : topic});
     while (!tail.has_ended())
-        for (const client::Record& record : std::span(records).first(tail.next(records, seconds(1)))) {
+        for (const client::StreamRecord& record : std::span(records).first(tail.next(records, seconds(1)))) {
             if (is_scan && record.topic != wanted) continue;
             if ((topic.empty() ? raw(record.lsn) : record.position) != ++result.records)
                 return error(Errc::failed, "a record is missing");

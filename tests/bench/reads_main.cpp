@@ -28,7 +28,7 @@ int fail(const std::string& message) {
 }
 
 /// Returns an error message, or an empty string if `record` is the expected record.
-std::string check_record(const ReadOptions& options, uint64_t value, const client::Record& record) {
+std::string check_record(const ReadOptions& options, uint64_t value, const client::StreamRecord& record) {
     std::string text(options.record_bytes, '\0');
     fill_record(raw(record.lsn), text.data(), text.size());
     if (as_text(record.data) != text) return "record " + std::to_string(raw(record.lsn)) + " has wrong data";
@@ -38,7 +38,7 @@ std::string check_record(const ReadOptions& options, uint64_t value, const clien
 }
 
 int run(const ReadOptions& options) {
-    client::ClientOptions session;
+    client::SessionOptions session;
     session.endpoints = {options.address};
     auto client = client::Client::open(session);
     if (!client) return fail(client.error().message);
@@ -46,13 +46,13 @@ int run(const ReadOptions& options) {
     Random random(options.seed);
     std::vector<double> latencies_us;
     for (uint64_t i = 0; i < options.warm_up + options.count; ++i) {
-        client::TailOptions tail_options;
+        client::TailRequest tail_options;
         tail_options.value = options.first + random.below(options.last - options.first + 1);
         tail_options.from = options.kind == "get" ? client::StartPosition::lsn : client::StartPosition::time_ms;
         if (options.kind == "get") tail_options.to = Lsn{tail_options.value};
         const Instant begin = client->now();
         client::Tail tail = client->tail(tail_options);
-        client::Record record;
+        client::StreamRecord record;
         while (tail.next({&record, 1}, milliseconds(100)) == 0)
             if (tail.has_ended()) return fail(tail.failure() ? tail.failure()->message : "no such record");
         if (i >= options.warm_up) latencies_us.push_back(static_cast<double>((client->now() - begin).ns) / 1000);

@@ -25,8 +25,8 @@ Request decode_checked(std::string_view body, int16_t version) {
 }
 
 /// Returns the record batch that a consumer receives for `batch`.
-std::string encode_for_consumer(const client::Batch& batch) {
-    const ByteView body = batch.frame.view().subspan(client::Batch::kHeaderBytes);
+std::string encode_for_consumer(const client::EncodedBatch& batch) {
+    const ByteView body = batch.frame.view().subspan(client::EncodedBatch::kHeaderBytes);
     EntryHeader header = make_batch_header(batch.count, body);
     header.flags = kEntryHasMetadata;
     require(check_body(header, body) == EntryError::none);

@@ -13,7 +13,7 @@ class RequestClient : public io::Handler {
 public:
     RequestClient(SimFixture& fixture, uint32_t host)
         : machine_(fixture.kernel, storage_, disk_, clock_, fixture.network, host, 5) {
-        client::ClientOptions options;
+        client::SessionOptions options;
         for (const std::string& name : fixture.cluster.names()) options.endpoints.push_back(name + ":7002");
         session_ = std::make_unique<client::Session>(machine_.io().network, machine_.io().clock, options);
         machine_.set_handler(this);
@@ -22,7 +22,7 @@ public:
     void end_turn(Instant now) override {
         session_->end_turn(now);
         if (auto response = session_->leader_call().take_response()) response_ = std::move(response);
-        std::array<client::Record, 16> records;
+        std::array<client::StreamRecord, 16> records;
         while (tail_) {
             size_t count = session_->tail(*tail_).next(records);
             for (size_t i = 0; i < count; ++i) bodies.emplace_back(records[i].data.begin(), records[i].data.end());
@@ -34,7 +34,7 @@ public:
         machine_.io().clock.wake_at(machine_.io().clock.now());
     }
     std::optional<client::LeaderResponse> take_response() { return std::exchange(response_, std::nullopt); }
-    void open_tail(const client::TailOptions& tail) {
+    void open_tail(const client::TailRequest& tail) {
         tail_ = session_->open_tail(tail);
         machine_.io().clock.wake_at(machine_.io().clock.now());
     }

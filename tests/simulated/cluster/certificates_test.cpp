@@ -18,7 +18,7 @@ class LibraryClient {
 public:
     LibraryClient(Kernel& kernel, SimNetwork& network, uint32_t host, bool exactly_once)
         : machine_(kernel, storage_, disk_, clock_, network, host, host) {
-        client::ClientOptions options;
+        client::SessionOptions options;
         for (uint32_t i = 1; i <= 3; ++i) options.endpoints.push_back(Cluster::name_of(i) + ":7002");
         options.exactly_once = exactly_once;
         session_ = std::make_unique<client::Session>(machine_.io().network, machine_.io().clock, options);
@@ -26,15 +26,15 @@ public:
     }
     ~LibraryClient() { session_.reset(); }
     void append(std::string_view record) {
-        run([&] { session_->submit(client::Batch::encode(as_bytes(record))); });
+        run([&] { session_->submit(client::EncodedBatch::encode(as_bytes(record))); });
     }
     void read_all() {
         run([&] { tail_ = session_->open_tail({}); });
     }
-    bool take_result(client::AppendResult& result) { return session_->take_result(result); }
+    bool take_result(client::AppendReceipt& result) { return session_->take_result(result); }
     /// Returns the number of records read, or std::nullopt if the tail has not ended yet.
     std::optional<size_t> final_record_count() {
-        client::Record batch[16];
+        client::StreamRecord batch[16];
         while (const size_t count = session_->tail(tail_).next(batch)) records_ += count;
         return session_->tail(tail_).has_ended() ? std::optional(records_) : std::nullopt;
     }
@@ -75,7 +75,7 @@ TEST_F(SimCertificateTest, EnforcesClientPermissions) {
             set_permissions(permissions);
             LibraryClient app(kernel, network, kHost, exactly_once);
             app.append("a");
-            client::AppendResult result;
+            client::AppendReceipt result;
             run_until([&] { return result.ticket != 0 || app.take_result(result); });
             if (permissions.append) {
                 ASSERT_EQ(result.outcome, client::Outcome::committed) << result.error->message;

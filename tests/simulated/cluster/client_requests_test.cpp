@@ -16,7 +16,7 @@ struct SimClientRequestTest : SimFixture, testing::Test {
     }
     void SetUp() override { start_all(); }
     client::Client client() {
-        client::ClientOptions options;
+        client::SessionOptions options;
         options.timeout = seconds(5);
         for (const std::string& name : cluster.names()) options.endpoints.push_back(name + ":7002");
         return {std::make_unique<SimRunner>(*this, 170), options};

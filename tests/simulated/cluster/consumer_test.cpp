@@ -17,7 +17,7 @@ struct PublicConsumer : sim::SimFixture, testing::Test {
     PublicConsumer() : SimFixture(29) {}
     void SetUp() override {
         start_all();
-        client::ClientOptions options;
+        client::SessionOptions options;
         for (const std::string& name : cluster.names()) options.endpoints.push_back(name + ":7002");
         client::Client internal(std::make_unique<sim::SimRunner>(*this, 170), options);
         api.emplace(std::make_shared<Client::Impl>(std::move(internal), options.timeout));

@@ -142,7 +142,7 @@ TEST_F(SimKafkaProducer, RetryMayDifferOnlyInItsTimestamps) {
         metadata.encode(item);
         RecordBatchWriter records;
         records.try_add({.data = as_bytes(std::string_view("first"))}, 0, UINT64_MAX);
-        client::Record record;
+        client::StreamRecord record;
         record.metadata = as_bytes(item);
         records.try_add(record, 1, UINT64_MAX);
         return seal({.last_offset_delta = 1,

@@ -13,9 +13,9 @@ namespace {
 /// Reads one tail to its end.
 class TailReader : public io::Handler {
 public:
-    TailReader(Kernel& kernel, SimNetwork& network, const std::string& name, const client::TailOptions& tail)
+    TailReader(Kernel& kernel, SimNetwork& network, const std::string& name, const client::TailRequest& tail)
         : machine_(kernel, storage_, disk_, clock_, network, 150, 5) {
-        client::ClientOptions options;
+        client::SessionOptions options;
         options.endpoints = {name + ":7002"};
         session_ = std::make_unique<client::Session>(machine_.io().network, machine_.io().clock, options);
         machine_.set_handler(this);
@@ -26,7 +26,7 @@ public:
     void end_turn(Instant now) override {
         session_->end_turn(now);
         const size_t before = lsns.size();
-        std::array<client::Record, 16> batch;
+        std::array<client::StreamRecord, 16> batch;
         while (size_t count = session_->tail(tail_).next(batch))
             for (size_t i = 0; i < count; ++i)
                 lsns.push_back(raw(batch[i].lsn)), timestamps.push_back(batch[i].timestamp_ms);
@@ -66,7 +66,7 @@ TEST_F(TailTest, FindsTimestampInUnsyncedEntries) {
     uint64_t from_ms = cluster.checker().committed_time_ms() + 1;
     kernel.run_until(kernel.now() + milliseconds(200));
 
-    client::TailOptions options{.from = client::StartPosition::time_ms, .value = from_ms, .linearizable = false};
+    client::TailRequest options{.from = client::StartPosition::time_ms, .value = from_ms, .linearizable = false};
     TailReader reader(kernel, network, Cluster::name_of(slow), options);
     run_until([&] { return reader.has_ended(); });
     ASSERT_FALSE(reader.has_failed());
@@ -133,7 +133,7 @@ TEST_F(TailTest, BatchesRecordsForReaderThatToleratesLag) {
     load.appends_per_second = 200, load.batch_max = 1, load.reads_per_second = 0;
     start_writer(load);
     run_until([&] { return writer->acked() > 20; });
-    client::TailOptions options{.from = client::StartPosition::first, .follow = true};
+    client::TailRequest options{.from = client::StartPosition::first, .follow = true};
     TailReader quick(kernel, network, Cluster::name_of(1), options);
     options.max_lag_ms = 100;
     TailReader patient(kernel, network, Cluster::name_of(1), options);
@@ -158,7 +158,7 @@ TEST(TailBatching, FlushesBatchedRecordsWhenIdle) {
     SimFixture world(32, slow_heartbeats());
     world.start_all();
     world.start_writer({.appends_per_second = 200, .batch_max = 1, .reads_per_second = 0, .follow = false});
-    const client::TailOptions options{.from = client::StartPosition::first, .follow = true, .max_lag_ms = 30};
+    const client::TailRequest options{.from = client::StartPosition::first, .follow = true, .max_lag_ms = 30};
     TailReader reader(world.kernel, world.network, Cluster::name_of(world.leader()), options);
     for (int round = 0; round < 10; ++round) {
         world.writer->set_appending(true);
@@ -201,7 +201,7 @@ struct BoundedReads : TailTest {
     /// Returns the last LSN that `member` serves with the given staleness bound, or std::nullopt if the read
     /// fails.
     std::optional<uint64_t> read_last_lsn(uint32_t member, uint32_t max_lag_ms, std::string* error = nullptr) {
-        client::TailOptions options{
+        client::TailRequest options{
             .from = client::StartPosition::first, .linearizable = false, .max_lag_ms = max_lag_ms};
         options.member = Cluster::name_of(member);  // prevents the client from failing over
         TailReader reader(kernel, network, Cluster::name_of(member), options);

@@ -15,9 +15,9 @@ ResumeSkipper make_skipper(const std::vector<std::string>& texts, const std::vec
     for (uint32_t size : sizes) {
         std::vector<ByteView> views;
         for (uint64_t i = at; i < at + size; ++i) views.push_back(as_bytes(texts[i]));
-        batches.insert(
-            batches.begin(),
-            {.first_lsn = Lsn{at + 1}, .count = size, .body_checksum = client::Batch::encode(views).body_checksum()});
+        batches.insert(batches.begin(), {.first_lsn = Lsn{at + 1},
+                                         .count = size,
+                                         .body_checksum = client::EncodedBatch::encode(views).body_checksum()});
         at += size;
     }
     batches.resize(std::min(remembered, batches.size()));

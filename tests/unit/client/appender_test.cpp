@@ -11,8 +11,8 @@ using proto::AppendCode;
 using raftd::fakes::FakeCluster;
 using raftd::fakes::FakeMember;
 
-ClientOptions options_for(const FakeCluster& cluster) {
-    ClientOptions options;
+SessionOptions options_for(const FakeCluster& cluster) {
+    SessionOptions options;
     options.endpoints = cluster.addresses();
     options.exactly_once = false;  // producer_test.cpp covers exactly-once appends
     return options;
@@ -21,21 +21,21 @@ ClientOptions options_for(const FakeCluster& cluster) {
 struct ClientAppend : ::testing::Test {
     FakeCluster cluster{3};
     std::unique_ptr<Session> session;
-    std::vector<AppendResult> completed;
+    std::vector<AppendReceipt> completed;
 
-    void start(ClientOptions options) {
+    void start(SessionOptions options) {
         session = std::make_unique<Session>(cluster, cluster, options);
         cluster.attach(*session);
     }
     void start() { start(options_for(cluster)); }
-    uint64_t submit(std::string_view text) { return session->submit(Batch::encode(as_bytes(text))); }
+    uint64_t submit(std::string_view text) { return session->submit(EncodedBatch::encode(as_bytes(text))); }
     void submit_many(int first, int last) {
         for (int i = first; i <= last; ++i) submit("r" + std::to_string(i));
     }
     bool wait_for(size_t count, Duration limit = seconds(60)) {
         return cluster.run_until(
             [&] {
-                AppendResult result;
+                AppendReceipt result;
                 while (session->take_result(result)) completed.push_back(result);
                 return completed.size() >= count;
             },
@@ -47,8 +47,9 @@ struct ClientAppend : ::testing::Test {
         return records;
     }
     size_t count(Outcome outcome) const {
-        return static_cast<size_t>(std::count_if(
-            completed.begin(), completed.end(), [&](const AppendResult& result) { return result.outcome == outcome; }));
+        return static_cast<size_t>(std::count_if(completed.begin(), completed.end(), [&](const AppendReceipt& result) {
+            return result.outcome == outcome;
+        }));
     }
 };
 
@@ -58,7 +59,7 @@ TEST_F(ClientAppend, RefusalsOfLaterBatchesDoNotRestartTheTimeout) {
     start();
     submit("r1");
     for (int second = 0; second < 11; ++second) {
-        session->submit(Batch{});  // refused at once
+        session->submit(EncodedBatch{});  // refused at once
         cluster.run_for(seconds(1));
     }
     ASSERT_TRUE(wait_for(12, milliseconds(1)));
@@ -83,7 +84,7 @@ TEST_F(ClientAppend, FindsTheLeaderAndCommitsInOrder) {
 TEST_F(ClientAppend, FollowsMembershipChangesAfterAllInitialMembersAreGone) {
     for (uint64_t id : {1, 2, 3}) cluster.member(id).members = {1, 2};
     cluster.set_leader(1);
-    ClientOptions options = options_for(cluster);
+    SessionOptions options = options_for(cluster);
     options.endpoints.resize(1);
     start(options);
     submit_many(1, 5);
@@ -103,7 +104,8 @@ TEST_F(ClientAppend, FollowsMembershipChangesAfterAllInitialMembersAreGone) {
     cluster.run_for(milliseconds(1));  // avoid sending on the closed connection (outcome unknown)
     submit_many(6, 10);
     ASSERT_TRUE(wait_for(10));
-    for (const AppendResult& result : completed) EXPECT_EQ(result.outcome, Outcome::committed) << result.error->message;
+    for (const AppendReceipt& result : completed)
+        EXPECT_EQ(result.outcome, Outcome::committed) << result.error->message;
     EXPECT_EQ(count(Outcome::committed), 10u);
     EXPECT_EQ(cluster.log().records(), numbered_records(1, 10));
 }
@@ -111,7 +113,7 @@ TEST_F(ClientAppend, FollowsMembershipChangesAfterAllInitialMembersAreGone) {
 TEST_F(ClientAppend, BatchIsOneEntryWithConsecutiveLsns) {
     start();
     std::vector<ByteView> records{as_bytes("a"), as_bytes(""), as_bytes("c")};
-    session->submit(Batch::encode(records));
+    session->submit(EncodedBatch::encode(records));
     submit("d");
     ASSERT_TRUE(wait_for(2));
     EXPECT_EQ(completed[0].first_lsn, Lsn{1});
@@ -230,7 +232,7 @@ TEST_F(ClientAppend, LostLeadershipIsUnknownAndAReplacedEntryIsRefused) {
 }
 
 TEST_F(ClientAppend, TimeoutAfterSendingIsUnknown) {
-    ClientOptions options = options_for(cluster);
+    SessionOptions options = options_for(cluster);
     options.window_batches = 100;
     start(options);
     submit("r1");
@@ -272,7 +274,7 @@ TEST_F(ClientAppend, ReportsUnreachableWhenAllMembersAreDown) {
 
 TEST_F(ClientAppend, FailFastDoesNotWaitWhenEachEndpointRefuses) {
     for (uint64_t id = 1; id <= 3; ++id) cluster.member(id).reachability = FakeMember::Reachability::refuses;
-    ClientOptions options = options_for(cluster);
+    SessionOptions options = options_for(cluster);
     options.fail_fast = true;
     start(options);
     Instant before = cluster.now();
@@ -294,7 +296,7 @@ TEST_F(ClientAppend, UnresponsiveMemberDoesNotDelayAppend) {
 }
 
 TEST_F(ClientAppend, WrongClusterIsRejectedWithoutRetry) {
-    ClientOptions options = options_for(cluster);
+    SessionOptions options = options_for(cluster);
     options.cluster = ClusterId{1, 1};
     start(options);
     submit("r1");
@@ -320,10 +322,10 @@ TEST_F(ClientAppend, SkipsEndpointOfAnotherCluster) {
 TEST_F(ClientAppend, SizesAreCheckedBeforeSending) {
     start();
     std::string at_limit(1u << 20, 'x'), too_large((1u << 20) + 1, 'y');
-    session->submit(Batch::encode(as_bytes(at_limit)));
-    session->submit(Batch::encode(as_bytes(too_large)));
+    session->submit(EncodedBatch::encode(as_bytes(at_limit)));
+    session->submit(EncodedBatch::encode(as_bytes(too_large)));
     std::vector<ByteView> two{as_bytes(at_limit), as_bytes("z")};
-    session->submit(Batch::encode(two));
+    session->submit(EncodedBatch::encode(two));
     submit("after");
     ASSERT_TRUE(wait_for(4));
     EXPECT_EQ(completed[0].outcome, Outcome::committed);
@@ -335,7 +337,7 @@ TEST_F(ClientAppend, SizesAreCheckedBeforeSending) {
 }
 
 TEST_F(ClientAppend, TheWindowIsBounded) {
-    ClientOptions options = options_for(cluster);
+    SessionOptions options = options_for(cluster);
     options.window_batches = 5;
     start(options);
     cluster.member(1).holds_responses = true;
@@ -351,14 +353,14 @@ TEST_F(ClientAppend, TheWindowIsBounded) {
 
 // Stopping at the first failure guarantees that the stream has no gap.
 TEST_F(ClientAppend, StopOnFailureSendsNothingAfterFailedBatch) {
-    ClientOptions options = options_for(cluster);
+    SessionOptions options = options_for(cluster);
     options.stop_on_failure = true;
     start(options);
     submit("r1");
     ASSERT_TRUE(wait_for(1));
     std::string too_large((1u << 20) + 1, 'y');
     submit("r2");
-    session->submit(Batch::encode(as_bytes(too_large)));
+    session->submit(EncodedBatch::encode(as_bytes(too_large)));
     submit_many(4, 9);
     ASSERT_TRUE(wait_for(9));
     EXPECT_EQ(cluster.log().records(), numbered_records(1, 2));
@@ -406,20 +408,20 @@ TEST_F(ClientAppend, OutcomesAreCorrectUnderRandomFaults) {
     size_t committed = 0, unknown = 0, resent = 0;
     for (uint64_t seed = 1; seed <= 200; ++seed) {
         FakeCluster fake_cluster(3);
-        ClientOptions options = options_for(fake_cluster);
+        SessionOptions options = options_for(fake_cluster);
         options.seed = seed;
         Session client(fake_cluster, fake_cluster, options);
         fake_cluster.attach(client);
         Random random(seed);
-        std::vector<AppendResult> results;
+        std::vector<AppendReceipt> results;
         int submitted = 0;
         auto collect = [&] {
-            AppendResult result;
+            AppendReceipt result;
             while (client.take_result(result)) results.push_back(result);
         };
         for (int round = 0; round < 60; ++round) {
             for (uint64_t n = random.below(6); n > 0; --n)
-                if (client.submit(Batch::encode(as_bytes(std::to_string(submitted)))) != 0) ++submitted;
+                if (client.submit(EncodedBatch::encode(as_bytes(std::to_string(submitted)))) != 0) ++submitted;
             uint64_t leader = random.between(1, 3);
             switch (random.below(8)) {
                 case 0: fake_cluster.set_leader(leader); break;

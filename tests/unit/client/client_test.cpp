@@ -16,7 +16,7 @@ using raftd::fakes::FakeRunner;
 
 struct ClientApi : ::testing::Test {
     FakeCluster cluster{3};
-    ClientOptions options;
+    SessionOptions options;
     Client open() {
         options.endpoints = cluster.addresses();
         return Client(std::make_unique<FakeRunner>(cluster), options);
@@ -26,7 +26,7 @@ struct ClientApi : ::testing::Test {
 TEST_F(ClientApi, AppendWaitsForItsOutcome) {
     cluster.set_leader(2);
     Client client = open();
-    AppendResult result = client.append("hello");
+    AppendReceipt result = client.append("hello");
     EXPECT_EQ(result.outcome, Outcome::committed);
     EXPECT_EQ(result.first_lsn, Lsn{1});
     std::vector<std::string_view> two{"a", "b"};
@@ -80,7 +80,7 @@ TEST_F(ClientApi, EmptyBatchIsRefusedInSubmissionOrder) {
     EXPECT_EQ(client.append(no_records).outcome, Outcome::refused);
     const uint64_t before = client.submit("one"), empty = client.submit(no_records), after = client.submit("two");
     EXPECT_NE(empty, 0u);
-    AppendResult results[8];
+    AppendReceipt results[8];
     size_t count = 0;
     while (count < 3 && client.pending_appends() > 0)
         count += client.poll(std::span(results).subspan(count), seconds(1));
@@ -98,7 +98,7 @@ TEST_F(ClientApi, SubmitResultsStayInOrderAcrossAppend) {
     uint64_t first = client.submit("one"), second = client.submit("two");
     EXPECT_EQ(client.append("three").first_lsn, Lsn{3});
     EXPECT_EQ(client.pending_appends(), 2u);
-    AppendResult results[8];
+    AppendReceipt results[8];
     ASSERT_EQ(client.poll(results, seconds(1)), 2u);
     EXPECT_EQ(results[0].ticket, first);
     EXPECT_EQ(results[1].ticket, second);
@@ -110,7 +110,7 @@ TEST_F(ClientApi, PollHonorsTimeout) {
     Client client = open();
     client.submit("x");
     Instant before = cluster.now();
-    AppendResult results[1];
+    AppendReceipt results[1];
     EXPECT_EQ(client.poll(results, milliseconds(50)), 0u);
     EXPECT_EQ(cluster.now() - before, milliseconds(50));
     EXPECT_EQ(client.poll(results, Duration{}), 0u);
@@ -131,7 +131,7 @@ TEST_F(ClientApi, TailReadsAndFollows) {
     Client client = open();
     for (const char* text : {"a", "b", "c"}) client.append(text);
     Tail tail = client.tail({.from = StartPosition::lsn, .value = 2, .follow = true});
-    Record records[8];
+    StreamRecord records[8];
     std::vector<std::string> texts;
     auto read = [&](size_t target_count) {
         while (texts.size() < target_count) {
@@ -155,7 +155,7 @@ TEST_F(ClientApi, LongPauseBetweenCallsDoesNotTimeOut) {
     Client client = open();
     ASSERT_EQ(client.append("one").outcome, Outcome::committed);
     client.submit("two");
-    AppendResult results[4];
+    AppendReceipt results[4];
     ASSERT_EQ(client.poll(results, microseconds(150)), 0u);  // the response is in flight
     cluster.advance_clock(seconds(30));
     ASSERT_EQ(client.poll(results, Duration{}), 1u);
@@ -167,7 +167,7 @@ TEST_F(ClientApi, SlowReaderKeepsItsConnection) {
     Client client = open();
     client.append("a");
     Tail tail = client.tail({.follow = true});
-    Record record;
+    StreamRecord record;
     ASSERT_EQ(tail.next({&record, 1}, seconds(1)), 1u);
     cluster.advance_clock(seconds(30));
     EXPECT_EQ(tail.next({&record, 1}, seconds(1)), 0u);
@@ -195,11 +195,11 @@ struct ClientResolve : ClientApi {
     using Status = Resolution::Status;
     ClientResolve() { options.producer = "orders"; }
 
-    AppendResult append_with_unknown_outcome(Client& client, bool is_committed) {
+    AppendReceipt append_with_unknown_outcome(Client& client, bool is_committed) {
         EXPECT_EQ(client.append("first").outcome, Outcome::committed);
         cluster.member(1).commits_unknown = is_committed;
         cluster.member(1).scripted_codes = {proto::AppendCode::unknown};
-        std::array<AppendResult, 1> results;
+        std::array<AppendReceipt, 1> results;
         client.submit("tick");
         while (!cluster.member(1).scripted_codes.empty()) client.poll(results, microseconds(10));
         for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
@@ -212,11 +212,11 @@ struct ClientResolve : ClientApi {
 
 TEST_F(ClientResolve, NextBatchIsNotMistakenForLostBatch) {
     Client client = open();
-    const AppendResult lost = append_with_unknown_outcome(client, false);
+    const AppendReceipt lost = append_with_unknown_outcome(client, false);
     EXPECT_EQ(client.resolve(lost).value().status, Status::pending);
     ASSERT_TRUE(client.open_producer(seconds(10)));
     EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
-    const AppendResult next = client.append("tick");
+    const AppendReceipt next = client.append("tick");
     EXPECT_EQ(next.sequence, lost.sequence);
     EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
     EXPECT_EQ(client.resolve(next).error().code, Errc::bad_input);
@@ -227,7 +227,7 @@ TEST_F(ClientResolve, EveryAppendOfALostCombinedBatchIsAborted) {
     Client client = open();
     client.submit("tick");
     ASSERT_EQ(client.append("tock").outcome, Outcome::committed);
-    std::array<AppendResult, 2> lost;
+    std::array<AppendReceipt, 2> lost;
     ASSERT_EQ(client.poll(lost, Duration{}), 1u);
     cluster.member(1).scripted_codes = {proto::AppendCode::unknown};
     client.submit("tick");
@@ -239,12 +239,12 @@ TEST_F(ClientResolve, EveryAppendOfALostCombinedBatchIsAborted) {
     for (uint64_t id : {1, 2, 3}) cluster.member(id).reachability = FakeMember::Reachability::up;
     client.submit("tick");
     ASSERT_EQ(client.append("tock").sequence, lost[1].sequence);
-    for (const AppendResult& result : lost) EXPECT_EQ(client.resolve(result).value().status, Status::aborted);
+    for (const AppendReceipt& result : lost) EXPECT_EQ(client.resolve(result).value().status, Status::aborted);
 }
 
 TEST_F(ClientResolve, BatchOfAnotherProcessIsNotMistakenForLostBatch) {
     Client client = open();
-    const AppendResult lost = append_with_unknown_outcome(client, false);
+    const AppendReceipt lost = append_with_unknown_outcome(client, false);
     EXPECT_EQ(open().append("tock").sequence, lost.sequence);
     EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
     forget_responses();
@@ -256,7 +256,7 @@ TEST_F(ClientResolve, BatchOfAnotherProcessIsNotMistakenForLostBatch) {
 
 TEST_F(ClientResolve, FindsCommittedBatch) {
     Client client = open();
-    const AppendResult committed = append_with_unknown_outcome(client, true);
+    const AppendReceipt committed = append_with_unknown_outcome(client, true);
     EXPECT_EQ(client.resolve(committed).value().first_lsn, Lsn{2});
     EXPECT_EQ(client.append("tick").first_lsn, Lsn{3});
     forget_responses();

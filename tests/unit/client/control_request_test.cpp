@@ -16,14 +16,14 @@ using raftd::fakes::FakeRunner;
 
 struct ClientControlRequest : ::testing::Test {
     FakeCluster cluster{5};
-    ClientOptions options;
+    SessionOptions options;
     pb::Request status, list;
     ClientControlRequest() {
         options.timeout = seconds(2);
         status.mutable_status();
         list.mutable_list_members();
     }
-    static Client open(FakeCluster& target, ClientOptions options) {
+    static Client open(FakeCluster& target, SessionOptions options) {
         options.endpoints = target.addresses();
         return {std::make_unique<FakeRunner>(target), options};
     }

@@ -34,7 +34,7 @@ TEST(ClientMalformedResponse, CausesNoCrashOrWrongRecord) {
     uint64_t mangled = 0;
     for (uint64_t seed = 1; seed <= 300; ++seed) {
         FakeCluster cluster(3);
-        ClientOptions options;
+        SessionOptions options;
         options.endpoints = cluster.addresses();
         options.seed = seed;
         options.exactly_once = false;  // the client cannot detect corrupt producer state
@@ -59,18 +59,18 @@ TEST(ClientMalformedResponse, CausesNoCrashOrWrongRecord) {
         for (uint64_t id = 1; id <= 3; ++id) cluster.member(id).frame_bytes_max = 300;
         Session session(cluster, cluster, options);
         cluster.attach(session);
-        TailOptions tail_options;
+        TailRequest tail_options;
         tail_options.from = StartPosition::lsn;
         tail_options.value = 1;
         TailId id = session.open_tail(tail_options);
         std::vector<std::string> received;
         for (int round = 0; round < 40; ++round) {
-            session.submit(Batch::encode(as_bytes("x")));
+            session.submit(EncodedBatch::encode(as_bytes("x")));
             cluster.run_for(milliseconds(5));
-            Record records[16];
+            StreamRecord records[16];
             while (size_t count = session.tail(id).next(records))
                 for (size_t i = 0; i < count; ++i) received.emplace_back(as_text(records[i].data));
-            AppendResult result;
+            AppendReceipt result;
             while (session.take_result(result)) {
             }
         }
@@ -79,10 +79,10 @@ TEST(ClientMalformedResponse, CausesNoCrashOrWrongRecord) {
 
         cluster.edit_frame = nullptr;
         cluster.run_for(seconds(25));
-        AppendResult result;
+        AppendReceipt result;
         while (session.take_result(result)) {
         }
-        uint64_t ticket = session.submit(Batch::encode(as_bytes("after")));
+        uint64_t ticket = session.submit(EncodedBatch::encode(as_bytes("after")));
         ASSERT_TRUE(cluster.run_until([&] { return session.take_result(result) && result.ticket == ticket; })) << seed;
         EXPECT_TRUE(!is_handshake_intact || result.outcome == Outcome::committed)
             << "seed " << seed << ": " << (result.error ? result.error->message : "");

@@ -82,7 +82,7 @@ TEST(ClientProducerFaults, OutcomesAreCorrectAndNeverUnknown) {
     size_t resent = 0, repeated = 0, reopened = 0;
     for (uint64_t seed = 1; seed <= 400; ++seed) {
         RandomFaults faults(seed);
-        ClientOptions options;
+        SessionOptions options;
         options.seed = seed;
         options.timeout = seconds(1000);
         if (seed % 2 == 0) options.producer = "job";
@@ -104,7 +104,7 @@ TEST(ClientProducerFaults, OutcomesAreCorrectAndNeverUnknown) {
         EXPECT_TRUE(std::is_sorted(order.begin(), order.end())) << "seed " << seed;
         EXPECT_EQ(std::adjacent_find(order.begin(), order.end()), order.end()) << "duplicate record, seed " << seed;
         for (size_t i = 0; i < writer.results.size(); ++i) {
-            const AppendResult& result = writer.results[i];
+            const AppendReceipt& result = writer.results[i];
             bool is_in_log = std::binary_search(order.begin(), order.end(), static_cast<int>(i));
             EXPECT_NE(result.outcome, Outcome::unknown) << "seed " << seed << " append " << i;
             EXPECT_EQ(is_in_log, result.outcome == Outcome::committed) << "seed " << seed << " append " << i;
@@ -128,7 +128,7 @@ TEST(ClientProducerFaults, SessionsSharingANameGetCorrectOutcomes) {
     size_t refused = 0;
     for (uint64_t seed = 1; seed <= 150; ++seed) {
         RandomFaults faults(seed);
-        ClientOptions options;
+        SessionOptions options;
         options.producer = "job";
         options.seed = seed;
         options.timeout = seconds(1000);
@@ -161,7 +161,7 @@ TEST(ClientProducerFaults, SessionsSharingANameGetCorrectOutcomes) {
         std::vector<std::string> log_records = faults.cluster.log().records();
         for (size_t writer_id = 0; writer_id < writers.size(); ++writer_id)
             for (size_t i = 0; i < writers[writer_id]->results.size(); ++i) {
-                const AppendResult& result = writers[writer_id]->results[i];
+                const AppendReceipt& result = writers[writer_id]->results[i];
                 std::string text = std::to_string(writer_id) + ":" + std::to_string(i);
                 auto occurrences = std::count(log_records.begin(), log_records.end(), text);
                 EXPECT_LE(occurrences, 1) << "seed " << seed << " " << text;
@@ -182,7 +182,7 @@ struct ClientSlowLink : ::testing::Test {
     std::unique_ptr<Writer> writer;
     void SetUp() override {
         cluster.election_timeout_ms = 100;  // gives an inactivity timeout of 250 ms
-        writer = std::make_unique<Writer>(cluster, ClientOptions{});
+        writer = std::make_unique<Writer>(cluster, SessionOptions{});
         writer->submit("first");
         ASSERT_TRUE(writer->wait_for(1));
         cluster.bytes_per_second = 1'000'000;

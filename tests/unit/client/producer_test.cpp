@@ -32,14 +32,14 @@ TEST_F(ClientProducer, OpensAutomaticallyAndAssignsSequencesInOrder) {
 struct AutomaticBatching : raftd::fakes::ProducerTest {
     AutomaticBatching() { automatic_batching = true; }
     /// Starts a session and commits record r1, so that the producer is open and the leader is known.
-    void start_and_append(ClientOptions options = {}) {
+    void start_and_append(SessionOptions options = {}) {
         start(std::move(options));
         writer->submit("r1");
         ASSERT_TRUE(writer->wait_for(1));
     }
     std::vector<uint64_t> sequences() const {
         std::vector<uint64_t> all;
-        for (const AppendResult& result : writer->results) all.push_back(result.sequence);
+        for (const AppendReceipt& result : writer->results) all.push_back(result.sequence);
         return all;
     }
 };
@@ -48,13 +48,13 @@ TEST_F(AutomaticBatching, EachAppendGetsItsOwnLsns) {
     start_and_append();
     const ByteView pair[] = {as_bytes("r3"), as_bytes("r4")};
     writer->submit("r2");
-    writer->session.submit(Batch::encode(pair));
+    writer->session.submit(EncodedBatch::encode(pair));
     writer->submit("r5");
     ASSERT_TRUE(writer->wait_for(4));
     EXPECT_EQ(cluster.member(1).appends, 2u);
     EXPECT_EQ(cluster.log().records(), record_range(1, 5));
     for (const auto [ticket, first, last] : {std::array{2u, 2u, 2u}, {3, 3, 4}, {4, 5, 5}}) {
-        const AppendResult& result = writer->results[ticket - 1];
+        const AppendReceipt& result = writer->results[ticket - 1];
         EXPECT_EQ(std::tuple(result.ticket, raw(result.first_lsn), raw(result.last_lsn())),
                   std::tuple(ticket, first, last));
     }
@@ -67,7 +67,7 @@ TEST_F(AutomaticBatching, ABadAppendDoesNotFailItsNeighbors) {
     writer->submit("r2");
     writer->submit(std::string(101, 'x'));
     writer->submit("r3");
-    writer->session.submit(Batch::encode(std::span<const ByteView>()));
+    writer->session.submit(EncodedBatch::encode(std::span<const ByteView>()));
     writer->submit("r4");
     writer->submit("stale", Lsn{1});
     writer->submit_many(5, 6);
@@ -100,7 +100,7 @@ TEST_F(AutomaticBatching, ABatchDoesNotChangeOnceItWasSent) {
 }
 
 TEST_F(ClientProducer, NotOpenedWithoutExactlyOnce) {
-    ClientOptions plain;
+    SessionOptions plain;
     plain.exactly_once = false;
     start(plain);
     writer->submit("y");

@@ -22,7 +22,7 @@ struct PublicClient : ::testing::Test {
     Client open(ClientOptions options = {}) {
         options.endpoints = cluster.addresses();
         options.timeout = 5s;
-        const client::ClientOptions converted = to_internal_options(options).value();
+        const client::SessionOptions converted = to_internal_options(options).value();
         client::Client internal(std::make_unique<fakes::FakeRunner>(cluster), converted);
         return Client(std::make_shared<Client::Impl>(std::move(internal), converted.timeout));
     }

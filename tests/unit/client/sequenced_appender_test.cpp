@@ -23,25 +23,25 @@ struct SequencedAppend : ::testing::Test, io::Handler {
     void handle(io::Event& event) override { appender->handle(event); }
     void end_turn(Instant now) override {
         if (const Instant at = appender->run(now); at != kNever) cluster.wake_at(at);
-        AppendResult result;
+        AppendReceipt result;
         while (appender->take_result(result)) results[result.sequence] = result;
     }
     void submit(uint64_t sequence, const std::string& text, uint32_t epoch = 1, Lsn expect = {}) {
-        Batch batch = Batch::encode(as_bytes(text));
+        EncodedBatch batch = EncodedBatch::encode(as_bytes(text));
         batch.expected_lsn = expect;
         ASSERT_NE(appender->submit(std::move(batch), {producer, epoch, sequence}, cluster.now()), 0u);
         end_turn(cluster.now());
     }
-    const AppendResult& wait_for_result(uint64_t sequence) {
+    const AppendReceipt& wait_for_result(uint64_t sequence) {
         EXPECT_TRUE(cluster.run_until([&] { return results.contains(sequence); }));
         return results[sequence];
     }
 
     fakes::FakeCluster cluster{3};
-    ClientOptions options;
+    SessionOptions options;
     std::optional<SequencedAppender> appender;
     uint64_t producer = 0;
-    std::map<uint64_t, AppendResult> results;
+    std::map<uint64_t, AppendReceipt> results;
 };
 
 TEST_F(SequencedAppend, CommitsInOrderExactlyOnce) {

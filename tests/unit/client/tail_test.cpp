@@ -13,14 +13,14 @@ using raftd::fakes::FakeMember;
 
 struct ClientTail : ::testing::Test {
     FakeCluster cluster{3};
-    ClientOptions options;
+    SessionOptions options;
     std::unique_ptr<Session> session;
     TailId id{};
     std::vector<Lsn> lsns;
     std::vector<std::string> texts;
 
     void SetUp() override { options.endpoints = cluster.addresses(); }
-    void start(TailOptions tail) {
+    void start(TailRequest tail) {
         session = std::make_unique<Session>(cluster, cluster, options);
         cluster.attach(*session);
         id = session->open_tail(std::move(tail));
@@ -32,7 +32,7 @@ struct ClientTail : ::testing::Test {
         return cluster.member(2).streams.empty() ? 3 : 2;
     }
     void drain() {
-        Record out[7];
+        StreamRecord out[7];
         while (size_t count = tail().next(out)) {
             for (size_t i = 0; i < count; ++i) {
                 lsns.push_back(out[i].lsn);
@@ -574,7 +574,7 @@ struct LaggingMember : ClientTail {
     }
     /// Appends a record through the session, and then waits for 100 ms.
     void append_and_wait() {
-        session->submit(Batch::encode(as_bytes("other")));
+        session->submit(EncodedBatch::encode(as_bytes("other")));
         cluster.run_for(milliseconds(100));
     }
 };

@@ -12,27 +12,27 @@
 
 namespace raftd::fakes {
 
-using client::AppendResult;
-using client::Batch;
-using client::ClientOptions;
+using client::AppendReceipt;
+using client::EncodedBatch;
 using client::Outcome;
 using client::Session;
+using client::SessionOptions;
 
 struct Writer {
     FakeCluster& cluster;
     Session session;
-    std::vector<AppendResult> results;
+    std::vector<AppendReceipt> results;
 
-    Writer(FakeCluster& the_cluster, ClientOptions options)
+    Writer(FakeCluster& the_cluster, SessionOptions options)
         : cluster(the_cluster), session(cluster, cluster, with_endpoints(cluster, std::move(options))) {
         cluster.attach(session);
     }
-    static ClientOptions with_endpoints(const FakeCluster& cluster, ClientOptions options) {
+    static SessionOptions with_endpoints(const FakeCluster& cluster, SessionOptions options) {
         options.endpoints = cluster.addresses();
         return options;
     }
     uint64_t submit(std::string_view text, Lsn expect = {}) {
-        Batch batch = Batch::encode(as_bytes(text));
+        EncodedBatch batch = EncodedBatch::encode(as_bytes(text));
         batch.expected_lsn = expect;
         return session.submit(std::move(batch));
     }
@@ -40,7 +40,7 @@ struct Writer {
         for (int i = first; i <= last; ++i) submit("r" + std::to_string(i));
     }
     void collect() {
-        AppendResult result;
+        AppendReceipt result;
         while (session.take_result(result)) results.push_back(result);
     }
     bool wait_for(size_t count, Duration limit = seconds(60)) {
@@ -49,7 +49,7 @@ struct Writer {
     }
     size_t count(Outcome outcome) const {
         return static_cast<size_t>(std::count_if(
-            results.begin(), results.end(), [&](const AppendResult& result) { return result.outcome == outcome; }));
+            results.begin(), results.end(), [&](const AppendReceipt& result) { return result.outcome == outcome; }));
     }
 };
 
@@ -60,12 +60,12 @@ struct ProducerTest : ::testing::Test {
 
     bool automatic_batching = false;  // most tests assume one sequence number per append
 
-    void start(ClientOptions options = {}) {
+    void start(SessionOptions options = {}) {
         options.automatic_batching = automatic_batching;
         writer = std::make_unique<Writer>(cluster, options);
     }
     void start_named(const std::string& name) {
-        ClientOptions options;
+        SessionOptions options;
         options.producer = name;
         start(options);
     }

@@ -42,7 +42,7 @@ struct TopicClient : testing::Test {
     }
     /// Runs a tail against a member that responds to the nth request with `frames[n]`, or with the last frame, and that
     /// disconnects between the frames. Returns a description of each record, followed by "damaged" if the tail fails.
-    static std::string read(const TailOptions& tail_options, const std::vector<Payload>& frames) {
+    static std::string read(const TailRequest& tail_options, const std::vector<Payload>& frames) {
         fakes::FakeCluster cluster(1);
         cluster.member(1).tail_code = proto::TailCode::busy;
         size_t sent = 0;
@@ -51,7 +51,7 @@ struct TopicClient : testing::Test {
             type = static_cast<uint16_t>(proto::FrameType::tail_data);
             payload = frames[std::min(sent++, frames.size() - 1)];
         };
-        ClientOptions options;
+        SessionOptions options;
         options.endpoints = cluster.addresses();
         Session session(cluster, cluster, options);
         cluster.attach(session);
@@ -61,14 +61,14 @@ struct TopicClient : testing::Test {
         for (size_t round = 0; round < frames.size(); ++round) {
             if (round != 0) cluster.disconnect(1, fakes::FakeMember::Reachability::up);
             cluster.run_for(seconds(3));
-            for (Record record; tail.next({&record, 1}) != 0;)
+            for (StreamRecord record; tail.next({&record, 1}) != 0;)
                 seen += std::string(record.topic_name) + std::to_string(record.position) +
                         std::string(as_text(record.data)) + std::string(as_text(record.metadata)) + " ";
         }
         if (!tail.failure()) return seen;
         return seen + (tail.failure()->code == Errc::damaged ? "damaged" : tail.failure()->message);
     }
-    static TailOptions from(uint64_t position) {
+    static TailRequest from(uint64_t position) {
         return {
             .from = position == 0 ? StartPosition::first : StartPosition::lsn, .value = position, .topic_id = kTopic};
     }
@@ -126,7 +126,7 @@ TEST_F(TopicClient, ChecksNamesInTailOfEntireLog) {
 TEST_F(TopicClient, MetadataStaysWithItsRecord) {
     const ByteView records[] = {as_bytes("a"), as_bytes("b"), as_bytes("c")};
     const ByteView metadata[] = {as_bytes("=first"), {}, as_bytes("=third")};
-    const Batch batch = Batch::encode(records, metadata);
+    const EncodedBatch batch = EncodedBatch::encode(records, metadata);
     std::vector<Slice> parts;
     batch.append_frame(parts, {});
     ByteWriter sent, entry;
