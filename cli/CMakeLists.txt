@@ -93,7 +93,6 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         membership/membership_text.cpp
         membership/new_member.cpp
         membership/readdress.cpp
-        records/cursor_committer.cpp
         records/exec_consumer.cpp
         records/input_files.cpp
         records/read_options.cpp
@@ -102,8 +101,8 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         records/trim_preview.cpp
         tls/authority.cpp
         tls/tls_files.cpp
-    LINK raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raftd_raft raftd_asio raftd_proto fmt::fmt
-         OpenSSL::Crypto)
+    LINK raftd_client_admin raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raftd_raft raftd_asio
+         raftd_proto fmt::fmt OpenSSL::Crypto)
 target_link_libraries(raftd_cli PRIVATE CLI11::CLI11)
 target_compile_definitions(raftd_cli PRIVATE RAFTD_VERSION="${PROJECT_VERSION}")
 

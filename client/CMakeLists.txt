@@ -8,17 +8,21 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         connection_pool.cpp
         consumer.cpp
         leader_call.cpp
+        locate.cpp
         member_call.cpp
         member_list.cpp
         producer.cpp
-        public_client.cpp
-        public_tail.cpp
+        requests.cpp
         sequenced_appender.cpp
         session.cpp
+        tail.cpp
         tail_stream.cpp
         topic_resolver.cpp
         use_check.cpp
     LINK raftd_proto raftd_io)
+
+# What only raftctl and the tests need. This library is not part of libraftd.
+raftd_add_library(raftd_client_admin PCH raftd_std_pch SOURCES admin.cpp LINK raftd_client)
 
 # The client on the real network.
 add_library(raftd_client_asio STATIC asio_runner.cpp)

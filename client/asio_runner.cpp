@@ -1,7 +1,6 @@
 #include "client/asio_runner.h"
 
-#include "client/client.h"
-#include "client/public_client.h"
+#include "client/client_impl.h"
 #include "io/asio/loop.h"
 #include "io/asio/sockets.h"
 
@@ -35,7 +34,7 @@ std::unique_ptr<Runner> make_asio_runner(std::shared_ptr<const io::asio::TlsKeys
     return std::make_unique<AsioRunner>(options);
 }
 
-Result<Client> Client::open(SessionOptions options) {
+Result<Client> open_client(SessionOptions options) {
     if (options.endpoints.empty()) return error(Errc::bad_input, "no endpoint given");
     for (const std::string& endpoint : options.endpoints)
         if (io::asio::Address to; !io::asio::parse_address(endpoint, to) || to.service == "0")
@@ -49,7 +48,7 @@ Result<Client> Client::open(SessionOptions options) {
     }
     auto runner = make_asio_runner(std::move(tls));
     options.seed ^= static_cast<uint64_t>(runner->clock().now().ns);
-    return Client(std::move(runner), std::move(options));
+    return make_client(std::move(runner), std::move(options));
 }
 
 }  // namespace raftd::client
@@ -57,9 +56,8 @@ Result<Client> Client::open(SessionOptions options) {
 namespace raftd {
 
 Result<Client> Client::open(const ClientOptions& options) {
-    TRY(converted, to_internal_options(options));
-    TRY(internal, client::Client::open(converted));
-    return Client(std::make_shared<Impl>(std::move(internal), converted.timeout));
+    TRY(session, client::make_session_options(options));
+    return client::open_client(std::move(session));
 }
 
 }  // namespace raftd

@@ -39,6 +39,20 @@ EncodedBatch EncodedBatch::encode(std::span<const ByteView> records, std::span<c
     return batch;
 }
 
+EncodedBatch EncodedBatch::encode_packed(std::span<const uint32_t> lengths, ByteView payload) {
+    EncodedBatch batch;
+    const uint64_t total_bytes = kHeaderBytes + body_bytes_for(lengths.size(), payload.size());
+    if (lengths.empty() || total_bytes > UINT32_MAX) return batch;
+    batch.count = static_cast<uint32_t>(lengths.size());
+    batch.record_bytes_max = std::ranges::max(lengths);
+    batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
+    std::byte* body = batch.frame.data() + kHeaderBytes;
+    std::memcpy(body, lengths.data(), lengths.size_bytes());
+    std::ranges::copy(payload, body + lengths.size_bytes());
+    write_draft(batch);
+    return batch;
+}
+
 EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
     EncodedBatch batch;
     batch.topic = parts.front().topic;

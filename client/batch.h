@@ -65,6 +65,9 @@ struct EncodedBatch {
     static EncodedBatch encode(std::span<const ByteView> records, std::span<const ByteView> metadata = {},
                                int64_t base_time_ms = 0);
     static EncodedBatch encode(ByteView record) { return encode({&record, 1}); }
+    /// Encodes the records that have the given `lengths` and are concatenated in `payload`, with the limits of
+    /// encode().
+    static EncodedBatch encode_packed(std::span<const uint32_t> lengths, ByteView payload);
     /// Returns a batch with the records of all `parts`, in order. The parts must have records, the same topic
     /// and no metadata, and their total size must be below 4 GiB.
     static EncodedBatch concatenate(std::span<const EncodedBatch> parts);

@@ -1,23 +1,60 @@
-// The private state of a Client. Only client/*.cpp may include this file.
+// The private state of Client and Tail (include/raftd/client.h). A Client is a Session (client/session.h) and an event
+// loop, which each blocking call runs on the caller's thread until the session has the result.
+//
+// client.cpp implements appends, tail.cpp reads, requests.cpp the requests to the leader, and consumer.cpp the consumer
+// loop. client/admin.h adds what only raftctl needs.
 #pragma once
 
-#include <deque>
-#include <functional>
+#include <algorithm>
+#include <array>
+#include <chrono>
 #include <memory>
 #include <string>
+#include <vector>
 
-#include "client/client.h"
 #include "client/runner.h"
 #include "client/session.h"
 #include "client/use_check.h"
+#include "raftd/client.h"
 
-namespace raftd::client {
+namespace raftd {
+namespace client {
 
+inline constexpr Duration kCancelPollInterval = milliseconds(50);
+
+/// Returns the settings for the session of Client::open(). Fails with `bad_input` if the timeout is not positive or an
+/// optional string is set but empty.
+Result<SessionOptions> make_session_options(const ClientOptions& options);
+
+/// Converts `time`, limiting it to the range from 0 to ten years so that deadlines cannot overflow.
+inline Duration to_bounded_duration(std::chrono::milliseconds time) {
+    constexpr std::chrono::milliseconds kTimeMax = std::chrono::years(10);
+    return milliseconds(std::clamp(time, std::chrono::milliseconds(0), kTimeMax).count());
+}
+
+/// Extracts the retention policy and the extent of the log from a response.
+RetentionInfo decode_retention(const pb::RetentionInfo& source);
+
+/// Gives the code in client/ access to the private state of the public classes.
+struct Internals {
+    static const std::shared_ptr<Client::Impl>& of(const Client& client) { return client.impl_; }
+    static const Tail::Impl& of(const Tail& tail) { return *tail.impl_; }
+    /// Starts a tail without validating `request`.
+    static Tail open_tail(const Client& client, TailRequest request);
+};
+
+}  // namespace client
+
+/// The state that a Client shares with its tails. The functions that enter `use_check` say so.
 struct Client::Impl {
-    Impl(std::unique_ptr<Runner> the_runner, SessionOptions options)
+    Impl(std::unique_ptr<client::Runner> the_runner, client::SessionOptions options)
         : runner(std::move(the_runner)), session(runner->network(), runner->clock(), std::move(options)) {}
+    ~Impl();
 
     Instant now() { return runner->clock().now(); }
+    Duration timeout() const { return session.options().timeout; }
+    bool is_canceled() const { return session.options().should_cancel && session.options().should_cancel(); }
+
     /// Sends queued data and handles pending events without blocking. After a long pause, handles the events
     /// before it checks any timeout.
     void pump();
@@ -28,20 +65,63 @@ struct Client::Impl {
         Instant deadline = now() + wait;
         while (!done() && now() < deadline) runner->turn(session, deadline);
     }
-    /// Sends a serialized request to the leader and waits for the response, for at most the session's
-    /// timeout. See LeaderCall::start() for `accept_any`. Enters `use_check`, so the caller must not have
-    /// entered it.
-    Result<LeaderResponse> call_leader(std::string request, const std::function<bool()>& should_cancel,
-                                       bool accept_any = false);
-    /// Sends a retention or cursor request with call_leader(). Fails with `failed` if the response has
-    /// another type.
-    Result<std::shared_ptr<const pb::RetentionInfo>> call_retention(std::string request);
+    /// Runs the event loop until `done` returns true, `wait` has elapsed or is_canceled() returns true.
+    template <class Done>
+    void pump_until_canceled(Duration wait, Done done) {
+        const Instant deadline = now() + wait;
+        while (!done() && now() < deadline && !is_canceled())
+            pump_until(std::min(client::kCancelPollInterval, deadline - now()), done);
+    }
 
-    UseCheck use_check;
-    std::unique_ptr<Runner> runner;  // declared first because the session uses its network
-    Session session;
+    // The following functions enter `use_check`.
+
+    /// Implements Client::poll(), and stores the outcomes in `reported_appends`.
+    void poll(Duration wait);
+    /// Blocks for at most `wait` until a handshake with any member has completed.
+    Result<void> connect(Duration wait);
+    /// Implements client::Admin::resolve().
+    Result<client::SequenceStatus> resolve_by_sequence(std::string_view producer, uint64_t sequence);
+    /// Sends a serialized request to the leader and waits for the response, for at most timeout(). See
+    /// LeaderCall::start() for `accept_any`.
+    Result<client::LeaderResponse> call_leader(std::string request, bool accept_any = false);
+    /// Sends a retention or cursor request with call_leader(). Fails with `failed` if the response has another type.
+    Result<std::shared_ptr<const pb::RetentionInfo>> call_retention(const pb::Request& request);
+    /// Returns the cursor `name` of the topic with the ID `topic`, or of the entire log if the ID is 0.
+    Result<Cursor> read_cursor(TopicId topic, std::string_view name);
+    /// Creates that cursor or moves it forward to `next`. An `expected` value of 0 means that the cursor must not
+    /// exist. For the cursor of a topic, both numbers are positions.
+    Result<void> advance_cursor(TopicId topic, std::string_view name, Lsn next, std::optional<Lsn> expected);
+
+    client::UseCheck use_check;
+    std::unique_ptr<client::Runner> runner;  // declared first because the session uses its network
+    client::Session session;
     Instant pumped_at{};
-    std::deque<AppendReceipt> finished_appends;  // collected by append() and kept for poll()
+    std::vector<client::AppendReceipt> finished_appends;  // collected by append() and kept for poll()
+    std::vector<client::AppendReceipt> reported_appends;  // by the latest call to poll()
+    bool with_topic_names = true;                         // for new tails of the entire log
 };
 
-}  // namespace raftd::client
+struct Tail::Impl {
+    explicit Impl(std::shared_ptr<Client::Impl> the_owner) : owner(std::move(the_owner)) {}
+    ~Impl() { close(); }
+
+    void close();
+    /// Replaces the buffered records with the next ones, for which it blocks for at most `wait`. Returns false if
+    /// `wait` has elapsed or the stream has ended. Sets `failure` if the stream has failed.
+    bool refill(std::optional<std::chrono::milliseconds> wait);
+    /// Returns the error that ended `stream`, in the form that Tail::next() documents.
+    std::optional<Error> stream_failure() const;
+    bool has_buffered() const { return position < count; }
+
+    const std::shared_ptr<Client::Impl> owner;
+    client::TailId id{};
+    client::TailStream* stream = nullptr;  // null if the tail could not start, in which case `failure` is set
+    Lsn start_lsn{};                       // 0 unless the tail starts at an LSN or position
+    bool has_topic = false;
+    std::optional<Error> failure;  // the error that next() returns from now on
+    bool has_reported_failure = false;
+    std::array<client::StreamRecord, 128> buffer;
+    size_t position = 0, count = 0;  // next() has yet to return the records in [position, count)
+};
+
+}  // namespace raftd

@@ -1,7 +1,12 @@
-// Client::consume(), the at-least-once consumer loop. In the consumer of a topic, values of type Lsn are positions, and
-// every request names the topic by its ID, so the consumer never continues in a newer topic of the same name.
+// Client::consume(), the at-least-once consumer loop. "Consumer" in docs/guides/concepts.md specifies its behavior,
+// which client/python/raftd/_consumer.py shares.
+//
+// In the consumer of a topic, values of type Lsn are positions, and every request names the topic by its ID, so the
+// consumer never continues in a newer topic of the same name.
+#include <set>
+
+#include "client/client_impl.h"
 #include "client/locate.h"
-#include "client/public_client.h"
 
 namespace raftd {
 namespace {
@@ -9,82 +14,81 @@ namespace {
 constexpr uint64_t kUnsavedRecordsMax = 100;
 constexpr Duration kUnsavedTimeMax = seconds(1);
 constexpr std::chrono::milliseconds kStopPollInterval{100};
-constexpr int kCursorCreateAttemptsMax = 3;
+constexpr Duration kRetryPause = milliseconds(500);  // after an outage or a missing topic
 
 /// The state of one call to Client::consume().
 class Consumer {
 public:
     using Handler = std::function<Result<void>(const Record&)>;
-    using TailOpener = std::function<Tail(Lsn start)>;
 
-    /// `topic` has the ID 0 for a consumer of the entire log.
-    Consumer(client::Client& owner, TopicInfo topic, TailOpener open_tail, std::string_view name,
-             const Handler& handler, const ConsumeOptions& options)
-        : client_(owner),
-          topic_(std::move(topic)),
-          open_tail_(std::move(open_tail)),
-          name_(name),
-          handler_(handler),
-          options_(options) {}
+    Consumer(Client& client, std::string_view name, const Handler& handler, const ConsumeOptions& options)
+        : client_(client), impl_(*client::Internals::of(client)), name_(name), handler_(handler), options_(options) {}
 
     Result<void> run() {
-        TRY(start, find_or_create_cursor());
-        next_ = saved_ = start;
         for (;;) {
-            const Result<void> result = process_and_save();
-            if (result || has_handler_failed_ || result.error().reason != Reason::trimmed) return result;
-            TRY(first, client::find_first_available(client_, topic_));
-            if (first <= next_) return result;
-            if (!options_.skip_trimmed) return make_trimmed_error(first);
-            next_ = first;
+            Result<void> result = resume();
+            if (result || has_handler_failed_) return result;
+            if (result.error().reason == Reason::trimmed) result = skip_trimmed(result.error());
+            if (result) continue;
+            if (is_stopping_ || !can_wait_for(result.error())) return result;
+            if (result.error().reason != Reason::no_topic) warn(result.error());
+            pause();
+            if (is_stopping_) return save();
         }
     }
 
 private:
-    Result<Lsn> find_or_create_cursor() {
-        const Result<Cursor> cursor = client_.cursor(name_, topic_.id);
-        if (cursor) return client::next_to_read(*cursor);
-        if (cursor.error().code != Errc::not_found) return cursor.error();
-        for (int attempt = 1;; ++attempt) {
-            TRY(first, client::find_new_cursor_start(
-                           client_, topic_, name_,
-                           "set ConsumeOptions::topic; to consume the entire log, call set_cursor() first"));
-            const Result<void> created =
-                client_.set_cursor({.name = name_, .lsn = first, .position = raw(first)}, Lsn{}, topic_.id);
-            if (created) return first;
-            // A trim may have moved the start of the log between the two requests.
-            if (created.error().reason != Reason::trimmed || attempt == kCursorCreateAttemptsMax)
-                return created.error();
-        }
-    }
-
-    /// Processes records and then saves the cursor, however the processing ends. Reports the first failure.
-    Result<void> process_and_save() {
+    /// Processes records from next_ on and then saves the cursor, however the processing ends. Reports the first
+    /// failure.
+    Result<void> resume() {
+        if (next_ == Lsn{}) TRY_VOID(find_start());
+        TRY_VOID(save());  // the cursor may be new, or behind after an outage or a skip
         Result<void> processed;
         try {
             processed = process_records();
         } catch (...) {
-            static_cast<void>(save());
+            if (const Result<void> saved = save(); !saved) warn(saved.error());
             throw;
         }
         if (has_save_failed_) return processed;  // a second attempt would double the timeout
         const Result<void> saved = save();
+        if (!saved && has_handler_failed_) warn(saved.error());
         return processed ? saved : processed;
     }
 
+    /// Sets topic_, next_ and saved_.
+    Result<void> find_start() {
+        if (options_.topic && !has_topic()) {
+            TRY(topic, client_.topic(*options_.topic));
+            topic_ = topic;
+        }
+        const Result<Cursor> cursor = impl_.read_cursor(topic_.id, name_);
+        if (cursor) {
+            next_ = saved_ = client::next_to_read(*cursor);
+            return {};
+        }
+        if (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic) return cursor.error();
+        TRY(start, client::find_new_cursor_start(
+                       client_, topic_, name_,
+                       "set ConsumeOptions::topic; to consume the entire log, call set_cursor() first"));
+        next_ = start;
+        return {};
+    }
+
     Result<void> process_records() {
-        TRY_VOID(save());  // next_ is ahead of the cursor after trimmed records were skipped
-        Tail tail = open_tail_(next_);
+        Tail tail = client_.tail(
+            has_topic() ? From::position(raw(next_)) : From::lsn(next_),
+            {.follow = options_.follow, .topic = options_.topic, .topic_id = client::unless_zero(topic_.id)});
         Lsn attempted = next_;  // the position that the last save tried to store
-        while (!tail.has_ended() && !(options_.should_stop && options_.should_stop())) {
+        while (!tail.has_ended() && !should_stop()) {
             TRY(record, tail.next(kStopPollInterval));
             if (record) {
                 const Result<void> handled = handler_(*record);
                 has_handler_failed_ = !handled;
                 if (!handled) return handled;
-                next_ = (topic_.id != 0 ? Lsn{*record->position} : record->lsn) + 1;
+                next_ = (has_topic() ? Lsn{*record->position} : record->lsn) + 1;
             }
-            const bool is_due = next_ - attempted >= kUnsavedRecordsMax || client_.now() - saved_at_ >= kUnsavedTimeMax;
+            const bool is_due = next_ - attempted >= kUnsavedRecordsMax || impl_.now() - saved_at_ >= kUnsavedTimeMax;
             if (!is_due && !tail.is_caught_up()) continue;
             attempted = next_;
             // The tail may already have received records that were trimmed since. Otherwise the tail reports the gap.
@@ -93,36 +97,96 @@ private:
         return {};
     }
 
-    /// Advances the cursor to next_. Fails with Reason::cursor_moved if the cursor is no longer at saved_, and with
+    /// Advances the cursor to next_. Fails with Reason::cursor_moved if another client has moved the cursor, and with
     /// Reason::trimmed if a trim has passed next_.
     Result<void> save() {
-        const Result<void> result =
-            next_ == saved_ ? Result<void>() : client_.advance_cursor(name_, next_, saved_, topic_.id);
+        const Result<void> result = advance_cursor();
         has_save_failed_ = !result && result.error().reason != Reason::trimmed;
-        saved_at_ = client_.now();
-        if (result) saved_ = next_;
-        return result;
+        saved_at_ = impl_.now();
+        if (result) return {};
+        Error failure = result.error();
+        failure.message = "cannot advance cursor " + name_ + " to " + describe(next_) + ": " + failure.message;
+        if (failure.reason == Reason::cursor_moved)
+            failure.hint = "another process changed the cursor; run only one consumer for each cursor";
+        return failure;
     }
 
-    Error make_trimmed_error(Lsn oldest) const {
-        const std::string oldest_text = std::to_string(raw(oldest)), unit = topic_.id != 0 ? "position " : "LSN ";
-        return error(Errc::not_found, Reason::trimmed,
-                     "cannot read " + unit + std::to_string(raw(next_)) + " for cursor " + name_ +
-                         ": it was trimmed; the oldest available " + unit + "is " + oldest_text,
-                     "set skip_trimmed to continue at " + unit + oldest_text);
+    Result<void> advance_cursor() {
+        while (saved_ != next_) {
+            const Result<void> result = impl_.advance_cursor(topic_.id, name_, next_, saved_);
+            if (result) {
+                saved_ = next_;
+            } else {
+                if (result.error().code == Errc::unknown) unconfirmed_.insert(next_);
+                if (result.error().reason != Reason::cursor_moved || unconfirmed_.empty()) return result;
+                // An earlier attempt that got no response may have moved the cursor.
+                const Result<Cursor> cursor = impl_.read_cursor(topic_.id, name_);
+                if (!cursor && cursor.error().code != Errc::not_found) return cursor.error();
+                if (!cursor || !unconfirmed_.contains(client::next_to_read(*cursor))) return result;
+                saved_ = client::next_to_read(*cursor);
+            }
+            unconfirmed_.clear();
+        }
+        return {};
     }
 
-    client::Client& client_;
-    const TopicInfo topic_;
-    const TailOpener open_tail_;
+    /// Moves next_ to the oldest available record. Fails if that would skip records and the options do not allow it.
+    Result<void> skip_trimmed(Error cause) {
+        TRY(first, client::find_first_available(client_, topic_));
+        if (first <= next_) return cause;
+        Error gap = error(Errc::not_found, Reason::trimmed,
+                          "cannot read " + describe(next_) + " for cursor " + name_ +
+                              ": it was trimmed; the oldest available " + unit() + " is " + std::to_string(raw(first)));
+        // A trim can prevent the creation of the cursor. A new consumer then has not lost its position.
+        if (saved_ != Lsn{} && !options_.skip_trimmed) {
+            gap.hint = "set skip_trimmed to continue at " + describe(first);
+            return gap;
+        }
+        if (saved_ != Lsn{}) warn(gap);
+        next_ = first;
+        return {};
+    }
+
+    /// Returns true if the consumer waits and tries again after `failure`.
+    bool can_wait_for(const Error& failure) const {
+        if (!options_.follow || failure.reason == Reason::cursor_moved) return false;
+        if (failure.reason == Reason::no_topic) return !has_topic();
+        // Creating the cursor is not retried, because waiting does not help if all cursor slots are in use.
+        if (next_ != Lsn{} && saved_ == Lsn{}) return false;
+        return failure.code == Errc::unavailable || failure.code == Errc::unreachable || failure.code == Errc::unknown;
+    }
+
+    void pause() {
+        for (const Instant end = impl_.now() + kRetryPause; !should_stop() && impl_.now() < end;) {
+            const auto scope = impl_.use_check.enter();
+            impl_.pump_until(client::to_bounded_duration(kStopPollInterval), [] { return false; });
+        }
+    }
+
+    bool should_stop() {
+        is_stopping_ = is_stopping_ || (options_.should_stop && options_.should_stop());
+        return is_stopping_;
+    }
+    void warn(const Error& problem) const {
+        if (options_.on_warning) options_.on_warning(problem);
+    }
+    bool has_topic() const { return topic_.id != 0; }
+    std::string unit() const { return has_topic() ? "position" : "LSN"; }
+    std::string describe(Lsn number) const { return unit() + " " + std::to_string(raw(number)); }
+
+    Client& client_;
+    Client::Impl& impl_;
     const std::string name_;
     const Handler& handler_;
     const ConsumeOptions& options_;
-    Lsn next_{};   // the first record that has not been processed
-    Lsn saved_{};  // the position of the cursor when this consumer last read or wrote it
+    TopicInfo topic_;            // the ID is 0 for a consumer of the entire log, and until the topic is found
+    Lsn next_{};                 // the first record that has not been processed; 0 until find_start() has succeeded
+    Lsn saved_{};                // where this consumer last read or wrote the cursor; 0 until the cursor exists
+    std::set<Lsn> unconfirmed_;  // the targets of later saves whose outcome is unknown
     Instant saved_at_{};
     bool has_handler_failed_ = false;
     bool has_save_failed_ = false;
+    bool is_stopping_ = false;
 };
 
 }  // namespace
@@ -131,18 +195,7 @@ Result<void> Client::consume(std::string_view name, const std::function<Result<v
                              const ConsumeOptions& options) {
     if (!handler) return error(Errc::bad_input, "consume() needs a handler");
     if (name.empty()) return error(Errc::bad_input, "a cursor name must not be empty");
-    Result<TopicInfo> found = impl_->find_topic(options.topic);
-    while (!found && found.error().reason == Reason::no_topic && options.follow) {
-        TRY(exists, client::wait_for_topic(impl_->internal, *options.topic, options.should_stop));
-        if (!exists) return {};
-        found = impl_->find_topic(options.topic);
-    }
-    if (!found) return found.error();
-    const auto open = [&, id = found->id](Lsn start) {
-        return open_tail(id != 0 ? From::position(raw(start)) : From::lsn(start),
-                         {.follow = options.follow, .topic = options.topic}, id);
-    };
-    return Consumer(impl_->internal, *found, open, name, handler, options).run();
+    return Consumer(*this, name, handler, options).run();
 }
 
 }  // namespace raftd

@@ -77,20 +77,20 @@ Slice make_request_frame(uint32_t stream, std::string_view request) {
 }
 
 // The cluster may remember the totals of an expired named producer, which cannot commit any more batches.
-Resolution resolve_sequence(const LeaderResponse& response, uint64_t sequence) {
+SequenceStatus resolve_sequence(const LeaderResponse& response, uint64_t sequence) {
     const bool exists = response.producer.id != 0, remembered = response.producer.records != 0;
-    Resolution resolution;
+    SequenceStatus resolution;
     resolution.producer = response.producer;
     if (!exists && !remembered) {
-        resolution.status = Resolution::Status::forgotten;
+        resolution.status = ResolutionStatus::forgotten;
     } else if (!exists && sequence > response.producer.last_sequence) {
-        resolution.status = Resolution::Status::aborted;
+        resolution.status = ResolutionStatus::aborted;
     } else if (sequence <= response.producer.last_sequence) {
-        resolution.status = Resolution::Status::committed;
+        resolution.status = ResolutionStatus::committed;
         if (response.batch) {
-            resolution.first_lsn = response.batch->first_lsn;
+            resolution.first_lsn = unless_zero(response.batch->first_lsn);
             resolution.count = response.batch->count;
-            resolution.first_position = response.batch->first_position;
+            resolution.first_position = unless_zero(response.batch->first_position);
         }
     }
     return resolution;

@@ -32,7 +32,7 @@ struct LeaderResponse {
 };
 
 /// Returns the status of the batch with `sequence`, given the response to a producer query.
-Resolution resolve_sequence(const LeaderResponse& response, uint64_t sequence);
+SequenceStatus resolve_sequence(const LeaderResponse& response, uint64_t sequence);
 
 /// Turns the cursor change in `request` into a compare-and-set. An `expected` LSN of 0 means that the cursor must
 /// not exist. A leader of version 0.1.0 rejects the resulting request instead of ignoring the condition.

@@ -1,4 +1,4 @@
-// Sends requests to one specific member over a dedicated connection. Client::call_each() uses this to query
+// Sends requests to one specific member over a dedicated connection. Admin::call_each() uses this to query
 // many members at once.
 #pragma once
 

@@ -3,7 +3,9 @@
 
 #include <memory>
 
+#include "client/types.h"
 #include "io/world.h"
+#include "raftd/client.h"
 
 namespace raftd::client {
 
@@ -19,5 +21,8 @@ public:
     /// Returns a file descriptor that becomes readable when turn() has events to handle.
     virtual int wait_fd() = 0;
 };
+
+/// Creates a client that performs its I/O through `runner`. Does not validate `options`.
+Client make_client(std::unique_ptr<Runner> runner, SessionOptions options);
 
 }  // namespace raftd::client

@@ -1,5 +1,5 @@
-// Value types of the internal client: options, outcomes and records. They contain no synchronization and are
-// not tied to a thread. See client/client.h for the functions that use them.
+// The value types of a Session: its options, requests and results. They have the details of the wire protocol that the
+// gateway and the simulator need, and use 0 for a missing number. They are not tied to a thread.
 #pragma once
 
 #include <array>
@@ -27,7 +27,14 @@ using raftd::ProducerInfo;
 using raftd::TopicInfo;
 using raftd::TrimResult;
 
-/// Settings for Client::open(). Only `endpoints` is required.
+/// Returns `value`, or std::nullopt if it is 0.
+template <class T>
+std::optional<T> unless_zero(T value) {
+    if (value == T{}) return std::nullopt;
+    return value;
+}
+
+/// The settings of a Session. Only `endpoints` is required.
 struct SessionOptions {
     /// Addresses of one or more members, as `host:port` or `unix:PATH`. The other members are discovered.
     std::vector<std::string> endpoints = {};
@@ -66,8 +73,8 @@ struct SessionOptions {
     /// the endpoints in order.
     bool starts_at_random_endpoint = false;
     uint64_t seed = 1;  // random seed for the first endpoint and the backoff jitter
-    /// If set, is called every 50 ms during a control request to the leader. Returning true cancels the
-    /// request.
+    /// If set, a Client calls this function every 50 ms while it waits for a connection, its producer, the start of a
+    /// tail or the response to a control request. Returning true makes the call fail as if it had timed out.
     std::function<bool()> should_cancel = {};
 };
 
@@ -93,7 +100,7 @@ enum class Refusal : uint8_t {
 
 /// The result of one append. Appends that were combined into one batch share its outcome and sequence number.
 struct AppendReceipt {
-    uint64_t ticket = 0;  // as returned by Client::submit()
+    uint64_t ticket = 0;  // as returned by Session::submit()
     Outcome outcome = Outcome::refused;
     uint32_t count = 0;   // number of records in the append
     uint32_t offset = 0;  // number of records of other appends that precede them in the same batch
@@ -128,23 +135,19 @@ struct BatchInfo {
     uint64_t first_position = 0;  // 0 if the batch has no topic or the position is no longer known
 };
 
-/// The result of Client::resolve(): whether a batch with an unknown outcome was committed.
-struct Resolution {
-    using Status = ResolutionStatus;
-    Status status = Status::pending;
-    Lsn first_lsn{};  // of a committed batch; 0 if no longer remembered
-    uint32_t count = 0;
+/// What the cluster knows about the batch with one sequence number of a producer.
+struct SequenceStatus : Resolution {
+    uint32_t count = 0;  // of a committed batch; 0 if no longer remembered
     ProducerInfo producer;
-    uint64_t first_position = 0;  // a committed batch's position in its topic; 0 if no longer remembered
 };
 
 /// Returns the stable name of `status` that is used in machine-readable output.
-constexpr const char* status_name(Resolution::Status status) {
+constexpr const char* status_name(ResolutionStatus status) {
     switch (status) {
-        case Resolution::Status::committed: return "committed";
-        case Resolution::Status::aborted: return "aborted";
-        case Resolution::Status::pending: return "pending";
-        case Resolution::Status::forgotten: return "forgotten";
+        case ResolutionStatus::committed: return "committed";
+        case ResolutionStatus::aborted: return "aborted";
+        case ResolutionStatus::pending: return "pending";
+        case ResolutionStatus::forgotten: return "forgotten";
     }
     return "?";
 }
@@ -166,7 +169,7 @@ enum class StartPosition : uint8_t {
     command_index,  // returns raw commands instead of records, from Raft index `value`; LSNs are 0
 };
 
-/// Settings for Client::tail(). By default, the tail reads the entire log and then ends.
+/// The argument of Session::open_tail(). By default, the tail reads the entire log and then ends.
 ///
 /// In a tail of one topic, positions take the place of LSNs: in `value` and `to`, and in the results of next_lsn(),
 /// commit_lsn() and nearest_lsn().
@@ -197,32 +200,7 @@ struct TailRequest {
     bool has_topic() const { return !topic.empty() || topic_id != 0; }
 };
 
-/// The limits beyond which the cluster trims the log automatically. A value of 0 means no limit.
-struct RetentionPolicy {
-    uint64_t bytes = 0, age_ms = 0, records = 0;
-};
-/// An update to the RetentionPolicy. Limits that are not set keep their current values.
-struct RetentionChange {
-    std::optional<uint64_t> bytes{}, age_ms{}, records{};
-};
-/// The retention policy and the current extent of the log, as returned by Client::retention().
-struct RetentionInfo {
-    RetentionPolicy policy;
-    Lsn first_lsn{}, last_lsn{};   // available records; first_lsn > last_lsn if the log is empty
-    uint64_t kept_bytes = 0;       // approximate encoded size of the available records
-    uint64_t trimmable_bytes = 0;  // approximate size of the records below the requested `before`
-    Lsn keep_from{};               // approximate start of the newest `keep_bytes` of the log
-    uint64_t time_ms = 0;          // the log's clock (Unix milliseconds), which determines record ages
-};
-
-/// One page of a list of topics, in order of name.
-struct TopicPage {
-    std::vector<TopicInfo> topics;
-    bool has_more = false;
-    uint64_t total = 0;  // the number of topics in the cluster
-};
-
-/// A record read from the log. The views are valid until the next call to Tail::next().
+/// A record read from the log. The views are valid until the next call to TailStream::next().
 struct StreamRecord {
     Lsn lsn{};
     ByteView data;

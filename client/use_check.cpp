@@ -20,7 +20,7 @@ uint64_t start_counting_forks() {
 }
 
 [[noreturn]] void abort_for_misuse(const char* message) {
-    std::fprintf(stderr, "raftd::client::Client: %s\n", message);
+    std::fprintf(stderr, "raftd::Client: %s\n", message);
     std::abort();
 }
 

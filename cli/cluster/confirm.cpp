@@ -18,7 +18,7 @@ std::optional<ClusterId> query_cluster_id(const Context& context, const LocatedC
     if (cluster.spec) return cluster.spec->id;
     OutputCapture capture;
     auto connection = connect(context);
-    return connection ? connection->client.cluster().id : std::nullopt;
+    return connection ? connection->admin.cluster().id : std::nullopt;
 }
 
 bool read_confirmation(const std::string& expected) {

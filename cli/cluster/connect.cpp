@@ -9,6 +9,7 @@
 #include "base/format.h"
 #include "cli/cluster/observe.h"
 #include "cli/framework/deadline.h"
+#include "client/asio_runner.h"
 #include "view/diagnosis.h"
 
 namespace raftd::cli {
@@ -46,16 +47,16 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
     options.timeout = context.timeout;
     options.fail_fast = true;
     if (!options.should_cancel) options.should_cancel = is_interrupted;
-    auto client = client::Client::open(std::move(options));
+    auto client = client::open_client(std::move(options));
     if (!client) return fail(context, client.error());
     ClusterConnection connection{std::move(*cluster), std::move(*client), requirement};
     // Wait in short steps so that Ctrl-C is noticed. A member that is down does not delay the others.
-    Instant deadline = connection.client.now() + context.timeout;
+    Instant deadline = connection.admin.now() + context.timeout;
     for (bool has_noted_wait = false;;) {
-        auto result = connection.client.connect(milliseconds(100));
+        auto result = connection.admin.connect(milliseconds(100));
         if (result) break;
-        const bool has_time = !is_interrupted() && connection.client.now() < deadline;
-        if (has_time && !connection.client.has_fatal_error()) continue;
+        const bool has_time = !is_interrupted() && connection.admin.now() < deadline;
+        if (has_time && !connection.admin.has_fatal_error()) continue;
         if (has_time && requirement == Requirement::starting_member && result.error().code == Errc::unreachable) {
             if (!std::exchange(has_noted_wait, true))
                 print_note(context, "no member is running; waiting until --timeout for one to start");
@@ -66,7 +67,7 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
         failure.hint = connect_error_hint(connection.cluster, failure);
         return fail_with_cluster(context, connection, failure, "no member of the cluster responded: ");
     }
-    if (requirement == Requirement::leader && !connection.client.connect_leader(kLeaderCheckTimeout) &&
+    if (requirement == Requirement::leader && !connection.admin.connect_leader(kLeaderCheckTimeout) &&
         is_election_impossible(connection.cluster))
         return fail_with_cluster(context, connection, error(Errc::unavailable, "there is no leader"));
     return connection;
@@ -83,7 +84,7 @@ ExitCode fail_with_cluster(const Context& context, const ClusterConnection& conn
     }
     error.message = prefix + error.message;
     std::vector<EndpointAttempt> tried;
-    for (const auto& member : connection.client.cluster().members)
+    for (const auto& member : connection.admin.cluster().members)
         tried.push_back({member.address, member.last_attempt});
     bool is_unavailable = error.code == Errc::unavailable || error.code == Errc::unreachable;
     if (is_unavailable && error.hint.empty()) error.hint = "raftctl why";
@@ -91,7 +92,7 @@ ExitCode fail_with_cluster(const Context& context, const ClusterConnection& conn
 }
 
 Result<void> check_member_running(const ClusterConnection& connection, const std::string& node) {
-    for (const auto& member : connection.client.cluster().members)
+    for (const auto& member : connection.admin.cluster().members)
         if (member.name == node && member.connected) return {};
     Error failure = error(Errc::unreachable, node + " is not running");
     const bool is_up =
@@ -106,7 +107,7 @@ Result<void> check_member_running(const ClusterConnection& connection, const std
     return is_up ? Result<void>() : failure;
 }
 
-void wait_for_activity(client::Client& client, int input_fd, bool& input_ready, bool& output_closed) {
+void wait_for_activity(Client& client, int input_fd, bool& input_ready, bool& output_closed) {
     pollfd fds[4] = {{client.wait_fd(), POLLIN, 0},
                      {interrupt_fd(), POLLIN, 0},
                      {output_closed ? -1 : STDOUT_FILENO, stdout_hangup_events(), 0},

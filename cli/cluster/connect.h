@@ -5,7 +5,7 @@
 
 #include "cli/framework/command.h"
 #include "cli/local/discover.h"
-#include "client/client.h"
+#include "client/admin.h"
 
 namespace raftd::cli {
 
@@ -18,8 +18,9 @@ enum class Requirement : uint8_t {
 /// A connected client and the cluster that it is connected to.
 struct ClusterConnection {
     LocatedCluster cluster;
-    client::Client client;
+    Client client;
     Requirement requirement = Requirement::leader;
+    client::Admin admin{client};
 };
 /// Locates the cluster and completes the handshake with a member. The endpoints, TLS directory, cluster ID
 /// and timeout in `options` are filled in from `context`. If a leader is required but too many voters are
@@ -44,6 +45,6 @@ Result<void> check_member_running(const ClusterConnection& connection, const std
 /// Waits up to 100 ms for activity on the client, for input on `input_fd` (-1 for none) or for an interrupt.
 /// Sets `input_ready` to whether `input_fd` is ready. Sets `output_closed` once the reader of standard output
 /// has gone; standard output is not polled while that flag is set.
-void wait_for_activity(client::Client& client, int input_fd, bool& input_ready, bool& output_closed);
+void wait_for_activity(Client& client, int input_fd, bool& input_ready, bool& output_closed);
 
 }  // namespace raftd::cli

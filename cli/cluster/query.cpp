@@ -32,8 +32,8 @@ struct HungEndpoint {
 };
 std::map<std::string, HungEndpoint> hung_endpoints;  // by endpoint
 
-client::Client make_client(const std::vector<std::string>& endpoints, std::optional<ClusterId> cluster_id,
-                           Duration timeout) {
+client::Admin open_admin(const std::vector<std::string>& endpoints, std::optional<ClusterId> cluster_id,
+                         Duration timeout, std::function<bool()> should_cancel = is_interrupted) {
     // The runner's timeout is longer so that the client's timeout expires first.
     auto runner = client::make_asio_runner(current_credentials(), timeout * 2);
     client::SessionOptions options;
@@ -41,7 +41,8 @@ client::Client make_client(const std::vector<std::string>& endpoints, std::optio
     options.cluster = cluster_id;
     options.timeout = timeout;
     options.seed = static_cast<uint64_t>(runner->clock().now().ns);
-    return {std::move(runner), std::move(options)};
+    options.should_cancel = std::move(should_cancel);
+    return client::Admin(client::make_client(std::move(runner), std::move(options)));
 }
 
 void remember_denial(const pb::Response& response) {
@@ -99,8 +100,7 @@ std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints
         const Duration attempt_timeout = &indexes == order ? timeout : std::min(timeout, kHungTimeout);
         std::vector<std::string> subset;
         for (const size_t index : indexes) subset.push_back(endpoints[index]);
-        std::vector<client::Reply> replies =
-            make_client(subset, cluster_id, attempt_timeout).call_each(request, is_interrupted);
+        std::vector<client::Reply> replies = open_admin(subset, cluster_id, attempt_timeout).call_each(request);
         for (size_t i = 0; i < indexes.size(); ++i)
             results[indexes[i]] = record_reply(subset[i], std::move(replies[i]), attempt_timeout);
     }
@@ -112,18 +112,19 @@ Result<pb::Response> send_to_leader(const std::vector<std::string>& endpoints, c
                                     const std::function<bool()>& should_give_up) {
     const Deadline check_after(kLeaderWaitBeforeCheck);
     std::optional<bool> gave_up;
-    auto response = make_client(endpoints, cluster_id, timeout).call_leader(request, [&] {
+    const auto should_cancel = [&] {
         if (!gave_up && check_after.has_expired()) gave_up = should_give_up();
         return is_interrupted() || gave_up.value_or(false);
-    });
+    };
+    auto response = open_admin(endpoints, cluster_id, timeout, should_cancel).call_leader(request);
     if (response) remember_denial(*response);
     return response;
 }
 
 Result<MemberConnection> connect_to_member(const std::string& endpoint, std::optional<ClusterId> cluster_id,
                                            Duration timeout) {
-    MemberConnection connection{make_client({endpoint}, cluster_id, timeout), nullptr};
-    connection.call = &connection.client.open_call(endpoint);
+    MemberConnection connection{open_admin({endpoint}, cluster_id, timeout), nullptr};
+    connection.call = &connection.admin.open_call(endpoint);
     pb::Request request;
     request.mutable_status();
     auto status = query_member(connection, request);
@@ -138,7 +139,7 @@ Result<pb::Response> query_member(MemberConnection& connection, const pb::Reques
 }
 
 Result<pb::Response> receive_response(MemberConnection& connection) {
-    client::Reply reply = connection.client.wait(*connection.call, is_interrupted);
+    client::Reply reply = connection.admin.wait(*connection.call);
     const Errc code = reply.timed_out && is_interrupted() ? Errc::failed : reply.code;
     MemberResponse result = record_reply(connection.call->endpoint(), std::move(reply), connection.call->timeout());
     if (result.response) return std::move(*result.response);

@@ -1,4 +1,4 @@
-// Blocking requests to all members in parallel, to one member or to the leader, built on client::Client.
+// Blocking requests to all members in parallel, to one member or to the leader, built on client::Admin.
 // Commands such as `status` and `wait` need each member's own response or failure.
 #pragma once
 
@@ -10,7 +10,7 @@
 #include "base/result.h"
 #include "cli/framework/command.h"
 #include "cli/local/discover.h"
-#include "client/client.h"
+#include "client/admin.h"
 #include "raftd/instant.h"
 #include "raftd/types.h"
 #include "view/cluster.h"
@@ -59,7 +59,7 @@ Error change_interrupted_error();
 
 /// An open client::MemberCall together with the client that owns and drives the call.
 struct MemberConnection {
-    client::Client client;
+    client::Admin admin;
     client::MemberCall* call;
 };
 /// Connects to one member and waits until it responds. `timeout` limits each later wait without progress as

@@ -20,7 +20,7 @@ Result<ExitCode> append_resolve(const Context& context, const std::string& argum
 
 namespace {
 
-struct AppendOptions {
+struct AppendFlags {
     std::vector<std::string> records;  // if empty, read `files` or standard input
     bool use_stdin = false;            // `-`: standard input
     std::vector<std::string> files;    // --file
@@ -59,14 +59,18 @@ struct InDoubtRange {
 class AppendCommand {
 public:
     /// `bytes` is the total size of the input, or 0 if unknown.
-    AppendCommand(const Context& context, const AppendOptions& options, ClusterConnection& connection, uint64_t bytes)
+    AppendCommand(const Context& context, const AppendFlags& options, ClusterConnection& connection, uint64_t bytes)
         : context_(context),
           options_(options),
           connection_(connection),
           client_(connection.client),
-          limits_(client_.cluster().limits),
+          admin_(connection.admin),
+          limits_(admin_.cluster().limits),
           splitter_(options.framing, limits_.record_bytes_max),
-          batcher_(client_, {options.batch, options.linger, Lsn{options.expect_lsn}, options.expect_position}),
+          batcher_(connection, {options.batch,
+                                options.linger,
+                                {.expected_lsn = client::unless_zero(Lsn{options.expect_lsn}),
+                                 .expected_position = client::unless_zero(options.expect_position)}}),
           input_bytes_(bytes) {
         scope_.name = options.topic;
     }
@@ -77,7 +81,7 @@ public:
             scope_ = *found;
         else if (found.error().reason != Reason::no_topic || options_.expect_position > 1 || options_.topic_id)
             return fail_with_cluster(context_, connection_, found.error(), "nothing was appended: ");
-        batcher_.set_topic(scope_.id);
+        if (scope_.id != 0) batcher_.set_topic(scope_);
         if (!options_.producer.empty()) {
             if (auto exit = open_producer()) return *exit;
         }
@@ -103,37 +107,31 @@ private:
 
     /// Creates the topic, or sets `failure_`. This happens only once there is a record to append.
     void create_topic() {
-        const auto topics = client_.create_topics({&options_.topic, 1});
+        const auto topics = client_.create_topics({options_.topic});
         if (!topics && !is_interrupted()) failure_ = topics.error();
         if (!topics) return;
         scope_ = {topics->front()};
-        batcher_.set_topic(scope_.id);
+        batcher_.set_topic(scope_);
         if (scope_.is_new) print_note(context_, "created topic " + scope_.name);
     }
 
     /// Opens the named producer and reports how much it has appended. Returns an exit code on failure.
     std::optional<ExitCode> open_producer() {
-        Instant deadline = client_.now() + context_.timeout;
-        for (;;) {
-            auto info = client_.open_producer(milliseconds(100));
-            if (!info) {
-                bool is_fatal = info.error().code != Errc::unavailable && info.error().code != Errc::unreachable;
-                if (!is_fatal && !is_interrupted() && client_.now() < deadline) continue;
-                return fail_with_cluster(context_, connection_, info.error(),
-                                         fmt::format("cannot open producer {}: ", options_.producer));
-            }
-            if (options_.resume) return resume(*info);
-            if (info->records > 0)
-                print_note(context_, fmt::format("producer {} has already appended {}; appending the entire input "
-                                                 "after the existing records (use --resume to skip those records)",
-                                                 options_.producer, format_count(info->records, "record")));
-            return std::nullopt;
-        }
+        const auto info = client_.open_producer();
+        if (!info)
+            return fail_with_cluster(context_, connection_, info.error(),
+                                     fmt::format("cannot open producer {}: ", options_.producer));
+        if (options_.resume) return resume(*info);
+        if (info->records > 0)
+            print_note(context_, fmt::format("producer {} has already appended {}; appending the entire input "
+                                             "after the existing records (use --resume to skip those records)",
+                                             options_.producer, format_count(info->records, "record")));
+        return std::nullopt;
     }
 
     /// Prepares to skip the records that the producer has already appended. Returns an exit code on failure,
     /// for example if the cluster no longer knows their number.
-    std::optional<ExitCode> resume(const client::ProducerInfo& info) {
+    std::optional<ExitCode> resume(const ProducerInfo& info) {
         if (info.is_uncertain)
             return fail(context_, error(Errc::conflict,
                                         fmt::format("cannot resume: the cluster no longer knows how many records {} "
@@ -145,7 +143,7 @@ private:
         if (info.records > 0) {
             if (is_topic_missing())
                 return fail_with_cluster(context_, connection_, no_topic_error(scope_.name), "cannot resume: ");
-            auto remembered = client_.last_batches(is_interrupted);
+            auto remembered = admin_.last_batches();
             if (!remembered) return fail_with_cluster(context_, connection_, remembered.error());
             batches = std::move(*remembered);
         }
@@ -173,9 +171,10 @@ private:
             records -= std::min<uint64_t>(records, batch.count);
         }
         if (first_known == 0 && is_position) {
-            if (const auto topic = client_.topic(scope_.name, scope_.id)) first_known = topic->next_position;
+            if (const auto topic = client_.topic(scope_.name); topic && topic->id == scope_.id)
+                first_known = topic->next_position;
         } else if (first_known == 0) {
-            if (const auto log = client_.retention()) first_known = raw(log->last_lsn) + 1;
+            if (const auto log = client_.retention()) first_known = raw(log->next_lsn);
         }
         return records != 0 && expected < first_known && records <= first_known - expected;
     }
@@ -195,10 +194,10 @@ private:
     /// Prints a progress line, unless the LSNs are already going to the terminal.
     void report_progress() {
         const bool shows_lsns = context_.output == Output::text && ::isatty(STDOUT_FILENO) == 1;
-        if (committed_ == 0 || client_.now() < last_progress_at_ + kAppendProgressInterval ||
+        if (committed_ == 0 || admin_.now() < last_progress_at_ + kAppendProgressInterval ||
             !is_progress_enabled(context_) || shows_lsns)
             return;
-        last_progress_at_ = client_.now();
+        last_progress_at_ = admin_.now();
         print_progress(
             context_,
             format_count(committed_, "record") + " appended" +
@@ -210,40 +209,38 @@ private:
     }
 
     void collect_results() {
-        client::AppendReceipt results[256];
-        while (size_t count = client_.poll(results, Duration{})) {
-            for (size_t i = 0; i < count; ++i) on_result(results[i]);
-            if (!output_.empty() && !output_failed_ && !write_stdout(output_)) output_failed_ = true;
-            output_.clear();
-            if (count < std::size(results)) break;
-        }
+        for (const AppendResult& result : client_.poll({})) result ? on_committed(result) : on_failed(result);
+        if (context_.output == Output::jsonl)
+            for (const client::AppendReceipt& receipt : admin_.last_receipts())
+                if (receipt.outcome == Outcome::committed) output_ += result_to_json_line(receipt);
+        if (!output_.empty() && !output_failed_ && !write_stdout(output_)) output_failed_ = true;
+        output_.clear();
     }
 
-    void on_result(const client::AppendReceipt& result) {
-        if (result.outcome != client::Outcome::committed) {
-            if (result.outcome == client::Outcome::unknown)
-                in_doubt_.add(result.count, result.producer, result.sequence, result.sequence);
-            if (result.observed != Lsn{}) observed_ = result.observed;
-            bool is_worse =
-                result.outcome == client::Outcome::unknown && (!failure_ || failure_->code != Errc::unknown);
-            if (result.error && (!failure_ || is_worse)) failure_ = *result.error;
-            return;
-        }
-        bool has_lsn = result.first_lsn != Lsn{};  // false if the cluster has forgotten the LSN
-        if (first_ == Lsn{}) first_ = result.first_lsn;
+    void on_failed(const AppendResult& result) {
+        const BatchId id = result.id.value_or(BatchId{});
+        if (result.outcome == Outcome::unknown) in_doubt_.add(result.count, id.producer, id.sequence, id.sequence);
+        if (result.next_lsn) observed_ = raw(*result.next_lsn);
+        if (result.next_position) observed_ = *result.next_position;
+        const bool is_worse = result.outcome == Outcome::unknown && (!failure_ || failure_->code != Errc::unknown);
+        if (!failure_ || is_worse) failure_ = result.error;
+    }
+
+    /// The result has no LSN and no position if the cluster has forgotten them.
+    void on_committed(const AppendResult& result) {
+        const Lsn lsn = result.first_lsn.value_or(Lsn{});
+        const uint64_t position = result.first_position.value_or(0);
+        if (first_ == Lsn{}) first_ = lsn;
+        if (result.first_lsn) last_ = lsn + (result.count - 1);
+        if (first_position_ == 0) first_position_ = position;
+        if (result.first_position) last_position_ = position + result.count - 1;
         committed_ += result.count;
-        if (has_lsn) last_ = result.last_lsn();
-        if (first_position_ == 0) first_position_ = result.first_position;
-        if (result.first_position != 0) last_position_ = result.first_position + result.count - 1;
         ++batches_;
-        producer_ = result.producer;
-        if (context_.output == Output::text) {
-            const uint64_t first = scope_.is_topic() ? result.first_position : raw(result.first_lsn);
-            for (uint64_t i = 0; i < result.count; ++i)
-                output_ += (first != 0 ? std::to_string(first + i) : std::string("?")) + "\n";
-        } else if (context_.output == Output::jsonl) {
-            output_ += result_to_json_line(result);
-        }
+        producer_ = result.id ? result.id->producer : 0;
+        if (context_.output != Output::text) return;
+        const uint64_t first = scope_.is_topic() ? position : raw(lsn);
+        for (uint64_t i = 0; i < result.count; ++i)
+            output_ += (first != 0 ? std::to_string(first + i) : std::string("?")) + "\n";
     }
 
     std::string result_to_json_line(const client::AppendReceipt& result) const {
@@ -287,13 +284,13 @@ private:
     void append_stream(int input_fd, const std::string& name) {
         std::string buffer(kInputBufferBytes, '\0');
         std::vector<ByteView> records;
-        Instant last_activity = client_.now();
+        Instant last_activity = admin_.now();
         while (!should_stop() && !input_error_) {
             const bool ready = poll_once(input_fd);
-            if (ready || client_.pending_appends() > 0) last_activity = client_.now();
-            if (output_closed_ && client_.now() > last_activity + kClosedOutputIdleTimeout) input_abandoned_ = true;
+            if (ready || client_.pending_appends() > 0) last_activity = admin_.now();
+            if (output_closed_ && admin_.now() > last_activity + kClosedOutputIdleTimeout) input_abandoned_ = true;
             if (input_abandoned_) return;
-            if (!ready && skipper_.remaining() > 0) report_short_input(client_.now() - last_activity);
+            if (!ready && skipper_.remaining() > 0) report_short_input(admin_.now() - last_activity);
             if (!ready) continue;
             ssize_t count = ::read(input_fd, buffer.data(), buffer.size());
             if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
@@ -318,8 +315,8 @@ private:
         if (skipper_.skipped() > 0 && idle > context_.timeout)
             return on_input_mismatch(
                 error(Errc::bad_input, "--timeout expired while waiting for more input after " + describe_shortfall()));
-        if (client_.now() < next_warning_at_) return;
-        next_warning_at_ = client_.now() + seconds(60);
+        if (admin_.now() < next_warning_at_) return;
+        next_warning_at_ = admin_.now() + seconds(60);
         print_note(context_,
                    "warning: --resume is still skipping records: so far the input has only " + describe_shortfall());
     }
@@ -360,14 +357,14 @@ private:
     uint64_t last_number() const { return scope_.is_topic() ? last_position_ : raw(last_); }
 
     ExitCode finish() {
-        client_.cancel_unsent();
+        admin_.cancel_unsent();
         collect_results();
-        client::UnresolvedAppends unresolved = client_.unresolved();
+        client::UnresolvedAppends unresolved = admin_.unresolved();
         in_doubt_.add(unresolved.records, unresolved.producer, unresolved.first_sequence, unresolved.last_sequence);
         if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
             const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
-            if (observed_ != Lsn{}) failure_->hint = command_to_show_conflict();
+            if (observed_ != 0) failure_->hint = command_to_show_conflict();
             return fail_with_cluster(context_, connection_, *failure_, describe_committed() + rest);
         }
         if (is_interrupted()) {
@@ -434,7 +431,7 @@ private:
     std::string command_to_show_conflict() const {
         const uint64_t expected = std::max(options_.expect_position, options_.expect_lsn);
         const std::string tail = "raftctl tail" + (options_.expect_position != 0 ? scope_.flag() : "");
-        return raw(observed_) > expected ? fmt::format("{} --from {}", tail, expected) : tail + " -n 1";
+        return observed_ > expected ? fmt::format("{} --from {}", tail, expected) : tail + " -n 1";
     }
 
     void print_summary_json() {
@@ -455,9 +452,10 @@ private:
     }
 
     const Context& context_;
-    const AppendOptions& options_;
+    const AppendFlags& options_;
     ClusterConnection& connection_;
-    client::Client& client_;
+    Client& client_;
+    client::Admin& admin_;
     client::Limits limits_;
     RecordSplitter splitter_;
     Batcher batcher_;
@@ -466,17 +464,18 @@ private:
     bool output_closed_ = false;    // the reader closed standard output
     bool input_abandoned_ = false;  // the input then went idle, so stop reading it
     uint64_t input_bytes_, bytes_read_ = 0;
-    Instant last_progress_at_ = client_.now(), next_warning_at_ = last_progress_at_ + seconds(1);
+    Instant last_progress_at_ = admin_.now(), next_warning_at_ = last_progress_at_ + seconds(1);
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;
     TopicScope scope_;  // the ID is 0 until the topic exists
     uint64_t first_position_ = 0, last_position_ = 0;
     ResumeSkipper skipper_;
     InDoubtRange in_doubt_;
-    Lsn first_{}, last_{}, observed_{};
+    Lsn first_{}, last_{};
+    uint64_t observed_ = 0;  // if the condition failed, the next LSN or position
     std::optional<Error> failure_, input_error_;
 };
 
-Result<void> check_append_input(const AppendOptions& options) {
+Result<void> check_append_input(const AppendFlags& options) {
     if (options.use_stdin && options.records.size() > 1) {
         std::string records;
         for (const std::string& record : options.records) records += " " + shell_quote(record);
@@ -488,9 +487,9 @@ Result<void> check_append_input(const AppendOptions& options) {
     return {};
 }
 
-Result<ExitCode> run_append(const Context& context, const AppendOptions& given) {
+Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     TRY_VOID(check_append_input(given));
-    AppendOptions options = given;
+    AppendFlags options = given;
     if (options.use_stdin) options.records.clear();
     if (!options.resolve.empty()) return append_resolve(context, options.resolve);
     if (options.resume && options.producer.empty())
@@ -524,7 +523,7 @@ void add_append(Command& raftctl) {
          .group = "everyday",
          .summary = "append records and print their LSNs",
          .examples = "raftctl append hello\nraftctl append --producer job --resume --file job.log"});
-    AppendOptions& options = command.set_handler(run_append);
+    AppendFlags& options = command.set_handler(run_append);
     command.add_data("RECORD", options.records, options.use_stdin,
                      "records to append (put `--` before any that starts with a dash); default or `-`: "
                      "standard input, one per line");

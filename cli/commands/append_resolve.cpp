@@ -7,7 +7,7 @@
 namespace raftd::cli {
 namespace {
 
-using client::Resolution;
+using client::SequenceStatus;
 
 struct SequenceRange {
     std::string producer;
@@ -31,48 +31,48 @@ std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
     return range;
 }
 
-std::string format_committed_lsns(const Resolution& resolution) {
+std::string format_committed_lsns(const SequenceStatus& resolution) {
     if (resolution.count == 0) return "committed, but the batch's LSN is no longer known";
     const auto range = [&](const char* unit, uint64_t first) {
         return resolution.count == 1 ? fmt::format("{} {}", unit, first)
                                      : fmt::format("{}s {} to {}", unit, first, first + resolution.count - 1);
     };
-    return "committed at " + range("LSN", raw(resolution.first_lsn)) +
-           (resolution.first_position == 0 ? "" : ", " + range("position", resolution.first_position));
+    return "committed at " + range("LSN", raw(resolution.first_lsn.value_or(Lsn{}))) +
+           (resolution.first_position ? ", " + range("position", *resolution.first_position) : "");
 }
 
-std::string format_resolution(const Resolution& resolution) {
+std::string format_resolution(const SequenceStatus& resolution) {
     switch (resolution.status) {
-        case Resolution::Status::committed: return format_committed_lsns(resolution);
-        case Resolution::Status::aborted: return "aborted: the batch is not in the log and never will be";
-        case Resolution::Status::pending:
+        case ResolutionStatus::committed: return format_committed_lsns(resolution);
+        case ResolutionStatus::aborted: return "aborted: the batch is not in the log and never will be";
+        case ResolutionStatus::pending:
             return "pending: the batch is not in the log, but a process that uses this producer can still "
                    "send it";
-        case Resolution::Status::forgotten:
+        case ResolutionStatus::forgotten:
             return "forgotten: the producer is closed or has expired and can no longer append; it is unknown "
                    "whether the batch was committed";
     }
     return "?";
 }
 
-ExitCode resolution_exit_code(Resolution::Status status) {
+ExitCode resolution_exit_code(ResolutionStatus status) {
     switch (status) {
-        case Resolution::Status::committed: return ExitCode::success;
-        case Resolution::Status::aborted: return ExitCode::not_found;
-        case Resolution::Status::pending:
-        case Resolution::Status::forgotten: break;
+        case ResolutionStatus::committed: return ExitCode::success;
+        case ResolutionStatus::aborted: return ExitCode::not_found;
+        case ResolutionStatus::pending:
+        case ResolutionStatus::forgotten: break;
     }
     return ExitCode::unknown;
 }
 
-Json resolution_to_json(const SequenceRange& range, uint64_t sequence, const Resolution& resolution) {
+Json resolution_to_json(const SequenceRange& range, uint64_t sequence, const SequenceStatus& resolution) {
     Json json = Json::object()
                     .add("producer", range.producer)
                     .add("sequence", sequence)
                     .add("outcome", client::status_name(resolution.status))
-                    .add("lsn", resolution.count == 0 ? std::nullopt : std::optional(raw(resolution.first_lsn)))
+                    .add("lsn", null_if_empty(raw(resolution.first_lsn.value_or(Lsn{}))))
                     .add("count", null_if_empty(resolution.count));
-    if (resolution.first_position != 0) json.add("position", resolution.first_position);
+    if (resolution.first_position) json.add("position", *resolution.first_position);
     return json;
 }
 
@@ -90,9 +90,9 @@ Result<ExitCode> append_resolve(const Context& context, const std::string& argum
     Json list = Json::array();
     ExitCode exit = ExitCode::success;
     for (uint64_t sequence = range->first; sequence <= range->last; ++sequence) {
-        auto resolution = connection.client.resolve(range->producer, sequence, is_interrupted);
+        auto resolution = connection.admin.resolve(range->producer, sequence);
         if (!resolution) return fail_with_cluster(context, connection, resolution.error());
-        if (exit != ExitCode::unknown && resolution->status != Resolution::Status::committed)
+        if (exit != ExitCode::unknown && resolution->status != ResolutionStatus::committed)
             exit = resolution_exit_code(resolution->status);
         const Json json = resolution_to_json(*range, sequence, *resolution);
         if (context.output == Output::text)
@@ -101,7 +101,7 @@ Result<ExitCode> append_resolve(const Context& context, const std::string& argum
             print_json(json);
         else
             list.add(json);
-        if (context.output == Output::text && resolution->status == Resolution::Status::pending &&
+        if (context.output == Output::text && resolution->status == ResolutionStatus::pending &&
             sequence == range->last)
             print_hint(context, fmt::format("to find out whether the batch was committed, run raftctl append "
                                             "--producer {} --resume with the same input",

@@ -46,27 +46,22 @@ Duration cpu_time() {
     return microseconds(us(usage.ru_utime) + us(usage.ru_stime));
 }
 
-/// Provides distinct, incompressible payloads from a precomputed pool, so that generating them does not
-/// affect the measurement.
-class PayloadGenerator {
-public:
-    explicit PayloadGenerator(uint32_t record_bytes) : bytes_(record_bytes), pool_(record_bytes + kPoolBytes, '\0') {
-        Random random(1);
-        for (char& byte : pool_) byte = static_cast<char>(random.next());
+/// Returns the batches that the benchmark submits in rotation. They are generated in advance, so that generating them
+/// does not affect the measurement. They hold at least 1 MiB of random bytes, unless the records are tiny, because a
+/// repetition would make an archive's 256 KiB frames compressible.
+std::vector<Batch> generate_batches(const BenchAppendOptions& options) {
+    constexpr uint64_t kPoolBytes = 1u << 20;
+    std::vector<Batch> batches(kPoolBytes / std::max<uint64_t>(uint64_t{options.record_bytes} * options.batch, 16) + 1);
+    Random random(1);
+    std::string record(options.record_bytes, '\0');
+    for (Batch& batch : batches) {
+        while (batch.size() < options.batch) {
+            for (char& byte : record) byte = static_cast<char>(random.next());
+            batch.add(record);
+        }
     }
-    /// Returns the next payload. Consecutive payloads do not overlap, because overlap would make an archive's
-    /// 256 KiB frames compressible.
-    std::string_view next() {
-        offset_ = (offset_ + bytes_ + 61) % kPoolBytes;
-        return std::string_view(pool_).substr(offset_, bytes_);
-    }
-
-private:
-    static constexpr size_t kPoolBytes = 1u << 20;
-    size_t bytes_;
-    std::string pool_;
-    size_t offset_ = 0;
-};
+    return batches;
+}
 
 struct BenchStats {
     Histogram<6> latency;
@@ -79,72 +74,70 @@ struct BenchStats {
 
 class AppendBench {
 public:
-    AppendBench(client::Client& client, const BenchAppendOptions& options)
-        : client_(client),
+    AppendBench(ClusterConnection& connection, const BenchAppendOptions& options)
+        : client_(connection.client),
+          admin_(connection.admin),
           options_(options),
-          payloads_(options.record_bytes),
+          batches_(generate_batches(options)),
           interval_{options.rate == 0 ? 0 : 1'000'000'000 / options.rate} {}
 
     BenchStats run() {
-        Instant start = client_.now();
+        Instant start = admin_.now();
         next_due_ = start;
         measure_from_ = start + options_.warm_up;
         Instant end = measure_from_ + options_.duration;
         Duration cpu_before = cpu_time();
         bool is_warm = false;
-        while (client_.now() < end && !is_interrupted() && !stats_.failure) {
-            if (!is_warm && client_.now() >= measure_from_) {
+        while (admin_.now() < end && !is_interrupted() && !stats_.failure) {
+            if (!is_warm && admin_.now() >= measure_from_) {
                 is_warm = true;
                 cpu_before = cpu_time();
-                last_ack_ = client_.now();
+                last_ack_ = admin_.now();
             }
             options_.rate == 0 ? submit_closed_loop() : submit_open_loop(end);
             collect_results(end);
         }
-        stats_.time = std::max(client_.now() - measure_from_, Duration{});
+        stats_.time = std::max(admin_.now() - measure_from_, Duration{});
         stats_.cpu = cpu_time() - cpu_before;
         // Appends still in flight are not measured, but wait for their results before closing the connection.
-        client_.cancel_unsent();
+        admin_.cancel_unsent();
         is_draining_ = true;
-        while (client_.pending_appends() > 0 && !is_interrupted())
-            on_results(client_.poll(results_, milliseconds(100)));
+        while (client_.pending_appends() > 0 && !is_interrupted()) on_results(admin_.poll_receipts(milliseconds(100)));
         return std::move(stats_);
     }
 
 private:
     bool submit(Instant sent_at) {
-        records_.clear();
-        for (uint32_t i = 0; i < options_.batch; ++i) records_.push_back(payloads_.next());
-        if (client_.submit(records_) == 0) return false;
+        if (!client_.submit(batches_[next_batch_])) return false;
+        if (++next_batch_ == batches_.size()) next_batch_ = 0;
         send_times_.push_back(sent_at);
         return true;
     }
     void submit_closed_loop() {
-        while (client_.pending_appends() < options_.in_flight && submit(client_.now())) {
+        while (client_.pending_appends() < options_.in_flight && submit(admin_.now())) {
         }
     }
     void submit_open_loop(Instant end) {
-        for (Instant now = client_.now(); next_due_ <= now && next_due_ < end; next_due_ = next_due_ + interval_)
+        for (Instant now = admin_.now(); next_due_ <= now && next_due_ < end; next_due_ = next_due_ + interval_)
             if (!submit(next_due_)) return;  // the window is full; retry later
     }
     void collect_results(Instant end) {
         Instant until = options_.rate == 0 ? end : std::min(end, next_due_);
-        Duration wait = std::clamp(until - client_.now(), Duration{}, milliseconds(100));
-        on_results(client_.poll(results_, wait));
+        Duration wait = std::clamp(until - admin_.now(), Duration{}, milliseconds(100));
+        on_results(admin_.poll_receipts(wait));
     }
 
-    void on_results(size_t count) {
-        Instant now = client_.now();
-        for (size_t i = 0; i < count; ++i) {
+    void on_results(std::span<const client::AppendReceipt> results) {
+        Instant now = admin_.now();
+        for (const client::AppendReceipt& result : results) {
             Instant sent_at = send_times_.front();
             send_times_.pop_front();
-            const client::AppendReceipt& result = results_[i];
             if (is_draining_) continue;
-            if (result.outcome == client::Outcome::refused) ++stats_.refused;
-            if (result.outcome == client::Outcome::unknown) ++stats_.unknown;
+            if (result.outcome == Outcome::refused) ++stats_.refused;
+            if (result.outcome == Outcome::unknown) ++stats_.unknown;
             if (result.error && (result.error->code == Errc::bad_input || result.error->code == Errc::denied))
                 stats_.failure = *result.error;
-            if (result.outcome != client::Outcome::committed || sent_at < measure_from_) continue;
+            if (result.outcome != Outcome::committed || sent_at < measure_from_) continue;
             ++stats_.committed;
             stats_.latency.add(now - sent_at);
             if (result.leader_latency > Duration{}) stats_.client_latency.add(now - sent_at - result.leader_latency);
@@ -153,15 +146,15 @@ private:
         }
     }
 
-    client::Client& client_;
+    Client& client_;
+    client::Admin& admin_;
     const BenchAppendOptions& options_;
-    PayloadGenerator payloads_;
+    const std::vector<Batch> batches_;
+    size_t next_batch_ = 0;
     Duration interval_;
     BenchStats stats_;
     bool is_draining_ = false;
-    std::vector<std::string_view> records_;
     std::deque<Instant> send_times_;  // one for each pending append, oldest first
-    client::AppendReceipt results_[256];
     Instant next_due_{}, measure_from_{}, last_ack_{};
 };
 
@@ -214,9 +207,9 @@ ExitCode print_bench_result(const Context& context, const std::string& text, con
 std::optional<ExitCode> confirm_if_log_in_use(const Context& context, ClusterConnection& connection, bool yes) {
     auto log = connection.client.retention();
     if (!log) return fail_with_cluster(context, connection, log.error());
-    if (log->last_lsn < log->first_lsn || yes) return std::nullopt;
+    if (log->next_lsn == log->first_lsn || yes) return std::nullopt;
     const std::string loss = fmt::format("permanently append random records to a log that already has {}",
-                                         format_count(raw(log->last_lsn) + 1 - raw(log->first_lsn), "record"));
+                                         format_count(log->next_lsn - log->first_lsn, "record"));
     if (::isatty(STDIN_FILENO) == 1 && ::isatty(STDERR_FILENO) == 1)
         return confirm(context, connection.cluster, {}, loss);
     print_note(context, "warning: this will " + loss);
@@ -226,6 +219,8 @@ std::optional<ExitCode> confirm_if_log_in_use(const Context& context, ClusterCon
 Result<ExitCode> bench_append(const Context& context, const BenchAppendOptions& options) {
     if (options.batch == 0 || (options.in_flight == 0 && options.rate == 0))
         return error(Errc::bad_input, "--batch and --in-flight must be at least 1");
+    if (uint64_t{options.record_bytes} * options.batch > (1u << 30))  // far above any limit, and slow to generate
+        return error(Errc::bad_input, "a batch of --batch records of --size bytes must not exceed 1 GiB");
     client::SessionOptions session;
     session.window_batches = std::max(options.in_flight, 1u << 16);
     session.window_bytes = 256u << 20;
@@ -234,7 +229,7 @@ Result<ExitCode> bench_append(const Context& context, const BenchAppendOptions& 
     TRY(connection, connect(context, session));
     if (auto early_exit = confirm_if_log_in_use(context, connection, options.yes)) return *early_exit;
     LatencyBreakdown breakdown(connection.cluster);
-    BenchStats stats = AppendBench(connection.client, options).run();
+    BenchStats stats = AppendBench(connection, options).run();
     if (stats.failure) return fail_with_cluster(context, connection, *stats.failure);
     breakdown.finish(stats.client_latency);
     Json json = bench_stats_to_json(stats, options);
@@ -246,23 +241,25 @@ Result<ExitCode> bench_append(const Context& context, const BenchAppendOptions& 
 
 Result<ExitCode> bench_tail(const Context& context, const BenchTailOptions& options) {
     TRY(connection, connect(context));
-    client::Client& client = connection.client;
-    client::TailRequest tail_options;
-    tail_options.linearizable = !options.stale;
-    tail_options.member = options.node;
+    client::Admin& admin = connection.admin;
+    admin.omit_topic_names();
+    TailOptions tail_options{.member = client::unless_zero(options.node)};
+    if (options.stale) tail_options.max_staleness = std::chrono::milliseconds::max();
     Duration cpu_before = cpu_time();
-    Instant start = client.now();
-    client::Tail tail = client.tail(tail_options);
+    Instant start = admin.now();
+    Tail tail = connection.client.tail(tail_options);
     uint64_t records = 0, bytes = 0;
-    std::vector<client::StreamRecord> buffer(1024);
-    while (!tail.has_ended()) {
-        size_t count = tail.next(buffer, milliseconds(100));
-        for (size_t i = 0; i < count; ++i) bytes += buffer[i].data.size();
-        records += count;
+    for (;;) {
+        const auto record = tail.next(std::chrono::milliseconds(100));
+        if (record && *record) {
+            bytes += (*record)->data.size();
+            if (++records % 1024 != 0) continue;
+        }
         if (is_interrupted()) return ExitCode::interrupted;
+        if (tail.has_ended()) break;
     }
-    if (auto failure = tail.failure()) return fail_with_cluster(context, connection, *failure);
-    double time = std::max(to_seconds(client.now() - start), 1e-9), cpu = to_seconds(cpu_time() - cpu_before);
+    if (auto failure = client::Admin::ending(tail).cause) return fail_with_cluster(context, connection, *failure);
+    double time = std::max(to_seconds(admin.now() - start), 1e-9), cpu = to_seconds(cpu_time() - cpu_before);
     Json json = Json::object();
     json.add("bench", "tail").add("seconds", time).add("records", records).add("bytes", bytes);
     json.add("records_per_s", static_cast<double>(records) / time)
@@ -270,7 +267,7 @@ Result<ExitCode> bench_tail(const Context& context, const BenchTailOptions& opti
     json.add("client_cpu_s", cpu);
     std::string text =
         fmt::format("{} records, {} in {}: {} records/s, {}/s\n", records, format_bytes(bytes),
-                    format_duration(client.now() - start), format_rate(static_cast<double>(records) / time),
+                    format_duration(admin.now() - start), format_rate(static_cast<double>(records) / time),
                     format_bytes(static_cast<uint64_t>(static_cast<double>(bytes) / time)));
     return print_bench_result(context, text, json);
 }

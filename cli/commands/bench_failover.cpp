@@ -28,10 +28,10 @@ constexpr int kLoadRecordBytes = 64;
 /// Submits appends at a fixed rate (open loop) while the benchmark waits for a condition.
 class LoadGenerator {
 public:
-    LoadGenerator(client::Client& client, uint32_t rate) : client_(client), interval_{1'000'000'000 / rate} {
-        next_due_ = last_ack_ = client.now();
+    LoadGenerator(Client& client, uint32_t rate) : client_(client), admin_(client), interval_{1'000'000'000 / rate} {
+        next_due_ = last_ack_ = admin_.now();
     }
-    Instant now() const { return client_.now(); }
+    Instant now() const { return admin_.now(); }
     uint64_t next_ticket() const { return ticket_ + 1; }
 
     /// Generates load until `is_done` returns true. Returns false if `limit` expires first or the command is
@@ -58,34 +58,34 @@ public:
 
 private:
     void poll_once() {
-        static const std::string kRecord(kLoadRecordBytes, 'x');
+        static const Batch kRecord(std::string(kLoadRecordBytes, 'x'));
         for (; next_due_ <= now(); next_due_ = next_due_ + interval_) {
-            uint64_t ticket = client_.submit(kRecord);
-            if (ticket == 0) break;  // the window is full; retry later
-            ticket_ = ticket;
+            const std::optional<Ticket> ticket = client_.submit(kRecord);
+            if (!ticket) break;  // the window is full; retry later
+            ticket_ = raw(*ticket);
         }
         Duration wait = std::clamp(next_due_ - now(), Duration{}, milliseconds(100));
-        size_t count = client_.poll(results_, wait);
+        const auto results = admin_.poll_receipts(wait);
         Instant received_at = now();
-        for (size_t i = 0; i < count; ++i) {
-            refused += results_[i].outcome == client::Outcome::refused;
-            unknown += results_[i].outcome == client::Outcome::unknown;
-            if (results_[i].outcome != client::Outcome::committed) continue;
+        for (const client::AppendReceipt& result : results) {
+            refused += result.outcome == Outcome::refused;
+            unknown += result.outcome == Outcome::unknown;
+            if (result.outcome != Outcome::committed) continue;
             ++committed;
-            last_committed_ticket = results_[i].ticket;
-            term = results_[i].term;
+            last_committed_ticket = result.ticket;
+            term = result.term;
             last_committed_at = received_at;
             longest_gap_ = std::max(longest_gap_, received_at - last_ack_);
             last_ack_ = received_at;
         }
     }
 
-    client::Client& client_;
+    Client& client_;
+    client::Admin admin_;
     Duration interval_;
     Instant next_due_, last_ack_;
     Duration longest_gap_{};
     uint64_t ticket_ = 0;
-    client::AppendReceipt results_[256];
 };
 
 class FailoverBench {

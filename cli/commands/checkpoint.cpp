@@ -135,7 +135,7 @@ private:
     ByteView unread_;  // the unconsumed part of block_
 };
 
-Json checkpoint_to_json(const client::Checkpoint& checkpoint) {
+Json checkpoint_to_json(const Checkpoint& checkpoint) {
     return Json::object()
         .add("upto", raw(checkpoint.upto))
         .add("size", checkpoint.size)
@@ -146,9 +146,9 @@ Json checkpoint_to_json(const client::Checkpoint& checkpoint) {
         .add("time_ms", checkpoint.time_ms);
 }
 
-const client::Checkpoint* newest_checkpoint(const std::vector<client::Checkpoint>& checkpoints) {
-    const client::Checkpoint* newest = nullptr;
-    for (const client::Checkpoint& checkpoint : checkpoints)
+const Checkpoint* newest_checkpoint(const std::vector<Checkpoint>& checkpoints) {
+    const Checkpoint* newest = nullptr;
+    for (const Checkpoint& checkpoint : checkpoints)
         if (checkpoint.is_complete && (newest == nullptr || checkpoint.upto > newest->upto)) newest = &checkpoint;
     return newest;
 }
@@ -162,7 +162,7 @@ void report_transfer_progress(const Context& context, uint64_t& transferred, uin
 }
 
 /// Passes the stored bytes of a checkpoint to `write`, and fails if they do not match its SHA-256.
-Result<void> download_verified(const Context& context, client::Client& client, const client::Checkpoint& checkpoint,
+Result<void> download_verified(const Context& context, Client& client, const Checkpoint& checkpoint,
                                const std::function<Result<void>(ByteView)>& write) {
     Sha256Hasher hasher;
     uint64_t fetched = 0;
@@ -182,7 +182,7 @@ Result<void> download_verified(const Context& context, client::Client& client, c
 
 /// Downloads the checkpoint to `path`, or to standard output if `path` is `-`. A file is renamed into place
 /// only after it has been verified.
-Result<void> download_checkpoint(const Context& context, client::Client& client, const client::Checkpoint& checkpoint,
+Result<void> download_checkpoint(const Context& context, Client& client, const Checkpoint& checkpoint,
                                  const std::string& path) {
     std::optional<AtomicFileWriter> file;
     if (path != "-") {
@@ -202,7 +202,7 @@ Result<ExitCode> checkpoint_put(const Context& context, const CheckpointOptions&
     if (!file && is_interrupted()) return ExitCode::interrupted;
     if (!file) return file.error();
     TRY(connection, connect(context));
-    client::Client& client = connection.client;
+    Client& client = connection.client;
     // Get confirmation before uploading anything.
     auto loss = options.trim ? preview_trim(client, {Lsn{options.upto + 1}, {}, Lsn{options.upto}}) : std::string();
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
@@ -240,10 +240,10 @@ Result<ExitCode> checkpoint_get(const Context& context, const CheckpointOptions&
     if (options.file != "-" && !options.force && std::filesystem::is_regular_file(options.file, ec))
         return error(Errc::conflict, options.file + " already exists", command_line_with_flag(context, "--force"));
     TRY(connection, connect(context));
-    client::Client& client = connection.client;
+    Client& client = connection.client;
     auto checkpoints = client.checkpoints();
     if (!checkpoints) return fail_with_cluster(context, connection, checkpoints.error());
-    const client::Checkpoint* newest = newest_checkpoint(*checkpoints);
+    const Checkpoint* newest = newest_checkpoint(*checkpoints);
     if (newest == nullptr) {
         auto retention = client.retention();
         if (!retention) return fail_with_cluster(context, connection, retention.error());
@@ -273,16 +273,16 @@ Result<ExitCode> checkpoint_list(const Context& context) {
     if (!checkpoints) return fail_with_cluster(context, connection, checkpoints.error());
     std::string text;
     if (context.output == Output::text) {
-        for (const client::Checkpoint& checkpoint : *checkpoints)
+        for (const Checkpoint& checkpoint : *checkpoints)
             text += fmt::format(
                 "LSN {}  {}{}\n", checkpoint.upto, format_bytes(checkpoint.size),
                 checkpoint.is_complete ? "" : fmt::format("  ({} so far)", format_bytes(checkpoint.received_bytes)));
         if (checkpoints->empty()) print_note(context, "there are no checkpoints");
     } else if (context.output == Output::jsonl) {
-        for (const client::Checkpoint& checkpoint : *checkpoints) text += checkpoint_to_json(checkpoint).to_line();
+        for (const Checkpoint& checkpoint : *checkpoints) text += checkpoint_to_json(checkpoint).to_line();
     } else {
         Json list = Json::array();
-        for (const client::Checkpoint& checkpoint : *checkpoints) list.add(checkpoint_to_json(checkpoint));
+        for (const Checkpoint& checkpoint : *checkpoints) list.add(checkpoint_to_json(checkpoint));
         text = Json::object().add("checkpoints", list).to_line();
     }
     write_stdout(text);

@@ -16,7 +16,7 @@ namespace {
 
 constexpr Duration kLagTimeout = milliseconds(300), kLagPollInterval = milliseconds(30);
 
-struct CursorOptions {
+struct CursorFlags {
     std::string name;
     std::string topic;
     std::optional<TopicId> topic_id;     // --topic-id
@@ -27,7 +27,7 @@ struct CursorOptions {
     ConfirmOptions confirm;              // set, delete
 };
 
-Json cursor_to_json(const client::Cursor& cursor) {
+Json cursor_to_json(const Cursor& cursor) {
     return cursor_to_brief_json(cursor)
         .add("hold", cursor.hold)
         .add("hold_max_bytes", cursor.hold_bytes_max)
@@ -38,10 +38,10 @@ Json cursor_to_json(const client::Cursor& cursor) {
         .add("trimmed", cursor.is_trimmed);
 }
 
-/// Returns the cursors of `topic`, or all cursors if `topic` is 0. The leader reads the timestamps of old records in
+/// Returns the cursors of `topic`, or all cursors if it is not set. The leader reads the timestamps of old records in
 /// the background, so this function repeats the query for a short time while the age of a record is unknown.
-Result<std::vector<client::Cursor>> list_with_lag(client::Client& client, TopicId topic) {
-    const auto is_pending = [](const client::Cursor& cursor) { return !cursor.lag_ms && !cursor.is_trimmed; };
+Result<std::vector<Cursor>> list_with_lag(Client& client, std::optional<std::string_view> topic) {
+    const auto is_pending = [](const Cursor& cursor) { return !cursor.lag_ms && !cursor.is_trimmed; };
     auto cursors = client.cursors(topic);
     Deadline deadline(kLagTimeout);
     while (cursors && std::ranges::any_of(*cursors, is_pending) && deadline.wait_to_poll(kLagPollInterval))
@@ -51,7 +51,7 @@ Result<std::vector<client::Cursor>> list_with_lag(client::Client& client, TopicI
 
 /// Describes the records that the retention policy could trim immediately if the hold of cursor `name` moved
 /// to `lsn`, or were released (std::nullopt).
-Result<std::string> preview_hold_release(client::Client& client, const std::string& name, std::optional<Lsn> lsn) {
+Result<std::string> preview_hold_release(Client& client, const std::string& name, std::optional<Lsn> lsn) {
     TRY(retention, client.retention());
     TRY(from, first_retained_lsn(client, retention.policy));
     return preview_trim(client, ProposedTrim{lsn ? std::min(*lsn, from) : from, name});
@@ -59,32 +59,32 @@ Result<std::string> preview_hold_release(client::Client& client, const std::stri
 
 /// Returns the first LSN that `cursor` would hold. Returns std::nullopt if the cursor has no hold, or if the
 /// hold would exceed its size limit and expire immediately.
-Result<std::optional<Lsn>> first_held_lsn(client::Client& client, const client::Cursor& cursor) {
+Result<std::optional<Lsn>> first_held_lsn(Client& client, const Cursor& cursor) {
     if (!cursor.hold) return std::optional<Lsn>();
     if (!cursor.hold_bytes_max) return std::optional(cursor.lsn);
-    TRY(retention, client.retention({}, *cursor.hold_bytes_max));
-    const bool exceeds_limit = std::max(cursor.lsn, retention.first_lsn) < retention.keep_from;
+    TRY(estimate, client::Admin(client).estimate_trim({}, *cursor.hold_bytes_max));
+    const bool exceeds_limit = std::max(cursor.lsn, estimate.log.first_lsn) < estimate.keep_from;
     return exceeds_limit ? std::nullopt : std::optional(cursor.lsn);
 }
 
-std::string format_hold(const client::Cursor& cursor) {
+std::string format_hold(const Cursor& cursor) {
     if (!cursor.hold) return "-";
     std::string text = "hold";
     if (cursor.hold_bytes_max) text += " up to " + format_bytes(*cursor.hold_bytes_max);
     return cursor.hold_expired ? text + ", expired" : text;
 }
 
-Result<ExitCode> cursor_list(const Context& context, const CursorOptions& options) {
+Result<ExitCode> cursor_list(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
     const auto scope = find_scope(context, connection.client, options.topic);
-    auto cursors = scope ? list_with_lag(connection.client, scope->id) : scope.error();
+    auto cursors = scope ? list_with_lag(connection.client, scope->topic()) : scope.error();
     if (!cursors) return fail_with_cluster(context, connection, cursors.error());
     std::string text;
     if (context.output == Output::text) {
         const bool has_topics = std::ranges::any_of(*cursors, [](const auto& cursor) { return cursor.position != 0; });
         std::vector<std::vector<std::string>> rows{
             {"NAME", "TOPIC", has_topics ? "NEXT" : "LSN", "LAG", "LAG TIME", "HOLD"}};
-        for (const client::Cursor& cursor : *cursors)
+        for (const Cursor& cursor : *cursors)
             rows.push_back({cursor.name, cursor.topic.empty() ? "-" : cursor.topic,
                             std::to_string(raw(client::next_to_read(cursor))), std::to_string(cursor.lag_records),
                             view::format_lag_time(cursor.lag_ms, cursor.is_trimmed), format_hold(cursor)});
@@ -95,20 +95,20 @@ Result<ExitCode> cursor_list(const Context& context, const CursorOptions& option
         else
             text = format_table(rows, has_topics ? "llrrrl" : "lrrrl");
     } else if (context.output == Output::jsonl) {
-        for (const client::Cursor& cursor : *cursors) text += cursor_to_json(cursor).to_line();
+        for (const Cursor& cursor : *cursors) text += cursor_to_json(cursor).to_line();
     } else {
         Json list = Json::array();
-        for (const client::Cursor& cursor : *cursors) list.add(cursor_to_json(cursor));
+        for (const Cursor& cursor : *cursors) list.add(cursor_to_json(cursor));
         text = Json::object().add("cursors", list).to_line();
     }
     write_stdout(text);
     return finish_output(ExitCode::success);
 }
 
-Result<ExitCode> cursor_get(const Context& context, const CursorOptions& options) {
+Result<ExitCode> cursor_get(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
     const auto scope = find_scope(context, connection.client, options.topic);
-    auto cursor = scope ? connection.client.cursor(options.name, scope->id) : scope.error();
+    auto cursor = scope ? connection.client.cursor(options.name, scope->topic()) : scope.error();
     if (!cursor) return fail_with_cluster(context, connection, cursor.error());
     if (context.output == Output::text)
         write_stdout(fmt::format("{}\n", client::next_to_read(*cursor)));
@@ -119,7 +119,7 @@ Result<ExitCode> cursor_get(const Context& context, const CursorOptions& options
 
 /// Reports the unread records that `cursor set` has skipped, or would skip in a dry run. `previous` is the cursor
 /// before the change.
-void report_skipped(const Context& context, const CursorOptions& options, const Result<client::Cursor>& previous) {
+void report_skipped(const Context& context, const CursorFlags& options, const Result<Cursor>& previous) {
     if (!previous) return;
     const uint64_t from = options.expect_lsn.value_or(raw(client::next_to_read(*previous)));
     if (from == 0 || from >= options.lsn) return;
@@ -130,8 +130,8 @@ void report_skipped(const Context& context, const CursorOptions& options, const 
 }
 
 /// Sets `cursor` in its topic. Fails with `not_found` and suggests the nearest position if the cursor would be outside.
-Result<void> set_topic_cursor(client::Client& client, const TopicScope& scope, const client::Cursor& cursor,
-                              std::optional<Lsn> expected) {
+Result<void> set_topic_cursor(Client& client, const TopicScope& scope, const Cursor& cursor,
+                              std::optional<uint64_t> expected) {
     const auto hint = [&](uint64_t at) { return cursor_set_command(cursor.name, std::to_string(at), scope.flag()); };
     TRY(location, client::locate_position(client, scope, cursor.position));
     if (location.available != cursor.position)
@@ -139,12 +139,15 @@ Result<void> set_topic_cursor(client::Client& client, const TopicScope& scope, c
             Errc::not_found, Reason::trimmed,
             fmt::format("the requested position was trimmed; the oldest available position is {}", location.available),
             hint(location.available));
-    const auto result = client.set_cursor(cursor, expected, scope.id);
+    const auto result = client.set_cursor(cursor.name, scope.name, cursor.position,
+                                          {.must_not_exist = expected == 0u,
+                                           .expected_position = client::unless_zero(expected.value_or(0)),
+                                           .topic_id = scope.id});
     if (result || result.error().reason != Reason::beyond_end) return result;
     return wrap_error(result.error(), Errc::not_found, result.error().message, hint(scope.next_position));
 }
 
-Result<ExitCode> cursor_set_in_topic(const Context& context, const CursorOptions& options) {
+Result<ExitCode> cursor_set_in_topic(const Context& context, const CursorFlags& options) {
     if (options.hold || !options.hold_max.empty())
         return error(Errc::bad_input,
                      "the cursor of a topic cannot have a hold, because retention applies to the entire log",
@@ -152,12 +155,11 @@ Result<ExitCode> cursor_set_in_topic(const Context& context, const CursorOptions
     TRY(connection, connect(context));
     const auto scope = find_scope(context, connection.client, options.topic, options.topic_id);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
-    const auto previous = connection.client.cursor(options.name, scope->id);
+    const auto previous = connection.client.cursor(options.name, scope->topic());
     if (options.confirm.dry_run) report_skipped(context, options, previous);
     if (auto exit = confirm(context, connection, options.confirm, std::string())) return *exit;
-    const client::Cursor cursor{.name = options.name, .topic = options.topic, .position = options.lsn};
-    const auto expected = options.expect_lsn ? std::optional(Lsn{*options.expect_lsn}) : std::nullopt;
-    const auto result = set_topic_cursor(connection.client, *scope, cursor, expected);
+    const Cursor cursor{.name = options.name, .topic = options.topic, .position = options.lsn};
+    const auto result = set_topic_cursor(connection.client, *scope, cursor, options.expect_lsn);
     if (!result) return fail_with_cluster(context, connection, result.error());
     report_skipped(context, options, previous);
     if (context.output != Output::text) print_json(cursor_to_brief_json(cursor));
@@ -165,16 +167,16 @@ Result<ExitCode> cursor_set_in_topic(const Context& context, const CursorOptions
 }
 
 /// Warns if a topic has a cursor called `name`, which the user may have meant instead of a new cursor of the log.
-void warn_of_topic_cursor(const Context& context, client::Client& client, const std::string& name) {
+void warn_of_topic_cursor(const Context& context, Client& client, const std::string& name) {
     if (const auto topic = client::find_topic_of_cursor(client, name); topic && !topic->empty())
         print_note(context, fmt::format("warning: created cursor {} for the entire log; the cursor with that name in "
                                         "topic {} has not moved, because that requires --topic",
                                         escape_unprintable(name), *topic));
 }
 
-Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options) {
+Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) {
     if (!options.topic.empty()) return cursor_set_in_topic(context, options);
-    client::Cursor cursor{options.name, Lsn{options.lsn}, options.hold, 0, 0, false};
+    Cursor cursor{options.name, Lsn{options.lsn}, options.hold};
     if (!options.hold_max.empty()) {
         auto bytes = conf::parse_bytes(options.hold_max);
         if (!bytes || *bytes == 0)
@@ -190,8 +192,12 @@ Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options
     const auto previous = connection.client.cursor(cursor.name);
     if (options.confirm.dry_run) report_skipped(context, options, previous);
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
-    const auto expected = options.expect_lsn ? std::optional(Lsn{*options.expect_lsn}) : std::nullopt;
-    auto result = connection.client.set_cursor(cursor, expected);
+    auto result =
+        connection.client.set_cursor(cursor.name, cursor.lsn,
+                                     {.hold = cursor.hold,
+                                      .hold_bytes_max = cursor.hold_bytes_max,
+                                      .expected_lsn = client::unless_zero(Lsn{options.expect_lsn.value_or(0)}),
+                                      .must_not_exist = options.expect_lsn == 0u});
     if (result) report_skipped(context, options, previous);
     if (result && !previous) warn_of_topic_cursor(context, connection.client, cursor.name);
     if (result && previous && previous->hold && !cursor.hold)
@@ -202,22 +208,22 @@ Result<ExitCode> cursor_set(const Context& context, const CursorOptions& options
             return fail_with_cluster(
                 context, connection,
                 wrap_error(result.error(), Errc::not_found, result.error().message,
-                           cursor_set_command(cursor.name,
-                                              std::to_string(raw(std::clamp(cursor.lsn, retention->first_lsn,
-                                                                            retention->last_lsn + 1))),
-                                              hold_flag(options.hold, options.hold_max))));
+                           cursor_set_command(
+                               cursor.name,
+                               std::to_string(raw(std::clamp(cursor.lsn, retention->first_lsn, retention->next_lsn))),
+                               hold_flag(options.hold, options.hold_max))));
     if (!result) return fail_with_cluster(context, connection, result.error());
     if (context.output != Output::text) print_json(cursor_to_brief_json(cursor));
     return finish_output(ExitCode::success);
 }
 
-Result<ExitCode> cursor_delete(const Context& context, const CursorOptions& options) {
+Result<ExitCode> cursor_delete(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
     const auto scope = find_scope(context, connection.client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
     auto loss = scope->is_topic() ? std::string() : preview_hold_release(connection.client, options.name, {});
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
-    auto result = connection.client.delete_cursor(options.name, scope->id);
+    auto result = connection.client.delete_cursor(options.name, scope->topic());
     if (!result && result.error().code == Errc::not_found && !scope->is_topic())
         result = wrap_error(result.error(), Errc::not_found, result.error().message,
                             "raftctl cursor list; add --topic TOPIC if the cursor belongs to a topic");
@@ -244,14 +250,14 @@ void add_cursor(Command& raftctl) {
     Command& get = cursor.add_subcommand({.name = "get",
                                           .summary = "print the next LSN to read",
                                           .examples = "raftctl cursor get audit\nraftctl cursor get audit -o json"});
-    CursorOptions& get_options = get.set_handler(cursor_get);
+    CursorFlags& get_options = get.set_handler(cursor_get);
     get.add_string("CURSOR", get_options.name, "name of the cursor").required();
     add_topic_flag(get, get_options.topic, "the cursor's topic; prints a position instead of an LSN");
     Command& set = cursor.add_subcommand({.name = "set",
                                           .summary = "create a cursor or move it to an LSN",
                                           .examples = "raftctl cursor set audit 1042\n"
                                                       "raftctl cursor set audit 1 --hold-max 10GiB"});
-    CursorOptions& options = set.set_handler(cursor_set);
+    CursorFlags& options = set.set_handler(cursor_set);
     set.add_string("CURSOR", options.name, "name of the cursor").required();
     set.add_number("LSN", options.lsn, "LSN of the next record to read, or its position with --topic", {1}).required();
     Flag topic = add_topic_flag(set, options.topic, "the cursor's topic");
@@ -270,7 +276,7 @@ void add_cursor(Command& raftctl) {
         cursor.add_subcommand({.name = "delete",
                                .summary = "delete a cursor and release its hold",
                                .examples = "raftctl cursor delete audit\nraftctl cursor delete audit --yes"});
-    CursorOptions& remove_options = remove.set_handler(cursor_delete);
+    CursorFlags& remove_options = remove.set_handler(cursor_delete);
     remove.add_string("CURSOR", remove_options.name, "name of the cursor").required();
     add_topic_flag(remove, remove_options.topic, "the cursor's topic");
     remove.add_confirm_flags(remove_options.confirm);

@@ -20,25 +20,24 @@ struct GetOptions {
     std::string node;
 };
 
-ExitCode print_record(const Context& context, const GetOptions& options, const client::StreamRecord& record) {
+ExitCode print_record(const Context& context, const GetOptions& options, const Tail& tail, const Record& record) {
     std::string output;
     if (context.output == Output::text) {
         bool is_terminal = ::isatty(STDOUT_FILENO) != 0;
-        write_record(output, is_terminal ? Framing::lines : Framing::raw, record.data, is_terminal);
+        write_record(output, is_terminal ? Framing::lines : Framing::raw, as_bytes(record.data), is_terminal);
     } else {
-        output = record_to_json(record, options.data) + "\n";
+        output = last_record_to_json(tail, options.data) + "\n";
     }
     write_stdout(output);
     return finish_output(ExitCode::success);
 }
 
 /// Returns `failure` with a hint that names the nearest existing record, or that explains an empty log.
-Error record_not_found_error(client::Client& client, const client::Tail& tail, bool stale, Error failure) {
-    const uint64_t nearest = raw(tail.nearest_lsn());
-    std::optional<client::RetentionInfo> log;
+Error record_not_found_error(Client& client, uint64_t nearest, bool stale, Error failure) {
+    std::optional<RetentionInfo> log;
     if (!stale)  // --stale must work without a leader
         if (auto retention = client.retention()) log = *retention;
-    const bool is_empty = nearest == 0 || (log && log->last_lsn < log->first_lsn);
+    const bool is_empty = nearest == 0 || (log && log->next_lsn == log->first_lsn);
     if (log && is_empty && nearest != 0)
         failure.message = fmt::format("all records were trimmed; the next record will get LSN {}", log->first_lsn);
     if (nearest == 0)
@@ -70,28 +69,23 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
     const auto scope = find_scope(context, connection.client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
-    client::TailRequest tail_options;
-    scope->apply_to(tail_options);
-    tail_options.with_topic_names = context.output != Output::text;
-    tail_options.from = client::StartPosition::lsn;
-    tail_options.value = position->value;
-    tail_options.to = Lsn{position->value};
-    tail_options.linearizable = !options.stale;
-    tail_options.max_lag_ms = max_lag;
-    tail_options.member = options.node;
-    client::Tail tail = connection.client.tail(tail_options);
-    client::StreamRecord record;
-    while (tail.next({&record, 1}, milliseconds(100)) == 0) {
+    if (context.output == Output::text) connection.admin.omit_topic_names();
+    TailOptions tail_options{.member = client::unless_zero(options.node)};
+    if (options.stale) tail_options.max_staleness = to_max_staleness(max_lag);
+    Tail tail =
+        connection.client.tail(scope->start_at(position->value), scope->restrict(tail_options, Lsn{position->value}));
+    while (!tail.has_ended()) {
+        const auto record = tail.next(std::chrono::milliseconds(100));
+        if (record && *record) return print_record(context, options, tail, **record);
         if (is_interrupted()) return ExitCode::interrupted;
-        if (!tail.has_ended()) continue;
-        Error failure = tail.failure().value_or(error(Errc::not_found, "there is no such record"));
-        if (failure.code == Errc::not_found && scope->is_topic() && failure.hint.empty())
-            failure.hint = nearest_position_hint(*scope, raw(tail.nearest_lsn()));
-        else if (failure.code == Errc::not_found && !scope->is_topic())
-            failure = record_not_found_error(connection.client, tail, options.stale, std::move(failure));
-        return fail_with_cluster(context, connection, failure, fmt::format("{} {}: ", scope->unit(), options.lsn));
     }
-    return print_record(context, options, record);
+    const client::TailEnding ending = client::Admin::ending(tail);
+    Error failure = ending.cause.value_or(error(Errc::not_found, "there is no such record"));
+    if (failure.code == Errc::not_found && scope->is_topic() && failure.hint.empty())
+        failure.hint = nearest_position_hint(*scope, ending.nearest);
+    else if (failure.code == Errc::not_found && !scope->is_topic())
+        failure = record_not_found_error(connection.client, ending.nearest, options.stale, std::move(failure));
+    return fail_with_cluster(context, connection, failure, fmt::format("{} {}: ", scope->unit(), options.lsn));
 }
 
 }  // namespace

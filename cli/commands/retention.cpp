@@ -15,34 +15,43 @@ struct RetentionOptions {
     ConfirmOptions confirm;  // used only by `set`
 };
 
-std::string format_age(uint64_t age_ms) { return format_duration(milliseconds(static_cast<int64_t>(age_ms))); }
+/// One limit of a RetentionPolicy, for display.
+struct Limit {
+    const char* name;
+    std::optional<std::string> text;  // empty if the limit is not set
+};
 
-std::string format_limit_line(const char* name, uint64_t value, const std::string& text) {
-    return std::string(name) + (value == 0 ? "off" : text) + "\n";
+std::array<Limit, 3> format_limits(const RetentionPolicy& policy) {
+    std::array<Limit, 3> limits{{{"bytes", {}}, {"age", {}}, {"records", {}}}};
+    if (policy.bytes) limits[0].text = format_bytes(*policy.bytes);
+    if (policy.age) limits[1].text = format_duration(milliseconds(policy.age->count()));
+    if (policy.records) limits[2].text = std::to_string(*policy.records);
+    return limits;
 }
 
 /// Prints the retention policy. `effect` is null unless the policy has just been changed. If the change is about to
 /// delete records, the text describes them instead of the amount currently retained.
-void print_retention(const Context& context, const client::RetentionInfo& retention,
+void print_retention(const Context& context, const RetentionInfo& retention,
                      const Result<TrimEffect>* effect = nullptr) {
-    const client::RetentionPolicy& policy = retention.policy;
-    const uint64_t records = raw(retention.last_lsn) + 1 - raw(retention.first_lsn);
+    const RetentionPolicy& policy = retention.policy;
+    const uint64_t records = retention.next_lsn - retention.first_lsn;
     if (context.output != Output::text) {
         Json json = Json::object()
-                        .add("bytes", null_if_empty(policy.bytes))
-                        .add("age_ms", null_if_empty(policy.age_ms))
-                        .add("records", null_if_empty(policy.records))
+                        .add("bytes", policy.bytes)
+                        .add("age_ms", null_if_empty(age_limit_ms(policy)))
+                        .add("records", policy.records)
                         .add("first_lsn", raw(retention.first_lsn))
-                        .add("last_lsn", raw(retention.last_lsn))
+                        .add("last_lsn", raw(retention.next_lsn - 1))
                         .add("kept_records", records)
                         .add("kept_bytes", retention.kept_bytes);
         if (effect != nullptr) json.add("overtaken_cursors", overtaken_cursors_json(*effect));
         print_json(json);
         return;
     }
-    write_stdout(format_limit_line("bytes    ", policy.bytes, format_bytes(policy.bytes)) +
-                 format_limit_line("age      ", policy.age_ms, format_age(policy.age_ms)) +
-                 format_limit_line("records  ", policy.records, std::to_string(policy.records)));
+    std::string text;
+    for (const Limit& limit : format_limits(policy))
+        text += fmt::format("{:9}{}\n", limit.name, limit.text.value_or("off"));
+    write_stdout(text);
     if (effect != nullptr && *effect && !(*effect)->loss.empty())
         return print_note(context, "this will " + (*effect)->loss);
     print_note(context, fmt::format("retained: {} from LSN {}, {}", format_count(records, "record"),
@@ -92,31 +101,28 @@ Result<client::RetentionChange> parse_retention_change(const RetentionOptions& o
 
 /// Describes how the limits in `tighter` shorten the policy `current`. Returns an empty string if `tighter` has no
 /// limits, or if there is no policy yet.
-std::string describe_shortening(const client::RetentionPolicy& current, const client::RetentionPolicy& tighter) {
-    if (current.bytes == 0 && current.age_ms == 0 && current.records == 0) return {};
+std::string describe_shortening(const RetentionPolicy& current, const RetentionPolicy& tighter) {
+    if (!current.bytes && !current.age && !current.records) return {};
     std::vector<std::string> changes;
-    const auto add = [&](const char* name, uint64_t client::RetentionPolicy::*limit, const auto& format) {
-        if (tighter.*limit == 0) return;
-        changes.push_back(fmt::format("{} from {} to {}", name, current.*limit == 0 ? "off" : format(current.*limit),
-                                      format(tighter.*limit)));
-    };
-    add("bytes", &client::RetentionPolicy::bytes, format_bytes);
-    add("age", &client::RetentionPolicy::age_ms, format_age);
-    add("records", &client::RetentionPolicy::records, [](uint64_t count) { return std::to_string(count); });
+    const auto from = format_limits(current), to = format_limits(tighter);
+    for (size_t i = 0; i < to.size(); ++i)
+        if (to[i].text)
+            changes.push_back(fmt::format("{} from {} to {}", to[i].name, from[i].text.value_or("off"), *to[i].text));
     if (changes.empty()) return {};
     return fmt::format("delete records sooner than the current policy ({})", fmt::join(changes, ", "));
 }
 
 /// Describes the records that the current policy retains but that `change` would delete, now or later.
-Result<TrimEffect> predict_retention_change(client::Client& client, const client::RetentionChange& change) {
+Result<TrimEffect> predict_retention_change(Client& client, const client::RetentionChange& change) {
     TRY(retention, client.retention());
-    const client::RetentionPolicy& current = retention.policy;
-    auto if_tighter = [](const std::optional<uint64_t>& requested, uint64_t limit) {
-        return requested && (limit == 0 || *requested < limit) ? *requested : 0;
+    const RetentionPolicy& current = retention.policy;
+    const auto is_tighter = [](std::optional<uint64_t> requested, uint64_t limit) {
+        return requested > 0u && (limit == 0 || *requested < limit);
     };
-    const client::RetentionPolicy tighter{if_tighter(change.bytes, current.bytes),
-                                          if_tighter(change.age_ms, current.age_ms),
-                                          if_tighter(change.records, current.records)};
+    RetentionPolicy tighter;
+    if (is_tighter(change.bytes, current.bytes.value_or(0))) tighter.bytes = change.bytes;
+    if (is_tighter(change.age_ms, age_limit_ms(current))) tighter.age = std::chrono::milliseconds(*change.age_ms);
+    if (is_tighter(change.records, current.records.value_or(0))) tighter.records = change.records;
     TRY(from, first_retained_lsn(client, tighter));
     TRY(effect, predict_trim(client, ProposedTrim{from}));
     if (effect.loss.empty()) effect.loss = describe_shortening(current, tighter);
@@ -136,7 +142,7 @@ Result<ExitCode> retention_set(const Context& context, const RetentionOptions& o
     TRY(connection, connect(context));
     const auto effect = predict_retention_change(connection.client, change);
     if (auto exit = confirm_trim(context, connection, options.confirm, effect)) return *exit;
-    auto retention = connection.client.set_retention(change);
+    auto retention = connection.admin.change_retention(change);
     if (!retention) return fail_with_cluster(context, connection, retention.error());
     if (context.output != Output::text || !context.quiet) print_retention(context, *retention, &effect);
     return finish_output(ExitCode::success);

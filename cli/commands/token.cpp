@@ -18,6 +18,7 @@
 #include "cli/framework/deadline.h"
 #include "cli/local/local_member.h"
 #include "cli/tls/tls_files.h"
+#include "client/asio_runner.h"
 #include "conf/load.h"
 #include "proto/errors.h"
 #include "proto/gateways.h"
@@ -190,12 +191,10 @@ Result<void> add_token_puts(const Context& context, const LocatedCluster& cluste
     constexpr uint64_t kTokenBytes = 160, kOverheadBytes = 256, kBatchBytesMin = 4096;
     uint64_t bytes_max = kBatchBytesMin;
     if (kOverheadBytes + tokens.size() * kTokenBytes > bytes_max) {
-        client::SessionOptions options;
-        options.endpoints = cluster.endpoints;
-        options.tls_dir = cluster.tls_dir;
-        TRY(connection, client::Client::open(std::move(options)));
-        TRY_VOID(connection.connect(context.timeout));
-        bytes_max = connection.cluster().limits.batch_bytes_max;
+        TRY(opened, client::open_client({.endpoints = cluster.endpoints, .tls_dir = cluster.tls_dir}));
+        client::Admin admin(opened);
+        TRY_VOID(admin.connect(context.timeout));
+        bytes_max = admin.cluster().limits.batch_bytes_max;
     }
     for (const auto& [name, token] : tokens) {
         if (kOverheadBytes + static_cast<uint64_t>(change.put_size() + 1) * kTokenBytes > bytes_max) break;

@@ -16,11 +16,11 @@ struct TopicOptions {
 };
 
 /// Prints `topics` in one of the JSON formats. `extend` adds the command's own fields to each topic.
-void print_topics_json(const Context& context, const std::vector<client::TopicInfo>& topics,
-                       void (*extend)(Json&, const client::TopicInfo&) = nullptr) {
+void print_topics_json(const Context& context, const std::vector<TopicInfo>& topics,
+                       void (*extend)(Json&, const TopicInfo&) = nullptr) {
     Json list = Json::array();
     std::string lines;
-    for (const client::TopicInfo& topic : topics) {
+    for (const TopicInfo& topic : topics) {
         Json json = topic_to_json(topic.name, topic.id, topic.next_position);
         if (extend != nullptr) extend(json, topic);
         if (context.output == Output::jsonl)
@@ -44,7 +44,7 @@ Result<std::vector<std::string>> distinct_topic_names(std::vector<std::string> n
 
 Result<ExitCode> topic_list(const Context& context, const TopicOptions& options) {
     TRY(connection, connect(context));
-    const auto topics = connection.client.all_topics(options.prefix);
+    const auto topics = connection.client.topics(options.prefix);
     if (!topics) return fail_with_cluster(context, connection, topics.error());
     if (context.output != Output::text) {
         print_topics_json(context, *topics);
@@ -52,8 +52,7 @@ Result<ExitCode> topic_list(const Context& context, const TopicOptions& options)
         print_note(context, options.prefix.empty() ? "there are no topics" : "no topic starts with " + options.prefix);
     } else {
         std::vector<std::vector<std::string>> rows{{"NAME", "NEXT POSITION"}};
-        for (const client::TopicInfo& topic : *topics)
-            rows.push_back({topic.name, std::to_string(topic.next_position)});
+        for (const TopicInfo& topic : *topics) rows.push_back({topic.name, std::to_string(topic.next_position)});
         write_stdout(format_table(rows, "lr"));
     }
     return finish_output(ExitCode::success);
@@ -67,7 +66,7 @@ Result<ExitCode> topic_create(const Context& context, const TopicOptions& option
     if (context.output != Output::text)
         print_topics_json(context, *topics, [](Json& json, const auto& topic) { json.add("created", topic.is_new); });
     else
-        for (const client::TopicInfo& topic : *topics)
+        for (const TopicInfo& topic : *topics)
             write_summary(context, topic.is_new ? fmt::format("created topic {}\n", topic.name)
                                                 : fmt::format("topic {} already exists\n", topic.name));
     return finish_output(ExitCode::success);
@@ -78,11 +77,10 @@ std::string format_topic_subject(const std::vector<std::string>& names) {
 }
 
 /// Describes the deletion of the topics for a confirmation. Fails if one of them does not exist.
-Result<std::string> preview_topic_deletion(client::Client& client, const std::vector<std::string>& names) {
+Result<std::string> preview_topic_deletion(Client& client, const std::vector<std::string>& names) {
     uint64_t cursor_count = 0;
     for (const std::string& name : names) {
-        TRY(topic, client.topic(name));
-        TRY(cursors, client.cursors(topic.id));
+        TRY(cursors, client.cursors(name));
         cursor_count += cursors.size();
     }
     return fmt::format("delete {}{} (the records stay in the log until they are trimmed)", format_topic_subject(names),
@@ -90,8 +88,7 @@ Result<std::string> preview_topic_deletion(client::Client& client, const std::ve
 }
 
 /// Warns if deleting `names` would remove a Kafka topic's first partition and keep its second one.
-void warn_of_remaining_partitions(const Context& context, client::Client& client,
-                                  const std::vector<std::string>& names) {
+void warn_of_remaining_partitions(const Context& context, Client& client, const std::vector<std::string>& names) {
     for (const std::string& name : names)
         if (const std::string next = partition_name(name, 1);
             std::ranges::count(names, next) == 0 && client.topic(next))
@@ -100,13 +97,27 @@ void warn_of_remaining_partitions(const Context& context, client::Client& client
                                             name, next));
 }
 
+/// Deletes the topics. Returns them as they were just before, but only if the output format shows them.
+Result<std::vector<TopicInfo>> delete_and_list_topics(const Context& context, Client& client,
+                                                      const std::vector<std::string>& names) {
+    std::vector<TopicInfo> topics;
+    if (context.output != Output::text) {
+        for (const std::string& name : names) {
+            TRY(topic, client.topic(name));
+            topics.push_back(topic);
+        }
+    }
+    TRY_VOID(client.delete_topics(names));
+    return topics;
+}
+
 Result<ExitCode> topic_delete(const Context& context, const TopicOptions& options) {
     TRY(names, distinct_topic_names(options.names));
     TRY(connection, connect(context));
     const auto loss = preview_topic_deletion(connection.client, names);
     if (loss) warn_of_remaining_partitions(context, connection.client, names);
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
-    const auto topics = connection.client.delete_topics(names);
+    const auto topics = delete_and_list_topics(context, connection.client, names);
     if (!topics) return fail_with_cluster(context, connection, topics.error());
     if (context.output != Output::text)
         print_topics_json(context, *topics, [](Json& json, const auto&) { json.add("deleted", true); });

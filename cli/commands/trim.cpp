@@ -12,17 +12,17 @@ struct TrimOptions {
     ConfirmOptions confirm;
 };
 
-Result<TrimEffect> predict_trim_before(client::Client& client, Lsn before) {
+Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     TRY(retention, client.retention());
-    if (before > retention.last_lsn + 1)
-        return error(Errc::not_found, fmt::format("cannot trim before LSN {}: the log's next LSN is {}", before,
-                                                  retention.last_lsn + 1));
+    if (before > retention.next_lsn)
+        return error(Errc::not_found,
+                     fmt::format("cannot trim before LSN {}: the log's next LSN is {}", before, retention.next_lsn));
     return predict_trim(client, ProposedTrim{before});
 }
 
 Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     TRY(connection, connect(context));
-    client::Client& client = connection.client;
+    Client& client = connection.client;
     const auto effect = predict_trim_before(client, Lsn{options.before});
     if (auto exit = confirm_trim(context, connection, options.confirm, effect)) return *exit;
     auto result = client.trim(Lsn{options.before});

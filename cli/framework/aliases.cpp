@@ -73,6 +73,7 @@ constexpr Alias kAliases[] = {
     {"-n --size --replicas", "--nodes"},
     {"-f --follow -w", "--follow|--watch|--file"},
     {"--group", "--cursor"},
+    {"--commit", "--exec COMMAND"},
     {"--stream --subject -t", "--topic"},
     {"--force -y --assume-yes", "--force|--yes"},
     {"--what-if --simulate", "--dry-run"},

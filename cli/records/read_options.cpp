@@ -19,7 +19,12 @@ Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool stale, bool follow) {
     return static_cast<uint32_t>(ms);
 }
 
-std::string record_to_json(const client::StreamRecord& record, DataEncoding data) {
+std::chrono::milliseconds to_max_staleness(uint32_t max_lag_ms) {
+    return max_lag_ms == 0 ? std::chrono::milliseconds::max() : std::chrono::milliseconds(max_lag_ms);
+}
+
+std::string last_record_to_json(const Tail& tail, DataEncoding data) {
+    const client::StreamRecord& record = client::Admin::last_record(tail);
     return format_record_json(raw(record.lsn), record.timestamp_ms, record.data, data, UINT64_MAX,
                               {record.topic, record.position, record.topic_name, record.metadata});
 }

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "cli/framework/command.h"
-#include "client/types.h"
+#include "client/admin.h"
 #include "view/records.h"
 
 namespace raftd::cli {
@@ -13,7 +13,14 @@ Result<void> check_data_flag(const Context& context, DataEncoding data, const st
 /// Converts --max-lag to milliseconds, or returns 0 if the flag was not given. Returns a `bad_input` error if
 /// the value is out of range, or if the flag is used without --stale or with --follow.
 Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool stale, bool follow);
-/// Returns `record` as a JSON object that starts with the schema version, without a newline.
-std::string record_to_json(const client::StreamRecord& record, DataEncoding data);
+/// Returns TailOptions::max_staleness for a read with --stale and the result of parse_max_lag_ms().
+std::chrono::milliseconds to_max_staleness(uint32_t max_lag_ms);
+/// Returns the timestamp of `record` in milliseconds since the Unix epoch.
+inline uint64_t timestamp_ms(const Record& record) {
+    return static_cast<uint64_t>(record.time.time_since_epoch().count());
+}
+/// Returns the record that `tail` has just returned as a JSON object that starts with the schema version, without a
+/// newline.
+std::string last_record_to_json(const Tail& tail, DataEncoding data);
 
 }  // namespace raftd::cli

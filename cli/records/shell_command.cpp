@@ -20,12 +20,12 @@ Error shell_command_error(const std::string& label, int error_number) {
 }
 
 /// Returns the environment of this process with the variables that describe `record`.
-std::vector<std::string> record_environment(const client::StreamRecord& record) {
+std::vector<std::string> record_environment(const Record& record) {
     std::vector<std::string> variables{fmt::format("RAFTD_LSN={}", record.lsn),
-                                       fmt::format("RAFTD_TIMESTAMP_MS={}", record.timestamp_ms)};
-    if (record.topic != 0) {
-        variables.push_back(fmt::format("RAFTD_TOPIC={}", record.topic_name));
-        variables.push_back(fmt::format("RAFTD_POSITION={}", record.position));
+                                       fmt::format("RAFTD_TIMESTAMP_MS={}", record.time.time_since_epoch().count())};
+    if (record.position) {
+        variables.push_back(fmt::format("RAFTD_TOPIC={}", record.topic));
+        variables.push_back(fmt::format("RAFTD_POSITION={}", *record.position));
     }
     for (char** entry = environ; *entry != nullptr; ++entry) {
         const std::string_view variable = *entry;
@@ -67,14 +67,13 @@ int spawn_shell(const std::string& command, std::vector<std::string> variables, 
     return code;
 }
 
-Result<pid_t> start_shell_command(const std::string& command, const client::StreamRecord& record,
-                                  const std::string& label) {
+Result<pid_t> start_shell_command(const std::string& command, const Record& record, const std::string& label) {
     // With an in-memory file instead of a pipe, raftctl cannot block on a command that does not read its input, and
     // the command cannot receive a partial record if raftctl is killed.
     const int input = ::memfd_create("record", MFD_CLOEXEC);
     if (input < 0) return shell_command_error(label, errno);
     pid_t pid = 0;
-    int code = io::asio::posix::write_at(input, 0, record.data).error;
+    int code = io::asio::posix::write_at(input, 0, as_bytes(record.data)).error;
     if (code == 0) code = spawn_shell(command, record_environment(record), input, pid);
     ::close(input);
     if (code != 0) return shell_command_error(label, code);
@@ -83,7 +82,7 @@ Result<pid_t> start_shell_command(const std::string& command, const client::Stre
 
 }  // namespace
 
-Result<void> run_shell_command(const std::string& command, const client::StreamRecord& record, const std::string& label,
+Result<void> run_shell_command(const std::string& command, const Record& record, const std::string& label,
                                const std::function<void()>& on_wait) {
     // If the parent process left SIGCHLD ignored, the kernel would discard the exit status. The signal is blocked so
     // that it stays pending for sigtimedwait().

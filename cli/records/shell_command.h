@@ -4,7 +4,7 @@
 #include <functional>
 #include <string>
 
-#include "client/types.h"
+#include "raftd/client.h"
 
 namespace raftd::cli {
 
@@ -15,7 +15,7 @@ namespace raftd::cli {
 ///
 /// Calls `on_wait` about every 100 ms while the command is running. Fails with `failed` if the command cannot be
 /// started or does not exit with code 0. The error refers to the record as `label`, such as "LSN 7".
-Result<void> run_shell_command(const std::string& command, const client::StreamRecord& record, const std::string& label,
+Result<void> run_shell_command(const std::string& command, const Record& record, const std::string& label,
                                const std::function<void()>& on_wait);
 
 }  // namespace raftd::cli

@@ -11,21 +11,19 @@ namespace raftd::cli {
 namespace {
 
 /// Returns the LSN of the first record with a timestamp of `time_ms` or later, or `end` if there is none.
-Result<Lsn> first_lsn_since(client::Client& client, uint64_t time_ms, Lsn end) {
-    client::Tail tail = client.tail({.from = client::StartPosition::time_ms, .value = time_ms});
-    client::StreamRecord record;
+Result<Lsn> first_lsn_since(Client& client, uint64_t time_ms, Lsn end) {
+    Tail tail = client.tail(From::time(Timestamp(std::chrono::milliseconds(time_ms))));
     while (!is_interrupted()) {
-        if (tail.next({&record, 1}, milliseconds(100)) != 0) return record.lsn;
-        if (!tail.has_ended()) continue;
-        const auto failure = tail.failure();
-        if (failure && failure->code != Errc::not_found) return *failure;
-        return end;
+        const auto record = tail.next(std::chrono::milliseconds(100));
+        if (!record && record.error().code != Errc::not_found) return record.error();
+        if (record && *record) return (*record)->lsn;
+        if (tail.has_ended()) return end;
     }
     return error(Errc::failed, "interrupted; nothing was done");
 }
 
 /// Returns true if `cursor` has not read all of its records that are before the LSN `before`.
-Result<bool> is_overtaken(client::Client& client, const client::Cursor& cursor, Lsn before) {
+Result<bool> is_overtaken(Client& client, const Cursor& cursor, Lsn before) {
     if (cursor.topic.empty()) return cursor.lsn < before;
     if (cursor.lag_records == 0 || cursor.is_trimmed) return cursor.is_trimmed;
     if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was done");
@@ -37,24 +35,24 @@ Result<bool> is_overtaken(client::Client& client, const client::Cursor& cursor, 
 
 }  // namespace
 
-Result<Lsn> first_retained_lsn(client::Client& client, const client::RetentionPolicy& policy) {
-    TRY(retention, client.retention({}, policy.bytes));
-    const Lsn end = retention.last_lsn + 1;
-    Lsn from = retention.first_lsn;
-    if (policy.bytes != 0) from = std::max(from, retention.keep_from);
-    if (policy.records != 0 && raw(end) > policy.records) from = std::max(from, Lsn{raw(end) - policy.records});
-    if (policy.age_ms != 0 && policy.age_ms < retention.time_ms) {
-        TRY(first_recent, first_lsn_since(client, retention.time_ms - policy.age_ms, end));
+Result<Lsn> first_retained_lsn(Client& client, const RetentionPolicy& policy) {
+    TRY(estimate, client::Admin(client).estimate_trim({}, policy.bytes.value_or(0)));
+    const Lsn end = estimate.log.next_lsn;
+    Lsn from = estimate.log.first_lsn;
+    if (policy.bytes) from = std::max(from, estimate.keep_from);
+    if (policy.records && raw(end) > *policy.records) from = std::max(from, end - *policy.records);
+    if (const uint64_t age_ms = age_limit_ms(policy); age_ms != 0 && age_ms < estimate.time_ms) {
+        TRY(first_recent, first_lsn_since(client, estimate.time_ms - age_ms, end));
         from = std::max(from, first_recent);
     }
     return from;
 }
 
-Result<TrimEffect> predict_trim(client::Client& client, const ProposedTrim& trim) {
+Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     Lsn before = trim.before, from{};
     bool is_released = trim.released_cursor.empty();
     TRY(cursors, client.cursors());
-    for (const client::Cursor& cursor : cursors) {
+    for (const Cursor& cursor : cursors) {
         if (!cursor.hold || cursor.hold_expired) continue;
         if (cursor.name == trim.released_cursor) {
             from = cursor.lsn;
@@ -63,24 +61,25 @@ Result<TrimEffect> predict_trim(client::Client& client, const ProposedTrim& trim
             before = std::min(before, cursor.lsn);
         }
     }
-    TRY(retention, client.retention(before));
-    before = std::min(before, retention.last_lsn + 1);
-    from = std::max(from, retention.first_lsn);
+    client::Admin admin(client);
+    TRY(estimate, admin.estimate_trim(before));
+    before = std::min(before, estimate.log.next_lsn);
+    from = std::max(from, estimate.log.first_lsn);
     if (!is_released || before <= from) return TrimEffect{};
-    uint64_t bytes = retention.trimmable_bytes;
-    if (from > retention.first_lsn) {
-        TRY(kept, client.retention(from));
+    uint64_t bytes = estimate.trimmable_bytes;
+    if (from > estimate.log.first_lsn) {
+        TRY(kept, admin.estimate_trim(from));
         bytes -= std::min(bytes, kept.trimmable_bytes);
     }
     std::string loss = fmt::format("remove about {}, LSN {} to {}", format_bytes(bytes), from, raw(before) - 1);
     TRY(checkpoints, client.checkpoints());
     Lsn newest = trim.checkpoint;
-    for (const client::Checkpoint& checkpoint : checkpoints)
+    for (const Checkpoint& checkpoint : checkpoints)
         if (checkpoint.is_complete) newest = std::max(newest, checkpoint.upto);
     // The checkpoint becomes useless if the records that directly follow it are trimmed.
     if (newest != Lsn{} && newest + 1 < before) loss += fmt::format(", and the newest checkpoint, for LSN {}", newest);
-    std::vector<client::Cursor> overtaken;
-    for (const client::Cursor& cursor : cursors) {
+    std::vector<Cursor> overtaken;
+    for (const Cursor& cursor : cursors) {
         TRY(is_behind, is_overtaken(client, cursor, before));
         if (is_behind && (cursor.name != trim.released_cursor || !cursor.topic.empty())) overtaken.push_back(cursor);
     }
@@ -90,12 +89,12 @@ Result<TrimEffect> predict_trim(client::Client& client, const ProposedTrim& trim
     return TrimEffect{std::move(loss), std::move(overtaken)};
 }
 
-Result<std::string> preview_trim(client::Client& client, const ProposedTrim& trim) {
+Result<std::string> preview_trim(Client& client, const ProposedTrim& trim) {
     TRY(effect, predict_trim(client, trim));
     return effect.loss;
 }
 
-std::string format_overtaken_cursors(const std::vector<client::Cursor>& cursors) {
+std::string format_overtaken_cursors(const std::vector<Cursor>& cursors) {
     constexpr size_t kNamesMax = 10;
     std::string text = format_count(cursors.size(), "cursor");
     for (size_t i = 0; i < std::min(cursors.size(), kNamesMax); ++i)
@@ -107,7 +106,7 @@ std::string format_overtaken_cursors(const std::vector<client::Cursor>& cursors)
     return text;
 }
 
-Json cursor_to_brief_json(const client::Cursor& cursor) {
+Json cursor_to_brief_json(const Cursor& cursor) {
     Json json = Json::object().add("name", cursor.name).add("lsn", null_if_empty(raw(cursor.lsn)));
     if (!is_utf8(cursor.name)) json.add("name_base64", view::encode_base64(as_bytes(cursor.name)));
     if (!cursor.topic.empty()) json.add("topic", cursor.topic).add("position", cursor.position);
@@ -117,7 +116,7 @@ Json cursor_to_brief_json(const client::Cursor& cursor) {
 std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect) {
     if (!effect) return std::nullopt;
     Json list = Json::array();
-    for (const client::Cursor& cursor : effect->overtaken) list.add(cursor_to_brief_json(cursor));
+    for (const Cursor& cursor : effect->overtaken) list.add(cursor_to_brief_json(cursor));
     return list;
 }
 

@@ -10,10 +10,15 @@
 
 namespace raftd::cli {
 
+/// Returns the age limit of `policy` in milliseconds, or 0 if there is none.
+inline uint64_t age_limit_ms(const RetentionPolicy& policy) {
+    return policy.age ? static_cast<uint64_t>(policy.age->count()) : 0;
+}
+
 /// Returns the log sequence number (LSN) of the first record that `policy` would retain, or the LSN after the
 /// last record if the policy would retain none. Earlier records in the same archive remain for as long as
 /// that record does.
-Result<Lsn> first_retained_lsn(client::Client& client, const client::RetentionPolicy& policy);
+Result<Lsn> first_retained_lsn(Client& client, const RetentionPolicy& policy);
 
 /// A trim whose effect preview_trim() describes.
 struct ProposedTrim {
@@ -26,18 +31,18 @@ struct TrimEffect {
     /// A description such as "remove about 193 MiB, LSN 1 to 2013", or empty if no record would be removed.
     std::string loss;
     /// The cursors that have not read all of the records that would be removed. `loss` also names them.
-    std::vector<client::Cursor> overtaken;
+    std::vector<Cursor> overtaken;
 };
 /// Returns the effect that `trim` would have on the current log and cursors.
-Result<TrimEffect> predict_trim(client::Client& client, const ProposedTrim& trim);
+Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim);
 /// Returns the description of the effect that `trim` would have, or an empty string if no record would be removed.
-Result<std::string> preview_trim(client::Client& client, const ProposedTrim& trim);
+Result<std::string> preview_trim(Client& client, const ProposedTrim& trim);
 
 /// Describes `cursors` as in "2 cursors: audit (LSN 5), billing (LSN 9)". Names at most ten of them.
-std::string format_overtaken_cursors(const std::vector<client::Cursor>& cursors);
+std::string format_overtaken_cursors(const std::vector<Cursor>& cursors);
 /// Returns a JSON object with the name and LSN of `cursor`. For the cursor of a topic, the LSN is null, and the object
 /// also has the topic and the position.
-Json cursor_to_brief_json(const client::Cursor& cursor);
+Json cursor_to_brief_json(const Cursor& cursor);
 /// Returns the value of the JSON field `overtaken_cursors`: an array with cursor_to_brief_json() of each overtaken
 /// cursor, or std::nullopt if the prediction failed.
 std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect);

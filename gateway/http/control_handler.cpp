@@ -15,7 +15,6 @@ namespace raftd::gateway {
 namespace {
 
 using client::LeaderResponse;
-using client::Resolution;
 
 view::Json to_json(const pb::CursorInfo& cursor) {
     view::Json json = view::Json::object().add("name", cursor.name());
@@ -477,14 +476,14 @@ private:
             return respond_error(error(
                 Errc::not_found, fmt::format("producer {} does not exist", escape_invalid_utf8(request_.path_param)),
                 "POST /v1/producers?name=NAME opens a producer"));
-        const Resolution resolution = client::resolve_sequence(response, sequence);
+        const client::SequenceStatus resolution = client::resolve_sequence(response, sequence);
         view::Json json = view::Json::object()
                               .add("producer", info.id == 0 ? parse_id(request_.path_param) : info.id)
                               .add("sequence", sequence)
                               .add("outcome", client::status_name(resolution.status))
-                              .add("first_lsn", view::null_if_empty(raw(resolution.first_lsn)))
+                              .add("first_lsn", view::null_if_empty(raw(resolution.first_lsn.value_or(Lsn{}))))
                               .add("count", view::null_if_empty(resolution.count));
-        if (resolution.first_position != 0) json.add("first_position", resolution.first_position);
+        if (resolution.first_position) json.add("first_position", *resolution.first_position);
         return respond_json(json);
     }
 

@@ -31,6 +31,10 @@
 
 namespace raftd {
 
+namespace client {
+struct Internals;  // not installed
+}
+
 /// Settings for Client::open(). Only `endpoints` is required.
 struct ClientOptions {
     /// The addresses of one or more members, as `HOST:PORT` or `unix:PATH`. The client discovers the other members.
@@ -102,22 +106,30 @@ public:
     template <RecordData T>
     void add(const T& record) {
         if constexpr (std::same_as<T, Record>)
-            bytes_.append(record.data);
+            add_text(record.data);
         else if constexpr (std::convertible_to<const T&, std::string_view>)
-            bytes_.append(std::string_view(record));
+            add_text(record);
         else
-            bytes_.append(as_text(record));
-        ends_.push_back(bytes_.size());
+            add_text(as_text(record));
     }
     /// Returns the number of records.
-    [[nodiscard]] size_t size() const { return ends_.size(); }
+    [[nodiscard]] size_t size() const { return lengths_.size(); }
+    /// Removes all records, but keeps the memory for the next ones.
+    void clear() {
+        lengths_.clear();
+        payload_.clear();
+    }
 
 private:
     friend class Client;
-    std::vector<std::string_view> views() const;
+    void add_text(std::string_view record) {
+        payload_.append(record);
+        lengths_.push_back(static_cast<uint32_t>(record.size()));  // a batch of 4 GiB or more is refused
+    }
 
-    std::string bytes_;
-    std::vector<size_t> ends_;  // the offset in bytes_ at which each record ends
+    // The two parts of a batch's body in the wire format.
+    std::vector<uint32_t> lengths_;
+    std::string payload_;
 };
 
 /// Settings for Client::append() and Client::submit().
@@ -170,13 +182,6 @@ struct [[nodiscard]] AppendResult {
     explicit operator bool() const { return outcome == Outcome::committed; }
 };
 
-/// The result of Client::resolve().
-struct Resolution {
-    ResolutionStatus status = ResolutionStatus::pending;  // whether the batch is in the log
-    std::optional<Lsn> first_lsn = {};            // LSN of the append's own first record, if committed and still known
-    std::optional<uint64_t> first_position = {};  // like `first_lsn`, for the position in the append's topic
-};
-
 /// The position at which a tail starts.
 class From {
 public:
@@ -215,7 +220,8 @@ struct TailOptions {
     /// If set, the tail ends after the record with this LSN, which must not be 0.
     std::optional<Lsn> to = {};
     /// If set, the tail may omit appends that were acknowledged less than this long ago, which usually saves a round
-    /// trip to the leader. Must be positive, and cannot be combined with `follow`.
+    /// trip to the leader. Must be positive, and cannot be combined with `follow`. milliseconds::max() accepts any
+    /// staleness, so the tail works without a leader.
     std::optional<std::chrono::milliseconds> max_staleness = {};
     /// If set, the tail reads only from the member with this name.
     std::optional<std::string> member = {};
@@ -223,6 +229,9 @@ struct TailOptions {
     std::optional<std::string> topic = {};
     /// If set, the tail ends after the record with this position, which must not be 0. Requires `topic`.
     std::optional<uint64_t> to_position = {};
+    /// If set, the tail reads the topic that had this ID (TopicInfo::id) when the caller looked up `topic`, and fails
+    /// with Reason::no_topic if that topic was deleted since. Requires `topic`.
+    std::optional<uint64_t> topic_id = {};
 };
 
 /// A stream of records in LSN order, without gaps or duplicates, that survives reconnects and leader changes.
@@ -305,6 +314,7 @@ public:
 
 private:
     friend class Client;
+    friend struct client::Internals;
     struct Impl;
     explicit Tail(std::unique_ptr<Impl> impl);
     const std::optional<Record>& load_current();
@@ -316,18 +326,23 @@ private:
 
 /// Settings for Client::consume().
 struct ConsumeOptions {
-    /// If true, the consumer waits for new records at the end of the log. Otherwise consume() returns there.
+    /// If true, the consumer waits for new records at the end of the log, and through outages of any length.
+    /// Otherwise consume() returns at the end of the log, and fails if an outage exceeds ClientOptions::timeout.
     bool follow = true;
     /// If true and the next record was trimmed, the consumer continues at the oldest available record instead of
     /// failing. The skipped records are never processed.
     bool skip_trimmed = false;
     /// If set, is called before each record and every 100 ms while the consumer waits for records. If the function
-    /// returns true, consume() saves the cursor and returns successfully.
+    /// returns true, consume() saves the cursor and returns. During an outage, the function is called between attempts,
+    /// each of which takes up to ClientOptions::timeout.
     std::function<bool()> should_stop = {};
     /// If set, the consumer reads only this topic, and its cursor belongs to the topic. With `follow`, the
     /// consumer waits for a topic that does not exist yet. consume() fails with `not_found` and Reason::no_topic if the
     /// topic is deleted, even if it is created again, or if a consumer without `follow` does not find the topic.
     std::optional<std::string> topic = {};
+    /// If set, is called with the problems that consume() does not return: records that it skips (Reason::trimmed), a
+    /// request that it repeats because of an outage, and a failure to save the cursor after the handler has failed.
+    std::function<void(const Error&)> on_warning = {};
 };
 
 /// Settings for Client::set_cursor().
@@ -434,9 +449,9 @@ public:
     /// If `handler` returns an error or throws, the cursor stays at that record and consume() returns the error or
     /// propagates the exception. Fails with `conflict` and Reason::cursor_moved if a save finds that another client
     /// has moved or deleted the cursor. Fails with `not_found` and Reason::trimmed if the next record was trimmed,
-    /// unless ConsumeOptions::skip_trimmed is set. Also fails with the errors of Tail::next() and advance_cursor(). In
-    /// particular, a save fails if the cluster has no leader for ClientOptions::timeout; call consume() again to
-    /// resume.
+    /// unless ConsumeOptions::skip_trimmed is set. Also fails with the errors of Tail::next() and advance_cursor(),
+    /// except that ConsumeOptions::follow waits through an outage. The final save is attempted only once, so a consumer
+    /// that is stopped during an outage fails if it has unsaved progress.
     [[nodiscard]] Result<void> consume(std::string_view name, const std::function<Result<void>(const Record&)>& handler,
                                        const ConsumeOptions& options = {});
     /// Runs the at-least-once consumer loop on the cursor `name` with a handler that returns nothing. Such a handler
@@ -534,7 +549,7 @@ public:
     explicit Client(std::shared_ptr<Impl> impl) : impl_(std::move(impl)) {}
 
 private:
-    Tail open_tail(From from, const TailOptions& options, uint64_t topic_id);
+    friend struct client::Internals;
 
     std::shared_ptr<Impl> impl_;
 };

@@ -27,6 +27,13 @@ enum class ResolutionStatus : uint8_t {
     forgotten,  // the cluster no longer knows whether the batch was committed; it cannot be committed later
 };
 
+/// The result of Client::resolve().
+struct Resolution {
+    ResolutionStatus status = ResolutionStatus::pending;  // whether the batch is in the log
+    std::optional<Lsn> first_lsn = {};            // LSN of the append's own first record, if committed and still known
+    std::optional<uint64_t> first_position = {};  // like `first_lsn`, for the position in the append's topic
+};
+
 /// The cluster's state of an idempotent producer.
 struct ProducerInfo {
     uint64_t id = 0;             // assigned by the cluster

@@ -2,7 +2,7 @@
 
 # bench_baseline replicates records without Raft, as a baseline. bench_load generates load for raftd, etcd or NATS.
 add_library(raftd_load STATIC EXCLUDE_FROM_ALL load.cpp peer_protocols.cpp)
-target_link_libraries(raftd_load PUBLIC raftd_client_asio raftd_proto fmt::fmt Threads::Threads)
+target_link_libraries(raftd_load PUBLIC raftd_client_admin raftd_client_asio raftd_proto fmt::fmt Threads::Threads)
 add_executable(bench_baseline EXCLUDE_FROM_ALL baseline.cpp)
 target_link_libraries(bench_baseline PRIVATE raftd_load)
 add_executable(bench_load EXCLUDE_FROM_ALL load_main.cpp)
@@ -17,7 +17,7 @@ target_link_libraries(bench_long_log PRIVATE raftd_long_log)
 
 # Measures random reads over one client connection.
 add_executable(bench_reads EXCLUDE_FROM_ALL reads_main.cpp)
-target_link_libraries(bench_reads PRIVATE raftd_client_asio raftd_long_log)
+target_link_libraries(bench_reads PRIVATE raftd_client_admin raftd_client_asio raftd_long_log)
 
 # Measures the archiving throughput of one thread.
 add_executable(bench_archive EXCLUDE_FROM_ALL archive.cpp)

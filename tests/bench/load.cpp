@@ -23,7 +23,7 @@
 #include "base/checksum.h"
 #include "base/entry.h"
 #include "base/random.h"
-#include "client/client.h"
+#include "client/admin.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
@@ -183,14 +183,10 @@ private:
     };
 
     bool open_client() {
-        client::SessionOptions settings;
-        settings.endpoints = {options_.address};
+        ClientOptions settings{.endpoints = {options_.address}, .automatic_batching = options_.protocol == "client"};
         settings.window_batches = std::max(settings.window_batches, options_.in_flight);
-        settings.automatic_batching = options_.protocol == "client";
-        auto opened = client::Client::open(settings);
-        if (opened) client_.emplace(std::move(*opened));
-        if (!client_ || !client_->open_producer(seconds(10))) result_.error = "cannot connect to " + options_.address;
-        outcomes_.resize(options_.in_flight);
+        if (auto opened = Client::open(settings)) client_.emplace(std::move(*opened));
+        if (!client_ || !client_->open_producer()) result_.error = "cannot connect to " + options_.address;
         return result_.error.empty() && create_topics();
     }
 
@@ -242,13 +238,13 @@ private:
     void poll_client(int64_t wait_ns) {
         const timespec wait{0, wait_ns};
         if (in_flight_ == 0) ::nanosleep(&wait, nullptr);  // Client::poll() would not block
-        const size_t count = client_->poll(outcomes_, Duration{wait_ns});
+        const auto outcomes = client::Admin(*client_).poll_receipts(Duration{wait_ns});
         const int64_t now = now_ns();
-        for (size_t i = 0; i < count; ++i) {
+        for (const client::AppendReceipt& outcome : outcomes) {
             const uint64_t number = sent_ - in_flight_;  // outcomes arrive in order
-            if (outcomes_[i].outcome != Outcome::committed)
-                on_refused(outcomes_[i].error->message);
-            else if (outcomes_[i].first_position != pending_[number & (pending_.size() - 1)].position)
+            if (outcome.outcome != Outcome::committed)
+                on_refused(outcome.error->message);
+            else if (outcome.first_position != pending_[number & (pending_.size() - 1)].position)
                 on_refused("an append was committed at an unexpected position");
             else
                 on_acknowledged(number, now);
@@ -289,15 +285,14 @@ private:
         std::memcpy(record_.data(), &stamp, std::min(sizeof stamp, record_.size()));
         const ByteView record(record_);
         uint64_t position = 0;
-        if (!topics_.empty()) {
-            TopicInfo& topic = topics_[sent_ % topics_.size()];
-            client::EncodedBatch batch = client::EncodedBatch::encode(record);
-            batch.topic = topic.name;
-            if (options_.is_conditional) batch.expected_position = topic.next_position;
-            if (client_->submit_batch(std::move(batch)) == 0) return false;
-            position = topic.next_position++;
-        } else if (client_) {
-            if (client_->submit(as_text(record)) == 0) return false;
+        if (client_) {
+            TopicInfo* topic = topics_.empty() ? nullptr : &topics_[sent_ % topics_.size()];
+            if (topic != nullptr) append_options_.topic = topic->name;
+            if (topic != nullptr && options_.is_conditional) append_options_.expected_position = topic->next_position;
+            batch_.clear();
+            batch_.add(record);
+            if (!client_->submit(batch_, append_options_)) return false;
+            if (topic != nullptr) position = topic->next_position++;
         } else if (Connection& connection = *connections_[sent_ % connections_.size()]; connection.peer) {
             if (!connection.peer->can_send(record.size())) return false;
             connection.peer->encode(sent_, as_text(record), connection.out);
@@ -393,8 +388,9 @@ private:
     LoadResult result_;
     std::vector<std::unique_ptr<Connection>> connections_;
     std::vector<pollfd> poll_fds_;
-    std::optional<client::Client> client_;  // if set, there are no connections_
-    std::vector<client::AppendReceipt> outcomes_;
+    std::optional<Client> client_;  // if set, there are no connections_
+    Batch batch_;
+    AppendOptions append_options_;
     std::vector<TopicInfo> topics_;
     std::vector<Pending> pending_;
     std::vector<std::byte> body_, record_;
@@ -422,42 +418,38 @@ bool sum_entries(ByteView entries, TailResult& result) {
 }
 
 Result<void> read_records(const std::string& address, const std::string& topic, bool is_scan, TailResult& result) {
-    TRY(client, client::Client::open({.endpoints = {address}}));
-    TRY_VOID(client.connect(seconds(10)));
-    std::vector<client::StreamRecord> records(1024);
+    TRY(reader, Client::open({.endpoints = {address}}));
+    client::Admin admin(reader);
+    TRY_VOID(admin.connect(seconds(10)));
+    admin.omit_topic_names();
     const int64_t start = now_ns();
     TopicId wanted = 0;
     if (is_scan) {
-        TRY(found, client.topic(topic));
+        TRY(found, reader.topic(topic));
         wanted = found.id;
     }
-    client::Tail tail = client.tail({.topic = is_scan ? "" : topic});
-    while (!tail.has_ended())
-        for (const client::StreamRecord& record : std::span(records).first(tail.next(records, seconds(1)))) {
-            if (is_scan && record.topic != wanted) continue;
-            if ((topic.empty() ? raw(record.lsn) : record.position) != ++result.records)
-                return error(Errc::failed, "a record is missing");
-            result.last_lsn = raw(record.lsn);
-            result.bytes += record.data.size();
-            result.content += checksum(record.data);
-        }
-    if (auto failure = tail.failure()) return *failure;
+    Tail tail = reader.tail(From::first(), {.topic = is_scan ? std::nullopt : client::unless_zero(topic)});
+    for (;;) {
+        TRY(record, tail.next());
+        if (!record) break;
+        if (is_scan && client::Admin::last_record(tail).topic != wanted) continue;
+        if ((topic.empty() ? raw(record->lsn) : record->position) != ++result.records)
+            return error(Errc::failed, "a record is missing");
+        result.last_lsn = raw(record->lsn);
+        result.bytes += record->data.size();
+        result.content += checksum(as_bytes(record->data));
+    }
     result.seconds = static_cast<double>(now_ns() - start) * 1e-9;
     result.megabytes_per_second = static_cast<double>(result.bytes) / 1e6 / result.seconds;
     return {};
 }
 
 Result<void> cycle_topics(const LoadOptions& options) {
-    TRY(client, client::Client::open({.endpoints = {options.address}}));
+    TRY(client, Client::open({.endpoints = {options.address}}));
     const auto groups = make_topic_names(options);
     for (const std::vector<std::string>& names : groups) TRY_VOID(client.create_topics(names));
-    uint64_t listed = 0;
-    for (std::string after;;) {
-        TRY(page, client.topics({}, after));
-        listed += page.topics.size();
-        if (!page.has_more) break;
-        after = page.topics.back().name;
-    }
+    TRY(topics, client.topics());
+    const uint64_t listed = topics.size();
     if (listed != options.topics) return error(Errc::failed, "the list has " + std::to_string(listed) + " topics");
     for (const std::vector<std::string>& names : groups) TRY_VOID(client.delete_topics(names));
     return {};

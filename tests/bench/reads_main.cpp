@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/random.h"
-#include "client/client.h"
+#include "client/admin.h"
 #include "tests/bench/long_log.h"
 
 namespace raftd::bench {
@@ -28,36 +28,33 @@ int fail(const std::string& message) {
 }
 
 /// Returns an error message, or an empty string if `record` is the expected record.
-std::string check_record(const ReadOptions& options, uint64_t value, const client::StreamRecord& record) {
+std::string check_record(const ReadOptions& options, uint64_t value, const Record& record) {
     std::string text(options.record_bytes, '\0');
     fill_record(raw(record.lsn), text.data(), text.size());
-    if (as_text(record.data) != text) return "record " + std::to_string(raw(record.lsn)) + " has wrong data";
-    const uint64_t actual = options.kind == "get" ? raw(record.lsn) : record.timestamp_ms;
+    if (record.data != text) return "record " + std::to_string(raw(record.lsn)) + " has wrong data";
+    const auto time_ms = static_cast<uint64_t>(record.time.time_since_epoch().count());
+    const uint64_t actual = options.kind == "get" ? raw(record.lsn) : time_ms;
     if (actual != value) return "expected " + std::to_string(value) + ", got " + std::to_string(actual);
     return {};
 }
 
 int run(const ReadOptions& options) {
-    client::SessionOptions session;
-    session.endpoints = {options.address};
-    auto client = client::Client::open(session);
-    if (!client) return fail(client.error().message);
-    if (auto connected = client->connect(seconds(10)); !connected) return fail(connected.error().message);
+    auto reader = Client::open({.endpoints = {options.address}});
+    if (!reader) return fail(reader.error().message);
+    client::Admin admin(*reader);
+    if (auto connected = admin.connect(seconds(10)); !connected) return fail(connected.error().message);
+    admin.omit_topic_names();
     Random random(options.seed);
     std::vector<double> latencies_us;
     for (uint64_t i = 0; i < options.warm_up + options.count; ++i) {
-        client::TailRequest tail_options;
-        tail_options.value = options.first + random.below(options.last - options.first + 1);
-        tail_options.from = options.kind == "get" ? client::StartPosition::lsn : client::StartPosition::time_ms;
-        if (options.kind == "get") tail_options.to = Lsn{tail_options.value};
-        const Instant begin = client->now();
-        client::Tail tail = client->tail(tail_options);
-        client::StreamRecord record;
-        while (tail.next({&record, 1}, milliseconds(100)) == 0)
-            if (tail.has_ended()) return fail(tail.failure() ? tail.failure()->message : "no such record");
-        if (i >= options.warm_up) latencies_us.push_back(static_cast<double>((client->now() - begin).ns) / 1000);
-        if (std::string message = check_record(options, tail_options.value, record); !message.empty())
-            return fail(message);
+        const uint64_t value = options.first + random.below(options.last - options.first + 1);
+        const Instant begin = admin.now();
+        Tail tail = options.kind == "get" ? reader->tail(From::lsn(value), {.to = Lsn{value}})
+                                          : reader->tail(From::time(Timestamp(std::chrono::milliseconds(value))));
+        const auto record = tail.next();
+        if (!record || !*record) return fail(record ? "no such record" : record.error().message);
+        if (i >= options.warm_up) latencies_us.push_back(static_cast<double>((admin.now() - begin).ns) / 1000);
+        if (std::string message = check_record(options, value, **record); !message.empty()) return fail(message);
     }
     std::sort(latencies_us.begin(), latencies_us.end());
     auto at = [&](double fraction) {

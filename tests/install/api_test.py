@@ -1,7 +1,7 @@
 """Checks that the compiler diagnoses misuse of the public headers, such as an ignored result.
 
-The program is compiled with only include/ on its include path. tests/unit/client/public_client_test.cpp covers the code
-that must compile.
+The program is compiled with only include/ on its include path. tests/unit/client/client_test.cpp covers the code that
+must compile.
 
 usage: api_test.py COMPILER TREE
 """

@@ -122,6 +122,7 @@ def check_symbols():
     shown = output_of("nm", "-DC", "--defined-only", SHARED).splitlines()
     foreign = [line for line in shown if not re.search(r"\braftd::|RAFTD_", line)]
     assert len(shown) > 1000 and not foreign, foreign[:10]
+    assert not any("raftd::client::Admin" in line for line in shown), "the interface for raftctl is exported"
 
 
 if __name__ == "__main__":

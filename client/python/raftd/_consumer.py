@@ -1,4 +1,5 @@
-"""The at-least-once consumer loop that Log and AsyncLog share."""
+"""The at-least-once consumer loop that Log and AsyncLog share. "Consumer" in docs/guides/concepts.md specifies its
+behavior, which client/consumer.cpp shares."""
 
 import contextlib
 import inspect

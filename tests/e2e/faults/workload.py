@@ -184,7 +184,9 @@ class Job(Worker):
 
 
 class Reader(Worker):
-    """Follows the log with a cursor, and resumes from the cursor whenever raftctl exits."""
+    """Follows the log and stores its progress in a cursor, from which it resumes whenever raftctl exits."""
+
+    SAVE_INTERVAL = 1.0  # seconds
 
     def __init__(self, world, name):
         super().__init__(world, name)
@@ -192,7 +194,8 @@ class Reader(Worker):
         world.run("cursor", "set", name, 1, "--hold")
 
     def session(self):
-        process, first, output = self.open("tail", "-f", "--cursor", self.name_, "--commit", "-o", "jsonl"), True, ""
+        process, first, output = self.open("tail", "-f", "--cursor", self.name_, "-o", "jsonl"), True, ""
+        save_at = time.monotonic() + self.SAVE_INTERVAL
         for line in process.stdout:
             if not line.endswith("\n"):
                 break
@@ -210,6 +213,10 @@ class Reader(Worker):
             self.next = max(self.next, lsn + 1)
             self.oracle.read(lsn, record["data"])
             self.done += 1
+            if time.monotonic() >= save_at:  # A save may fail during a fault. A later one makes up for it.
+                raftctl("cursor", "set", self.name_, lsn + 1, "--hold", "--yes", "--timeout", "1s", cwd=self.world.dir,
+                        check=False)
+                save_at = time.monotonic() + self.SAVE_INTERVAL
         self.close({0, 3, 4}, output)
 
 

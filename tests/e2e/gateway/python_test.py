@@ -486,6 +486,54 @@ class Outcomes(OneMember):
         self.assertEqual(direct.cursor("retried"), lsn)
 
 
+class ConsumerOutage(unittest.TestCase):
+    """Stops the cluster while a consumer processes the last record. tests/simulated/cluster/consumer_test.cpp has the
+    same cases for C++."""
+
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(1))
+        self.log = self.enterContext(raftd.Log(self.cluster.url(), timeout=0.5))
+        self.cluster.run("append", "last")
+        self.failed_saves = 0
+
+    def consume(self, after_second_failure, **options):
+        def change_cursor(*arguments, real=self.log._change_cursor):
+            try:
+                return real(*arguments)
+            except raftd.Error:
+                self.failed_saves += 1
+                if self.failed_saves == 2:
+                    after_second_failure()
+                raise
+
+        def handle(record):
+            if record.data == b"last":
+                self.log._change_cursor = change_cursor
+                self.cluster.run("stop")
+            else:
+                self.log.close()
+
+        self.log.consume("c", handle, **options)
+
+    @long_tier
+    def test_following_consumer_waits_to_save(self):
+        def end_outage():
+            self.cluster.run("start")
+            self.cluster.run("append", "late")
+
+        self.consume(end_outage)
+        self.assertEqual(self.cluster.run("cursor", "get", "c").stdout, "3\n")
+
+    @long_tier
+    def test_waiting_consumer_can_be_stopped(self):
+        self.assertRaises(raftd.Error, self.consume, self.log.close)
+        self.assertEqual(self.failed_saves, 3)  # including the final attempt
+
+    @long_tier
+    def test_consumer_that_does_not_follow_fails(self):
+        self.assertRaises(raftd.Error, self.consume, lambda: None, follow=False)
+
+
 class Restores(unittest.TestCase):
     def test_clients_refuse_to_continue_after_restore(self):
         with Cluster(1) as cluster:

@@ -21,12 +21,16 @@ def numbers(first, last):
 class Usage(unittest.TestCase):
     def test_conflicting_flags_are_rejected_before_connecting(self):
         lines = [f"--cursor c --exec true {flags}" for flags in (
-            "--commit", "--with-lsn", "--with-time", "--format nul", "--data base64", "-o json", "-o jsonl", "--stale",
+            "--with-lsn", "--with-time", "--format nul", "--data base64", "-o json", "-o jsonl", "--stale",
             "--member n1", "--from 1", "-n 1")]
         for line in (*lines, "--exec true", "--cursor c --exec=", "--skip-trimmed",
                      "--cursor c --skip-trimmed --strict", "--with-time --format length"):
             raftctl("--endpoint", "127.0.0.1:1", "tail", *line.split(), check=2)
         raftctl("--endpoint", "127.0.0.1:1", "tail", "--cursor", "c", "--exec", " ", check=2)
+
+    def test_commit_names_its_replacement(self):
+        done = raftctl("--endpoint", "127.0.0.1:1", "tail", "--cursor", "c", "--commit", check=2)
+        self.assertRegex(done.stderr, "hint: .*tail --cursor c --exec COMMAND")
 
 
 class Consumer(unittest.TestCase):
@@ -124,15 +128,14 @@ class Consumer(unittest.TestCase):
     def test_consumer_stops_if_another_process_moves_the_cursor(self):
         self.ctl("append", stdin=numbers(1, 5))
         process = self.start_paused()
-        until(lambda: self.position() == 3, "a commit while the command is running")
-        self.ctl("cursor", "set", "jobs", 2)
+        self.ctl("cursor", "set", "jobs", 5)
         self.resume()
-        self.assertEqual((process.wait(TIMEOUT), self.position()), (7, 2))
+        self.assertEqual((process.wait(TIMEOUT), self.position()), (7, 5))
         self.assertIn("another process changed the cursor", process.stderr.read())
 
     def test_trimmed_records_are_an_error_unless_skipped(self):
         self.ctl("append", stdin=numbers(1, 12))
-        modes = {"exec": ["--exec", PRINT], "commit": ["--commit"], "read": []}
+        modes = {"exec": ["--exec", PRINT], "read": []}
         for name in modes:
             self.ctl("cursor", "set", name, 3)
         self.ctl("trim", "--before", 10, "--yes")
@@ -148,9 +151,8 @@ class Consumer(unittest.TestCase):
         # The cursor moves past the gap even if no record follows the gap.
         self.ctl("append", 13)
         self.ctl("trim", "--before", 14, "--yes")
-        for name in ("exec", "commit"):
-            self.assertEqual(self.ctl("tail", "--cursor", name, *modes[name], "--skip-trimmed").stdout, "")
-            self.assertEqual(self.ctl("cursor", "get", name).stdout, "14\n")
+        self.assertEqual(self.ctl("tail", "--cursor", "exec", *modes["exec"], "--skip-trimmed").stdout, "")
+        self.assertEqual(self.ctl("cursor", "get", "exec").stdout, "14\n")
 
     def test_trim_past_the_final_position_is_an_error(self):
         self.ctl("append", "a")

@@ -1,11 +1,8 @@
 """Tests trims, the retention policy, and cursors with holds, across restarts and leader changes."""
 
-import fcntl
 import json
 import signal
 import subprocess
-import sys
-import termios
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
@@ -96,7 +93,7 @@ class Retention(unittest.TestCase):
     def test_a_tail_moves_its_cursor(self):
         self.run_("append", stdin=numbers(1, 20))
         self.run_("tail", "--cursor", "job", check=6)
-        tail = ["tail", "--cursor", "job", "--commit"]
+        tail = ["tail", "--cursor", "job", "--exec", "cat; echo"]
         self.assertEqual(self.run_(*tail, "--count", 5).stdout, numbers(1, 5))
         self.assertEqual(self.run_("cursor", "get", "job").stdout, "6\n")
         self.assertEqual(self.run_("tail", "--cursor", "job", "--count", 2).stdout, numbers(6, 7))
@@ -117,58 +114,6 @@ class Retention(unittest.TestCase):
         done = self.run_(*tail, "--skip-trimmed")
         self.assertEqual(done.stdout, numbers(10, 25))
         self.assertIn("warning", done.stderr)
-
-    def test_cursor_advances_only_after_pipe_is_read(self):
-        """Records that are still in the pipe buffer have not been consumed."""
-        self.run_("append", stdin=numbers(1, 1000))  # all of them fit in a pipe buffer
-        tail = "raftctl tail --cursor slow --commit"
-
-        def shell(line):
-            subprocess.run(line, shell=True, cwd=self.cluster.dir, env=ENVIRONMENT, check=True, timeout=60)
-
-        for rest in ("head -c 1", "true", "sleep 0.2"):
-            shell(f"{tail} | {rest} >/dev/null")
-            lsn = int(self.run_("cursor", "get", "slow", check=False).stdout or 1)
-            self.assertLess(lsn, 1001, rest)
-        shell(f"{tail} | (sleep 0.5; cat >all)")
-        self.assertEqual(self.run_("cursor", "get", "slow").stdout, "1001\n")
-
-    def test_reader_continues_when_cursor_moves_ahead(self):
-        """Simulates a killed predecessor whose last cursor update arrives late."""
-        self.run_("cursor", "set", "audit", 1, "--hold")
-        self.run_("append", stdin=numbers(1, 1000))
-        leader = self.cluster.wait_leader()
-        with subprocess.Popen(["raftctl", "tail", "-f", "--cursor", "audit", "--commit"], cwd=self.cluster.dir,
-                              env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as reader:
-            def unread():
-                return int.from_bytes(fcntl.ioctl(reader.stdout, termios.FIONREAD, bytes(4)), sys.byteorder)
-            until(lambda: unread() == len(numbers(1, 1000)), "the first half")
-            self.run_("append", stdin=numbers(1001, 2000))
-            until(lambda: unread() == len(numbers(1, 2000)), "the second half")
-            self.run_("cursor", "set", "audit", 1900, "--hold")
-            self.run_("trim", "--yes", "--before", 1900)
-            before = int(self.dump(leader)["state_applied"])
-            first = reader.stdout.read(len(numbers(1, 1000)))
-            until(lambda: int(self.dump(leader)["state_applied"]) > before, "the reader's cursor update")
-            self.assertEqual((first + reader.stdout.read(1 << 16)).decode(), numbers(1, 2000))
-            until(lambda: self.run_("cursor", "get", "audit").stdout == "2001\n", "the cursor to reach the end")
-            reader.send_signal(signal.SIGINT)
-            self.assertEqual((reader.wait(), reader.stderr.read()), (-signal.SIGINT, b""))
-
-    def test_trimming_buffered_records_does_not_stop_reader(self):
-        """The cursor has no hold, so the reader's next cursor update refers to a trimmed LSN."""
-        self.run_("append", stdin=numbers(1, 2000))
-        self.run_("cursor", "set", "plain", 1)
-        with subprocess.Popen(["raftctl", "tail", "-f", "--cursor", "plain", "--commit"], cwd=self.cluster.dir,
-                              env=ENVIRONMENT, stdout=subprocess.PIPE, bufsize=0) as reader:
-            first = reader.stdout.read(10)
-            self.run_("trim", "--yes", "--before", 1900)
-            result = first + reader.stdout.read(len(numbers(1, 1000)) - 10)
-            while len(result) < len(numbers(1, 2000)):
-                result += reader.stdout.read(1 << 16)
-            self.assertEqual(result.decode(), numbers(1, 2000))
-            until(lambda: self.run_("cursor", "get", "plain").stdout == "2001\n", "the cursor to reach the end")
-            reader.send_signal(signal.SIGINT)
 
     def test_trim_frees_disk_space_immediately(self):
         # As on a full disk, no appends follow the trim, so no later snapshot would release the files.

@@ -110,8 +110,8 @@ class Topics(unittest.TestCase):
                 done = cluster.run("tail", "--topic", "t", *line.split(), check=6)
                 self.assertEqual(done.stdout, "")
                 self.assertRegex(done.stderr, "trimmed.*\nhint: ", line)
-            for line in ("--cursor c --exec true", "--cursor d --commit"):
-                self.assertIn("not trimmed, position 2", cluster.run("tail", "--topic", "t", *line.split()).stderr)
+            done = cluster.run("tail", "--topic", "t", "--cursor", "c", "--exec", "true")
+            self.assertIn("not trimmed, position 2", done.stderr)
             for line in ("-n 3", "--from -1h", "--to 3 -n 3"):
                 self.assertIn("were trimmed", cluster.run("tail", *line.split()).stderr, line)
             for line in ("", "-n 2", "-n all", "--from first", "--topic t -n 2"):
@@ -121,9 +121,8 @@ class Topics(unittest.TestCase):
         with Cluster(1, gateways=0) as cluster:
             append(cluster, "t", "a")
             self.assertEqual(cluster.run("cursor", "set", "c", 1, "--topic", "t").stderr.count("warning"), 0)
-            for flags in (["--exec", "cat"], ["--commit"]):
-                done = cluster.run("tail", "--cursor", "c", *flags, check=7)
-                self.assertIn("topic t has a cursor with that name\nhint: add --topic", done.stderr)
+            done = cluster.run("tail", "--cursor", "c", "--exec", "cat", check=7)
+            self.assertIn("topic t has a cursor with that name\nhint: add --topic", done.stderr)
             self.assertEqual(len(objects(cluster, "cursor", "list")), 1)
             self.assertIn("topic t has not moved", cluster.run("cursor", "set", "c", 1).stderr)
             self.assertEqual(cluster.run("tail", "--cursor", "c", "--exec", "cat").stdout, "a")
@@ -142,8 +141,7 @@ class Topics(unittest.TestCase):
             self.assertIn("no member is running; waiting", readers[0].stderr.readline())
             cluster.run("start")
             readers += [follow("--topic", "t", "--count", "12", *flags)
-                        for flags in (["--from", "end"], ["--cursor", "c", "--exec", "cat; echo"],
-                                      ["--cursor", "d", "--commit"])]
+                        for flags in (["--from", "end"], ["--cursor", "c", "--exec", "cat; echo"])]
             interrupted, piped = follow("--topic", "never"), follow("--topic", "never")
             for reader in (*readers, interrupted, piped):
                 self.assertIn("does not exist; waiting for it", reader.stderr.readline())
@@ -227,7 +225,7 @@ class Topics(unittest.TestCase):
             cluster.run("cursor", "set", "c", 18)
             self.assertEqual(cluster.run("cursor", "list").stdout.split()[:3], ["NAME", "LSN", "LAG"])
             run_hint(cluster, cluster.run("tail", "--topic", "a", "--cursor", "c", check=6))
-            self.assertEqual(len(tail(cluster, "a", "--cursor", "c", "--commit", "--count", 2)), 2)
+            self.assertEqual(len(tail(cluster, "a", "--cursor", "c", "--exec", "cat; echo", "--count", 2)), 2)
             consume = ("tail", "--topic", "b", "--cursor", "c", "--exec",
                        'test $RAFTD_POSITION != 4 && echo "$RAFTD_TOPIC:$RAFTD_POSITION:$RAFTD_LSN"')
             done = cluster.run(*consume, check=1)

@@ -25,7 +25,7 @@ raftd_add_unit_tests(cluster LONG START_EARLY BUSY
         tail_test.cpp
         topology_test.cpp
         verify_test.cpp
-    LINK raftd_sim raftd_gateway)
+    LINK raftd_sim raftd_gateway raftd_client_admin)
 raftd_add_unit_tests(kafka LONG
     SOURCES kafka_coordinator_test.cpp kafka_fairness_test.cpp kafka_producer_test.cpp kafka_test.cpp tokens_test.cpp
     LINK raftd_sim raftd_gateway)

@@ -1,7 +1,7 @@
-// Tests control requests of client::Client against simulated members that are up, paused or killed.
+// Tests control requests of client::Admin against simulated members that are up, paused or killed.
 #include <gtest/gtest.h>
 
-#include "client/client.h"
+#include "client/admin.h"
 #include "client/member_call.h"
 #include "tests/support/sim_runner.h"
 
@@ -15,11 +15,11 @@ struct SimClientRequestTest : SimFixture, testing::Test {
         list.mutable_list_members();
     }
     void SetUp() override { start_all(); }
-    client::Client client() {
+    client::Admin client() {
         client::SessionOptions options;
         options.timeout = seconds(5);
         for (const std::string& name : cluster.names()) options.endpoints.push_back(name + ":7002");
-        return {std::make_unique<SimRunner>(*this, 170), options};
+        return client::Admin(client::make_client(std::make_unique<SimRunner>(*this, 170), options));
     }
 };
 
@@ -36,7 +36,7 @@ TEST_F(SimClientRequestTest, CallEachReportsResultPerMember) {
 }
 
 TEST_F(SimClientRequestTest, CallLeaderFailsOverToNewLeader) {
-    client::Client requester = client();
+    client::Admin requester = client();
     for (int deaths = 0; deaths < 3; ++deaths) {
         const uint32_t dead = leader();
         auto before = requester.call_leader(list);

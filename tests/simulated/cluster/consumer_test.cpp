@@ -1,9 +1,9 @@
-// Tests the consumer loop, cursors and retention of the public Client against simulated members.
+// Tests the consumer loop, cursors and retention of Client against simulated members.
 #include <gtest/gtest.h>
 
 #include <stdexcept>
 
-#include "client/public_client.h"
+#include "raftd/client.h"
 #include "tests/support/sim_runner.h"
 
 namespace raftd {
@@ -19,8 +19,7 @@ struct PublicConsumer : sim::SimFixture, testing::Test {
         start_all();
         client::SessionOptions options;
         for (const std::string& name : cluster.names()) options.endpoints.push_back(name + ":7002");
-        client::Client internal(std::make_unique<sim::SimRunner>(*this, 170), options);
-        api.emplace(std::make_shared<Client::Impl>(std::move(internal), options.timeout));
+        api = client::make_client(std::make_unique<sim::SimRunner>(*this, 170), options);
         ASSERT_TRUE(api->append(std::vector<std::string>(kRecords, "job")));
     }
     /// Consumes through the cursor "c" to the end of the log, and calls `action` after noting the record `at`.
@@ -71,6 +70,49 @@ TEST_F(PublicConsumer, FollowingConsumerSavesWhenCaughtUp) {
     ASSERT_TRUE(api->consume("c", handler, {.should_stop = should_stop}));
     EXPECT_EQ(seen, (std::vector{Lsn{kRecords}, Lsn{kRecords + 1}}));
     EXPECT_LT(kernel.now(), start + seconds(2));  // simulated time; two periodic saves would take longer
+}
+
+/// Makes the cluster lose its majority while a consumer processes the last record, so that the next save times out.
+struct ConsumerOutage : PublicConsumer {
+    std::vector<uint32_t> victims;
+    int warnings = 0;
+
+    Result<void> consume_into_outage(ConsumeOptions options) {
+        const auto handler = [&](const Record& record) {
+            seen.push_back(record.lsn);
+            if (record.lsn != Lsn{kRecords}) return;
+            // The leader accepts the save and then steps down, so the outcome of the save is unknown.
+            const uint32_t first = follower();
+            victims = {first, 6 - first - leader()};
+            for (const uint32_t id : victims) cluster.kill(id);
+        };
+        return api->consume("c", handler, options);
+    }
+    void end_outage() { cluster.start(victims[0]); }
+};
+
+TEST_F(ConsumerOutage, FollowingConsumerWaitsToSave) {
+    const auto on_warning = [&](const Error&) {
+        if (++warnings != 3) return;
+        end_outage();
+        run_for(seconds(5));
+        EXPECT_EQ(position(), kRecords + 1) << "the first attempt was supposed to take effect";
+        EXPECT_TRUE(api->append("late"));
+    };
+    ASSERT_TRUE(consume_into_outage({.should_stop = [&] { return seen.size() > kRecords; }, .on_warning = on_warning}));
+    EXPECT_EQ(seen.back(), Lsn{kRecords + 1});
+    EXPECT_EQ(position(), kRecords + 2);
+}
+
+TEST_F(ConsumerOutage, WaitingConsumerCanBeStopped) {
+    const Result<void> result = consume_into_outage(
+        {.should_stop = [&] { return warnings == 2; }, .on_warning = [&](const Error&) { ++warnings; }});
+    EXPECT_TRUE(result.error().message.starts_with("cannot advance cursor c to LSN 251")) << result.error().message;
+    EXPECT_EQ(warnings, 2);
+}
+
+TEST_F(ConsumerOutage, ConsumerThatDoesNotFollowFails) {
+    EXPECT_EQ(consume_into_outage({.follow = false}).error().code, Errc::unknown);
 }
 
 TEST_F(PublicConsumer, StopsIfCursorWasMoved) {
@@ -245,12 +287,12 @@ TEST_F(PublicConsumer, FollowingConsumerWaitsForItsTopic) {
 }
 
 TEST_F(PublicConsumer, FollowingTailIncludesEveryLaterAppend) {
-    client::Client other(std::make_unique<sim::SimRunner>(*this, 171),
-                         {.endpoints = {cluster.names().front() + ":7002"}});
+    Client other = client::make_client(std::make_unique<sim::SimRunner>(*this, 171),
+                                       {.endpoints = {cluster.names().front() + ":7002"}});
     for (const From from : {From::end(), From::last(0)}) {
         run_for(seconds(1));  // every member learns of the last commit
         Tail tail = api->tail(from, {.follow = true});
-        const Lsn lsn = other.append("x").first_lsn;
+        const Lsn lsn = other.append("x").first_lsn.value();
         run_for(seconds(1));
         EXPECT_EQ(tail.next(std::chrono::seconds(2)).value().value().lsn, lsn);
     }

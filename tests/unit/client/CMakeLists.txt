@@ -7,7 +7,6 @@ raftd_add_unit_tests(client
         named_producer_test.cpp
         producer_faults_test.cpp
         producer_test.cpp
-        public_client_test.cpp
         sequenced_appender_test.cpp
         tail_test.cpp
-    LINK raftd_client raftd_fake_cluster)
+    LINK raftd_client_admin raftd_fake_cluster)

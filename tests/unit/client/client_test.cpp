@@ -1,55 +1,221 @@
-// Tests the synchronous Client API against an in-memory cluster. All I/O happens inside the calls.
+// Tests Client and Tail against an in-memory cluster. All I/O happens inside the calls.
+// tests/simulated/cluster/consumer_test.cpp covers cursors, topics and retention.
 #include <gtest/gtest.h>
 #include <unistd.h>
 
+#include <sstream>
 #include <thread>
 
-#include "client/client.h"
+#include "client/admin.h"
+#include "client/client_impl.h"
 #include "tests/unit/client/fake_runner.h"
 
 namespace raftd::client {
 namespace {
 
+using namespace std::chrono_literals;
+using namespace std::string_literals;
+using namespace std::string_view_literals;
 using raftd::fakes::FakeCluster;
 using raftd::fakes::FakeMember;
 using raftd::fakes::FakeRunner;
 
+static_assert(std::ranges::input_range<Tail>);
+
 struct ClientApi : ::testing::Test {
+    using Strings = std::vector<std::string>;
     FakeCluster cluster{3};
-    SessionOptions options;
-    Client open() {
+    std::function<bool()> should_cancel;
+
+    Client open(ClientOptions options = {}) {
         options.endpoints = cluster.addresses();
-        return Client(std::make_unique<FakeRunner>(cluster), options);
+        SessionOptions session = make_session_options(options).value();
+        session.starts_at_random_endpoint = false;
+        session.should_cancel = [this] { return should_cancel && should_cancel(); };
+        return make_client(std::make_unique<FakeRunner>(cluster), session);
+    }
+    static Strings read_all(Tail tail) {
+        Strings records;
+        for (const Record& record : tail) records.emplace_back(record.data);
+        return records;
     }
 };
 
-TEST_F(ClientApi, AppendWaitsForItsOutcome) {
+TEST_F(ClientApi, ResolvesOnlyTheCallersOwnRecordsOfACombinedBatch) {
+    for (const auto& producer : {std::optional<std::string>(), std::optional<std::string>("job")}) {
+        Client client = open({.producer = producer});
+        const Lsn first = *client.append("a").first_lsn;
+        for (uint64_t id : {1, 2, 3}) cluster.member(id).responses_left = 0;
+        ASSERT_TRUE(client.submit({"b", "c"}) && client.submit("d"));
+        const std::vector<AppendResult> results = client.poll(60s);
+        for (uint64_t id : {1, 2, 3}) cluster.member(id).responses_left = UINT32_MAX;
+        ASSERT_EQ(results.size(), 2u);
+        ASSERT_EQ(results[1].outcome, Outcome::unknown);
+        EXPECT_EQ(results[1].id->sequence, results[0].id->sequence);
+        EXPECT_EQ(client.resolve(results[0]).value().first_lsn, first + 1);
+        EXPECT_EQ(client.resolve(results[1]).value().first_lsn, first + 3);
+    }
+}
+
+TEST_F(ClientApi, AppendsStringsBytesAndRanges) {
     cluster.set_leader(2);
     Client client = open();
-    AppendReceipt result = client.append("hello");
-    EXPECT_EQ(result.outcome, Outcome::committed);
-    EXPECT_EQ(result.first_lsn, Lsn{1});
-    std::vector<std::string_view> two{"a", "b"};
-    EXPECT_EQ(client.append(two).last_lsn(), Lsn{3});
-    EXPECT_EQ(client.append({"c", "d"}).last_lsn(), Lsn{5});  // not treated as an iterator range
-    EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"hello", "a", "b", "c", "d"}));
+    EXPECT_EQ(client.append("a").first_lsn, Lsn{1});
+    EXPECT_EQ(client.append({"b", "c"}).count, 2u);  // not treated as an iterator range
+    Batch reused("discarded");
+    reused.clear();
+    reused.add("d");
+    EXPECT_EQ(client.append(reused).first_lsn, Lsn{4});
+    EXPECT_TRUE(client.append(Strings{""}));
+    EXPECT_TRUE(client.append(std::vector{std::byte{'e'}, std::byte{0}}));
+    EXPECT_TRUE(client.append(std::array{"f"sv}));
+    const AppendResult empty = client.append(Strings{});
+    EXPECT_EQ(empty.error.value().code, Errc::bad_input);
+    EXPECT_FALSE(empty.first_lsn);
+    EXPECT_EQ(cluster.log().records(), (Strings{"a", "b", "c", "d", "", "e\0"s, "f"}));
+}
+
+TEST_F(ClientApi, AppendsAndPrintsRecordsOfATail) {
+    cluster.log().add_text({"a", "b"});
+    Client client = open();
+    std::ostringstream out;
+    for (const auto& record : client.tail()) {
+        EXPECT_TRUE(client.append(record));
+        out << record.lsn << record.data;
+    }
+    EXPECT_EQ(out.str(), "1a2b");
+    EXPECT_EQ(cluster.log().records(), (Strings{"a", "b", "a", "b"}));
+}
+
+TEST_F(ClientApi, FailedConditionReportsNextLsn) {
+    Client client = open();
+    EXPECT_TRUE(client.append("a", {.expected_lsn = Lsn{1}}));
+    for (const Lsn wrong : {Lsn{0}, Lsn{1}}) {
+        const AppendResult result = client.append("b", {.expected_lsn = wrong});
+        EXPECT_EQ(result.error.value().reason, Reason::condition_failed);
+        EXPECT_EQ(result.next_lsn, Lsn{2});
+    }
+    EXPECT_EQ(cluster.log().records(), Strings{"a"});
+}
+
+TEST_F(ClientApi, FencedProducerReportsReason) {
+    Client client = open({.producer = "job"});
+    ASSERT_TRUE(client.append("a"));
+    cluster.log().open_producer("job", 0);
+    EXPECT_EQ(client.append("b").error.value().reason, Reason::fenced);
+}
+
+TEST_F(ClientApi, ExpiredProducerReportsReason) {
+    Client client = open({.producer = "job"});
+    ASSERT_TRUE(client.append("a"));
+    cluster.log().producers.clear();
+    EXPECT_EQ(client.append("b").error.value().reason, Reason::producer_expired);
+}
+
+TEST_F(ClientApi, ReusedSequenceReportsReason) {
+    Client client = open();
+    ASSERT_TRUE(client.append("a"));
+    cluster.member(1).scripted_codes = {proto::AppendCode::sequence_reused};
+    EXPECT_EQ(client.append("b").error.value().reason, Reason::sequence_reused);
+}
+
+TEST_F(ClientApi, SubmitReturnsNoTicketIfWindowIsFull) {
+    Client client = open({.window_batches = 100});
+    std::vector<Ticket> submitted, reported;
+    for (int i = 0; i < 100; ++i) submitted.push_back(client.submit("a").value());
+    EXPECT_FALSE(client.submit("b"));
+    for (int i = 0; i < 100 && client.pending_appends() > 0; ++i)
+        for (const AppendResult& result : client.poll(1s)) reported.push_back(result.ticket);
+    EXPECT_EQ(reported, submitted);
+    EXPECT_EQ(cluster.log().records(), Strings(100, "a"));
+}
+
+TEST_F(ClientApi, ResolvesUnknownOutcome) {
+    Client client = open();
+    const AppendResult committed = client.append("a");
+    EXPECT_EQ(client.resolve(committed).error().code, Errc::bad_input);
+    cluster.member(1).holds_responses = true;
+    ASSERT_TRUE(client.submit("b"));
+    ASSERT_TRUE(client.poll(5ms).empty());
+    for (uint64_t id : {1u, 2u, 3u}) cluster.disconnect(id);
+    const AppendResult lost = client.poll(10min).at(0);
+    ASSERT_EQ(lost.outcome, Outcome::unknown);
+    for (uint64_t id : {1u, 2u, 3u}) cluster.member(id).reachability = fakes::FakeMember::Reachability::up;
+    const Resolution resolution = client.resolve(lost).value();
+    EXPECT_EQ(resolution.status, ResolutionStatus::committed);
+    EXPECT_EQ(resolution.first_lsn, Lsn{2});
+}
+
+TEST_F(ClientApi, TailStartsAtEachKindOfPosition) {
+    for (const char* record : {"a", "b", "c"}) cluster.log().add_text({record});
+    Client client = open();
+    EXPECT_EQ(read_all(client.tail(From::first(), {.to = Lsn{2}})), (Strings{"a", "b"}));
+    EXPECT_EQ(read_all(client.tail(From::lsn(2))), (Strings{"b", "c"}));
+    EXPECT_EQ(read_all(client.tail(From::last(1))), Strings{"c"});
+    EXPECT_EQ(read_all(client.tail(From::end())), Strings{});
+    EXPECT_EQ(read_all(client.tail(From::lsn(4))), Strings{});
+    EXPECT_EQ(client.tail(From::lsn(5)).next().error().reason, Reason::beyond_end);
+    const Timestamp second = client.tail(From::lsn(2)).begin()->time;
+    EXPECT_EQ(read_all(client.tail(From::time(second))), (Strings{"b", "c"}));
+}
+
+TEST_F(ClientApi, TailOutlivesClient) {
+    const Strings records(200, "a");
+    cluster.log().add_text(records);
+    Tail tail = open().tail();
+    EXPECT_EQ(read_all(std::move(tail)), records);
+}
+
+TEST_F(ClientApi, TailErrorIsNotAnEnd) {
+    for (uint64_t id : {1u, 2u, 3u}) {
+        cluster.member(id).tail_code = proto::TailCode::trimmed;
+        cluster.member(id).tail_lsn = 7;
+    }
+    Client client = open();
+    Tail tail = client.tail(From::lsn(1));
+    ASSERT_TRUE(client.append("the failure arrives during this call"));
+    EXPECT_FALSE(tail.has_ended());
+    EXPECT_EQ(tail.next().error().reason, Reason::trimmed);
+    EXPECT_TRUE(tail.has_ended());
+    EXPECT_THROW(read_all(std::move(tail)), Exception);
+}
+
+TEST_F(ClientApi, InvalidArgumentsAreRejected) {
+    Client client = open();
+    const auto is_rejected = [](const auto& result) { return !result && result.error().code == Errc::bad_input; };
+    EXPECT_TRUE(is_rejected(make_session_options({.timeout = 0s})));
+    EXPECT_TRUE(is_rejected(make_session_options({.tls_dir = ""})));
+    EXPECT_TRUE(is_rejected(make_session_options({.producer = ""})));
+    EXPECT_TRUE(is_rejected(client.tail(From::lsn(0)).next()));
+    EXPECT_TRUE(is_rejected(client.tail(From::first(), {.to = Lsn{0}}).next()));
+    EXPECT_TRUE(is_rejected(client.tail(From::first(), {.follow = true, .max_staleness = 1s}).next()));
+    EXPECT_TRUE(is_rejected(client.tail({.topic_id = 1}).next()));
+    EXPECT_TRUE(is_rejected(client.consume("", [](const Record&) {})));
+    EXPECT_TRUE(is_rejected(client.consume("c", nullptr)));
+    EXPECT_TRUE(is_rejected(client.set_cursor("c", Lsn{1}, {.hold_bytes_max = 1})));
+    EXPECT_TRUE(is_rejected(client.set_cursor("c", Lsn{1}, {.expected_lsn = Lsn{1}, .must_not_exist = true})));
+    EXPECT_TRUE(is_rejected(client.advance_cursor("c", Lsn{1}, Lsn{0})));
+    EXPECT_TRUE(is_rejected(client.set_retention({.records = 0})));
+    EXPECT_TRUE(is_rejected(client.put_checkpoint(Lsn{1}, 1, {}, nullptr)));
+    EXPECT_EQ(cluster.member(1).hellos, 0u);
 }
 
 // A death test forks, so each statement opens its own client.
 TEST_F(ClientApi, OverlappingCallsAbort) {
     const auto call_from_a_callback = [&] {
         Client client = open();
-        return client.resolve("1", 1, [&] { return client.submit("nested") != 0; }).has_value();
+        should_cancel = [&] { return client.submit("nested").has_value(); };
+        return client.retention().has_value();
     };
     EXPECT_DEATH(call_from_a_callback(), "another call is in progress");
     const auto call_from_two_threads = [&] {
         Client client = open();
-        Tail tail = client.tail({});
-        const auto use_tail = [&] {
-            std::thread([&] { tail.has_ended(); }).join();
+        Tail tail = client.tail();
+        should_cancel = [&] {
+            std::thread([&] { static_cast<void>(tail.has_ended()); }).join();
             return true;
         };
-        return client.resolve("1", 1, use_tail).has_value();
+        return client.retention().has_value();
     };
     EXPECT_DEATH(call_from_two_threads(), "another call is in progress");
 }
@@ -57,7 +223,7 @@ TEST_F(ClientApi, OverlappingCallsAbort) {
 TEST_F(ClientApi, AForkedChildMayOnlyDestroyAnInheritedClient) {
     Client client = open();
     ASSERT_EQ(client.append("parent").outcome, Outcome::committed);
-    EXPECT_DEATH(client.append("child"), "used after fork");
+    EXPECT_DEATH(static_cast<void>(client.append("child")), "used after fork");
     const auto replace_client = [&] {
         client = open();
         const bool is_committed = client.append("child").outcome == Outcome::committed;
@@ -73,33 +239,29 @@ TEST_F(ClientApi, DuplicateOnFirstAttemptIsRefused) {
     EXPECT_EQ(client.append("next").outcome, Outcome::committed);
 }
 
-// submit() must not return 0, which means that the window is full: the caller would retry forever.
+// submit() must return a ticket. Otherwise the caller would take the window for full and retry forever.
 TEST_F(ClientApi, EmptyBatchIsRefusedInSubmissionOrder) {
     Client client = open();
-    const std::span<const std::string_view> no_records;
-    EXPECT_EQ(client.append(no_records).outcome, Outcome::refused);
-    const uint64_t before = client.submit("one"), empty = client.submit(no_records), after = client.submit("two");
-    EXPECT_NE(empty, 0u);
-    AppendReceipt results[8];
-    size_t count = 0;
-    while (count < 3 && client.pending_appends() > 0)
-        count += client.poll(std::span(results).subspan(count), seconds(1));
-    ASSERT_EQ(count, 3u);
+    EXPECT_EQ(client.append(Batch()).outcome, Outcome::refused);
+    const auto before = client.submit("one"), empty = client.submit(Batch()), after = client.submit("two");
+    std::vector<AppendResult> results;
+    while (client.pending_appends() > 0) std::ranges::copy(client.poll(1s), std::back_inserter(results));
+    ASSERT_EQ(results.size(), 3u);
     EXPECT_EQ(results[0].ticket, before);
     EXPECT_EQ(results[1].ticket, empty);
     EXPECT_EQ(results[1].outcome, Outcome::refused);
     EXPECT_EQ(results[1].error->code, Errc::bad_input);
     EXPECT_EQ(results[2].ticket, after);
-    EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"one", "two"}));
+    EXPECT_EQ(cluster.log().records(), (Strings{"one", "two"}));
 }
 
 TEST_F(ClientApi, SubmitResultsStayInOrderAcrossAppend) {
     Client client = open();
-    uint64_t first = client.submit("one"), second = client.submit("two");
+    const auto first = client.submit("one"), second = client.submit("two");
     EXPECT_EQ(client.append("three").first_lsn, Lsn{3});
     EXPECT_EQ(client.pending_appends(), 2u);
-    AppendReceipt results[8];
-    ASSERT_EQ(client.poll(results, seconds(1)), 2u);
+    const std::vector<AppendResult> results = client.poll(1s);
+    ASSERT_EQ(results.size(), 2u);
     EXPECT_EQ(results[0].ticket, first);
     EXPECT_EQ(results[1].ticket, second);
     EXPECT_EQ(client.pending_appends(), 0u);
@@ -108,20 +270,18 @@ TEST_F(ClientApi, SubmitResultsStayInOrderAcrossAppend) {
 TEST_F(ClientApi, PollHonorsTimeout) {
     cluster.member(1).mute = true;
     Client client = open();
-    client.submit("x");
+    ASSERT_TRUE(client.submit("x"));
     Instant before = cluster.now();
-    AppendReceipt results[1];
-    EXPECT_EQ(client.poll(results, milliseconds(50)), 0u);
+    EXPECT_TRUE(client.poll(50ms).empty());
     EXPECT_EQ(cluster.now() - before, milliseconds(50));
-    EXPECT_EQ(client.poll(results, Duration{}), 0u);
+    EXPECT_TRUE(client.poll(0ms).empty());
 }
 
 TEST_F(ClientApi, AppendWaitsWhenWindowIsFull) {
-    options.window_batches = 2;
-    Client client = open();
-    EXPECT_NE(client.submit("one"), 0u);
-    EXPECT_NE(client.submit("two"), 0u);
-    EXPECT_EQ(client.submit("refused"), 0u);
+    Client client = open({.window_batches = 2});
+    EXPECT_TRUE(client.submit("one"));
+    EXPECT_TRUE(client.submit("two"));
+    EXPECT_FALSE(client.submit("refused"));
     const Instant before = cluster.now();
     EXPECT_EQ(client.append("three").first_lsn, Lsn{3});
     EXPECT_LT(cluster.now() - before, milliseconds(500)) << "append() kept waiting after the window had space";
@@ -129,123 +289,108 @@ TEST_F(ClientApi, AppendWaitsWhenWindowIsFull) {
 
 TEST_F(ClientApi, TailReadsAndFollows) {
     Client client = open();
-    for (const char* text : {"a", "b", "c"}) client.append(text);
-    Tail tail = client.tail({.from = StartPosition::lsn, .value = 2, .follow = true});
-    StreamRecord records[8];
-    std::vector<std::string> texts;
-    auto read = [&](size_t target_count) {
-        while (texts.size() < target_count) {
-            size_t count = tail.next(records, seconds(1));
-            if (count == 0) return false;
-            for (size_t i = 0; i < count; ++i) texts.emplace_back(as_text(records[i].data));
-        }
-        return true;
-    };
-    ASSERT_TRUE(read(2));
-    EXPECT_EQ(tail.next(records, milliseconds(10)), 0u);
+    for (const char* text : {"a", "b", "c"}) ASSERT_TRUE(client.append(text));
+    Tail tail = client.tail(From::lsn(2), {.follow = true});
+    for (const char* text : {"b", "c"}) EXPECT_EQ(tail.next(1s).value().value().data, text);
+    EXPECT_FALSE(tail.next(10ms).value());
+    EXPECT_FALSE(tail.has_ended()) << "a timeout is not an end";
     EXPECT_TRUE(tail.is_caught_up());
-    client.append("d");
-    ASSERT_TRUE(read(3));
-    EXPECT_EQ(texts, (std::vector<std::string>{"b", "c", "d"}));
+    ASSERT_TRUE(client.append("d"));
+    EXPECT_EQ(tail.next(1s).value().value().data, "d");
     EXPECT_FALSE(tail.has_ended());
 }
 
 // A caller that polls late must get the response that arrived in the meantime instead of a timeout.
 TEST_F(ClientApi, LongPauseBetweenCallsDoesNotTimeOut) {
     Client client = open();
-    ASSERT_EQ(client.append("one").outcome, Outcome::committed);
-    client.submit("two");
-    AppendReceipt results[4];
-    ASSERT_EQ(client.poll(results, microseconds(150)), 0u);  // the response is in flight
+    ASSERT_TRUE(client.append("one"));
+    ASSERT_TRUE(client.submit("two"));
+    ASSERT_TRUE(Admin(client).poll_receipts(microseconds(150)).empty());  // the response is in flight
     cluster.advance_clock(seconds(30));
-    ASSERT_EQ(client.poll(results, Duration{}), 1u);
-    EXPECT_EQ(results[0].outcome, Outcome::committed);
+    EXPECT_TRUE(client.poll(0ms).at(0));
 }
 
 // A consumer's handler may take longer than the time after which a silent member is abandoned.
 TEST_F(ClientApi, SlowReaderKeepsItsConnection) {
     Client client = open();
-    client.append("a");
+    ASSERT_TRUE(client.append("a"));
     Tail tail = client.tail({.follow = true});
-    StreamRecord record;
-    ASSERT_EQ(tail.next({&record, 1}, seconds(1)), 1u);
+    ASSERT_TRUE(tail.next(1s).value());
     cluster.advance_clock(seconds(30));
-    EXPECT_EQ(tail.next({&record, 1}, seconds(1)), 0u);
+    EXPECT_FALSE(tail.next(1s).value());
     EXPECT_EQ(cluster.member(1).tails, 1u);
     EXPECT_EQ(cluster.member(2).hellos + cluster.member(3).hellos, 0u);
 }
 
 TEST_F(ClientApi, ConnectReportsMembersAndLimits) {
     cluster.member(1).reachability = FakeMember::Reachability::refuses;
-    Client client = open();
-    ASSERT_TRUE(client.connect(seconds(5)));
-    ClusterInfo view = client.cluster();
+    Admin admin(open());
+    ASSERT_TRUE(admin.connect(seconds(5)));
+    ClusterInfo view = admin.cluster();
     EXPECT_EQ(view.members.size(), 3u);
     EXPECT_EQ(view.members[0].last_attempt, "connection refused");
     EXPECT_EQ(view.limits.record_bytes_max, 1u << 20);
-    options.cluster = ClusterId{5, 5};
-    Client foreign_client = open();
-    auto refused = foreign_client.connect(seconds(5));
+    auto refused = Admin(open({.cluster = ClusterId{5, 5}})).connect(seconds(5));
     ASSERT_FALSE(refused);
     EXPECT_EQ(refused.error().code, Errc::unreachable);  // n1 might still belong to that cluster
 }
 
 // resolve() must never report an uncommitted batch as committed, because the program would lose that batch.
 struct ClientResolve : ClientApi {
-    using Status = Resolution::Status;
-    ClientResolve() { options.producer = "orders"; }
+    using Status = ResolutionStatus;
+    Client open_named() { return open({.producer = "orders"}); }
 
-    AppendReceipt append_with_unknown_outcome(Client& client, bool is_committed) {
+    AppendResult append_with_unknown_outcome(Client& client, bool is_committed) {
         EXPECT_EQ(client.append("first").outcome, Outcome::committed);
         cluster.member(1).commits_unknown = is_committed;
         cluster.member(1).scripted_codes = {proto::AppendCode::unknown};
-        std::array<AppendReceipt, 1> results;
-        client.submit("tick");
-        while (!cluster.member(1).scripted_codes.empty()) client.poll(results, microseconds(10));
+        EXPECT_TRUE(client.submit("tick"));
+        while (!cluster.member(1).scripted_codes.empty()) Admin(client).poll_receipts(microseconds(10));
         for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
-        EXPECT_EQ(client.poll(results, seconds(600)), 1u);
+        const std::vector<AppendResult> results = client.poll(600s);
+        EXPECT_EQ(results.size(), 1u);
         for (uint64_t id : {1, 2, 3}) cluster.member(id).reachability = fakes::FakeMember::Reachability::up;
-        return results[0];
+        return results.at(0);
     }
     void forget_responses() { cluster.log().producers.begin()->second.batches.clear(); }
 };
 
 TEST_F(ClientResolve, NextBatchIsNotMistakenForLostBatch) {
-    Client client = open();
-    const AppendReceipt lost = append_with_unknown_outcome(client, false);
+    Client client = open_named();
+    const AppendResult lost = append_with_unknown_outcome(client, false);
     EXPECT_EQ(client.resolve(lost).value().status, Status::pending);
-    ASSERT_TRUE(client.open_producer(seconds(10)));
+    ASSERT_TRUE(client.open_producer());
     EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
-    const AppendReceipt next = client.append("tick");
-    EXPECT_EQ(next.sequence, lost.sequence);
+    const AppendResult next = client.append("tick");
+    EXPECT_EQ(next.id.value().sequence, lost.id.value().sequence);
     EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
     EXPECT_EQ(client.resolve(next).error().code, Errc::bad_input);
 }
 
 // The lost batch is remembered under its first ticket only. The next batch has the same number and the same bytes.
 TEST_F(ClientResolve, EveryAppendOfALostCombinedBatchIsAborted) {
-    Client client = open();
-    client.submit("tick");
+    Client client = open_named();
+    EXPECT_TRUE(client.submit("tick"));
     ASSERT_EQ(client.append("tock").outcome, Outcome::committed);
-    std::array<AppendReceipt, 2> lost;
-    ASSERT_EQ(client.poll(lost, Duration{}), 1u);
+    ASSERT_EQ(client.poll(0s).size(), 1u);
     cluster.member(1).scripted_codes = {proto::AppendCode::unknown};
-    client.submit("tick");
-    client.submit("tock");
-    while (!cluster.member(1).scripted_codes.empty()) client.poll(lost, microseconds(10));
+    EXPECT_TRUE(client.submit("tick"));
+    EXPECT_TRUE(client.submit("tock"));
+    while (!cluster.member(1).scripted_codes.empty()) Admin(client).poll_receipts(microseconds(10));
     for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
-    ASSERT_EQ(client.poll(lost, seconds(600)), 2u);
-    ASSERT_EQ(lost[1].offset, 1u);
+    const std::vector<AppendResult> lost = client.poll(600s);
+    ASSERT_EQ(lost.size(), 2u);
+    ASSERT_EQ(lost[1].id.value().offset, 1u);
     for (uint64_t id : {1, 2, 3}) cluster.member(id).reachability = FakeMember::Reachability::up;
-    client.submit("tick");
-    ASSERT_EQ(client.append("tock").sequence, lost[1].sequence);
-    for (const AppendReceipt& result : lost) EXPECT_EQ(client.resolve(result).value().status, Status::aborted);
+    EXPECT_TRUE(client.submit("tick"));
+    ASSERT_EQ(client.append("tock").id.value().sequence, lost[1].id.value().sequence);
+    for (const AppendResult& result : lost) EXPECT_EQ(client.resolve(result).value().status, Status::aborted);
 }
 
 TEST_F(ClientResolve, BatchOfAnotherProcessIsNotMistakenForLostBatch) {
-    Client client = open();
-    const AppendReceipt lost = append_with_unknown_outcome(client, false);
-    EXPECT_EQ(open().append("tock").sequence, lost.sequence);
+    Client client = open_named();
+    const AppendResult lost = append_with_unknown_outcome(client, false);
+    EXPECT_EQ(open_named().append("tock").id.value().sequence, lost.id.value().sequence);
     EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
     forget_responses();
     EXPECT_EQ(client.resolve(lost).value().status, Status::forgotten);
@@ -255,8 +400,8 @@ TEST_F(ClientResolve, BatchOfAnotherProcessIsNotMistakenForLostBatch) {
 }
 
 TEST_F(ClientResolve, FindsCommittedBatch) {
-    Client client = open();
-    const AppendReceipt committed = append_with_unknown_outcome(client, true);
+    Client client = open_named();
+    const AppendResult committed = append_with_unknown_outcome(client, true);
     EXPECT_EQ(client.resolve(committed).value().first_lsn, Lsn{2});
     EXPECT_EQ(client.append("tick").first_lsn, Lsn{3});
     forget_responses();
@@ -264,7 +409,6 @@ TEST_F(ClientResolve, FindsCommittedBatch) {
 }
 
 TEST_F(ClientResolve, UnnamedProducerResolvesImmediately) {
-    options.producer.clear();
     Client client = open();
     EXPECT_EQ(client.resolve(append_with_unknown_outcome(client, false)).value().status, Status::aborted);
 }

@@ -1,8 +1,8 @@
 // Tests control requests to the leader, to one member and to all members of an in-memory cluster.
 #include <gtest/gtest.h>
 
+#include "client/admin.h"
 #include "client/backup_fetcher.h"
-#include "client/client.h"
 #include "client/leader_call.h"
 #include "client/member_call.h"
 #include "tests/unit/client/fake_runner.h"
@@ -25,7 +25,7 @@ struct ClientControlRequest : ::testing::Test {
     }
     static Client open(FakeCluster& target, SessionOptions options) {
         options.endpoints = target.addresses();
-        return {std::make_unique<FakeRunner>(target), options};
+        return make_client(std::make_unique<FakeRunner>(target), options);
     }
 };
 
@@ -36,7 +36,7 @@ TEST_F(ClientControlRequest, CallEachReturnsResponseOrFailurePerMember) {
     cluster.member(5).cluster = ClusterId{1, 1};
     options.cluster = cluster.member(1).cluster;
     const Instant started_at = cluster.now();
-    const std::vector<Reply> replies = open(cluster, options).call_each(status);
+    const std::vector<Reply> replies = Admin(open(cluster, options)).call_each(status);
     // The members are queried in parallel, so the total time is a single timeout.
     EXPECT_EQ(cluster.now() - started_at, options.timeout);
     ASSERT_EQ(replies.size(), 5u);
@@ -60,15 +60,15 @@ TEST_F(ClientControlRequest, CallEachReturnsResponseOrFailurePerMember) {
 // Without a configured cluster ID, no member is rejected, and each member reports its own cluster.
 TEST_F(ClientControlRequest, CallEachAcceptsAnyClusterWithoutClusterId) {
     cluster.member(2).cluster = ClusterId{1, 1};
-    const std::vector<Reply> replies = open(cluster, options).call_each(status);
+    const std::vector<Reply> replies = Admin(open(cluster, options)).call_each(status);
     EXPECT_TRUE(replies[0].response && replies[1].response);
 }
 
 TEST_F(ClientControlRequest, InterruptTakesEffectWithin100Ms) {
     cluster.member(3).mute = true;
     const Instant stop = cluster.now() + milliseconds(350);
-    auto interrupted = [&] { return cluster.now() >= stop; };
-    const std::vector<Reply> replies = open(cluster, options).call_each(status, interrupted);
+    options.should_cancel = [&] { return cluster.now() >= stop; };
+    const std::vector<Reply> replies = Admin(open(cluster, options)).call_each(status);
     EXPECT_LE(cluster.now() - stop, milliseconds(100));
     EXPECT_TRUE(replies[1].response);
     EXPECT_TRUE(replies[2].timed_out);
@@ -83,7 +83,7 @@ TEST_F(ClientControlRequest, CallEachLimitsConcurrentConnections) {
         for (uint64_t id = 1; id <= 150; ++id) open_now += large.connections(id);
         max_connections = std::max(max_connections, open_now);
     };
-    const std::vector<Reply> replies = open(large, options).call_each(status);
+    const std::vector<Reply> replies = Admin(open(large, options)).call_each(status);
     ASSERT_EQ(replies.size(), 150u);
     for (size_t i = 0; i < replies.size(); ++i) EXPECT_EQ(replies[i].member, NodeId{i + 1}) << replies[i].failure;
     EXPECT_GT(max_connections, 10u);
@@ -91,7 +91,7 @@ TEST_F(ClientControlRequest, CallEachLimitsConcurrentConnections) {
 }
 
 TEST_F(ClientControlRequest, PipelinedResponsesArriveInOrder) {
-    Client client = open(cluster, options);
+    Admin client(open(cluster, options));
     MemberCall& call = client.open_call(cluster.addresses()[1]);
     for (const pb::Request* request : {&status, &list, &status}) call.send(*request);
     EXPECT_TRUE(client.wait(call).response->has_status());
@@ -109,12 +109,12 @@ TEST_F(ClientControlRequest, PipelinedResponsesArriveInOrder) {
 TEST_F(ClientControlRequest, CallLeaderAcceptsOnlyLeadersMemberList) {
     cluster.member(1).leader = 0;
     for (uint64_t id = 2; id <= 5; ++id) cluster.member(id).leader = 4;
-    auto response = open(cluster, options).call_leader(list);
+    auto response = Admin(open(cluster, options)).call_leader(list);
     ASSERT_TRUE(response) << response.error().message;
     EXPECT_EQ(response->member_list().next_id(), 4u);
     cluster.set_leader(0);
     const Instant started_at = cluster.now();
-    EXPECT_EQ(open(cluster, options).call_leader(list).error().code, Errc::unavailable);
+    EXPECT_EQ(Admin(open(cluster, options)).call_leader(list).error().code, Errc::unavailable);
     EXPECT_EQ(cluster.now() - started_at, options.timeout);
 }
 
@@ -160,17 +160,16 @@ TEST_F(ClientLostChange, IsUnknownIfNoLaterAttemptSucceeds) {
 
     attempts = 0;
     responses[0].mutable_topics()->add_topics()->set_name("t");
-    const std::string names[] = {"t"};
-    EXPECT_EQ(open(cluster, options).delete_topics(names).error().code, Errc::unknown);
+    EXPECT_EQ(open(cluster, options).delete_topics({"t"}).error().code, Errc::unknown);
 }
 
 // Without the totals, reporting a batch as aborted could make the application append it twice.
 TEST(ClientResolveSequence, EvictedProducerIsResolvedOnlyFromItsTotals) {
     LeaderResponse response;
-    EXPECT_EQ(resolve_sequence(response, 4).status, Resolution::Status::forgotten);
+    EXPECT_EQ(resolve_sequence(response, 4).status, ResolutionStatus::forgotten);
     response.producer.last_sequence = response.producer.records = 3;
-    EXPECT_EQ(resolve_sequence(response, 3).status, Resolution::Status::committed);
-    EXPECT_EQ(resolve_sequence(response, 4).status, Resolution::Status::aborted);
+    EXPECT_EQ(resolve_sequence(response, 3).status, ResolutionStatus::committed);
+    EXPECT_EQ(resolve_sequence(response, 4).status, ResolutionStatus::aborted);
 }
 
 // An incomplete backup must not be reported as saved.

@@ -1,0 +1,171 @@
+#include "client/admin.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "client/client_impl.h"
+#include "proto/control.pb.h"
+#include "proto/serialize.h"
+
+namespace raftd::client {
+namespace {
+
+constexpr size_t kConcurrentCallsMax = 64;  // connections
+
+}  // namespace
+
+Admin::Admin(const Client& client) : impl_(Internals::of(client)) {}
+
+Instant Admin::now() const { return impl_->now(); }
+
+Result<void> Admin::connect(Duration wait) { return impl_->connect(wait); }
+
+bool Admin::connect_leader(Duration wait) {
+    const auto scope = impl_->use_check.enter();
+    impl_->session.require_connection(true, true);
+    const ConnectionPool& pool = impl_->session.pool();
+    auto is_leader_ready = [&pool] {
+        return std::ranges::any_of(pool.links(), [&pool](const ConnectionPool::Link& link) {
+            return link.id == pool.leader() && link.state == ConnectionPool::State::ready;
+        });
+    };
+    impl_->pump_until(wait, [&] { return is_leader_ready() || pool.leader() == NodeId{}; });
+    impl_->session.require_connection(false);
+    return is_leader_ready();
+}
+
+bool Admin::has_fatal_error() const {
+    const auto scope = impl_->use_check.enter();
+    return impl_->session.pool().fatal_error().has_value();
+}
+
+ClusterInfo Admin::cluster() const {
+    const auto scope = impl_->use_check.enter();
+    const ConnectionPool& pool = impl_->session.pool();
+    ClusterInfo info;
+    info.id = pool.cluster();
+    info.name = pool.cluster_name();
+    info.leader = pool.leader();
+    info.limits = pool.limits();
+    for (const ConnectionPool::Link& link : pool.links())
+        info.members.push_back(
+            {link.id, link.name, link.address, link.state == ConnectionPool::State::ready, link.last_attempt});
+    return info;
+}
+
+Result<pb::Response> Admin::call_leader(const pb::Request& request) {
+    TRY(response, impl_->call_leader(proto::serialize(request), true));
+    return *response.message;
+}
+
+std::vector<Reply> Admin::call_each(const pb::Request& request) {
+    const auto scope = impl_->use_check.enter();
+    struct PendingCall {
+        MemberCall* call;
+        Reply* reply;
+        Instant deadline;
+    };
+    Session& session = impl_->session;
+    const SessionOptions& options = session.options();
+    std::vector<Reply> replies(options.endpoints.size());
+    std::vector<PendingCall> pending;
+    for (size_t next = 0; next < replies.size() || !pending.empty();) {
+        for (; next < replies.size() && pending.size() < kConcurrentCallsMax; ++next) {
+            pending.push_back(
+                {&session.open_member_call(options.endpoints[next]), &replies[next], now() + options.timeout});
+            pending.back().call->send(request);
+        }
+        const bool is_canceled = impl_->is_canceled();
+        const Duration remaining = is_canceled ? Duration{} : pending.front().deadline - now();
+        impl_->pump_until(std::min(remaining, kCancelPollInterval), [&] {
+            return std::ranges::any_of(pending, [](const PendingCall& entry) { return entry.call->has_reply(); });
+        });
+        std::erase_if(pending, [&](const PendingCall& entry) {
+            if (!is_canceled && !entry.call->has_reply() && now() < entry.deadline) return false;
+            *entry.reply = entry.call->take_reply();
+            session.close(*entry.call);
+            return true;
+        });
+    }
+    return replies;
+}
+
+MemberCall& Admin::open_call(const std::string& endpoint) {
+    const auto scope = impl_->use_check.enter();
+    return impl_->session.open_member_call(endpoint);
+}
+
+Reply Admin::wait(MemberCall& call) {
+    const auto scope = impl_->use_check.enter();
+    impl_->pump_until_canceled(impl_->timeout(), [&] { return call.has_reply(); });
+    return call.take_reply();
+}
+
+std::span<const AppendReceipt> Admin::last_receipts() const { return impl_->reported_appends; }
+
+std::span<const AppendReceipt> Admin::poll_receipts(Duration wait) {
+    impl_->poll(wait);
+    return last_receipts();
+}
+
+UnresolvedAppends Admin::unresolved() const {
+    const auto scope = impl_->use_check.enter();
+    return impl_->session.appender().unresolved();
+}
+
+void Admin::cancel_unsent() {
+    const auto scope = impl_->use_check.enter();
+    impl_->session.cancel_unsent(error(Errc::unavailable, "the request was canceled before it was sent"));
+}
+
+Result<std::vector<BatchInfo>> Admin::last_batches() {
+    const ProducerInfo info = [&] {
+        const auto scope = impl_->use_check.enter();
+        return impl_->session.appender().producer().info();
+    }();
+    TRY(response,
+        impl_->call_leader(query_producer_request({}, info.id, info.last_sequence, proto::kProducerInFlightMax)));
+    std::vector<BatchInfo> batches;
+    if (response.batch) batches.push_back(*response.batch);
+    batches.insert(batches.end(), response.earlier_batches.begin(), response.earlier_batches.end());
+    return batches;
+}
+
+Result<SequenceStatus> Admin::resolve(std::string_view producer, uint64_t sequence) {
+    return impl_->resolve_by_sequence(producer, sequence);
+}
+
+void Admin::omit_topic_names() { impl_->with_topic_names = false; }
+
+const StreamRecord& Admin::last_record(const Tail& tail) {
+    const auto& state = Internals::of(tail);
+    CHECK(state.position > 0);
+    return state.buffer[state.position - 1];
+}
+
+TailEnding Admin::ending(const Tail& tail) {
+    CHECK(tail.has_ended());
+    const auto& state = Internals::of(tail);
+    if (state.stream == nullptr) return {state.failure};
+    return {state.stream->failure(), raw(state.stream->nearest_lsn())};
+}
+
+Result<TrimEstimate> Admin::estimate_trim(Lsn before, uint64_t keep_bytes) {
+    pb::Request request;
+    request.mutable_retention()->set_before(raw(before));
+    request.mutable_retention()->set_keep_bytes(keep_bytes);
+    TRY(state, impl_->call_retention(request));
+    return TrimEstimate{decode_retention(*state), state->below_bytes(), Lsn{state->keep_lsn()}, state->time_ms()};
+}
+
+Result<RetentionInfo> Admin::change_retention(const RetentionChange& change) {
+    pb::Request request;
+    pb::RetentionChange& update = *request.mutable_change_retention();
+    if (change.bytes) update.set_bytes(*change.bytes);
+    if (change.age_ms) update.set_age_ms(*change.age_ms);
+    if (change.records) update.set_records(*change.records);
+    TRY(state, impl_->call_retention(request));
+    return decode_retention(*state);
+}
+
+}  // namespace raftd::client

@@ -1,0 +1,153 @@
+// What only an operator's tool needs from a Client: raw control requests, the state of its connections, and the details
+// of appends and reads that raftctl prints. Everything that an application can do is in include/raftd/client.h.
+//
+// This interface is neither installed nor part of libraftd. The thread rules of Client apply, and a call that waits for
+// a response ends early once SessionOptions::should_cancel returns true.
+#pragma once
+
+#include <memory>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "client/types.h"
+#include "raftd/client.h"
+
+namespace raftd::pb {
+class Response;
+class Request;
+}  // namespace raftd::pb
+
+namespace raftd::proto {
+struct Reply;
+}
+
+namespace raftd::client {
+
+class MemberCall;
+using proto::Reply;
+
+/// What the client has learned about the cluster from its handshakes with members.
+struct ClusterInfo {
+    struct Member {
+        NodeId id{};
+        std::string name, address;
+        bool connected = false;
+        std::string last_attempt;  // result of the last connection attempt, as text
+    };
+    std::optional<ClusterId> id;  // empty if neither configured nor learned yet
+    std::string name;
+    NodeId leader{};  // 0 if unknown
+    Limits limits;
+    std::vector<Member> members;
+};
+
+/// An update to the RetentionPolicy. A limit that is not set keeps its current value, and 0 removes a limit.
+struct RetentionChange {
+    std::optional<uint64_t> bytes{}, age_ms{}, records{};
+};
+
+/// The result of Admin::estimate_trim().
+struct TrimEstimate {
+    RetentionInfo log;
+    uint64_t trimmable_bytes = 0;  // approximate size of the records below the requested `before`
+    Lsn keep_from{};               // approximate start of the newest `keep_bytes` of the log
+    uint64_t time_ms = 0;          // the log's clock (Unix milliseconds), which determines record ages
+};
+
+/// Why a tail has ended.
+struct TailEnding {
+    /// Unlike the error of Tail::next(), has no hint for programmers, and is also set if the tail started directly
+    /// after the last record. Is empty if the tail has returned all requested records.
+    std::optional<Error> cause;
+    /// For `not_found`, the first LSN or position if the requested record was trimmed, and otherwise the last one.
+    uint64_t nearest = 0;
+};
+
+/// A second view of a Client, whose connections it shares and keeps open.
+class Admin {
+public:
+    explicit Admin(const Client& client);
+
+    /// Returns the current time of the monotonic clock that the client uses for timeouts.
+    Instant now() const;
+
+    // Connections.
+
+    /// Blocks for at most `wait` until a handshake with any member has completed. Fails with `unreachable`,
+    /// with `conflict` if the endpoints belong to another cluster, with `denied` if TLS authentication fails,
+    /// or with `too_new` if the protocol versions are incompatible.
+    Result<void> connect(Duration wait);
+    /// Blocks for at most `wait` until the client is connected to the presumed leader. Returns false if no
+    /// leader is known or the leader cannot be reached.
+    bool connect_leader(Duration wait);
+    /// Returns true if retrying cannot help: every endpoint has rejected the handshake or, with
+    /// SessionOptions::fail_fast, has repeatedly refused the connection.
+    bool has_fatal_error() const;
+    /// Returns what the client currently knows about the cluster, without contacting a member.
+    ClusterInfo cluster() const;
+
+    // Raw control requests (lib/proto/control.proto). To use Reply and MemberCall, include client/member_call.h.
+
+    /// Sends `request` to the leader and returns the response, which may itself contain an error. Retries for
+    /// at most SessionOptions::timeout, and then fails with `unavailable` or `unreachable`, or with `unknown`
+    /// if a change may have taken effect.
+    Result<pb::Response> call_leader(const pb::Request& request);
+    /// Sends `request` to all endpoints concurrently and returns one reply for each, in the order of
+    /// SessionOptions::endpoints. Each member gets the full timeout. Failures are reported in the replies.
+    std::vector<Reply> call_each(const pb::Request& request);
+    /// Opens a dedicated connection to the member at `endpoint`, for a series of requests. Does not block.
+    /// The result is valid until the client is destroyed.
+    MemberCall& open_call(const std::string& endpoint);
+    /// Blocks until the next response arrives on `call` and returns it. The reply reports a failure if the
+    /// connection closes, SessionOptions::timeout expires or the call is canceled.
+    Reply wait(MemberCall& call);
+
+    // Appends.
+
+    /// Returns the details of the outcomes that the latest poll reported, in the same order. They are valid until the
+    /// next poll.
+    std::span<const AppendReceipt> last_receipts() const;
+    /// Polls like Client::poll(), but with a `wait` that may be shorter than a millisecond. Returns last_receipts().
+    std::span<const AppendReceipt> poll_receipts(Duration wait);
+    /// Returns a summary of the batches that may have reached a leader but have no outcome yet.
+    UnresolvedAppends unresolved() const;
+    /// Refuses all queued batches that cannot have reached a leader's log. Client::poll() reports them as refused.
+    void cancel_unsent();
+    /// Returns the latest batches that the cluster remembers for the client's producer, newest first, as of
+    /// the time when the producer was opened. The producer must be open.
+    Result<std::vector<BatchInfo>> last_batches();
+    /// Determines whether the batch that `producer` sent under `sequence` was committed, typically on behalf
+    /// of another process. `producer` is treated as an ID if it is a number, and otherwise as a name.
+    ///
+    /// If a named producer has continued to append, it may have reused the sequence number, and the result
+    /// then describes the later batch. An anonymous producer is fenced if necessary to make the result final,
+    /// so none of its outstanding batches can be committed afterwards.
+    ///
+    /// Fails with `not_found` if no producer with that name has ever appended, and with `bad_input` if the
+    /// number is the name of a producer but not an ID.
+    Result<SequenceStatus> resolve(std::string_view producer, uint64_t sequence);
+
+    // Reads.
+
+    /// Makes later tails of the entire log leave Record::topic empty, which saves the member from sending the names.
+    void omit_topic_names();
+    /// Returns the details of the record that `tail` has just returned. They are valid as long as that record.
+    static const StreamRecord& last_record(const Tail& tail);
+    /// Returns why `tail` has ended. Requires Tail::has_ended().
+    static TailEnding ending(const Tail& tail);
+
+    // Retention.
+
+    /// Estimates how many bytes Client::trim(before) would free, and where the log would start if only `keep_bytes`
+    /// were kept.
+    Result<TrimEstimate> estimate_trim(Lsn before, uint64_t keep_bytes = 0);
+    /// Atomically changes only the limits that are set in `change`, and returns the resulting state.
+    Result<RetentionInfo> change_retention(const RetentionChange& change);
+
+private:
+    std::shared_ptr<Client::Impl> impl_;
+};
+
+}  // namespace raftd::client

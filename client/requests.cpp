@@ -1,0 +1,380 @@
+// Client: the requests to the leader for cursors, topics, retention and checkpoints.
+#include <algorithm>
+
+#include "client/checkpoint_parts.h"
+#include "client/client_impl.h"
+#include "proto/control.pb.h"
+#include "proto/serialize.h"
+
+namespace raftd {
+namespace {
+
+using client::LeaderResponse;
+
+Cursor decode_cursor(const pb::CursorInfo& source) {
+    const bool has_topic = source.topic() != 0;
+    return {source.name(),
+            Lsn{has_topic ? 0 : source.lsn()},
+            source.hold(),
+            source.hold_bytes_max() == 0 ? std::nullopt : std::optional(source.hold_bytes_max()),
+            source.updated_ms(),
+            source.hold_expired(),
+            source.lag_records(),
+            source.has_lag_ms() ? std::optional(source.lag_ms()) : std::nullopt,
+            source.is_trimmed(),
+            source.topic_name(),
+            has_topic ? source.lsn() : 0};
+}
+
+std::vector<TopicInfo> decode_topics(const pb::Topics& source) {
+    std::vector<TopicInfo> topics;
+    for (const pb::TopicInfo& topic : source.topics())
+        topics.push_back({topic.id(), topic.name(), topic.next_position(), topic.is_new()});
+    return topics;
+}
+
+Result<void> check_cursor_name(std::string_view name) {
+    if (name.empty()) return error(Errc::bad_input, "a cursor name must not be empty");
+    return {};
+}
+
+Result<void> check_cursor_change(std::string_view name, Lsn lsn, std::optional<Lsn> expected_lsn) {
+    if (lsn == Lsn{} || expected_lsn == Lsn{})
+        return error(Errc::bad_input, "a cursor cannot be at LSN 0: the first LSN is 1");
+    return check_cursor_name(name);
+}
+
+Result<void> check_topic_cursor_change(std::string_view name, uint64_t position, std::optional<uint64_t> expected) {
+    if (position == 0 || expected == 0u)
+        return error(Errc::bad_input, "a cursor cannot be at position 0: the first position is 1");
+    return check_cursor_name(name);
+}
+
+std::optional<Lsn> position_as_lsn(std::optional<uint64_t> position) {
+    return position ? std::optional(Lsn{*position}) : std::nullopt;
+}
+
+/// Sends `change`. If `expected` is set, the change is a compare-and-set (see set_expected_lsn()).
+Result<void> change_cursor(Client::Impl& impl, pb::CursorChange change, std::optional<Lsn> expected) {
+    pb::Request request;
+    *request.mutable_change_cursor() = std::move(change);
+    if (expected) client::set_expected_lsn(request, *expected);
+    TRY_VOID(impl.call_retention(request));
+    return {};
+}
+
+pb::CursorChange make_cursor_change(pb::CursorChange::Op op, TopicId topic, std::string_view name, Lsn next) {
+    pb::CursorChange change;
+    change.set_op(op);
+    change.set_topic(topic);
+    change.set_name(std::string(name));
+    change.set_lsn(raw(next));
+    return change;
+}
+
+/// Returns the ID of the topic `name`, or 0 for the entire log if `name` is not set.
+Result<TopicId> find_topic_id(Client& client, std::optional<std::string_view> name) {
+    if (!name) return TopicId{};
+    TRY(topic, client.topic(*name));
+    return topic.id;
+}
+
+/// Returns the topics in the order of `names`, and caches their IDs for appends and tails.
+Result<std::vector<TopicInfo>> find_topics(Client::Impl& impl, std::span<const std::string> names, bool may_create) {
+    if (names.empty()) return std::vector<TopicInfo>();
+    pb::Request request;
+    for (const std::string& name : names) {
+        TRY_VOID(check_topic_name(name));
+        may_create ? request.mutable_create_topics()->add_names(name) : request.mutable_get_topics()->add_names(name);
+    }
+    TRY(response, impl.call_leader(request.SerializeAsString()));
+    std::vector<TopicInfo> topics = decode_topics(response.message->topics());
+    const auto scope = impl.use_check.enter();
+    for (size_t i = 0; i < names.size(); ++i) {
+        if (i == topics.size() || topics[i].name != names[i])
+            return no_topic_error(names[i], response.message->topics().closest());
+        impl.session.topics().remember(names[i], topics[i].id);
+    }
+    return topics;
+}
+
+/// Returns the single checkpoint in the response to an upload request.
+Result<Checkpoint> extract_checkpoint(const LeaderResponse& response) {
+    if (!response.retention || response.retention->checkpoints_size() != 1)
+        return error(Errc::failed, "a member sent an unexpected response", "compare the versions: raftctl version");
+    return client::decode_checkpoint(response.retention->checkpoints(0));
+}
+
+/// Passes the stored parts of a checkpoint or an unfinished upload to `write`, up to the part that ends at
+/// byte `length`.
+Result<void> download(Client& client, const Checkpoint& checkpoint, uint64_t length,
+                      const std::function<Result<void>(ByteView)>& write) {
+    Tail commands =
+        client::Internals::open_tail(client, {.from = client::StartPosition::command_index, .value = checkpoint.id});
+    for (uint64_t offset = 0; offset < length;) {
+        const auto command = commands.next();
+        if (!command || !*command) {
+            if (const auto& cause = client::Internals::of(commands).stream->failure()) return *cause;
+            return error(Errc::damaged, "the log ends before the last part of the checkpoint");
+        }
+        const std::string data = client::extract_checkpoint_part(checkpoint, offset, as_bytes((*command)->data));
+        if (!data.empty()) TRY_VOID(write(as_bytes(data)));
+        offset += data.size();
+    }
+    return {};
+}
+
+/// Compares the stored bytes of an upload with the next bytes from `read`. The members never check the
+/// SHA-256, so another client may have uploaded different bytes under the same one.
+Result<void> compare_stored(Client& client, const Checkpoint& upload,
+                            const std::function<Result<void>(MutableBytes)>& read) {
+    std::vector<std::byte> expected;
+    return download(client, upload, upload.received_bytes, [&](ByteView stored) -> Result<void> {
+        expected.resize(stored.size());
+        TRY_VOID(read(expected));
+        if (std::ranges::equal(stored, expected)) return {};
+        return error(Errc::damaged,
+                     "cannot store the checkpoint for LSN " + std::to_string(raw(upload.upto)) +
+                         ": an earlier upload has the same SHA-256 but different bytes",
+                     "store a checkpoint for a later LSN");
+    });
+}
+
+}  // namespace
+
+Result<LeaderResponse> Client::Impl::call_leader(std::string request, bool accept_any) {
+    const auto scope = use_check.enter();
+    client::LeaderCall& call = session.leader_call();
+    call.take_lost_attempts();
+    call.start(std::move(request), accept_any);
+    pump_until_canceled(timeout(), [&] { return call.has_response() || session.pool().fatal_error(); });
+    std::optional<LeaderResponse> response = call.take_response();
+    if (response && response->error && response->error->reason == Reason::cursor_moved && call.is_in_doubt())
+        return error(Errc::unknown, Reason::cursor_moved,
+                     "the change may have taken effect before another client's change: " + response->error->message);
+    if (response && response->error && !accept_any) return *response->error;
+    if (response) return std::move(*response);
+    std::shared_ptr<const Error> cause = call.last_error();
+    call.cancel();
+    if (call.is_in_doubt())
+        return error(Errc::unknown, "the change may have taken effect: " +
+                                        (cause ? cause->message : std::string("the leader did not respond")));
+    if (auto fatal = session.pool().fatal_error()) return *fatal;
+    if (!session.pool().has_ready()) return session.pool().make_connect_error(Errc::unreachable);
+    return cause ? *cause : error(Errc::unavailable, "no leader responded");
+}
+
+Result<std::shared_ptr<const pb::RetentionInfo>> Client::Impl::call_retention(const pb::Request& request) {
+    TRY(response, call_leader(proto::serialize(request)));
+    if (response.retention) return response.retention;
+    return error(Errc::failed, "a member sent an unexpected response", "compare the versions: raftctl version");
+}
+
+// Cursors.
+
+Result<Cursor> Client::Impl::read_cursor(TopicId topic, std::string_view name) {
+    pb::Request request;
+    request.mutable_cursors()->set_topic(topic);
+    request.mutable_cursors()->set_name(std::string(name));
+    TRY(state, call_retention(request));
+    if (state->cursors().empty())
+        return error(Errc::not_found, "cursor " + std::string(name) + " does not exist", "raftctl cursor list");
+    return decode_cursor(state->cursors(0));
+}
+
+Result<void> Client::Impl::advance_cursor(TopicId topic, std::string_view name, Lsn next, std::optional<Lsn> expected) {
+    return change_cursor(*this, make_cursor_change(pb::CursorChange::ADVANCE, topic, name, next), expected);
+}
+
+Result<Cursor> Client::cursor(std::string_view name, std::optional<std::string_view> topic) {
+    TRY_VOID(check_cursor_name(name));
+    TRY(id, find_topic_id(*this, topic));
+    return impl_->read_cursor(id, name);
+}
+
+Result<std::vector<Cursor>> Client::cursors(std::optional<std::string_view> topic) {
+    TRY(id, find_topic_id(*this, topic));
+    pb::Request request;
+    request.mutable_cursors()->set_topic(id);
+    TRY(state, impl_->call_retention(request));
+    std::vector<Cursor> cursors;
+    for (const pb::CursorInfo& info : state->cursors()) cursors.push_back(decode_cursor(info));
+    return cursors;
+}
+
+Result<void> Client::set_cursor(std::string_view name, Lsn lsn, const CursorOptions& options) {
+    TRY_VOID(check_cursor_change(name, lsn, options.expected_lsn));
+    if (options.expected_position) return error(Errc::bad_input, "expected_position requires the cursor of a topic");
+    if (options.topic_id) return error(Errc::bad_input, "topic_id requires the cursor of a topic");
+    if (options.must_not_exist && options.expected_lsn)
+        return error(Errc::bad_input, "must_not_exist cannot be combined with expected_lsn");
+    if (options.hold_bytes_max && (!options.hold || *options.hold_bytes_max == 0))
+        return error(Errc::bad_input, "hold_bytes_max must be positive and requires hold");
+    pb::CursorChange change = make_cursor_change(pb::CursorChange::SET, TopicId{}, name, lsn);
+    change.set_hold(options.hold);
+    change.set_hold_bytes_max(options.hold_bytes_max.value_or(0));
+    return change_cursor(*impl_, std::move(change), options.must_not_exist ? Lsn{} : options.expected_lsn);
+}
+
+Result<void> Client::set_cursor(std::string_view name, std::string_view topic, uint64_t position,
+                                const CursorOptions& options) {
+    TRY_VOID(check_topic_cursor_change(name, position, options.expected_position));
+    if (options.hold || options.hold_bytes_max || options.expected_lsn)
+        return error(Errc::bad_input, "the cursor of a topic cannot have a hold or an expected LSN");
+    if (options.must_not_exist && options.expected_position)
+        return error(Errc::bad_input, "must_not_exist cannot be combined with expected_position");
+    TRY(id, find_topic_id(*this, topic));
+    if (options.topic_id && *options.topic_id != id) return client::wrong_topic_id_error(topic, *options.topic_id);
+    return change_cursor(*impl_, make_cursor_change(pb::CursorChange::SET, id, name, Lsn{position}),
+                         options.must_not_exist ? Lsn{} : position_as_lsn(options.expected_position));
+}
+
+Result<void> Client::advance_cursor(std::string_view name, Lsn lsn, std::optional<Lsn> expected_lsn) {
+    TRY_VOID(check_cursor_change(name, lsn, expected_lsn));
+    return impl_->advance_cursor(TopicId{}, name, lsn, expected_lsn);
+}
+
+Result<void> Client::advance_cursor(std::string_view name, std::string_view topic, uint64_t position,
+                                    std::optional<uint64_t> expected_position) {
+    TRY_VOID(check_topic_cursor_change(name, position, expected_position));
+    TRY(id, find_topic_id(*this, topic));
+    return impl_->advance_cursor(id, name, Lsn{position}, position_as_lsn(expected_position));
+}
+
+Result<void> Client::delete_cursor(std::string_view name, std::optional<std::string_view> topic) {
+    TRY_VOID(check_cursor_name(name));
+    TRY(id, find_topic_id(*this, topic));
+    auto result = change_cursor(*impl_, make_cursor_change(pb::CursorChange::REMOVE, id, name, Lsn{}), {});
+    const auto scope = impl_->use_check.enter();
+    // An attempt whose response was lost may have deleted the cursor.
+    const bool lost = impl_->session.leader_call().take_lost_attempts() != 0;
+    if (!result && result.error().code == Errc::not_found && lost) return {};
+    return result;
+}
+
+// Topics.
+
+Result<TopicInfo> Client::topic(std::string_view name) {
+    const std::string names[] = {std::string(name)};
+    TRY(found, find_topics(*impl_, names, false));
+    return found.front();
+}
+
+Result<std::vector<TopicInfo>> Client::topics(std::string_view prefix) {
+    std::vector<TopicInfo> all;
+    pb::Request request;
+    request.mutable_get_topics()->set_prefix(std::string(prefix));
+    for (;;) {
+        TRY(response, impl_->call_leader(request.SerializeAsString()));
+        const std::vector<TopicInfo> page = decode_topics(response.message->topics());
+        all.insert(all.end(), page.begin(), page.end());
+        if (!response.message->topics().more() || page.empty()) return all;
+        request.mutable_get_topics()->set_after(all.back().name);
+    }
+}
+
+Result<std::vector<TopicInfo>> Client::create_topics(const std::vector<std::string>& names) {
+    return find_topics(*impl_, names, true);
+}
+
+// Deleting by ID makes the request safe to repeat: a delayed attempt cannot delete a newer topic of the same name.
+Result<void> Client::delete_topics(const std::vector<std::string>& names) {
+    TRY(topics, find_topics(*impl_, names, false));
+    if (topics.empty()) return {};
+    pb::Request request;
+    for (const TopicInfo& topic : topics) request.mutable_delete_topics()->add_topics()->set_id(topic.id);
+    const auto response = impl_->call_leader(request.SerializeAsString());
+    const auto scope = impl_->use_check.enter();
+    if (!response && impl_->session.leader_call().take_lost_attempts() != 0)
+        return error(Errc::unknown, "the topics may have been deleted: " + response.error().message,
+                     "raftctl topic list");
+    if (!response) return response.error();
+    for (const TopicInfo& topic : topics) impl_->session.topics().forget(topic.name, topic.id);
+    return {};
+}
+
+// Retention.
+
+RetentionInfo client::decode_retention(const pb::RetentionInfo& source) {
+    const std::chrono::milliseconds age(static_cast<int64_t>(std::min<uint64_t>(source.age_ms(), INT64_MAX)));
+    const RetentionPolicy policy{unless_zero(source.bytes()), unless_zero(age), unless_zero(source.records())};
+    return {policy, Lsn{source.first_lsn()}, Lsn{source.last_lsn() + 1}, source.kept_bytes()};
+}
+
+Result<TrimResult> Client::trim(Lsn before) {
+    pb::Request request;
+    request.mutable_trim()->set_before(raw(before));
+    TRY(state, impl_->call_retention(request));
+    TrimResult trimmed{Lsn{state->first_lsn()}, {}, state->held_by()};
+    if (state->held_at() != 0) trimmed.held_at = Lsn{state->held_at()};
+    return trimmed;
+}
+
+Result<RetentionInfo> Client::retention() {
+    pb::Request request;
+    request.mutable_retention();
+    TRY(state, impl_->call_retention(request));
+    return client::decode_retention(*state);
+}
+
+Result<RetentionInfo> Client::set_retention(const RetentionPolicy& policy) {
+    if (policy.bytes == 0u || policy.records == 0u || (policy.age && policy.age->count() <= 0))
+        return error(Errc::bad_input, "a retention limit must be positive", "leave a limit unset to remove it");
+    pb::Request request;
+    pb::RetentionChange& change = *request.mutable_change_retention();
+    change.set_bytes(policy.bytes.value_or(0));
+    change.set_age_ms(policy.age ? static_cast<uint64_t>(policy.age->count()) : 0);
+    change.set_records(policy.records.value_or(0));
+    TRY(state, impl_->call_retention(request));
+    return client::decode_retention(*state);
+}
+
+// Checkpoints. An upload sends one part at a time and waits until it is committed, so that other
+// clients' appends can interleave. A part is resent if its response is lost.
+
+Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::array<std::byte, 32>& sha256,
+                                          const std::function<Result<void>(MutableBytes)>& read) {
+    if (!read) return error(Errc::bad_input, "put_checkpoint() needs a function that reads the data");
+    TRY_VOID(impl_->connect(impl_->timeout()));
+    pb::Request request;
+    pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
+    part.set_upto(raw(upto));
+    part.set_size(size);
+    part.set_sha256(std::string(as_text(ByteView(sha256))));
+    const uint64_t part_bytes_max = client::checkpoint_part_bytes_max(impl_->session.pool().limits());
+    Checkpoint progress;
+    TRY(stored, checkpoints());
+    for (const Checkpoint& entry : stored)
+        if (entry.upto == upto && entry.size == size && entry.sha256 == sha256) progress = entry;
+    if (progress.received_bytes > 0) TRY_VOID(compare_stored(*this, progress, read));
+    for (uint64_t offset = progress.received_bytes; offset < size || progress.id == 0;) {
+        std::string& data = *part.mutable_data();
+        data.resize(std::min(part_bytes_max, size - offset));
+        if (!data.empty()) TRY_VOID(read({reinterpret_cast<std::byte*>(data.data()), data.size()}));
+        part.set_offset(offset);
+        offset += data.size();
+        if (progress.id != 0 && offset <= progress.received_bytes) continue;  // a concurrent upload is further along
+        TRY(response, impl_->call_leader(request.SerializeAsString()));
+        TRY(updated, extract_checkpoint(response));
+        progress = updated;
+    }
+    return progress;
+}
+
+Result<std::vector<Checkpoint>> Client::checkpoints() {
+    pb::Request request;
+    request.mutable_checkpoints();
+    TRY(response, impl_->call_leader(request.SerializeAsString()));
+    std::vector<Checkpoint> result;
+    if (!response.retention) return result;
+    for (const pb::CheckpointInfo& entry : response.retention->checkpoints())
+        result.push_back(client::decode_checkpoint(entry));
+    return result;
+}
+
+Result<void> Client::get_checkpoint(const Checkpoint& checkpoint, const std::function<Result<void>(ByteView)>& write) {
+    if (!write) return error(Errc::bad_input, "get_checkpoint() needs a function that writes the data");
+    return download(*this, checkpoint, checkpoint.size, write);
+}
+
+}  // namespace raftd
