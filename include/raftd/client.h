@@ -540,7 +540,8 @@ public:
 
     /// Returns a file descriptor for an external event loop, without blocking. The descriptor becomes readable when
     /// poll() or Tail::next() has work to do. While appends are pending or a tail is open, also call those functions
-    /// at least every 100 ms so that timeouts are handled. The client owns the descriptor.
+    /// at least every 100 ms so that timeouts are handled. The client owns the descriptor, which can be added
+    /// to an epoll set. Returns -1 if the process is out of file descriptors.
     [[nodiscard]] int wait_fd();
 
     /// The internal state, whose definition is not installed.

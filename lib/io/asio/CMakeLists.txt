@@ -29,6 +29,7 @@ raftd_add_library(raftd_asio
         threads.cpp
         tls.cpp
         tls_keys.cpp
+        wait_set.cpp
     LINK raftd_io raftd_proto Boost::headers Threads::Threads)
 target_link_libraries(raftd_asio PRIVATE OpenSSL::SSL)
 target_compile_definitions(raftd_asio PRIVATE BOOST_ASIO_SEPARATE_COMPILATION BOOST_ASIO_NO_DEPRECATED)

@@ -3,7 +3,6 @@
 #include <signal.h>
 #include <sys/epoll.h>
 #include <sys/random.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <boost/asio/executor_work_guard.hpp>
@@ -11,10 +10,8 @@
 #include <boost/asio/post.hpp>
 #include <boost/asio/signal_set.hpp>
 #include <boost/asio/steady_timer.hpp>
-#include <cerrno>
 #include <chrono>
 
-#include "base/check.h"
 #include "io/asio/disk.h"
 #include "io/asio/network.h"
 #include "io/asio/process.h"
@@ -68,22 +65,6 @@ private:
     int64_t wall_ms_ = 0;
 };
 
-/// Returns the epoll instance that watches the eventfd `watched`. Asio has no accessor for its epoll
-/// descriptor, so this asks the kernel: adding a descriptor fails with EEXIST only on an instance that
-/// already watches it (epoll_ctl(2)). Another instance accepts the probe, which requests no events and is
-/// removed immediately.
-int find_epoll_descriptor(int watched) {
-    const long limit = ::sysconf(_SC_OPEN_MAX);
-    for (int fd = 0;; ++fd) {
-        CHECK(fd < limit);
-        epoll_event no_events{};
-        if (::epoll_ctl(fd, EPOLL_CTL_ADD, watched, &no_events) == 0)
-            ::epoll_ctl(fd, EPOLL_CTL_DEL, watched, nullptr);
-        else if (errno == EEXIST)
-            return fd;
-    }
-}
-
 uint64_t random_seed() {
     uint64_t seed = 0;
     while (seed == 0)
@@ -111,6 +92,8 @@ struct Loop::Impl {
     }
     ~Impl() { completions.release(); }
 
+    bool has_queued_events() const { return network.has_events() || !completed.empty() || !signal_events.empty(); }
+    void mirror_waits();
     void watch_signals();
     void wait_for_completions();
     void deliver_completions(Handler& handler, TurnBudget& budget);
@@ -130,10 +113,16 @@ struct Loop::Impl {
     std::deque<Completed> completed;
     std::deque<Event> signal_events;  // Stop, Reload
     bool is_waiting_for_completions = false;
-    int epoll_fd = -1;  // set by the first call to wait_descriptor()
+    std::unique_ptr<WaitSet> wait_set;  // created by the first call to wait_descriptor()
     const bool trims_heap;
     HeapTrimmer heap_trimmer;
 };
+
+void Loop::Impl::mirror_waits() {
+    network.mirror_waits(*wait_set);
+    wait_set->watch(disk.descriptor(), EPOLLIN);
+    wait_set->set_timer(has_queued_events() ? Instant{} : clock.deadline());
+}
 
 void Loop::Impl::watch_signals() {
     signals.async_wait([this](boost::system::error_code cancelled, int number) {
@@ -179,8 +168,7 @@ bool Loop::turn(Handler& handler, Instant until) {
     Impl& impl = *impl_;
     boost::asio::io_context& context = impl.context;
     Instant now = impl.clock.now();
-    bool idle = !impl.network.has_events() && impl.completed.empty() && impl.signal_events.empty() &&
-                impl.clock.deadline() > now;
+    bool idle = !impl.has_queued_events() && impl.clock.deadline() > now;
     if (idle && until > now) {
         impl.clock.arm();
         if (until == kNever)
@@ -216,12 +204,17 @@ bool Loop::turn(Handler& handler, Instant until) {
         impl.clock.wake_at(impl.heap_trimmer.next_check_at());
     }
     impl.clock.arm();
+    if (impl.wait_set != nullptr) impl.mirror_waits();
     return has_events;
 }
 
-int Loop::wait_descriptor() const {
-    if (impl_->epoll_fd < 0) impl_->epoll_fd = find_epoll_descriptor(impl_->disk.descriptor());
-    return impl_->epoll_fd;
+int Loop::wait_descriptor() {
+    if (impl_->wait_set == nullptr) {
+        impl_->wait_set = WaitSet::create();
+        if (impl_->wait_set == nullptr) return -1;
+        impl_->mirror_waits();
+    }
+    return impl_->wait_set->descriptor();
 }
 
 std::vector<std::string> Loop::listen_addresses() const { return impl_->network.listen_addresses(); }

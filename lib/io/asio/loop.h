@@ -63,9 +63,11 @@ public:
     /// Runs one turn: waits for events, at most until `until`, and passes them to `handler`. Returns false if
     /// there were none. Pass Instant{0} to poll without blocking.
     bool turn(Handler& handler, Instant until = kNever);
-    /// Returns a descriptor for an external event loop, which becomes readable when turn() has work,
-    /// including timers. The caller must then call turn(handler, Instant{0}) until it returns false.
-    int wait_descriptor() const;
+    /// Returns a descriptor for an external event loop, or -1 if none can be created. The descriptor becomes readable
+    /// when turn() has I/O or a wakeup of the Clock to handle, as of the end of the last turn. The caller must then
+    /// call turn(handler, Instant{0}) until it returns false. Signals, the timeouts of connections and the users of
+    /// context() do not make the descriptor readable, so they need periodic turns.
+    int wait_descriptor();
     /// Returns the listening addresses, with the actual port where port 0 was requested.
     std::vector<std::string> listen_addresses() const;
     /// Returns the Asio context, for components such as HttpServer. Their handlers run inside turn().

@@ -13,6 +13,7 @@
 #include "io/asio/connection.h"
 #include "io/asio/loop.h"
 #include "io/asio/resolver.h"
+#include "io/asio/wait_set.h"
 
 namespace raftd::io::asio {
 
@@ -51,6 +52,9 @@ public:
     void deliver(Handler& handler, TurnBudget& budget);
     /// Sends queued data and re-arms the socket waits. Call at the end of each turn.
     void flush();
+    /// Makes `set` watch the descriptors that this network waits for. Once this function was called, it must be called
+    /// after every flush(), with the same set.
+    void mirror_waits(WaitSet& set);
     std::vector<std::string> listen_addresses() const;
     /// Uses `tls` for new connections and disconnects clients that it no longer trusts.
     void set_tls_keys(std::shared_ptr<const TlsKeys> tls);
@@ -86,6 +90,7 @@ private:
     void log_lookup(const std::string& host, const Resolution& result);
     // network_connect.cpp: opening and closing connections
     static bool attach(Connection& conn, int socket);
+    void close_socket(Connection& conn);
     void try_next_address(Connection& conn);
     void on_connected(Connection& conn);
     void start_session(Connection& conn);
@@ -143,6 +148,7 @@ private:
     LogSink& log_;
     LoopCounters& counters_;
     boost::asio::posix::stream_descriptor lookup_signal_;
+    WaitSet* wait_set_ = nullptr;  // see mirror_waits()
     std::map<std::string, HostState> hosts_;
     std::shared_ptr<const TlsKeys> tls_;
     Instant expiry_checked_at_{};        // last check for expired certificates

@@ -1,4 +1,5 @@
 // RealNetwork: connecting, listening, connection limits and draining.
+#include <sys/epoll.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -100,6 +101,27 @@ bool RealNetwork::attach(Connection& conn, int socket) {
     return false;
 }
 
+void RealNetwork::close_socket(Connection& conn) {
+    if (!conn.socket.is_open()) return;
+    if (wait_set_ != nullptr) wait_set_->watch(conn.socket.native_handle(), 0);
+    conn.socket.close();
+}
+
+void RealNetwork::mirror_waits(WaitSet& set) {
+    wait_set_ = &set;
+    constexpr uint32_t kRead = EPOLLIN, kWrite = EPOLLOUT;
+    for (const auto& [id, conn] : connections_) {
+        if (!conn->socket.is_open()) continue;
+        set.watch(conn->socket.native_handle(),
+                  (conn->is_waiting_readable ? kRead : 0) | (conn->is_waiting_writable ? kWrite : 0));
+    }
+    for (const auto& listener : listeners_) {
+        const bool is_paused = listener->timer.expiry() > std::chrono::steady_clock::now();
+        set.watch(listener->socket.native_handle(), is_paused ? 0 : kRead);
+    }
+    if (lookup_signal_.is_open()) set.watch(lookup_signal_.native_handle(), kRead);
+}
+
 void RealNetwork::try_next_address(Connection& conn) {
     while (!conn.untried_addresses.empty()) {
         SocketAddress address = conn.untried_addresses.front();
@@ -117,7 +139,7 @@ void RealNetwork::try_next_address(Connection& conn) {
 void RealNetwork::on_connected(Connection& conn) {
     conn.connect_error = connect_result(conn.socket.native_handle());
     if (conn.connect_error != 0) {
-        conn.socket.close();
+        close_socket(conn);
         try_next_address(conn);
         return;
     }
@@ -316,7 +338,7 @@ void RealNetwork::disconnect(Connection& conn, CloseReason reason, const std::st
     if (conn.state == Connection::State::disconnected || conn.state == Connection::State::destroyed) return;
     conn.state = Connection::State::disconnected;
     conn.timer.cancel();
-    if (conn.socket.is_open()) conn.socket.close();
+    close_socket(conn);
     conn.queue.clear();
     update_queued_total(conn);
     release_quota(conn);
@@ -357,7 +379,7 @@ void RealNetwork::destroy(Connection& conn) {
     if (conn.state == Connection::State::destroyed) return;
     conn.state = Connection::State::destroyed;
     conn.timer.cancel();
-    if (conn.socket.is_open()) conn.socket.close();
+    close_socket(conn);
     if (conn.accepted) --accepted_count(conn.kind);
     update_queued_total(conn);
     release_quota(conn);

@@ -2,7 +2,10 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
+#include <sys/epoll.h>
+#include <sys/wait.h>
 
+#include <set>
 #include <thread>
 
 #include "tests/unit/io/test_world.h"
@@ -113,9 +116,71 @@ TEST(Loop, WaitDescriptorIsReadableWhenWorkIsPending) {
     while (server.wakeups.empty()) drain(server);
 }
 
+// The library must leave the application's descriptors alone, and work inside the application's own epoll set.
+TEST(Loop, WaitDescriptorWorksInTheApplicationsEpollSet) {
+    const int epoll = ::epoll_create1(EPOLL_CLOEXEC);  // has a lower number than the descriptors of the loops
+    TestWorld server, client;
+    // Fills the set with the loop's descriptors, so that probing them cannot tell this set from Asio's.
+    const int end = ::dup(epoll);
+    ::close(end);
+    for (int descriptor = epoll + 1; descriptor < end; ++descriptor) {
+        epoll_event nothing{};
+        ::epoll_ctl(epoll, EPOLL_CTL_ADD, descriptor, &nothing);
+    }
+    epoll_event event{.events = EPOLLIN, .data = {}};
+    ASSERT_EQ(::epoll_ctl(epoll, EPOLL_CTL_ADD, client.loop.wait_descriptor(), &event), 0);
+    const auto run_client_until = [&](const auto& is_done) {
+        client.loop.turn(client, Instant{0});
+        while (!is_done() && ::epoll_wait(epoll, &event, 1, 10000) == 1) client.loop.turn(client, Instant{0});
+        return is_done();
+    };
+    server.world.network.listen(ConnClass::client, "127.0.0.1:0");
+    const std::string address = server.loop.listen_addresses().at(0);
+    client.world.network.connect(ConnClass::client, "localhost" + address.substr(address.find(':')));
+    ASSERT_TRUE(run_client_until([&] { return !client.opened.empty(); }));
+    ASSERT_TRUE(run_until({&server}, [&] { return !server.opened.empty(); }));
+    send_frame(server, server.opened[0].conn, 1, "x");
+    server.loop.turn(server, Instant{0});
+    ASSERT_EQ(::epoll_wait(epoll, &event, 1, 10000), 1);
+    ASSERT_TRUE(run_client_until([&] { return client.frames.size() == 1; }));
+
+    // A forked child keeps the socket open. Once the client has closed it, the socket must not wake the application.
+    server.world.network.close(server.opened[0].conn);
+    server.loop.turn(server, Instant{0});
+    const pid_t child = ::fork();
+    if (child == 0) ::_exit(::pause());
+    EXPECT_TRUE(run_client_until([&] { return !client.closed.empty(); }));
+    while (client.loop.turn(client, Instant{0})) {
+    }
+    EXPECT_EQ(::epoll_wait(epoll, &event, 1, 0), 0);
+    ::kill(child, SIGKILL);
+    ::waitpid(child, nullptr, 0);
+    ::close(epoll);
+}
+
+/// A TestWorld that knows the epoll instance that Asio has created for it.
+struct ObservedWorld {
+    static std::set<int> list_epoll_instances() {
+        std::set<int> found;
+        for (std::error_code ignored; const auto& entry : std::filesystem::directory_iterator("/proc/self/fd"))
+            if (std::filesystem::read_symlink(entry, ignored) == "anon_inode:[eventpoll]")
+                found.insert(std::stoi(entry.path().filename()));
+        return found;
+    }
+    ObservedWorld() {
+        for (const int descriptor : list_epoll_instances())
+            if (!earlier.contains(descriptor)) epoll = descriptor;
+    }
+    const std::set<int> earlier = list_epoll_instances();
+    TestWorld world;
+    int epoll = -1;
+};
+
 // Both sides have previously waited for writability: one to connect, and the other for send buffer space.
 TEST(Loop, FrameCausesSingleWakeup) {
-    TestWorld server, client;
+    ObservedWorld observed_server, observed_client;
+    TestWorld &server = observed_server.world, &client = observed_client.world;
+    ASSERT_GE(observed_client.epoll, 0);
     server.world.network.listen(ConnClass::peer_bulk, "127.0.0.1:0");
     const ConnId dialed = client.world.network.connect(ConnClass::peer_bulk, server.loop.listen_addresses().at(0));
     ASSERT_TRUE(run_until({&server, &client}, [&] { return !server.opened.empty() && !client.opened.empty(); }));
@@ -128,7 +193,7 @@ TEST(Loop, FrameCausesSingleWakeup) {
         send_frame(from, to == &client ? accepted : dialed, 2, "x");
         from.loop.turn(from, Instant{0});
         ASSERT_TRUE(run_until({to}, [&] { return to->frames.size() > before; }));
-        pollfd poll_fd{to->loop.wait_descriptor(), POLLIN, 0};
+        pollfd poll_fd{(to == &client ? observed_client : observed_server).epoll, POLLIN, 0};
         EXPECT_EQ(::poll(&poll_fd, 1, 0), 0);
     }
 }
