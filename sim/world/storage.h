@@ -182,6 +182,8 @@ public:
     std::vector<std::string> durable_paths() const;
     /// Returns the number of visible files and directories.
     size_t name_count() const { return visible_.size(); }
+    /// Returns true if `path` is a visible file or directory.
+    bool exists(std::string_view path) const { return visible_.contains(path); }
     /// Returns the visible size of a file in bytes, or 0 if the file does not exist.
     uint64_t size_of(std::string_view path) const;
     /// Returns the synced contents of a file, or an empty vector if its name is not durable.

@@ -26,7 +26,8 @@ function(raftd_add_fuzz_test name)
     set(${program}_names "${${program}_names} X(${name})" PARENT_SCOPE)
 endfunction()
 
-# A fuzz build compiles only the decoders of the daemon and of the HTTP server, which keeps the long tier short.
+# A fuzz build compiles only the decoders of the daemon and of the HTTP server, and only the disk of the simulator,
+# which keeps the long tier short.
 if(RAFTD_FUZZ)
     get_target_property(sources raftd_daemon SOURCES)
     list(FILTER sources INCLUDE REGEX "^state/|^peers/peer_codec")
@@ -34,6 +35,9 @@ if(RAFTD_FUZZ)
     raftd_add_library(raftd_decoders EXCLUDE_FROM_ALL PCH raftd_fmt_pch
         SOURCES ${sources}
         LINK raftd_snapshot raftd_proto raftd_io fmt::fmt)
+    set(sources file_image.cpp files.cpp storage.cpp)
+    list(TRANSFORM sources PREPEND ${PROJECT_SOURCE_DIR}/sim/world/)
+    raftd_add_library(raftd_sim_disk EXCLUDE_FROM_ALL PCH raftd_fmt_pch SOURCES ${sources} LINK raftd_io fmt::fmt)
     add_library(raftd_http_parser STATIC EXCLUDE_FROM_ALL ${PROJECT_SOURCE_DIR}/lib/io/asio/http_parser.cpp)
     target_link_libraries(raftd_http_parser PUBLIC raftd_io Boost::headers)
     target_compile_options(raftd_http_parser PRIVATE -O0)  # Optimizing instrumented Beast code is slow.
@@ -44,11 +48,11 @@ raftd_add_fuzz_test(entries raftd_base)
 raftd_add_fuzz_test(settings raftd_conf)
 raftd_add_fuzz_test(peer raftd_decoders)
 raftd_add_fuzz_test(state raftd_decoders)
-raftd_add_fuzz_test(wal raftd_wal)
-raftd_add_fuzz_test(archive raftd_snapshot)
-raftd_add_fuzz_test(snapshot raftd_snapshot)
-raftd_add_fuzz_test(save raftd_snapshot)
-raftd_add_fuzz_test(restore raftd_snapshot)
+raftd_add_fuzz_test(wal raftd_wal raftd_sim_disk)
+raftd_add_fuzz_test(archive raftd_snapshot raftd_sim_disk)
+raftd_add_fuzz_test(snapshot raftd_snapshot raftd_sim_disk)
+raftd_add_fuzz_test(save raftd_snapshot raftd_sim_disk)
+raftd_add_fuzz_test(restore raftd_snapshot raftd_sim_disk)
 raftd_add_fuzz_test(http raftd_gateway raftd_http_parser)
 raftd_add_fuzz_test(kafka raftd_gateway)
 
@@ -58,7 +62,7 @@ if(NOT RAFTD_FUZZ)
              CONTENT "${${program}_includes}#define FUZZ_TARGETS(X)${${program}_names}\n")
         add_executable(${program} replay_main.cpp)
         target_include_directories(${program} BEFORE PRIVATE ${RAFTD_GENERATED_DIR}/${program})
-        target_link_libraries(${program} PRIVATE raftd_daemon raftd_conf raftd_gateway raftd_asio)
+        target_link_libraries(${program} PRIVATE raftd_daemon raftd_conf raftd_gateway raftd_sim raftd_asio)
         target_precompile_headers(${program} REUSE_FROM raftd_daemon_pch)
         target_compile_options(${program} PRIVATE -fPIC)  # The flags must match those of the precompiled header.
     endforeach()

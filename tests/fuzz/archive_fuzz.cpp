@@ -2,7 +2,7 @@
 // body. If the first byte is 1, the checksums are fixed first so that the code after their check is reached.
 #include "base/checksum.h"
 #include "snapshot/archive_reader.h"
-#include "tests/support/memory_files.h"
+#include "tests/support/faulty_files.h"
 
 using namespace raftd;
 using namespace raftd::snapshot;
@@ -62,7 +62,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     if (size == 0) return 0;
     std::string file(reinterpret_cast<const char*>(data) + 1, size - 1);
     if (data[0] == 1) fix_archive_checksums(file);
-    raftd::fakes::MemoryFiles files;
+    raftd::fakes::FaultyFiles files;
     files.put("/a", file);
     auto reader = ArchiveReader::open(files, "/a");
     if (!reader) return 0;

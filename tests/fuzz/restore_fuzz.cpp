@@ -7,7 +7,7 @@
 #include "snapshot/datadir/cluster_config.h"
 #include "tests/fuzz/require.h"
 #include "tests/support/archive_log.h"
-#include "tests/support/memory_files.h"
+#include "tests/support/faulty_files.h"
 
 using namespace raftd;
 using namespace raftd::snapshot;
@@ -18,7 +18,7 @@ constexpr const char* kBackupDir = "/directory";
 
 /// A valid snapshot directory, except that the state file and CURRENT are missing.
 struct ValidBackupDir {
-    fakes::MemoryFiles files;
+    fakes::FaultyFiles files;
     SnapshotManifest snapshot;
 
     ValidBackupDir() {
@@ -52,7 +52,7 @@ struct ValidBackupDir {
 };
 
 /// Adds a state file with the encoded key-value `pairs` to the directory and opens it as a backup.
-Result<BackupReader> open_backup_with_state(fakes::MemoryFiles& files, SnapshotManifest snapshot, ByteView pairs) {
+Result<BackupReader> open_backup_with_state(fakes::FaultyFiles& files, SnapshotManifest snapshot, ByteView pairs) {
     const StateFileHeader header{kStateFileMagic, snapshot.at, 0};
     std::string content(reinterpret_cast<const char*>(&header), sizeof header);
     content += as_text(pairs);
@@ -71,7 +71,7 @@ Result<BackupReader> open_backup_with_state(fakes::MemoryFiles& files, SnapshotM
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     if (size == 0) return 0;
     static const ValidBackupDir good;
-    fakes::MemoryFiles files = good.files;
+    fakes::FaultyFiles files = good.files;
     auto backup =
         open_backup_with_state(files, good.snapshot, ByteView(reinterpret_cast<const std::byte*>(data) + 1, size - 1));
     require(backup.has_value());

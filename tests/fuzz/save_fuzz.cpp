@@ -2,7 +2,7 @@
 // byte is 1, the tar and manifest checksums are fixed first so that the code after their check is reached.
 #include "base/checksum.h"
 #include "snapshot/backup/restore.h"
-#include "tests/support/memory_files.h"
+#include "tests/support/faulty_files.h"
 
 using namespace raftd;
 using namespace raftd::snapshot;
@@ -42,7 +42,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     if (size == 0) return 0;
     std::string tar(reinterpret_cast<const char*>(data) + 1, size - 1);
     if (data[0] == 1) fix_manifest_checksum(tar), fix_tar_checksums(tar);
-    raftd::fakes::MemoryFiles files;
+    raftd::fakes::FaultyFiles files;
     files.put("/save", tar);
     auto backup = BackupReader::open(files, "/save");
     if (!backup || !backup->verify()) return 0;

@@ -6,7 +6,7 @@
 #include "snapshot/datadir/boots.h"
 #include "snapshot/datadir/identity.h"
 #include "tests/fuzz/require.h"
-#include "tests/support/memory_files.h"
+#include "tests/support/faulty_files.h"
 
 using namespace raftd;
 using namespace raftd::snapshot;
@@ -18,7 +18,7 @@ constexpr uint32_t kBootsMagic = 0x544f4f42;
 void check_state(std::string_view bytes) {
     auto file = StateFile::parse(std::string(bytes), "state");
     if (!file) return;
-    fakes::MemoryFiles files;
+    fakes::FaultyFiles files;
     files.create_dir("/s");
     auto written = write_state_file(files, "/s", file->at(), *file);
     require(written && files.content("/s/" + written->name) == bytes);

@@ -8,7 +8,7 @@
 #include "base/checksum.h"
 #include "base/codec.h"
 #include "tests/fuzz/require.h"
-#include "tests/support/memory_files.h"
+#include "tests/support/faulty_files.h"
 #include "wal/offline.h"
 #include "wal/segment_repair.h"
 
@@ -38,7 +38,7 @@ struct ValidLog {
     std::vector<std::vector<std::byte>> entries{{}};
 
     ValidLog() {
-        fakes::MemoryFiles disk;
+        fakes::FaultyFiles disk;
         OfflineWriter writer(disk, fuzz_wal_options(), {Term{9}, NodeId{1}});
         while (points.size() < 160) require(writer.append(next_entry()).has_value());
         require(writer.finish().has_value());
@@ -172,7 +172,7 @@ bool repair_known_hole(io::Files& files, const RecoveredFiles& recovered_files, 
 void check_log(ByteReader& reader, bool must_match) {
     std::map<std::string, std::string> content = valid_log().files;
     for (int changes = 0; changes < 16 && !reader.is_at_end() && reader.ok(); ++changes) mutate_files(content, reader);
-    fakes::MemoryFiles files;
+    fakes::FaultyFiles files;
     files.create_dir("/wal");
     for (auto& [path, bytes] : content) {
         if (!must_match) fix_segment_checksums(path, bytes);
@@ -222,7 +222,7 @@ void check_group(ByteReader& reader) {
     if (header.group_bytes % 2 == 0) header.group_bytes = static_cast<uint32_t>(file.size() - kFirstGroupOffset);
     set_checksum(header, kKey);
     store_at(file, kFirstGroupOffset, header);
-    fakes::MemoryFiles files;
+    fakes::FaultyFiles files;
     files.put("/a", file);
     io::ScopedFile opened(files, "/a", io::OpenMode::read);
     FileWindow window(files, opened.id(), 1000);

@@ -128,8 +128,7 @@ Status SimEnv::NewAppendableFile(const std::string& name, leveldb::WritableFile*
 
 bool SimEnv::FileExists(const std::string& name) {
     std::lock_guard lock(mutex_);
-    int error = 0;
-    return disk_.open(name, false, false, false, error) != nullptr;
+    return disk_.exists(name);
 }
 
 Status SimEnv::GetChildren(const std::string& dir, std::vector<std::string>* result) {
@@ -153,8 +152,10 @@ Status SimEnv::RemoveDir(const std::string& name) { return RemoveFile(name); }
 
 Status SimEnv::GetFileSize(const std::string& name, uint64_t* size) {
     std::lock_guard lock(mutex_);
-    *size = disk_.size_of(name);
-    return Status::OK();
+    int error = 0;
+    const InodeRef file = disk_.open(name, false, false, false, error);
+    *size = file == nullptr ? 0 : file->visible.size();
+    return status_of(error, name);
 }
 
 Status SimEnv::RenameFile(const std::string& from, const std::string& to) {

@@ -7,7 +7,7 @@
 #include "sim/world/machine.h"
 #include "snapshot/backup/backup_reader.h"
 #include "tests/support/backup_source.h"
-#include "tests/unit/snapshot/short_io_files.h"
+#include "tests/support/faulty_files.h"
 
 namespace raftd::cli {
 namespace {
@@ -236,7 +236,7 @@ TEST(BackupDir, KeepsBackupIfSnapshotIsOlderDifferentOrCorrupt) {
 
 // A save that ignored an error would report a backup that is incomplete or not durable.
 TEST(BackupFile, ReportsEveryFailedOrShortWrite) {
-    fakes::ShortIoFiles files;
+    fakes::FaultyFiles files;
     files.create_dir("/backup");
     // With force, the first call only tests whether the file exists.
     EXPECT_GT(files.fail_each_call([&] { return save_test_backup(files, sample_backup_files(), true); }, 1), 30u);
@@ -250,12 +250,12 @@ TEST(BackupFile, ReportsEveryFailedOrShortWrite) {
 
 TEST(BackupDir, FailedCallOrShortWriteLeavesAUsableBackup) {
     const BackupContents previous = grown_backup_files(1, 0), next = grown_backup_files(1, 2);
-    for (const auto countdown : {&fakes::ShortIoFiles::short_write_at,
-                                 static_cast<uint64_t fakes::ShortIoFiles::*>(&fakes::ShortIoFiles::fails_at)}) {
+    for (const auto countdown : {&fakes::FaultyFiles::short_write_at, &fakes::FaultyFiles::fails_at}) {
         for (uint64_t nth = 1;; ++nth) {
             SCOPED_TRACE(nth);
-            fakes::ShortIoFiles files;
+            fakes::FaultyFiles files;
             files.create_dir("/backup");
+            files.sync_dir("/");
             ASSERT_TRUE(save_into_test_dir(files, previous));
             files.*countdown = nth;
             const bool is_saved = save_into_test_dir(files, next).has_value();

@@ -8,11 +8,12 @@ raftd_add_unit_tests(snapshot LONG
         chunk_verifier_test.cpp
         crash_test.cpp
         data_dir_test.cpp
-        fault_env.cpp
         fetched_file_test.cpp
         field_validation_test.cpp
         forged_archive_test.cpp
         restore_test.cpp
+        ../../support/sim_env.cpp
         snapshot_dir_test.cpp
         store_test.cpp
+        ../../support/sim_env.cpp
     LINK raftd_snapshot raftd_sim leveldb::leveldb PkgConfig::ZSTD)

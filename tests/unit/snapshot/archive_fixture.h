@@ -5,7 +5,7 @@
 
 #include "snapshot/archive_reader.h"
 #include "tests/support/archive_log.h"
-#include "tests/support/memory_files.h"
+#include "tests/support/faulty_files.h"
 
 namespace raftd::snapshot {
 
@@ -32,7 +32,7 @@ protected:
         return verify_archive(files, "/s", name);
     }
 
-    fakes::MemoryFiles files;
+    fakes::FaultyFiles files;
 };
 
 inline ArchiveLog long_log(uint64_t entries, uint64_t bytes_each, uint64_t seed = 7) {

@@ -5,15 +5,14 @@
 
 #include "base/checksum.h"
 #include "snapshot/archive_reader.h"
+#include "tests/support/faulty_files.h"
 #include "tests/support/hex.h"
-#include "tests/support/memory_files.h"
 #include "tests/unit/snapshot/archive_fixture.h"
-#include "tests/unit/snapshot/short_io_files.h"
 
 namespace raftd::snapshot {
 namespace {
 
-using raftd::fakes::MemoryFiles;
+using raftd::fakes::FaultyFiles;
 using By = ArchiveReadRequest::By;
 
 ArchiveLog small_log() {
@@ -43,9 +42,9 @@ std::string decompress_with_zstd(const std::string& file) {
 // Otherwise one sync would flush 64 MiB and delay the syncs of the WAL.
 TEST_F(Archive, FlushesIncrementallyBeforeFinalSync) {
     write(long_log(3000, 6000));
-    EXPECT_EQ(files.dirty_bytes_max, 0u);
-    EXPECT_GT(files.sync_growth_max, 3 << 20);
-    EXPECT_LT(files.sync_growth_max, 6 << 20);
+    EXPECT_EQ(files.cached_bytes, 0u);
+    EXPECT_GT(files.synced_bytes_max, 3u << 20);
+    EXPECT_LT(files.synced_bytes_max, 6u << 20);
 }
 
 TEST_F(Archive, RoundTripsEntries) {
@@ -320,17 +319,17 @@ TEST_F(Archive, GetsFinalNameOnlyWhenComplete) {
     const std::string name = write(log).name();
     bool done = false;
     for (uint64_t changes = 0; !done; ++changes) {
-        files = MemoryFiles();
-        files.create_dir("/s");
-        files.sync_dir("/");
-        files.changes_left = changes;
+        FaultyFiles disk;
+        disk.create_dir("/s");
+        disk.sync_dir("/");
+        disk.changes_left = changes;
         ArchiveWriter writer("/s", log.before, 1);
-        auto added = writer.add(files, log.view());
-        done = added && writer.finish(files) && files.sync_dir("/s").error == 0;
-        files.power_cut();
-        EXPECT_EQ(files.exists("/s/" + name), done);
+        auto added = writer.add(disk, log.view());
+        done = added && writer.finish(disk) && disk.sync_dir("/s").error == 0;
+        disk.power_cut();
+        EXPECT_EQ(disk.exists("/s/" + name), done);
+        EXPECT_EQ(verify_archive(disk, "/s", name).has_value(), done);
     }
-    EXPECT_TRUE(verify_archive(files, "/s", name));
 }
 
 // Peers request files by name. The lookup uses the first index, but the rest of the name must also match.
@@ -390,7 +389,7 @@ TEST_F(Archive, ReportsFailedWriteOfLastFrame) {
 TEST_F(Archive, ReportsShortWriteAsFullDisk) {
     const ArchiveLog log = long_log(3000, 600);
     for (uint64_t nth = 1;; ++nth) {
-        fakes::ShortIoFiles full_disk;
+        fakes::FaultyFiles full_disk;
         full_disk.create_dir("/s");
         full_disk.short_write_at = nth;
         ArchiveWriter writer("/s", log.before, 1);

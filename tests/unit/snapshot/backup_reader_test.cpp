@@ -7,8 +7,8 @@
 #include "base/random.h"
 #include "snapshot/backup/restore.h"
 #include "tests/support/backup_source.h"
+#include "tests/support/faulty_files.h"
 #include "tests/support/hex.h"
-#include "tests/support/memory_files.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -17,7 +17,7 @@ using Contents = std::vector<std::pair<std::string, std::string>>;
 
 struct BackupRig {
     BackupSource cluster;
-    raftd::fakes::MemoryFiles files;
+    raftd::fakes::FaultyFiles files;
     Contents contents;
 
     BackupRig() {
@@ -234,7 +234,7 @@ TEST(Backup, DetectsBitFlipsInContent) {
 
 // A backup from an earlier version must remain readable. The fixture is in tests/support/golden/.
 TEST(Backup, ReadsGoldenFile) {
-    raftd::fakes::MemoryFiles files;
+    raftd::fakes::FaultyFiles files;
     files.put("/save", std::string(as_text(read_hex("save.hex"))));
     auto backup = BackupReader::open(files, "/save");
     ASSERT_TRUE(backup) << backup.error().message;
@@ -247,7 +247,7 @@ TEST(Backup, ReadsGoldenFile) {
 TEST(Backup, DetectsArchiveFromDifferentHistory) {
     BackupRig rig;
     BackupSource other(2);
-    raftd::fakes::MemoryFiles files;
+    raftd::fakes::FaultyFiles files;
     files.create_dir("/member");
     other.write_snapshot(files, "/member");
     Contents foreign = backup_files(files, "/member"), mixed = rig.contents;
@@ -261,7 +261,7 @@ TEST(Backup, DetectsArchiveFromDifferentHistory) {
 // A file that is empty or consists of full blocks has no padding.
 TEST(TarWriter, PadsOnlyUpToTheNextBlock) {
     const Contents contents{{"empty", ""}, {"block", std::string(kTarBlockBytes, 'x')}, {"byte", "y"}};
-    raftd::fakes::MemoryFiles files;
+    raftd::fakes::FaultyFiles files;
     files.put("/tar", make_tar(contents));
     auto tar = TarFiles::open(files, "/tar", [](std::string_view) { return kTarFileBytesMax; });
     ASSERT_TRUE(tar) << tar.error().message;
@@ -292,7 +292,7 @@ TEST(TarWriter, ReportsEverySinkError) {
 // The size is queried once, before the headers are read. Another process may still be writing or overwriting
 // the file.
 TEST(Backup, ReportsConcurrentResizeAsTruncation) {
-    struct ResizingFiles final : raftd::fakes::MemoryFiles {
+    struct ResizingFiles final : raftd::fakes::FaultyFiles {
         uint64_t bytes = 0;
         io::FileResult size(io::FileId) override { return {0, bytes}; }
     } files;

@@ -6,7 +6,7 @@
 
 #include "base/checksum.h"
 #include "sim/world/files.h"
-#include "tests/unit/snapshot/short_io_files.h"
+#include "tests/support/faulty_files.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -89,7 +89,7 @@ TEST(BootsFile, TheDurableEndSurvivesCorruptionOfEitherCopy) {
 
 // Version 0.1.0 overwrites each copy only up to its checksum, so the old durable end remains after it.
 TEST(BootsFile, ARewriteWithoutADurableEndInvalidatesTheOldOne) {
-    fakes::MemoryFiles files;
+    fakes::FaultyFiles files;
     files.create_dir("/data");
     BootState boots = boots_with_peers(1);
     boots.durable_end = DurableEnd{.header_number = 9, .hard = {}, .last = {}};
@@ -115,7 +115,7 @@ TEST(BootsFile, RequiresBlockAlignedCopies) {
 
 // If written in place, the first copy would overlap the second.
 TEST(BootsFile, GrowsWhenFull) {
-    fakes::MemoryFiles files;
+    fakes::FaultyFiles files;
     files.create_dir("/data");
     files.sync_dir("/");
     for (uint64_t peers : {2u, 1000u, 1001u}) {
@@ -131,7 +131,7 @@ TEST(BootsFile, GrowsWhenFull) {
 // The copy being written is lost, so the other copy must not be modified.
 TEST(BootsFile, ShortWriteFailsAndLeavesValidCopy) {
     for (uint64_t nth : {1u, 2u}) {
-        fakes::ShortIoFiles files;
+        fakes::FaultyFiles files;
         files.create_dir("/data");
         ASSERT_TRUE(write_boots(files, "/data", boots_with_peers(1)));
         files.short_write_at = nth;

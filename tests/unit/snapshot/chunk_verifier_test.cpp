@@ -10,7 +10,7 @@
 #include "base/checksum.h"
 #include "snapshot/archive_reader.h"
 #include "tests/support/archive_log.h"
-#include "tests/support/memory_files.h"
+#include "tests/support/faulty_files.h"
 #include "tests/support/memory_store.h"
 
 namespace raftd::snapshot {
@@ -18,7 +18,7 @@ namespace {
 
 struct ChunkVerifierTest : ::testing::Test {
     using Depth = ChunkVerifier::Depth;
-    fakes::MemoryFiles files;
+    fakes::FaultyFiles files;
     std::string name;
     std::optional<StateFileInfo> state;
     uint64_t chunk_bytes = 100'000;  // not aligned with frames

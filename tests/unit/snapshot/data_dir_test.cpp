@@ -8,12 +8,12 @@
 #include "sim/world/files.h"
 #include "snapshot/datadir/boots.h"
 #include "snapshot/datadir/identity.h"
-#include "tests/support/memory_files.h"
+#include "tests/support/faulty_files.h"
 
 namespace raftd::snapshot {
 namespace {
 
-using raftd::fakes::MemoryFiles;
+using raftd::fakes::FaultyFiles;
 const ClusterId kCluster{0x6f1c000000000001u, 0x8000000000000002u};
 
 /// Prepares and commits a startup.
@@ -102,7 +102,7 @@ TEST(Incarnation, IsSha256OfClusterAndMemberIds) {
 }
 
 TEST(DataDir, InspectingChangesNothing) {
-    MemoryFiles files;
+    FaultyFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{2}));
     for (int i = 0; i < 2; ++i) {
         auto inspected = inspect_data_dir(files, "/data");
@@ -116,7 +116,7 @@ TEST(DataDir, InspectingChangesNothing) {
 }
 
 TEST(DataDir, IsCreatedOnceAndIncrementsBootNumber) {
-    MemoryFiles files;
+    FaultyFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{2}));
     auto first = open_data_dir(files, "/data", 11);
     ASSERT_TRUE(first) << first.error().message;
@@ -136,7 +136,7 @@ TEST(DataDir, IsCreatedOnceAndIncrementsBootNumber) {
 
 // Mixes files from two directories, each of which is valid.
 TEST(DataDir, RejectsIncarnationMismatchWithManifest) {
-    MemoryFiles files;
+    FaultyFiles files;
     Genesis other = three_member_genesis();
     other.members[1].incarnation.low ^= 1;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{2}));
@@ -162,7 +162,7 @@ TEST(DataDir, BelongsToOneMemberOfOneCluster) {
 }
 
 TEST(DataDir, ReportsEveryIoError) {
-    MemoryFiles files;
+    FaultyFiles files;
     uint64_t tries = 0;
     auto create_dir = [&] {
         return create_data_dir(files, "/data" + std::to_string(++tries), three_member_genesis(), NodeId{2});
@@ -180,7 +180,7 @@ TEST(DataDir, ReportsEveryIoError) {
 }
 
 TEST(DataDir, RemembersTheBootsOfPeers) {
-    MemoryFiles files;
+    FaultyFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     BootState boots;
     boots.own = {5, 50};
@@ -197,7 +197,7 @@ TEST(DataDir, RemembersTheBootsOfPeers) {
 // A member rolled back to an old disk image has a different boot history than its peers saw, regardless of
 // its current boot number.
 TEST(DataDir, RemembersPreviousBootNonces) {
-    MemoryFiles files;
+    FaultyFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     for (uint64_t nonce = 1; nonce <= 4; ++nonce) ASSERT_TRUE(open_data_dir(files, "/data", nonce * 11));
     auto data_dir = open_data_dir(files, "/data", 55);
@@ -294,7 +294,7 @@ TEST(DataDir, ReportsCrashDuringCreationAsIncomplete) {
         bool is_created = false;
         uint64_t incomplete = 0;
         for (uint64_t changes = 0; !is_created; ++changes) {
-            MemoryFiles files;
+            FaultyFiles files;
             files.changes_left = changes;
             is_created = create_data_dir(files, "/data", three_member_genesis(), NodeId{1}).has_value();
             files.changes_left = UINT64_MAX;
@@ -312,7 +312,7 @@ TEST(DataDir, ReportsCrashDuringCreationAsIncomplete) {
 }
 
 TEST(DataDir, ReportsMissingIdentityAsIncomplete) {
-    MemoryFiles files;
+    FaultyFiles files;
     files.create_dir("/data");
     files.put("/data/boots", "x");
     auto data_dir = open_data_dir(files, "/data", 1);
@@ -324,7 +324,7 @@ TEST(DataDir, ReportsMissingIdentityAsIncomplete) {
 // An edited or corrupt file must never change the member's identity.
 TEST(DataDir, DetectsEveryCorruptByte) {
     for (const char* name : {"/data/identity.toml", "/data/snapshot/manifest-0.json"}) {
-        MemoryFiles files;
+        FaultyFiles files;
         ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
         std::string original = files.content(name);
         for (size_t at = 0; at < original.size(); ++at) {
@@ -345,7 +345,7 @@ TEST(DataDir, DetectsEveryCorruptByte) {
 
 // CURRENT contains the name and hash of the manifest, so a single corrupt byte can be corrected.
 TEST(DataDir, CorrectsOneCorruptByteInCurrent) {
-    MemoryFiles files;
+    FaultyFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     const std::string name = "/data/snapshot/CURRENT", original = files.content(name);
     files.put("/data/snapshot/manifest-7.json", "another one, never in force");
@@ -372,7 +372,7 @@ TEST(DataDir, CorrectsOneCorruptByteInCurrent) {
 }
 
 TEST(DataDir, RejectsIdentityOfAnotherCluster) {
-    MemoryFiles files;
+    FaultyFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     Identity other{ClusterId{1, 1}, "other", NodeId{1}, "n1", Incarnation{2, 2}};
     files.put("/data/identity.toml", encode_identity(other));
@@ -405,7 +405,7 @@ TEST(Identity, CertificateMismatchNamesOwner) {
 }
 
 TEST(DataDir, CreationRequiresMemberInManifest) {
-    MemoryFiles files;
+    FaultyFiles files;
     EXPECT_EQ(create_data_dir(files, "/data", three_member_genesis(), NodeId{9}).error().code, Errc::bad_input);
     EXPECT_FALSE(files.exists("/data"));
 }
@@ -424,7 +424,7 @@ TEST(Manifest, AcceptsOnlyIntegersInRange) {
 // A member that restarted its boot count would be mistaken for a stale copy of itself, or would conceal that
 // it is stale.
 TEST(DataDir, ReportsLostBootsAsCorruption) {
-    MemoryFiles files;
+    FaultyFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     files.put("/data/boots", std::string(files.content("/data/boots").size(), '\0'));
     auto zeroed = open_data_dir(files, "/data", 1);
@@ -439,7 +439,7 @@ TEST(DataDir, ReportsLostBootsAsCorruption) {
 
 // Only startup can correct the byte. Later readers of CURRENT would report corruption.
 TEST(DataDir, StartupFailsIfCurrentCannotBeCorrected) {
-    MemoryFiles files;
+    FaultyFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     files.put("/data/snapshot/CURRENT", files.content("/data/snapshot/CURRENT").replace(0, 1, "M"));
     auto dir = prepare_startup(files, "/data", 1);
@@ -454,11 +454,11 @@ TEST(DataDir, StartupFailsIfCurrentCannotBeCorrected) {
 
 // The new directory is durable only after its parent is synced, even if the path does not name the parent.
 TEST(DataDir, SyncsWorkingDirectoryForRelativePath) {
-    struct SyncRecordingFiles final : MemoryFiles {
+    struct SyncRecordingFiles final : FaultyFiles {
         std::string synced_last;
         io::FileResult sync_dir(std::string_view path) override {
             synced_last = path;
-            return MemoryFiles::sync_dir(path);
+            return FaultyFiles::sync_dir(path == "." ? "" : path);  // the simulated disk has no "."
         }
     } files;
     ASSERT_TRUE(create_data_dir(files, "data", three_member_genesis(), NodeId{1}));

@@ -5,8 +5,8 @@
 #include <gtest/gtest.h>
 
 #include "tests/support/archive_log.h"
+#include "tests/support/faulty_files.h"
 #include "tests/support/memory_store.h"
-#include "tests/unit/snapshot/short_io_files.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -14,12 +14,13 @@ namespace {
 const std::string kFetchedPath = "/s/file.0123456789abcdef.part";
 
 struct FetchedFiles : ::testing::Test {
-    fakes::ShortIoFiles files;
+    fakes::FaultyFiles files;
     FetchedFile::Expected archive, state;
     std::string archive_bytes, state_bytes;
 
     FetchedFiles() {
         files.create_dir("/s");
+        files.sync_dir("/");
         ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
         Random random(7);
         log.add_random(random, 3000, 1500);

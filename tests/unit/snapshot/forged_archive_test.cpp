@@ -7,14 +7,14 @@
 #include "base/codec.h"
 #include "snapshot/archive_reader.h"
 #include "tests/support/archive_log.h"
-#include "tests/unit/snapshot/short_io_files.h"
+#include "tests/support/faulty_files.h"
 
 namespace raftd::snapshot {
 namespace {
 
 /// The parts of a valid archive with two frames of one entry each. Tests modify a part and then call open().
 struct ForgedArchive {
-    fakes::ShortIoFiles files;
+    fakes::FaultyFiles files;
     ArchiveHeader header{};
     std::array<FrameRecord, 2> records{};
     std::array<std::string, 2> contents;

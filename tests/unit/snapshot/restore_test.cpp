@@ -6,7 +6,7 @@
 
 #include "snapshot/state/state_format.h"
 #include "tests/support/backup_source.h"
-#include "tests/unit/snapshot/short_io_files.h"
+#include "tests/support/faulty_files.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -16,7 +16,7 @@ using StateKeys = std::map<std::string, std::string>;
 /// Tests append to the cluster's log, call make_backup(), and restore from the member's directory.
 struct RestoreRig {
     BackupSource cluster{2};
-    fakes::ShortIoFiles files;
+    fakes::FaultyFiles files;
     std::optional<BackupReader> backup;
     RestorePlan plan{.cluster_id = {7, 8},
                      .cluster_name = "other",

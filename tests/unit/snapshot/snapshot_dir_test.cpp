@@ -7,13 +7,13 @@
 
 #include "base/checksum.h"
 #include "snapshot/incoming.h"
-#include "tests/support/memory_files.h"
+#include "tests/support/faulty_files.h"
 #include "tests/support/memory_store.h"
 
 namespace raftd::snapshot {
 namespace {
 
-using raftd::fakes::MemoryFiles;
+using raftd::fakes::FaultyFiles;
 
 ArchiveInfo make_archive_info(uint64_t after, uint64_t last) {
     ArchiveInfo info;
@@ -109,7 +109,7 @@ TEST(SnapshotManifest, RejectsInconsistentFields) {
 }
 
 TEST(SnapshotDir, RejectsGenesisHashMismatch) {
-    MemoryFiles files;
+    FaultyFiles files;
     files.create_dir("/s");
     files.put("/s/manifest-0.json", "{}");
     ASSERT_TRUE(publish(files, "/s", sample_manifest()));
@@ -119,7 +119,7 @@ TEST(SnapshotDir, RejectsGenesisHashMismatch) {
 }
 
 TEST(SnapshotDir, RejectsSnapshotEndingBeforeGenesis) {
-    MemoryFiles files;
+    FaultyFiles files;
     files.create_dir("/s");
     Genesis genesis;
     genesis.cluster_id = {1, 2};
@@ -144,12 +144,12 @@ struct StateFileTest : ::testing::Test {
         EXPECT_TRUE(written);
         info = *written;
     }
-    MemoryFiles files;
+    FaultyFiles files;
     MemoryStore store;
     StateFileInfo info;
 };
 
-TEST_F(StateFileTest, FlushesIncrementallyBeforeFinalSync) { EXPECT_EQ(files.dirty_bytes_max, 0u); }
+TEST_F(StateFileTest, FlushesIncrementallyBeforeFinalSync) { EXPECT_EQ(files.cached_bytes, 0u); }
 
 TEST_F(StateFileTest, ContainsAllKeysInOrder) {
     EXPECT_EQ(info.name, "state-33");
@@ -220,7 +220,7 @@ TEST_F(StateFileTest, RejectsInvalidLengthsAndUnsortedKeys) {
 
 // A crash can leave files that CURRENT does not reference. Startup must remove exactly those files.
 TEST(SnapshotDir, RemovesLeftoversOnly) {
-    MemoryFiles files;
+    FaultyFiles files;
     files.create_dir("/s");
     CurrentManifest current;
     current.snapshot = sample_manifest();
@@ -274,7 +274,7 @@ struct SnapshotDirTest : ::testing::Test {
         auto current = read_and_correct_current(files, "/s");
         return current ? Error{} : current.error();
     }
-    MemoryFiles files;
+    FaultyFiles files;
     Genesis genesis;
     SnapshotManifest manifest = sample_manifest();
 };
@@ -342,10 +342,10 @@ TEST_F(SnapshotDirTest, ClearIncomingReturnsOnlyKnownLeftovers) {
 
 // Another process may delete a file first to free space. The remaining leftovers must still be removed.
 TEST(SnapshotDir, ToleratesConcurrentlyRemovedLeftover) {
-    struct RacingFiles final : MemoryFiles {
+    struct RacingFiles final : FaultyFiles {
         io::FileResult remove(std::string_view path) override {
-            MemoryFiles::remove("/s/state-1");
-            return MemoryFiles::remove(path);
+            FaultyFiles::remove("/s/state-1");
+            return FaultyFiles::remove(path);
         }
     } files;
     files.create_dir("/s");

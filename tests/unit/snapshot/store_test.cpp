@@ -7,7 +7,7 @@
 
 #include "sim/world/store.h"
 #include "snapshot/state/leveldb_store.h"
-#include "tests/unit/snapshot/fault_env.h"
+#include "tests/support/sim_env.h"
 #include "tests/unit/snapshot/store_contract.h"
 
 namespace raftd::snapshot {
@@ -51,17 +51,46 @@ private:
     std::unique_ptr<LevelDbFactory> factory_;
 };
 
-class LevelDbOnFaultEnv final : public StoreUnderTest {
+/// Returns a simulated disk with the durable, empty directory /data/state.
+sim::SimStorage disk_with_state_dir() {
+    sim::SimStorage disk;
+    for (const char* dir : {"/data", "/data/state"}) {
+        disk.make_dir(dir);
+        disk.sync_dir(sim::parent_of(dir));
+    }
+    return disk;
+}
+
+class LevelDbOnSimDisk final : public StoreUnderTest {
 public:
     StoreFactory& factory() override { return factory_; }
-    void fail_at(uint64_t n, bool is_persistent) override { env_.fail_at(n, is_persistent); }
-    bool has_failed() const override { return env_.has_failed(); }
-    void crash(Random& random) override { env_.crash(random); }
-    bool corrupt(Random& random) override { return env_.corrupt(random); }
+    void fail_at(uint64_t n, bool is_persistent) override {
+        has_failed_ = false;
+        disk_.fault_hook = nullptr;
+        if (n == 0) return;
+        disk_.fault_hook = [=, this, first = disk_.call_count() + n](uint64_t number, const sim::DiskCall& call) {
+            if (number < first || (number > first && !is_persistent)) return sim::DiskFault{};
+            has_failed_ = true;
+            // A failed write leaves partial data in the file, as on a full disk.
+            if (call.op == sim::DiskOp::write) return sim::DiskFault{.bytes_max = call.bytes / 2};
+            return sim::DiskFault{.error = ENOSPC};
+        };
+    }
+    bool has_failed() const override { return has_failed_; }
+    void crash(Random& random) override { disk_.crash(random, sim::CrashPolicy::sample(random)); }
+    bool corrupt(Random& random) override {
+        std::vector<std::string> paths = disk_.paths();
+        std::erase_if(paths, [&](const std::string& path) { return disk_.size_of(path) == 0; });
+        const std::string& path = paths[random.below(paths.size())];
+        const uint64_t byte = random.below(disk_.size_of(path));
+        return disk_.flip_bit(path, byte, static_cast<int>(random.below(8)));
+    }
 
 private:
-    mutable FaultEnv env_;
+    sim::SimStorage disk_ = disk_with_state_dir();
+    SimEnv env_{disk_};
     LevelDbFactory factory_{"/data/state", &env_};
+    bool has_failed_ = false;
 };
 
 class SimulatedStore final : public StoreUnderTest {
@@ -87,12 +116,13 @@ std::unique_ptr<StoreUnderTest> make_store_under_test() {
 
 INSTANTIATE_TEST_SUITE_P(LevelDb, StoreContract, testing::Values(&make_store_under_test<LevelDbOnDisk>));
 INSTANTIATE_TEST_SUITE_P(LevelDbOnFaultyFiles, StoreContract,
-                         testing::Values(&make_store_under_test<LevelDbOnFaultEnv>));
+                         testing::Values(&make_store_under_test<LevelDbOnSimDisk>));
 INSTANTIATE_TEST_SUITE_P(Simulator, StoreContract, testing::Values(&make_store_under_test<SimulatedStore>));
 
 // Each file is valid by itself, so only the content checksum can detect a missing intermediate batch.
 TEST(LevelDbStore, ReportsLostIntermediateBatchAsCorruption) {
-    FaultEnv env;
+    sim::SimStorage disk = disk_with_state_dir();
+    SimEnv env(disk);
     LevelDbFactory factory("/data/state", &env);
     StoreBatch batch;
     auto put = [&](uint64_t index, const std::string& key) {
@@ -120,7 +150,8 @@ TEST(LevelDbStore, ReportsLostIntermediateBatchAsCorruption) {
 }
 
 TEST(LevelDbStore, ReportsForeignKeysAsCorruption) {
-    FaultEnv env;
+    sim::SimStorage disk = disk_with_state_dir();
+    SimEnv env(disk);
     const auto open_error = [&](const std::string& key) {
         leveldb::Options options;
         options.env = &env;
@@ -155,7 +186,8 @@ TEST(LevelDbStore, OpenExistingDoesNotCreateStore) {
 
 // Otherwise a check of simulated files would look at the real disk and find no state.
 TEST(LevelDbStore, OpenExistingUsesGivenEnv) {
-    FaultEnv env;
+    sim::SimStorage disk = disk_with_state_dir();
+    SimEnv env(disk);
     LevelDbFactory factory("/data/state", &env);
     EXPECT_EQ(factory.open_existing().error().code, Errc::not_found);
     ASSERT_TRUE(factory.open());
@@ -163,7 +195,7 @@ TEST(LevelDbStore, OpenExistingUsesGivenEnv) {
 }
 
 /// Modifies the database at /data/state directly, bypassing the store.
-void edit_database_directly(FaultEnv& env, const std::function<void(leveldb::DB&)>& change) {
+void edit_database_directly(SimEnv& env, const std::function<void(leveldb::DB&)>& change) {
     leveldb::Options options;
     options.env = &env;
     leveldb::DB* opened = nullptr;
@@ -174,7 +206,8 @@ void edit_database_directly(FaultEnv& env, const std::function<void(leveldb::DB&
 // The database is valid to LevelDB. Only the applied marker reveals that the content was modified.
 TEST(LevelDbStore, ReportsMarkerMismatchAsCorruption) {
     const auto open_error = [](const std::function<void(leveldb::DB&)>& change) {
-        FaultEnv env;
+        sim::SimStorage disk = disk_with_state_dir();
+        SimEnv env(disk);
         LevelDbFactory factory("/data/state", &env);
         EXPECT_TRUE(factory.open().value()->write({{{"a", "1"}, {"b", "2"}}, {}}));
         edit_database_directly(env, change);
@@ -217,7 +250,8 @@ TEST(LevelDbStore, DistinguishesCorruptionFromIoErrors) {
     for (const auto& [status, code] :
          {std::pair(Status::NotFound(quoted), Errc::damaged), std::pair(Status::IOError(quoted), Errc::io),
           std::pair(Status::InvalidArgument(quoted), Errc::damaged)}) {
-        FaultEnv files;
+        sim::SimStorage disk = disk_with_state_dir();
+        SimEnv files(disk);
         FailingEnv env(&files);
         LevelDbFactory factory("/data/state", &env);
         ASSERT_TRUE(factory.open().value()->write({{{"a", "1"}}, {}}));

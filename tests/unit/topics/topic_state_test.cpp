@@ -2,7 +2,7 @@
 // or restored would be assigned a second time.
 #include "snapshot/backup/restore.h"
 #include "tests/support/backup_source.h"
-#include "tests/support/memory_files.h"
+#include "tests/support/faulty_files.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -203,7 +203,7 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachBatch) {
         }
     }
     cluster.add_archives(1);
-    fakes::MemoryFiles files;
+    fakes::FaultyFiles files;
     files.create_dir("/member");
     cluster.write_snapshot(files, "/member");
     const BackupReader backup = BackupReader::open_directory(files, "/member").value();
@@ -243,7 +243,7 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachTime) {
         expected.emplace(log.end.timestamp_ms + 1, next_positions(state));
     }
     cluster.add_archives(1);
-    fakes::MemoryFiles files;
+    fakes::FaultyFiles files;
     files.create_dir("/member");
     cluster.write_snapshot(files, "/member");
     const BackupReader backup = BackupReader::open_directory(files, "/member").value();
