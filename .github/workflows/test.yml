@@ -1,0 +1,51 @@
+# Runs the fast tier for every change and the long tier every night (docs/internals/testing.md).
+name: test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_dispatch:
+    inputs:
+      long:
+        description: Run the long tier instead of the fast tier
+        type: boolean
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  test:
+    name: Debian ${{ matrix.debian }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        debian: [12, 13]
+    container:
+      image: debian:${{ matrix.debian }}
+      # The tests create namespaces and mount file systems.
+      options: --init --privileged
+    steps:
+      - name: Install Git
+        run: |
+          apt-get update
+          apt-get install -y --no-install-recommends ca-certificates git
+          git config --system safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 2  # The long tier runs the mutants in the files that the last commit changed.
+          persist-credentials: false
+      - name: Fast tier
+        if: github.event_name != 'schedule' && !inputs.long
+        run: scripts/test
+      - name: Long tier
+        if: github.event_name == 'schedule' || inputs.long
+        run: scripts/test --long
