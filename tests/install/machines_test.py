@@ -1,7 +1,7 @@
 """Runs each command block of docs/guides/three-machines.md on its host, from empty hosts to a cluster of five members.
 The test also runs the blocks of docs/guides/running.md that are marked `on=`, which use the same hosts.
 
-Each host has its own network namespace, file system and processes. stand_ins.py replaces the programs that the hosts
+Each host has its own network namespace, file system and systemd. stand_ins.py replaces the programs that the hosts
 cannot run. The test also checks that the firewall allows exactly the documented ports.
 
 usage: python3 -m tests.install.machines_test TREE PRESET
@@ -18,7 +18,7 @@ import sys
 import tempfile
 
 from tests.harness import namespaces
-from tests.install.own_system import NO_MANAGER, OwnSystem, Unavailable, until
+from tests.install.own_system import OwnSystem, Unavailable, until
 from tests.install.package_test import package, step
 
 TREE = pathlib.Path(sys.argv[1]).resolve()
@@ -41,18 +41,16 @@ class Machine(OwnSystem):
     path = f"/usr/local/bin:{OwnSystem.path}"
 
     def __init__(self, hosts, name):
-        super().__init__(NO_MANAGER, hosts.namespace(name))
+        super().__init__(hosts.namespace(name))
 
-    def __enter__(self):
-        super().__enter__()
-        for program in ("systemctl", "apt", "scp", "sshd"):
+    def prepare(self):
+        for program in ("apt", "scp", "sshd"):
             self.run("install", TREE / "tests/install/stand_ins.py", f"/usr/local/bin/{program}")
         # Speed up dpkg by disabling fsync and the man page index.
         self.run("sh", "-c", "echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick; rm -f /var/lib/man-db/auto-update")
         self.run("rm", "-f", "/etc/nftables.conf")
         self.run("mkdir", "-p", "/var/lib/prometheus/node-exporter")
         self.run("sh", "-c", "setsid sshd >/run/sshd.log 2>&1 &")
-        return self
 
 
 class Machines:
@@ -75,6 +73,7 @@ class Machines:
         """Creates empty hosts and prepares them as documented."""
         for name in names:
             self.all[name] = Machine(self.hosts, name).__enter__()
+            self.all[name].prepare()
             self.all[name].run("cp", *self.packages, "/root")
         self.follow("Prerequisites", names)
         self.follow("Firewall", names)

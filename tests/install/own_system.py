@@ -12,6 +12,19 @@ import time
 
 TIMEOUT_SECONDS = 60
 
+# Each systemd manages the entire control group in which it starts, so each system needs its own. Both scripts run in
+# new mount and cgroup namespaces, and name the group after the directory $1.
+JOIN_CGROUP = r"""set -eu
+mount -t cgroup2 cgroup2 "$1"
+mkdir "$1/${1##*/}"
+echo 0 >"$1/${1##*/}/cgroup.procs"
+umount "$1"
+shift
+exec unshare --cgroup "$@"
+"""
+REMOVE_CGROUP = r"""mount -t cgroup2 cgroup2 "$1" && [ -e "$1/${1##*/}" ] || exit 0
+find "$1/${1##*/}" -type d -delete
+"""
 BOOT = r"""set -eu
 mount --make-rprivate /
 mount -t tmpfs -o mode=755 raftd-test "$1"
@@ -49,8 +62,6 @@ shift
 exec env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin container=other "$@"
 """
 SERVICE_MANAGER = ("/lib/systemd/systemd", "--system", "--unit=basic.target", "--show-status=false")
-# A minimal init process. Ignoring SIGCHLD makes the kernel reap its children.
-NO_MANAGER = ("env", "--ignore-signal=CHLD", "sleep", "infinity")
 
 
 def until(condition, description):
@@ -71,20 +82,20 @@ class OwnSystem:
 
     path = "/usr/sbin:/usr/bin:/sbin:/bin"
 
-    def __init__(self, first=SERVICE_MANAGER, network=None):
-        """`first` is the init command. `network` names a network namespace, or is None for an isolated network."""
-        self.first, self.network = first, network
+    def __init__(self, network=None):
+        """`network` names a network namespace, or is None for an isolated network."""
+        self.network = network
         self.directory, self.outside, self.manager = None, None, None
 
     def __enter__(self):
-        if os.getuid() != 0 or (self.first == SERVICE_MANAGER and not os.path.exists(self.first[0])):
+        if os.getuid() != 0 or not os.path.exists(SERVICE_MANAGER[0]):
             raise Unavailable("needs root and systemd")
         self.directory = tempfile.mkdtemp(prefix="raftd-system-", dir="/var/tmp")
         network = ["ip", "netns", "exec", self.network, "unshare"] if self.network else ["unshare", "--net"]
         apart = ["--mount", "--pid", "--fork", "--uts", "--ipc", "--cgroup", "--kill-child"]
         self.outside = subprocess.Popen(  # --pdeathsig stops the system if the test dies.
-            ["setpriv", "--pdeathsig", "KILL", *network, *apart, "bash", "-c", BOOT, "bash", self.directory,
-             *self.first],
+            ["setpriv", "--pdeathsig", "KILL", *network, *apart, "bash", "-c", JOIN_CGROUP, "bash", self.directory,
+             "bash", "-c", BOOT, "bash", self.directory, *SERVICE_MANAGER],
             start_new_session=True, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE)
         try:
@@ -99,12 +110,9 @@ class OwnSystem:
             raise Unavailable(" ".join(self.outside.stderr.read().split()) or "no second system can be started")
         pid = self.outside.pid
         children = pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-        name = "systemd" if self.first == SERVICE_MANAGER else "sleep"
-        if not children or pathlib.Path(f"/proc/{children[0]}/comm").read_text().strip() != name:
+        if not children or pathlib.Path(f"/proc/{children[0]}/comm").read_text().strip() != "systemd":
             return False
         self.manager = children[0]
-        if self.first != SERVICE_MANAGER:
-            return True
         return self.run("systemctl", "is-system-running", check=False).stdout.strip() in ("running", "degraded")
 
     def __exit__(self, *_):
@@ -112,6 +120,10 @@ class OwnSystem:
             os.kill(self.outside.pid, signal.SIGKILL)  # --kill-child stops all processes in the system.
         self.outside.wait()
         self.outside.stderr.close()
+        remove = ["unshare", "--mount", "--cgroup", "bash", "-c", REMOVE_CGROUP, "bash", self.directory]
+        # The removal fails until all processes have exited, and always if this machine cannot boot a system.
+        until(lambda: subprocess.run(remove, capture_output=True, check=False).returncode == 0 or not self.manager,
+              "the system's control group is removed")
         shutil.rmtree(self.directory)
 
     def run(self, *command, check=True):
