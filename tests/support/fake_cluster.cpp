@@ -478,7 +478,6 @@ void FakeCluster::serve_tail(FakeMember& to, FakeMember::Tail& tail) {
         }
         tail.announced = true;
         tail.credit -= static_cast<int64_t>(entries.size());
-        if (tail.credit < 0) to.uncredited_max = std::max(to.uncredited_max, static_cast<uint64_t>(-tail.credit));
         data.flags = tail.next == log.entries.size() ? proto::kTailCaughtUp : 0;
         if (to.edit_entries && !entries.empty()) to.edit_entries(entries);
         if (to.edit_tail_header) to.edit_tail_header(data);

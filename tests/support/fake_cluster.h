@@ -1,5 +1,8 @@
 // An in-memory cluster in virtual time for client tests. Its members perform handshakes, append to one shared
 // log, serve tails and can be scripted to misbehave. Frames arrive in order, each after `latency`.
+//
+// Use this cluster for behavior that a correct member never shows, such as a diverged log or an arbitrary
+// response code, and to count requests exactly. Otherwise, test against real members (sim_fixture.h).
 #pragma once
 
 #include <functional>
@@ -50,7 +53,6 @@ struct FakeMember {
 
     // Requests that the member has received.
     uint32_t hellos = 0, appends = 0, tails = 0, pings = 0, opens = 0, closes = 0, queries = 0;
-    uint64_t uncredited_max = 0;  // the most bytes sent beyond a tail's credit
     std::vector<proto::TailOpen> tail_requests;
 
     struct Tail {
