@@ -150,9 +150,9 @@ void Gateway::stop() {
     stop_deadline_ = clock_.now() + kStopTimeout;
     // Leave time to report which records were committed.
     append_queue_.set_read_deadline(clock_.now() + kStopTimeout / 2);
+    if (kafka_) kafka_->stop(clock_.now());
     registration_.leave(clock_.now());
     on_registration_changed(clock_.now());
-    if (kafka_) kafka_->stop();
     retry_unverified();
     end_streams([](const RequestHandler&) { return true; }, "the gateway is stopping");
 }

@@ -7,6 +7,7 @@ namespace raftd::gateway::kafka {
 namespace {
 
 constexpr int16_t kProduceKey = 0, kFetchKey = 1, kListOffsetsKey = 2, kOffsetCommitKey = 8, kHeartbeatKey = 12;
+constexpr int16_t kJoinGroupKey = 11, kLeaveGroupKey = 13, kSyncGroupKey = 14;
 constexpr int16_t kSaslHandshakeKey = 17, kApiVersionsKey = 18, kSaslAuthenticateKey = 36;
 constexpr int32_t kKafkaRequestBytesMax = 16 << 20, kUnauthenticatedRequestBytesMax = 64 << 10;
 constexpr size_t kPrefixBytes = 14;  // the size, and a header with an empty client ID
@@ -30,6 +31,12 @@ constexpr Duration kPeerCheckInterval = milliseconds(50);
 bool has_bounded_response(int16_t key) {
     return key == kProduceKey || key == kFetchKey || key == kOffsetCommitKey || key == kHeartbeatKey ||
            key == kApiVersionsKey || key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
+}
+
+/// Returns true for the requests that the member of a group sends to its coordinator.
+bool is_member_request(int16_t key) {
+    return key == kOffsetCommitKey || key == kJoinGroupKey || key == kHeartbeatKey || key == kLeaveGroupKey ||
+           key == kSyncGroupKey;
 }
 
 /// Returns true if `exchange` is a Produce request with acks=0, or authenticates the client for such requests.
@@ -99,13 +106,13 @@ std::span<const Connection::Api> Connection::apis() {
         {"Fetch", {kFetchKey, 4, 11}, with_request(handle_fetch)},
         {"ListOffsets", {kListOffsetsKey, 1, 5}, with_request(handle_list_offsets)},
         {"Metadata", {3, 0, 8}, with_request(handle_metadata)},
-        {"OffsetCommit", {8, 2, 7}, with_request(handle_offset_commit)},
+        {"OffsetCommit", {kOffsetCommitKey, 2, 7}, with_request(handle_offset_commit)},
         {"OffsetFetch", {9, 1, 5}, with_request(handle_offset_fetch)},
         {"FindCoordinator", {10, 0, 2}, with_request(handle_find_coordinator)},
-        {"JoinGroup", {11, 0, 5}, with_request(handle_join_group)},
-        {"Heartbeat", {12, 0, 3}, with_request(handle_heartbeat)},
-        {"LeaveGroup", {13, 0, 3}, with_request(handle_leave_group)},
-        {"SyncGroup", {14, 0, 3}, with_request(handle_sync_group)},
+        {"JoinGroup", {kJoinGroupKey, 0, 5}, with_request(handle_join_group)},
+        {"Heartbeat", {kHeartbeatKey, 0, 3}, with_request(handle_heartbeat)},
+        {"LeaveGroup", {kLeaveGroupKey, 0, 3}, with_request(handle_leave_group)},
+        {"SyncGroup", {kSyncGroupKey, 0, 3}, with_request(handle_sync_group)},
         {"DescribeGroups", {15, 0, 4}, with_request(handle_describe_groups)},
         {"ListGroups", {16, 0, 2}, with_request(handle_list_groups)},
         {"SaslHandshake", {kSaslHandshakeKey, 0, 1}, with_request(&Connection::handle_sasl_handshake)},
@@ -394,14 +401,23 @@ bool Connection::check_prefix(Exchange& exchange, int32_t size) {
     return !exchange.closes_connection();
 }
 
+/// Returns true if the gateway has a lease, or if the request needs none.
+bool Connection::can_serve(int16_t key) const {
+    if (backend_.registration.state() == Registration::State::live) return true;
+    if (key == kApiVersionsKey) return true;  // clients conclude from no response that the broker is very old
+    // During a handover, a member may authenticate in order to receive NOT_COORDINATOR.
+    return services_.coordinator.is_handing_over() &&
+           (is_member_request(key) || key == kSaslHandshakeKey || key == kSaslAuthenticateKey);
+}
+
 void Connection::dispatch(Exchange& exchange) {
     if (!exchange.start()) return exchange.disconnect("kafka_malformed", "the request header is truncated");
     if (outlives_client(exchange)) exchange.mark_outliving_client();
     const int16_t key = exchange.header.api_key;
     may_use_sasl_ &= key == kApiVersionsKey || key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
     ++counts_[exchange.api_name];
-    // Clients conclude from an unanswered ApiVersions that the broker is very old.
-    if (key != kApiVersionsKey && backend_.registration.state() != Registration::State::live)
+    has_member_request_ |= is_member_request(key);
+    if (!can_serve(key))
         return exchange.disconnect("kafka_unavailable", "the gateway has no lease from the cluster's leader");
     find_api(key)->start(*this, exchange);
 }
@@ -437,8 +453,9 @@ void Connection::handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRe
 // matters. A gateway without TLS accepts any password, because it grants all permissions anyway.
 void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenticateRequest& request) {
     const std::string_view fields = request.message.data, password = fields.substr(fields.rfind('\0') + 1);
+    const bool allows_stale = services_.coordinator.is_handing_over();  // the client can then only get errors
     const Result<conf::Token> token =
-        backend_.auth ? backend_.auth->tokens.verify(password, backend_.clock.now()) : conf::Token();
+        backend_.auth ? backend_.auth->tokens.verify(password, backend_.clock.now(), allows_stale) : conf::Token();
     Failure failure;
     if (!has_sasl_handshake_ || !std::exchange(may_use_sasl_, false))
         failure = {ErrorCode::illegal_sasl_state, "SaslAuthenticate must directly follow SaslHandshake"};

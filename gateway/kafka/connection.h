@@ -29,6 +29,8 @@ public:
     void on_event(io::StreamEvent& event);
     /// Stops reading requests, and closes the connection once the requests in progress are finished.
     void drain();
+    /// Returns true if the client has acted as the member of a group, and has no request in progress.
+    bool is_idle_group_member() const { return has_member_request_ && exchanges_.empty(); }
     /// Closes the connection immediately, and abandons its requests.
     void close();
     /// Closes the connection immediately if it was authenticated with a token that `tokens` has revoked.
@@ -55,6 +57,7 @@ private:
     bool start_next_request(Instant now);
     bool receive_request(Instant now);
     bool check_prefix(Exchange& exchange, int32_t size);
+    bool can_serve(int16_t key) const;
     void dispatch(Exchange& exchange);
     void request_data(size_t bytes);
     void authenticate(const std::string& caller, const Permissions& permissions);
@@ -82,6 +85,8 @@ private:
     bool is_authenticated_ = false, has_sasl_handshake_ = false, may_use_sasl_ = true;
     conf::Token token_;  // has no name unless the client authenticated with a token
     std::optional<std::pair<std::string, Permissions>> new_identity_;  // takes effect when no request is in progress
+
+    bool has_member_request_ = false;
 
     std::string input_;
     std::unique_ptr<Exchange> incoming_;  // the request whose size is known but whose bytes are not complete

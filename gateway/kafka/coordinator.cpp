@@ -6,6 +6,9 @@ namespace raftd::gateway::kafka {
 namespace {
 
 constexpr Duration kGroupSweepInterval = milliseconds(100), kStoreRetryDelay = milliseconds(500);
+/// Covers the default interval between heartbeats, which is 3 s. The handover does not end once each member has been
+/// told, because kafkajs ignores the error if a fetch fails at the same time.
+constexpr Duration kHandoverTime = milliseconds(3500);
 /// The largest encoding of a pb::StoredGroup::Member, and of everything else in a command that stores one group.
 constexpr uint64_t kStoredMemberBytes = 31, kStoreOverheadBytes = 320;
 
@@ -34,6 +37,10 @@ void Coordinator::update_role(Instant now) {
         group.restore(stored, now + grace, backend_.quotas);
     }
     ++takeover_count_;
+}
+
+void Coordinator::start_handover(Instant now) {
+    if (is_active_ && count_members() != 0) handover_ends_at_ = now + kHandoverTime;
 }
 
 Group* Coordinator::find(const std::string& name) {
@@ -86,7 +93,8 @@ bool Coordinator::is_next(const std::string& group, const CommitTicket& ticket) 
 }
 
 Instant Coordinator::run(Instant now) {
-    if (!is_active_) return kNever;
+    if (now >= handover_ends_at_) handover_ends_at_ = kNever;
+    if (!is_active_) return handover_ends_at_;
     bool has_progress = false;  // requests may be waiting for the outcome
     if (now >= sweep_at_) {
         sweep(now);

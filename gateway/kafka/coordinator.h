@@ -28,6 +28,13 @@ public:
     /// Returns how often this gateway has become the coordinator.
     uint64_t takeover_count() const { return takeover_count_; }
 
+    /// Starts a period in which members can still learn from NOT_COORDINATOR that the role has moved, because kafkajs
+    /// otherwise keeps trying the old address. Does nothing if there are no members. Call this when the gateway stops,
+    /// before it gives up its lease.
+    void start_handover(Instant now);
+    /// Returns true from start_handover() until run() finds that the period has ended.
+    bool is_handing_over() const { return handover_ends_at_ != kNever; }
+
     /// Returns the group, or nullptr if it has no members.
     Group* find(const std::string& name);
     /// Returns the group, and creates it if necessary. Charges a member to `usage`, and a new group to the same caller.
@@ -65,6 +72,7 @@ private:
     std::optional<Query> store_;
     std::set<std::string> storing_;  // the groups in `store_`; all are in `groups_`
     std::map<std::string, std::deque<std::weak_ptr<const uint64_t>>> commits_;
+    Instant handover_ends_at_ = kNever;
 };
 
 }  // namespace raftd::gateway::kafka

@@ -5,12 +5,24 @@
 namespace raftd::gateway::kafka {
 
 struct Listener::Impl {
+    enum class Phase : uint8_t { serving, handing_over, draining };
+
     Impl(const Backend& backend, const ListenerOptions& options_in) : options(options_in), services{backend} {}
 
     /// Makes the connection run in each turn until it can be parked again.
     void activate(io::StreamId id, const Connection& connection) {
         parked.erase({connection.deadline(), id});
         active.insert(id);
+    }
+
+    /// Stops accepting connections, and closes each one once its requests are finished.
+    void drain() {
+        phase = Phase::draining;
+        (void)options.streams->stop_accepting();  // fails only to reserve the addresses, which are no longer needed
+        for (auto& [id, connection] : connections) {
+            connection.drain();
+            activate(id, connection);
+        }
     }
 
     const ListenerOptions options;
@@ -21,7 +33,7 @@ struct Listener::Impl {
     std::set<io::StreamId> active;
     std::set<std::pair<Instant, io::StreamId>> parked;  // by deadline
     Registration::State registration_state = Registration::State::joining;
-    bool is_stopping = false;
+    Phase phase = Phase::serving;
     Instant deadline = kNever;
 };
 
@@ -40,7 +52,7 @@ bool Listener::run(Instant now, std::span<const TopicId> woken) {
         const auto found = impl.connections.find(event.id);
         if (found == impl.connections.end()) continue;
         found->second.on_event(event);
-        if (impl.is_stopping) found->second.drain();
+        if (impl.phase == Impl::Phase::draining) found->second.drain();
         impl.activate(event.id, found->second);
     }
     if (!woken.empty())
@@ -58,6 +70,10 @@ bool Listener::run(Instant now, std::span<const TopicId> woken) {
         return connection.can_park() && impl.parked.emplace(connection.deadline(), id).second;
     });
     impl.deadline = std::min(has_progress ? now : impl.deadline, impl.services.coordinator.run(now));
+    if (impl.phase == Impl::Phase::handing_over && !impl.services.coordinator.is_handing_over()) {
+        impl.drain();
+        impl.deadline = now;
+    }
     return has_progress;
 }
 
@@ -90,15 +106,19 @@ void Listener::close_revoked(const TokenVerifier& tokens) {
     });
 }
 
-void Listener::stop() {
-    impl_->is_stopping = true;
-    for (auto& [id, connection] : impl_->connections) {
+void Listener::stop(Instant now) {
+    Impl& impl = *impl_;
+    impl.services.coordinator.start_handover(now);
+    if (!impl.services.coordinator.is_handing_over()) return impl.drain();
+    impl.phase = Impl::Phase::handing_over;
+    for (auto& [id, connection] : impl.connections) {
+        if (connection.is_idle_group_member()) continue;
         connection.drain();
-        impl_->activate(id, connection);
+        impl.activate(id, connection);
     }
 }
 
-bool Listener::is_idle() const { return impl_->connections.empty(); }
+bool Listener::is_idle() const { return impl_->connections.empty() && impl_->phase != Impl::Phase::handing_over; }
 
 void Listener::add_limits(std::vector<LimitUsage>& limits) const { impl_->services.coordinator.add_limits(limits); }
 

@@ -33,9 +33,11 @@ public:
     Result<void> update_registration(Instant now);
     /// Closes the connections that were authenticated with a token that `tokens` has revoked.
     void close_revoked(const TokenVerifier& tokens);
-    /// Closes each connection once its requests are finished. Does not wait for new records or for a rebalance.
-    void stop();
-    /// Returns true if no connection is open.
+    /// Stops accepting connections, and closes each one once its requests are finished. Does not wait for new records
+    /// or for a rebalance. A coordinator first stays reachable for the members of its groups, as described for
+    /// Coordinator::start_handover(). Call this before giving up the lease.
+    void stop(Instant now);
+    /// Returns true if no connection is open and no handover is in progress.
     bool is_idle() const;
     /// Returns the listener's metrics for /metrics.
     std::vector<view::MetricFamily> metrics() const;

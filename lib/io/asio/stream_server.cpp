@@ -119,7 +119,8 @@ StreamServer::StreamServer(Loop& loop, StreamOptions options, std::function<void
       timer_(std::make_shared<Timer>(Timer{boost::asio::steady_timer(loop.context())})) {}
 
 StreamServer::~StreamServer() {
-    stop_listening();
+    boost::system::error_code ignored;
+    for (const auto& acceptor : std::exchange(acceptors_, {})) acceptor->socket.close(ignored);
     for (const Ptr& conn : std::vector<Ptr>(connections_)) close_connection(conn);
 }
 
@@ -195,9 +196,15 @@ void StreamServer::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
 
 void StreamServer::stop_listening() {
     boost::system::error_code ignored;
-    for (const auto& acceptor : std::exchange(acceptors_, {})) acceptor->socket.close(ignored);
+    for (const auto& acceptor : acceptors_)
+        if (!acceptor->is_for_streams) acceptor->socket.close(ignored);
+    std::erase_if(acceptors_, [](const auto& acceptor) { return !acceptor->is_for_streams; });
     for (const Ptr& conn : std::vector<Ptr>(connections_))
         if (conn->phase == Phase::idle) close_connection(conn);
+}
+
+bool StreamServer::is_listening() const {
+    return std::ranges::any_of(acceptors_, [](const auto& acceptor) { return !acceptor->is_for_streams; });
 }
 
 bool StreamServer::has_events() const {

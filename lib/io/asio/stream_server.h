@@ -61,9 +61,10 @@ public:
     void set_tls_keys(std::shared_ptr<const TlsKeys> tls);
     /// Presents `certificate` to new TLS connections instead of the certificate that was given to set_tls_keys().
     void set_certificate(std::shared_ptr<const ServerCertificate> certificate) { certificate_ = certificate; }
-    /// Stops accepting connections, and closes the idle ones.
+    /// Stops accepting HTTP connections, and closes the idle connections. For streams, see stop_accepting().
     void stop_listening();
-    bool is_listening() const { return !acceptors_.empty(); }
+    /// Returns true if HTTP connections are accepted.
+    bool is_listening() const;
     /// Resumes the connections that had to wait for the next turn. Call this after taking the events of a turn.
     void start_turn();
     /// Returns true if take_event() has an event or start_turn() has work.

@@ -8,6 +8,18 @@ namespace {
 using enum ErrorCode;
 
 struct SimCoordinator : testing::Test, KafkaWorld {
+    /// Stops the first gateway, and returns the simulated time until it can exit. Calls `meanwhile` in between.
+    Duration stop_coordinator(const std::function<void()>& meanwhile = [] {}) {
+        KafkaGateway& gateway = *gateways[0];
+        const Instant start = gateway.machine.local_now();
+        gateway.process->stop();
+        gateway.wake();
+        meanwhile();
+        run_until([&] { return gateway.process->is_stopped(gateway.machine.local_now()); });
+        EXPECT_FALSE(gateway.is_accepting);
+        return gateway.machine.local_now() - start;
+    }
+
     TestClient client = connect();
 };
 
@@ -95,6 +107,31 @@ TEST_F(SimCoordinator, NewCoordinatorWaitsForABusyMemberAndAcceptsItsCommit) {
     EXPECT_EQ(worker.commit(busy, "t", 7), none);
     EXPECT_EQ(worker.call(kJoinGroup, join_request("g", busy.member_id)).members.size(), 2u);
     EXPECT_EQ(newcomer.receive(kJoinGroup).generation, busy.generation + 1);
+}
+
+// kafkajs keeps trying the address of its coordinator until it gets NOT_COORDINATOR, if necessary on a new connection.
+TEST_F(SimCoordinator, StoppingCoordinatorTellsItsMembers) {
+    TestClient other = connect(), producer = connect();
+    const MemberIdentity first = join_alone(client, "g"), second = join_alone(other, "h");
+    const Duration time = stop_coordinator([&] {
+        run_for(seconds(1));
+        EXPECT_NE(registration(1).coordinator_epoch(), 0u);
+        EXPECT_TRUE(producer.is_closed());
+        EXPECT_EQ(client.heartbeat(first), not_coordinator);
+        other.send(kMetadata, {Values()});
+        EXPECT_FALSE(other.wait());
+        run_for(seconds(1));
+        TestClient again = connect();
+        EXPECT_EQ(again.log_in("any"), none);
+        EXPECT_EQ(again.commit(second, "t", 1), not_coordinator);
+    });
+    EXPECT_GT(time, seconds(3));
+    EXPECT_LT(time, seconds(4));
+}
+
+TEST_F(SimCoordinator, CoordinatorWithoutMembersStopsAtOnce) {
+    EXPECT_EQ(client.commit({"g"}, "t", 1), none);
+    EXPECT_LT(stop_coordinator(), milliseconds(500));
 }
 
 TEST_F(SimCoordinator, StoredGroupIsRemovedWhenItsMembersTimeOut) {
