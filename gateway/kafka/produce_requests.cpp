@@ -119,10 +119,13 @@ private:
         /// Returns true if the batch is idempotent and has failed with an error after which the client retries it.
         bool blocks_later_batches() const {
             return place.sequence >= 0 &&
-                   (result.error == ErrorCode::not_enough_replicas || result.error == ErrorCode::request_timed_out ||
-                    result.error == ErrorCode::kafka_storage_error);
+                   (result.error == ErrorCode::not_enough_replicas || result.error == ErrorCode::request_timed_out);
         }
         void fail(Failure failure) {
+            // An idempotent batch must be retried, or all later batches are out of order. aiokafka does not retry after
+            // KAFKA_STORAGE_ERROR.
+            if (place.sequence >= 0 && failure.code == ErrorCode::kafka_storage_error)
+                failure.code = ErrorCode::not_enough_replicas;
             result.error = failure.code;
             result.error_message = std::move(failure.message);
         }
@@ -411,10 +414,8 @@ private:
         if (!*result) {
             // An earlier attempt of this batch may have been committed, so the error must not claim otherwise.
             state = {};
-            const Failure failure = query_failure(result->error());
-            item.fail(failure.code == ErrorCode::not_enough_replicas
-                          ? Failure{ErrorCode::request_timed_out, failure.message}
-                          : failure);
+            item.fail(query_failure(result->error()));
+            if (item.result.error == ErrorCode::not_enough_replicas) item.result.error = ErrorCode::request_timed_out;
             return true;
         }
         const pb::ProducerResponse& producer = (**result)->producer();

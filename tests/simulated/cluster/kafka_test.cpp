@@ -484,10 +484,11 @@ TEST_F(SimKafka, FailedAppendsReportWhetherTheyMayBeCommitted) {
     run_for(seconds(5));
     EXPECT_EQ(client.produce("t", batch).error, kafka_storage_error);
     EXPECT_FALSE(client.is_closed());
-    // The batches that follow a failed idempotent batch would be out of order, so its connection closes.
-    EXPECT_EQ(client.produce("t", make_batch({"a"}, 1)).error, kafka_storage_error);
+    // The batches that follow a failed idempotent batch would be out of order, so it gets an error that every client
+    // retries, and its connection closes. A new connection cannot tell whether an earlier attempt was committed.
+    EXPECT_EQ(client.produce("t", make_batch({"a"}, 1)).error, not_enough_replicas);
     EXPECT_TRUE(client.is_closed());
-    EXPECT_EQ(connect().produce("t", make_batch({"a"}, 1)).error, kafka_storage_error);
+    EXPECT_EQ(connect().produce("t", make_batch({"a"}, 1)).error, request_timed_out);
 }
 
 TEST_F(SimKafka, GroupsWorkWhileDisksAreAlmostFull) {
