@@ -65,7 +65,6 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
 ClusterView observe(const LocatedCluster& cluster, Duration timeout) {
     pb::Request request;
     request.mutable_status()->set_with_metrics(true);
-    request.mutable_status()->set_with_gateways(true);
     return observe(cluster, [&](const std::vector<std::string>& endpoints) {
         return query_each(endpoints, request, timeout, known_cluster_id(cluster));
     });

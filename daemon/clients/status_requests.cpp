@@ -100,8 +100,8 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
     pb::Response response;
     pb::Status& status = *response.mutable_status();
     fill_status(status);
-    if (request.status().with_gateways()) gateways_.add_gateways(status);
     if (request.status().with_metrics()) {
+        gateways_.add_gateways(status);
         encode_histogram(appends_.latencies().exported_commits, *status.mutable_append_latency());
         status.set_backup_time_ms(backups_.last_stored_ms());
         for (const LimitUsage& limit : limits_.limits()) {

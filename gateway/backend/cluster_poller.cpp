@@ -72,7 +72,6 @@ void ClusterPoller::send_requests(const std::string& endpoint, Member& member, I
     if (member.call == nullptr) member.call = &session_.open_member_call(endpoint);
     pb::Request status, events;
     status.mutable_status()->set_with_metrics(true);
-    status.mutable_status()->set_with_gateways(true);
     events.mutable_events()->set_after(member.last_event);
     events.mutable_events()->set_boot(member.boot);
     member.call->send(status);

@@ -102,7 +102,7 @@ struct GatewayRequests : testing::Test {
         return harness.rpc(parse_gateway_request("gateway_heartbeat { gateway { " + fields + " } }"));
     }
     pb::GatewayTable table() {
-        return harness.rpc(parse_gateway_request("status { with_gateways: true }")).status().gateways();
+        return harness.rpc(parse_gateway_request("status { with_metrics: true }")).status().gateways();
     }
 };
 
