@@ -54,7 +54,7 @@ void GatewayFleet::supervise_gateways() {
         const auto number = static_cast<uint32_t>(raw(id));
         Slot& slot = slots_[number];
         if (const auto& status = slot.process ? slot.process->machine.exit_status() : std::nullopt) {
-            if (status->code != ExitCode::ok)
+            if (status->kind == ProcessExit::check_failed || status->code != ExitCode::ok)
                 throw Violation(FailureKind::check_failed, name_of(number) + ": " + status->message);
             end_process(number, slot, "stopped");
             slot.resume_at = kernel_.now() + slot.downtime;

@@ -42,6 +42,7 @@ public:
     KafkaGateway(sim::SimFixture& world, int32_t number, uint64_t seed, Duration timeout, uint32_t host_offset = 0)
         : GatewayProcess(world, kFirstHost + host_offset + static_cast<uint32_t>(number),
                          make_options(world, number, seed, timeout)) {}
+    ~KafkaGateway() { EXPECT_FALSE(machine.exit_status()) << machine.exit_status()->message; }
 
     std::string peer = "127.0.0.1";  // the address of later clients
     const bool& is_accepting = streams.is_accepting;
