@@ -16,6 +16,7 @@ import re
 import subprocess
 import sys
 import tempfile
+import types
 
 import documents  # noqa: F401 (registers its rules)
 from tree import RULES, Tree, rule, word_rule
@@ -253,6 +254,38 @@ def function_length(tree):
                     break
 
 
+@rule("conditionals", "a ?: inside another is hard to read, so use if, switch or a named function",
+      {"wal/a.cpp": "// A.\nint a = b ? 1\n    : c ? 2 : 3;\n"},
+      {"wal/a.cpp": "// A.\nint a = b ? f(1, c ? 2 : 3) : 4;\n"},
+      {"wal/a.cpp": "// A.\nint a = b ? f<int, int>() : c ? 2 : 3;\n"},
+      {"wal/a.cpp": "// A.\nint a = (b ? c : d) ? 1 : 2;\n"})
+def conditionals(tree):
+    """Finds each ?: that is part of the condition or of a branch of another."""
+    token = re.compile(r"::|[=!<>]=|\b(?:if|for|while|switch) \(|[][(){}?:,;=]")
+    for path, lines in tree.code():
+        text = "\n".join(lines)
+        # One entry per open bracket. It describes the current expression in that bracket: "" if it has no ?: so far,
+        # "inner" if it has one in brackets, "?" in its first branch, and ":" in its second.
+        brackets = [types.SimpleNamespace(state="", has_any=False, is_operand=False)]
+        for found in token.finditer(text):
+            word, current = found[0], brackets[-1]
+            if word[-1] in "([{":
+                brackets.append(types.SimpleNamespace(state="", has_any=False, is_operand=word in "(["))
+            elif word in ")]}" and len(brackets) > 1:
+                brackets.pop()
+                if current.has_any and current.is_operand:
+                    brackets[-1].has_any = True
+                    brackets[-1].state = brackets[-1].state or "inner"
+            elif word == "?":
+                if current.state or any(outer.state in ("?", ":") for outer in brackets):
+                    yield path, text.count("\n", 0, found.start()) + 1, "nested ?:"
+                current.state, current.has_any = "?", True
+            elif word == ":" and current.state == "?":
+                current.state = ":"
+            elif word in (",", ";", "=") and current.state != "?":
+                current.state = ""
+
+
 @rule("columns", "two files should fit side by side",
       {"scripts/a": "#!/usr/bin/env bash\n# A. --help\nset -euo pipefail\n# " + "x" * COLUMNS_MAX + "\n"})
 def columns(tree):
@@ -376,20 +409,22 @@ def check(root):
 
 
 def self_test():
-    """Checks that each rule reports its example violation and accepts a clean tree."""
+    """Checks that each rule reports its example violations and accepts a clean tree."""
     bad = []
-    for name, _, example, function in RULES:
-        with tempfile.TemporaryDirectory() as root:
-            for path, text in example.items():
-                file = pathlib.Path(root) / path
-                file.parent.mkdir(parents=True, exist_ok=True)
-                file.write_text(text, encoding="utf-8")
-            if not list(function(Tree(root))):
-                bad.append(f"{name}: missed its example violation")
+    for name, _, examples, function in RULES:
+        for number, example in enumerate(examples, 1):
+            with tempfile.TemporaryDirectory() as root:
+                for path, text in example.items():
+                    file = pathlib.Path(root) / path
+                    file.parent.mkdir(parents=True, exist_ok=True)
+                    file.write_text(text, encoding="utf-8")
+                if not list(function(Tree(root))):
+                    bad.append(f"{name}: missed example violation {number}")
         with tempfile.TemporaryDirectory() as root:
             clean = pathlib.Path(root) / "wal" / "a.h"
             clean.parent.mkdir()
-            clean.write_text('// A.\n#pragma once\n#include "io/disk.h"\n// std::mutex appears only in a comment\n')
+            clean.write_text('// A.\n#pragma once\n#include "io/disk.h"\n// std::mutex appears only in a comment\n'
+                             'void f() { if (a ? b : c) g(d ? "?" : e, (h ? 1 : 2) + (i ? 3 : 4)); }\n')
             found = [description for _, _, description in function(Tree(root))]
             if found:
                 bad.append(f"{name}: false positive: {found}")

@@ -86,10 +86,10 @@ def blank(text):
 RULES = []
 
 
-def rule(name, reason, example):
-    """Registers a rule. `example` maps paths to contents and describes a minimal tree that violates the rule."""
+def rule(name, reason, *examples):
+    """Registers a rule. Each example maps paths to contents and describes a minimal tree that violates the rule."""
     def register(function):
-        RULES.append((name, reason, example, function))
+        RULES.append((name, reason, examples, function))
         return function
     return register
 
