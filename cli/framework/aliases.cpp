@@ -9,21 +9,21 @@ struct OldName {
     std::string_view command, name, old_name;
 };
 constexpr OldName kOldNames[] = {
-    {"raftctl bench tail", "--member", "--node"},
-    {"raftctl bench tail", "--stale", "--local"},
-    {"raftctl get", "--member", "--node"},
-    {"raftctl get", "--stale", "--local"},
-    {"raftctl member add", "--prepare-dir", "--make-folder"},
-    {"raftctl member replace", "--prepare-dir", "--make-folder"},
-    {"raftctl snapshot list", "MEMBER", "--node"},
-    {"raftctl snapshot save", "--member", "--node"},
-    {"raftctl tail", "--member", "--node"},
-    {"raftctl tail", "--stale", "--local"},
-    {"raftctl tls", "gateway", "gate"},
-    {"raftctl tls client", "--permissions", "--rights"},
-    {"raftctl tls gateway", "--permissions", "--rights"},
-    {"raftctl tls token", "--permissions", "--rights"},
-    {"raftctl token create", "--permissions", "--rights"},
+    {"bench tail", "--member", "--node"},
+    {"bench tail", "--stale", "--local"},
+    {"get", "--member", "--node"},
+    {"get", "--stale", "--local"},
+    {"member add", "--prepare-dir", "--make-folder"},
+    {"member replace", "--prepare-dir", "--make-folder"},
+    {"snapshot list", "MEMBER", "--node"},
+    {"snapshot save", "--member", "--node"},
+    {"tail", "--member", "--node"},
+    {"tail", "--stale", "--local"},
+    {"tls", "gateway", "gate"},
+    {"tls client", "--permissions", "--rights"},
+    {"tls gateway", "--permissions", "--rights"},
+    {"tls token", "--permissions", "--rights"},
+    {"token create", "--permissions", "--rights"},
 };
 
 /// `names` is a space-separated list of words that users may type. `replacements` lists alternatives,
@@ -97,6 +97,7 @@ bool contains_word(std::string_view word, std::string_view words) {
 }  // namespace
 
 std::string_view find_old_name(std::string_view command, std::string_view name) {
+    command.remove_prefix(command.find(' ') + 1);  // the program's name
     for (const OldName& entry : kOldNames)
         if (entry.command == command && entry.name == name) return entry.old_name;
     return {};

@@ -79,7 +79,7 @@ def capture_simulation(browser, file):
         browser.set_viewport(1280, 640, "light")
         browser.open(page.as_uri())
         # Selects a later election. At the first election, the logs at the bottom of the page are still empty.
-        browser.run("choose(events.filter((moment) => moment.kind === 'elected')[1])")
+        browser.run("choose(events.filter((event) => event.kind === 'elected')[1])")
         browser.run("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
         browser.screenshot(file)
 

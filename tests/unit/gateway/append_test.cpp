@@ -361,7 +361,7 @@ TEST_F(GatewayTest, SequenceNumberIsNeverReused) {
     for (uint64_t id : {1, 2, 3}) cluster.member(id).mute = false;
     ASSERT_EQ(post("/v1/records", "later").status, 200);
     const auto& resolved = resolve(unknown);
-    EXPECT_TRUE(body_has(resolved, "\"outcome\":\"never\"")) << resolved.body;
+    EXPECT_TRUE(body_has(resolved, "\"outcome\":\"aborted\"")) << resolved.body;
 }
 
 // Clients without the library rely on this: they can resend the same request through another gateway.

@@ -41,13 +41,14 @@ TEST(LogFile, FormatsTextAndJsonLines) {
               "2026-11-21T13:00:00.123Z warn went_wrong message=\"no disk\" count=7 fatal=false peer=\"\"\n");
     EXPECT_EQ(format_test_line(true, "no disk", -7),
               "{\"time\":\"2026-11-21T13:00:00.123Z\",\"level\":\"warn\",\"event\":\"went_wrong\","
-              "\"why\":\"no disk\",\"count\":-7,\"fatal\":false,\"peer\":\"\"}\n");
+              "\"message\":\"no disk\",\"count\":-7,\"fatal\":false,\"peer\":\"\"}\n");
     // A malicious peer name must not break the line or produce invalid JSON.
-    EXPECT_NE(format_test_line(true, "a\"b\\c\n\xff=d", 1).find("\"why\":\"a\\\"b\\\\c\\u000a\\u00ff=d\",\"count\":1"),
-              std::string::npos);
+    EXPECT_NE(
+        format_test_line(true, "a\"b\\c\n\xff=d", 1).find("\"message\":\"a\\\"b\\\\c\\u000a\\u00ff=d\",\"count\":1"),
+        std::string::npos);
     // A hex ID that looks like a number and a number that is too long for a double must remain strings.
-    EXPECT_NE(format_test_line(true, "0123", 1).find("\"why\":\"0123\""), std::string::npos);
-    EXPECT_NE(format_test_line(true, "12345678901234567890", 1).find("\"why\":\"12345678901234567890\""),
+    EXPECT_NE(format_test_line(true, "0123", 1).find("\"message\":\"0123\""), std::string::npos);
+    EXPECT_NE(format_test_line(true, "12345678901234567890", 1).find("\"message\":\"12345678901234567890\""),
               std::string::npos);
 }
 
