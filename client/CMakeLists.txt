@@ -9,6 +9,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         consumer.cpp
         leader_call.cpp
         locate.cpp
+        locator.cpp
         member_call.cpp
         member_list.cpp
         producer.cpp

@@ -139,15 +139,15 @@ void Admin::omit_topic_names() { impl_->with_topic_names = false; }
 
 const StreamRecord& Admin::last_record(const Tail& tail) {
     const auto& state = Internals::of(tail);
-    CHECK(state.position > 0);
-    return state.buffer[state.position - 1];
+    CHECK(state.index > 0);
+    return state.buffer[state.index - 1];
 }
 
 TailEnding Admin::ending(const Tail& tail) {
     CHECK(tail.has_ended());
     const auto& state = Internals::of(tail);
     if (state.stream == nullptr) return {state.failure};
-    return {state.stream->failure(), raw(state.stream->nearest_lsn())};
+    return {state.stream->failure(), state.stream->nearest_position()};
 }
 
 Result<TrimEstimate> Admin::estimate_trim(Lsn before, uint64_t keep_bytes) {

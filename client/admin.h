@@ -61,8 +61,8 @@ struct TailEnding {
     /// Unlike the error of Tail::next(), has no hint for programmers, and is also set if the tail started directly
     /// after the last record. Is empty if the tail has returned all requested records.
     std::optional<Error> cause;
-    /// For `not_found`, the first LSN or position if the requested record was trimmed, and otherwise the last one.
-    uint64_t nearest = 0;
+    /// For `not_found`, the first position if the requested record was trimmed, and otherwise the last one.
+    Position nearest{};
 };
 
 /// A second view of a Client, whose connections it shares and keeps open.

@@ -27,8 +27,8 @@ struct AppendResponseView {
         return proto::fixed_size(payload) >= items_end;
     }
     /// Returns the topic position that belongs to the item at `index`, or 0 if the item has no position.
-    uint64_t position(uint32_t index) const {
-        return positions.empty() ? 0 : ByteReader(positions.subspan(index * sizeof(uint64_t))).get<uint64_t>();
+    Position position(uint32_t index) const {
+        return positions.empty() ? Position{} : ByteReader(positions.subspan(index * sizeof(uint64_t))).get<Position>();
     }
     /// Returns the item at `index`, which must be less than header.count.
     proto::AppendResponseItem item(uint32_t index) const {

@@ -31,10 +31,9 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
     switch (item.code) {
         case AppendCode::too_large: return make_shared_error(errc, "the batch exceeds the member's size limit");
         case AppendCode::condition_failed:
-            return make_shared_error(
-                errc, std::string(batch.expected_position != 0 ? "the next position" : "the next LSN") + " is " +
-                          std::to_string(item.lsn_first) + ", not " +
-                          std::to_string(std::max(raw(batch.expected_lsn), batch.expected_position)));
+            return make_shared_error(errc, std::string("the next ") + batch.condition_scope().unit() + " is " +
+                                               std::to_string(item.lsn_first) + ", not " +
+                                               std::to_string(raw(batch.expected())));
         case AppendCode::no_topic: return std::make_shared<const Error>(deleted_topic_error(batch.topic));
         case AppendCode::sequence_reused:
             return make_shared_error(errc, "the producer already used this sequence number for different data");
@@ -51,9 +50,9 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
 const char* find_problem(const EncodedBatch& batch) {
     if (batch.problem != nullptr) return batch.problem;
     if (batch.count == 0) return "a batch must have at least one record and be smaller than 4 GiB";
-    if (batch.expected_topic_id != 0 && batch.topic.empty()) return "a topic ID requires a topic";
-    if (batch.expected_position == 0) return nullptr;
-    if (batch.topic.empty() && batch.topic_id == 0) return "an expected position requires a topic";
+    if (batch.expected_topic_id != kNoTopic && batch.topic.empty()) return "a topic ID requires a topic";
+    if (batch.expected_position == Position{}) return nullptr;
+    if (batch.topic.empty() && batch.topic_id == kNoTopic) return "an expected position requires a topic";
     return batch.expected_lsn != Lsn{} ? "an expected position cannot be combined with an expected LSN" : nullptr;
 }
 
@@ -104,12 +103,12 @@ uint64_t Appender::submit(EncodedBatch&& batch, Instant now) {
     bytes_ += batch.frame.size();
     pending.result.ticket = first_ticket_ + window_.size() - 1;
     pending.result.count = batch.count;
-    pending.result.has_expected_position = batch.expected_position != 0;
+    pending.result.has_topic_condition = batch.expected_position != Position{};
     pending.batch = std::move(batch);
     if (const char* problem = find_problem(pending.batch)) {
         refuse(pending, make_shared_error(Errc::bad_input, problem), now);
         skip_done();
-    } else if (!pending.batch.topic.empty() && pending.batch.topic_id == 0) {
+    } else if (!pending.batch.topic.empty() && pending.batch.topic_id == kNoTopic) {
         look_up_topic(pending);
     }
     if (halt_error_) refuse_unsent(halt_error_, now);
@@ -142,7 +141,7 @@ void Appender::share_result() {
         part->result.offset = offset;
         part->result.leader_latency = {};
         if (shared.first_lsn != Lsn{}) part->result.first_lsn = shared.first_lsn + offset;
-        if (shared.first_position != 0) part->result.first_position += offset;
+        if (shared.first_position != Position{}) part->result.first_position = shared.first_position + offset;
         offset += count;
     }
 }
@@ -180,7 +179,7 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     pending.state = State::done;
     pending.result.outcome = outcome;
     pending.result.topic = pending.batch.topic_id;
-    if (outcome != Outcome::committed) pending.result.first_position = 0;
+    if (outcome != Outcome::committed) pending.result.first_position = {};
     pending.lookup.reset();
     if (outcome == Outcome::unknown && producer_.is_named())
         in_doubt_.emplace(pending.result.ticket, InDoubtBatch{pending.sequence(), pending.batch.body_checksum(),
@@ -347,7 +346,7 @@ void Appender::refuse_permanently(Pending& pending, const proto::AppendResponseI
     auto cause = make_refusal_error(item, pending.batch);
     uint64_t sequence = pending.sequence();
     pending.result.refusal = classify_append_code(item.code).refusal;
-    if (item.code == AppendCode::condition_failed) pending.result.observed = Lsn{item.lsn_first};
+    if (item.code == AppendCode::condition_failed) pending.result.next_position = Position{item.lsn_first};
     if (sequence == 0) return refuse(pending, std::move(cause), now);
     // If other data has taken the sequence number, no earlier attempt of this batch can be committed.
     bool is_reused = item.code == AppendCode::sequence_reused;
@@ -608,7 +607,7 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
 
 /// Returns true if the batch must be redirected, because its topic was deleted and the batch cannot be in a log.
 bool Appender::has_deleted_topic(const Pending& pending) const {
-    return deleted_topic_ != 0 && pending.batch.topic_id == deleted_topic_ && pending.batch.may_create_topic() &&
+    return deleted_topic_ != kNoTopic && pending.batch.topic_id == deleted_topic_ && pending.batch.may_create_topic() &&
            pending.state == State::queued && !pending.is_in_doubt;
 }
 
@@ -616,8 +615,8 @@ bool Appender::has_deleted_topic(const Pending& pending) const {
 void Appender::look_up_topic(Pending& pending) {
     EncodedBatch& batch = pending.batch;
     const TopicId cached = topics_.find_cached(batch.topic);
-    batch.topic_id = batch.expected_topic_id == 0 || batch.expected_topic_id == cached ? cached : 0;
-    if (batch.topic_id == 0) pending.lookup = topics_.look_up(batch.topic, batch.may_create_topic());
+    batch.topic_id = batch.expected_topic_id == kNoTopic || batch.expected_topic_id == cached ? cached : kNoTopic;
+    if (batch.topic_id == kNoTopic) pending.lookup = topics_.look_up(batch.topic, batch.may_create_topic());
 }
 
 /// Returns true if the batch has the ID of its topic or needs none. Otherwise refuses the batch. Requires that the
@@ -627,7 +626,8 @@ bool Appender::check_topic(Pending& pending, Instant now) {
     if (!lookup) return true;
     pending.batch.topic_id = lookup->id;
     std::shared_ptr<const Error> cause = lookup->error;
-    if (const TopicId expected = pending.batch.expected_topic_id; !cause && expected != 0 && expected != lookup->id)
+    if (const TopicId expected = pending.batch.expected_topic_id;
+        !cause && expected != kNoTopic && expected != lookup->id)
         cause = std::make_shared<const Error>(wrong_topic_id_error(lookup->name, expected));
     if (!cause) return true;
     if (cause->reason == Reason::no_topic) pending.result.refusal = Refusal::no_topic;

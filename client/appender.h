@@ -222,8 +222,8 @@ private:
     Run run_;
     Backoff backoff_;
     Deferral deferral_;
-    uint64_t seen_term_ = 0;     // the latest term with a known leader
-    TopicId deleted_topic_ = 0;  // from the latest `no_topic` response
+    uint64_t seen_term_ = 0;            // the latest term with a known leader
+    TopicId deleted_topic_ = kNoTopic;  // from the latest `no_topic` response
 
     std::shared_ptr<const Error> halt_error_;    // set once SessionOptions::stop_on_failure refuses all new batches
     bool had_unknown_ = false;                   // the caller may still resolve a batch, so the producer stays open

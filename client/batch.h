@@ -1,6 +1,7 @@
 // A batch of records in wire format. A batch is encoded only once, when it is submitted.
 #pragma once
 
+#include <algorithm>
 #include <memory>
 #include <span>
 #include <string>
@@ -42,9 +43,9 @@ struct EncodedBatch {
     /// The name of the topic, or empty for none. Appender looks up the ID and creates a missing topic, unless
     /// `expected_position` is above 1 or an ID is expected. Without a name, `topic_id` alone selects the topic.
     std::string topic = {};
-    TopicId topic_id = 0;
-    TopicId expected_topic_id = 0;   // the ID that the name `topic` must have; 0 for any
-    uint64_t expected_position = 0;  // the position that the first record must get; 0 for any
+    TopicId topic_id = kNoTopic;
+    TopicId expected_topic_id = kNoTopic;  // the ID that the name `topic` must have, or kNoTopic for any
+    Position expected_position{};          // the position that the first record must get; 0 for any
     bool has_metadata = false;
     const char* problem = nullptr;  // if set, Appender refuses the batch with `bad_input` and this message
 
@@ -53,9 +54,17 @@ struct EncodedBatch {
     /// Returns the checksum by which the cluster recognizes a retry of this batch. It covers `topic_id`.
     uint64_t body_checksum() const;
     /// Returns true if the batch creates its topic if that is missing or was deleted.
-    bool may_create_topic() const { return !topic.empty() && expected_position <= 1 && expected_topic_id == 0; }
+    bool may_create_topic() const {
+        return !topic.empty() && expected_position <= Position{1} && expected_topic_id == kNoTopic;
+    }
+    /// Returns the scope in which expected() counts: the topic if the batch expects a position, or else the entire log.
+    Scope condition_scope() const { return expected_position != Position{} ? Scope(topic, topic_id) : Scope(); }
+    /// Returns the position that the first record must get in condition_scope(), or 0 for any.
+    Position expected() const { return std::max(as_position(expected_lsn), expected_position); }
     /// Returns true if the batch has an expected LSN, position or topic ID.
-    bool is_conditional() const { return expected_lsn != Lsn{} || expected_position != 0 || expected_topic_id != 0; }
+    bool is_conditional() const {
+        return expected_lsn != Lsn{} || expected_position != Position{} || expected_topic_id != kNoTopic;
+    }
     /// Completes the header with `params` and adds the frame to `buffers`. A resend uses a copy of the
     /// header, because the network may still reference the previous attempt.
     void append_frame(std::vector<Slice>& buffers, const SendParams& params) const;

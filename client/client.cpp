@@ -39,21 +39,30 @@ AppendResult make_append_result(const AppendReceipt& source) {
     if (source.outcome != Outcome::refused || source.refusal == client::Refusal::other) return result;
     result.error->reason = reason_of_refusal(source.refusal);
     if (source.refusal != client::Refusal::condition) return result;
-    if (source.has_expected_position)
-        result.next_position = raw(source.observed);
+    if (source.has_topic_condition)
+        result.next_position = source.next_position;
     else
-        result.next_lsn = source.observed;
+        result.next_lsn = as_lsn(source.next_position);
     return result;
 }
 
 /// Adds the topic and the conditions of `options` to `batch`. In a batch, 0 means that there is no condition, so an
 /// expected value of 0 becomes another number that never matches.
 void apply_options(const AppendOptions& options, client::EncodedBatch& batch) {
-    batch.expected_lsn = options.expected_lsn == Lsn{} ? Lsn{UINT64_MAX} : options.expected_lsn.value_or(Lsn{});
-    batch.expected_position = options.expected_position == 0u ? UINT64_MAX : options.expected_position.value_or(0);
-    if (options.topic) batch.topic = *options.topic;
-    batch.expected_topic_id = options.topic_id == 0u ? UINT64_MAX : options.topic_id.value_or(0);
-    if (options.topic == "") batch.problem = "invalid topic name: the name is empty";
+    batch.topic = options.topic.name();
+    batch.expected_topic_id = options.topic.id();
+    if (options.topic.is_topic() && batch.topic.empty()) batch.problem = "invalid topic name: the name is empty";
+    if (!options.expected) return;
+    const std::optional<Position> number = options.expected->number();
+    if (!number) {
+        batch.problem = "the condition of an append must be a number";
+        return;
+    }
+    const Position expected = *number == Position{} ? Position{UINT64_MAX} : *number;
+    if (options.topic.is_topic() && options.expected->kind() == Location::Kind::position)
+        batch.expected_position = expected;
+    else
+        batch.expected_lsn = as_lsn(expected);
 }
 
 /// Returns the decimal number in `text`, or 0 if `text` is not a number.
@@ -217,7 +226,7 @@ Result<Resolution> Client::resolve(const AppendResult& unknown) {
                      "an append can be resolved only if its outcome is unknown and it was sent by a producer");
     TRY(resolution, resolve_batch(*impl_, unknown.ticket, *unknown.id));
     if (resolution.first_lsn) resolution.first_lsn = *resolution.first_lsn + unknown.id->offset;
-    if (resolution.first_position) *resolution.first_position += unknown.id->offset;
+    if (resolution.first_position) resolution.first_position = *resolution.first_position + unknown.id->offset;
     return resolution;
 }
 

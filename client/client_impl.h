@@ -32,6 +32,9 @@ inline Duration to_bounded_duration(std::chrono::milliseconds time) {
     return milliseconds(std::clamp(time, std::chrono::milliseconds(0), kTimeMax).count());
 }
 
+/// Fails with `bad_input` if `location` is 0, or is an LSN although `scope` is a topic.
+Result<void> check_location(const Location& location, const Scope& scope);
+
 /// Extracts the retention policy and the extent of the log from a response.
 RetentionInfo decode_retention(const pb::RetentionInfo& source);
 
@@ -86,11 +89,11 @@ struct Client::Impl {
     Result<client::LeaderResponse> call_leader(std::string request, bool accept_any = false);
     /// Sends a retention or cursor request with call_leader(). Fails with `failed` if the response has another type.
     Result<std::shared_ptr<const pb::RetentionInfo>> call_retention(const pb::Request& request);
-    /// Returns the cursor `name` of the topic with the ID `topic`, or of the entire log if the ID is 0.
+    /// Returns the cursor `name` of the topic with the ID `topic`, or of the entire log for kNoTopic.
     Result<Cursor> read_cursor(TopicId topic, std::string_view name);
     /// Creates that cursor or moves it forward to `next`. An `expected` value of 0 means that the cursor must not
-    /// exist. For the cursor of a topic, both numbers are positions.
-    Result<void> advance_cursor(TopicId topic, std::string_view name, Lsn next, std::optional<Lsn> expected);
+    /// exist.
+    Result<void> advance_cursor(TopicId topic, std::string_view name, Position next, std::optional<Position> expected);
 
     client::UseCheck use_check;
     std::unique_ptr<client::Runner> runner;  // declared first because the session uses its network
@@ -111,17 +114,16 @@ struct Tail::Impl {
     bool refill(std::optional<std::chrono::milliseconds> wait);
     /// Returns the error that ended `stream`, in the form that Tail::next() documents.
     std::optional<Error> stream_failure() const;
-    bool has_buffered() const { return position < count; }
+    bool has_buffered() const { return index < count; }
 
     const std::shared_ptr<Client::Impl> owner;
     client::TailId id{};
     client::TailStream* stream = nullptr;  // null if the tail could not start, in which case `failure` is set
-    Lsn start_lsn{};                       // 0 unless the tail starts at an LSN or position
-    bool has_topic = false;
-    std::optional<Error> failure;  // the error that next() returns from now on
+    std::optional<Position> start;         // set if the tail starts at a number
+    std::optional<Error> failure;          // the error that next() returns from now on
     bool has_reported_failure = false;
     std::array<client::StreamRecord, 128> buffer;
-    size_t position = 0, count = 0;  // next() has yet to return the records in [position, count)
+    size_t index = 0, count = 0;  // next() has yet to return the records in [index, count)
 };
 
 }  // namespace raftd

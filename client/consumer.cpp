@@ -1,8 +1,8 @@
 // Client::consume(), the at-least-once consumer loop. "Consumer" in docs/guides/concepts.md specifies its behavior,
 // which client/python/raftd/_consumer.py shares.
 //
-// In the consumer of a topic, values of type Lsn are positions, and every request names the topic by its ID, so the
-// consumer never continues in a newer topic of the same name.
+// The consumer of a topic names the topic by its ID in every request, so it never continues in a newer topic of the
+// same name.
 #include <set>
 
 #include "client/client_impl.h"
@@ -41,7 +41,7 @@ private:
     /// Processes records from next_ on and then saves the cursor, however the processing ends. Reports the first
     /// failure.
     Result<void> resume() {
-        if (next_ == Lsn{}) TRY_VOID(find_start());
+        if (next_ == Position{}) TRY_VOID(find_start());
         TRY_VOID(save());  // the cursor may be new, or behind after an outage or a skip
         Result<void> processed;
         try {
@@ -56,37 +56,35 @@ private:
         return processed ? saved : processed;
     }
 
-    /// Sets topic_, next_ and saved_.
+    /// Sets scope_, next_ and saved_.
     Result<void> find_start() {
-        if (options_.topic && !has_topic()) {
-            TRY(topic, client_.topic(*options_.topic));
-            topic_ = topic;
+        if (is_topic_missing()) {
+            TRY(topic, client::find_topic(client_, options_.topic));
+            scope_ = topic.scope();
         }
-        const Result<Cursor> cursor = impl_.read_cursor(topic_.id, name_);
+        const Result<Cursor> cursor = impl_.read_cursor(scope_.id(), name_);
         if (cursor) {
-            next_ = saved_ = client::next_to_read(*cursor);
+            next_ = saved_ = cursor->position;
             return {};
         }
         if (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic) return cursor.error();
         TRY(start, client::find_new_cursor_start(
-                       client_, topic_, name_,
+                       client_, scope_, name_,
                        "set ConsumeOptions::topic; to consume the entire log, call set_cursor() first"));
         next_ = start;
         return {};
     }
 
     Result<void> process_records() {
-        Tail tail = client_.tail(
-            has_topic() ? From::position(raw(next_)) : From::lsn(next_),
-            {.follow = options_.follow, .topic = options_.topic, .topic_id = client::unless_zero(topic_.id)});
-        Lsn attempted = next_;  // the position that the last save tried to store
+        Tail tail = client_.tail(next_, {.follow = options_.follow, .topic = scope_});
+        Position attempted = next_;  // the position that the last save tried to store
         while (!tail.has_ended() && !should_stop()) {
             TRY(record, tail.next(kStopPollInterval));
             if (record) {
                 const Result<void> handled = handler_(*record);
                 has_handler_failed_ = !handled;
                 if (!handled) return handled;
-                next_ = (has_topic() ? Lsn{*record->position} : record->lsn) + 1;
+                next_ = record->position_in(scope_) + 1;
             }
             const bool is_due = next_ - attempted >= kUnsavedRecordsMax || impl_.now() - saved_at_ >= kUnsavedTimeMax;
             if (!is_due && !tail.is_caught_up()) continue;
@@ -113,17 +111,17 @@ private:
 
     Result<void> advance_cursor() {
         while (saved_ != next_) {
-            const Result<void> result = impl_.advance_cursor(topic_.id, name_, next_, saved_);
+            const Result<void> result = impl_.advance_cursor(scope_.id(), name_, next_, saved_);
             if (result) {
                 saved_ = next_;
             } else {
                 if (result.error().code == Errc::unknown) unconfirmed_.insert(next_);
                 if (result.error().reason != Reason::cursor_moved || unconfirmed_.empty()) return result;
                 // An earlier attempt that got no response may have moved the cursor.
-                const Result<Cursor> cursor = impl_.read_cursor(topic_.id, name_);
+                const Result<Cursor> cursor = impl_.read_cursor(scope_.id(), name_);
                 if (!cursor && cursor.error().code != Errc::not_found) return cursor.error();
-                if (!cursor || !unconfirmed_.contains(client::next_to_read(*cursor))) return result;
-                saved_ = client::next_to_read(*cursor);
+                if (!cursor || !unconfirmed_.contains(cursor->position)) return result;
+                saved_ = cursor->position;
             }
             unconfirmed_.clear();
         }
@@ -132,17 +130,18 @@ private:
 
     /// Moves next_ to the oldest available record. Fails if that would skip records and the options do not allow it.
     Result<void> skip_trimmed(Error cause) {
-        TRY(first, client::find_first_available(client_, topic_));
+        TRY(first, client_.locate(Location::first(), scope_));
         if (first <= next_) return cause;
-        Error gap = error(Errc::not_found, Reason::trimmed,
-                          "cannot read " + describe(next_) + " for cursor " + name_ +
-                              ": it was trimmed; the oldest available " + unit() + " is " + std::to_string(raw(first)));
+        Error gap =
+            error(Errc::not_found, Reason::trimmed,
+                  "cannot read " + describe(next_) + " for cursor " + name_ +
+                      ": it was trimmed; the oldest available " + scope_.unit() + " is " + std::to_string(raw(first)));
         // A trim can prevent the creation of the cursor. A new consumer then has not lost its position.
-        if (saved_ != Lsn{} && !options_.skip_trimmed) {
+        if (saved_ != Position{} && !options_.skip_trimmed) {
             gap.hint = "set skip_trimmed to continue at " + describe(first);
             return gap;
         }
-        if (saved_ != Lsn{}) warn(gap);
+        if (saved_ != Position{}) warn(gap);
         next_ = first;
         return {};
     }
@@ -150,9 +149,9 @@ private:
     /// Returns true if the consumer waits and tries again after `failure`.
     bool can_wait_for(const Error& failure) const {
         if (!options_.follow || failure.reason == Reason::cursor_moved) return false;
-        if (failure.reason == Reason::no_topic) return !has_topic();
+        if (failure.reason == Reason::no_topic) return is_topic_missing();
         // Creating the cursor is not retried, because waiting does not help if all cursor slots are in use.
-        if (next_ != Lsn{} && saved_ == Lsn{}) return false;
+        if (next_ != Position{} && saved_ == Position{}) return false;
         return failure.code == Errc::unavailable || failure.code == Errc::unreachable || failure.code == Errc::unknown;
     }
 
@@ -170,19 +169,18 @@ private:
     void warn(const Error& problem) const {
         if (options_.on_warning) options_.on_warning(problem);
     }
-    bool has_topic() const { return topic_.id != 0; }
-    std::string unit() const { return has_topic() ? "position" : "LSN"; }
-    std::string describe(Lsn number) const { return unit() + " " + std::to_string(raw(number)); }
+    bool is_topic_missing() const { return options_.topic.is_topic() && !scope_.is_topic(); }
+    std::string describe(Position position) const { return scope_.unit() + (" " + std::to_string(raw(position))); }
 
     Client& client_;
     Client::Impl& impl_;
     const std::string name_;
     const Handler& handler_;
     const ConsumeOptions& options_;
-    TopicInfo topic_;            // the ID is 0 for a consumer of the entire log, and until the topic is found
-    Lsn next_{};                 // the first record that has not been processed; 0 until find_start() has succeeded
-    Lsn saved_{};                // where this consumer last read or wrote the cursor; 0 until the cursor exists
-    std::set<Lsn> unconfirmed_;  // the targets of later saves whose outcome is unknown
+    Scope scope_;       // the entire log until the consumer's topic, if any, is found
+    Position next_{};   // the first record that has not been processed; 0 until find_start() has succeeded
+    Position saved_{};  // where this consumer last read or wrote the cursor; 0 until the cursor exists
+    std::set<Position> unconfirmed_;  // the targets of later saves whose outcome is unknown
     Instant saved_at_{};
     bool has_handler_failed_ = false;
     bool has_save_failed_ = false;

@@ -11,7 +11,7 @@ namespace {
 
 BatchInfo decode_batch_info(const pb::SequenceInfo& batch) {
     return {Lsn{batch.lsn_first()}, batch.record_count(),  Term{batch.term()},
-            batch.timestamp_ms(),   batch.body_checksum(), batch.position()};
+            batch.timestamp_ms(),   batch.body_checksum(), Position{batch.position()}};
 }
 
 /// Larger requests upload checkpoints or change the membership, and are safe to repeat.
@@ -42,7 +42,7 @@ void derive_lag(pb::RetentionInfo& log) {
 
 }  // namespace
 
-void set_expected_lsn(pb::Request& request, Lsn expected) {
+void set_expected_position(pb::Request& request, Position expected) {
     pb::CursorChange change = request.change_cursor();
     change.set_expected_lsn(raw(expected));
     *request.mutable_change_cursor_if() = std::move(change);

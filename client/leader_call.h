@@ -36,7 +36,7 @@ SequenceStatus resolve_sequence(const LeaderResponse& response, uint64_t sequenc
 
 /// Turns the cursor change in `request` into a compare-and-set. An `expected` LSN of 0 means that the cursor must
 /// not exist. A leader of version 0.1.0 rejects the resulting request instead of ignoring the condition.
-void set_expected_lsn(pb::Request& request, Lsn expected);
+void set_expected_position(pb::Request& request, Position expected);
 /// Returns a serialized request that opens the producer called `name`, or reopens producer `id` at `epoch`.
 std::string open_producer_request(std::string_view name, uint64_t id, uint32_t epoch);
 /// Returns a serialized request that closes producer `id` at `epoch`.

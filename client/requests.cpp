@@ -3,6 +3,7 @@
 
 #include "client/checkpoint_parts.h"
 #include "client/client_impl.h"
+#include "client/locate.h"
 #include "proto/control.pb.h"
 #include "proto/serialize.h"
 
@@ -12,24 +13,17 @@ namespace {
 using client::LeaderResponse;
 
 Cursor decode_cursor(const pb::CursorInfo& source) {
-    const bool has_topic = source.topic() != 0;
-    return {source.name(),
-            Lsn{has_topic ? 0 : source.lsn()},
-            source.hold(),
-            source.hold_bytes_max() == 0 ? std::nullopt : std::optional(source.hold_bytes_max()),
-            source.updated_ms(),
-            source.hold_expired(),
-            source.lag_records(),
-            source.has_lag_ms() ? std::optional(source.lag_ms()) : std::nullopt,
-            source.is_trimmed(),
-            source.topic_name(),
-            has_topic ? source.lsn() : 0};
+    return {source.name(),        Position{source.lsn()},
+            source.hold(),        source.hold_bytes_max() == 0 ? std::nullopt : std::optional(source.hold_bytes_max()),
+            source.updated_ms(),  source.hold_expired(),
+            source.lag_records(), source.has_lag_ms() ? std::optional(source.lag_ms()) : std::nullopt,
+            source.is_trimmed(),  source.topic_name()};
 }
 
 std::vector<TopicInfo> decode_topics(const pb::Topics& source) {
     std::vector<TopicInfo> topics;
     for (const pb::TopicInfo& topic : source.topics())
-        topics.push_back({topic.id(), topic.name(), topic.next_position(), topic.is_new()});
+        topics.push_back({TopicId{topic.id()}, topic.name(), Position{topic.next_position()}, topic.is_new()});
     return topics;
 }
 
@@ -38,44 +32,37 @@ Result<void> check_cursor_name(std::string_view name) {
     return {};
 }
 
-Result<void> check_cursor_change(std::string_view name, Lsn lsn, std::optional<Lsn> expected_lsn) {
-    if (lsn == Lsn{} || expected_lsn == Lsn{})
-        return error(Errc::bad_input, "a cursor cannot be at LSN 0: the first LSN is 1");
+Result<void> check_cursor_change(std::string_view name, const Scope& scope, const Location& next,
+                                 const std::optional<Location>& expected) {
+    TRY_VOID(client::check_location(next, scope));
+    if (expected) TRY_VOID(client::check_location(*expected, scope));
+    if (expected && !expected->number())
+        return error(Errc::bad_input, std::string("the expected ") + scope.unit() + " of a cursor must be a number");
     return check_cursor_name(name);
 }
 
-Result<void> check_topic_cursor_change(std::string_view name, uint64_t position, std::optional<uint64_t> expected) {
-    if (position == 0 || expected == 0u)
-        return error(Errc::bad_input, "a cursor cannot be at position 0: the first position is 1");
-    return check_cursor_name(name);
-}
-
-std::optional<Lsn> position_as_lsn(std::optional<uint64_t> position) {
-    return position ? std::optional(Lsn{*position}) : std::nullopt;
-}
-
-/// Sends `change`. If `expected` is set, the change is a compare-and-set (see set_expected_lsn()).
-Result<void> change_cursor(Client::Impl& impl, pb::CursorChange change, std::optional<Lsn> expected) {
+/// Sends `change`. If `expected` is set, the change is a compare-and-set (see set_expected_position()).
+Result<void> change_cursor(Client::Impl& impl, pb::CursorChange change, std::optional<Position> expected) {
     pb::Request request;
     *request.mutable_change_cursor() = std::move(change);
-    if (expected) client::set_expected_lsn(request, *expected);
+    if (expected) client::set_expected_position(request, *expected);
     TRY_VOID(impl.call_retention(request));
     return {};
 }
 
-pb::CursorChange make_cursor_change(pb::CursorChange::Op op, TopicId topic, std::string_view name, Lsn next) {
+pb::CursorChange make_cursor_change(pb::CursorChange::Op op, TopicId topic, std::string_view name, Position next) {
     pb::CursorChange change;
     change.set_op(op);
-    change.set_topic(topic);
+    change.set_topic(raw(topic));
     change.set_name(std::string(name));
     change.set_lsn(raw(next));
     return change;
 }
 
-/// Returns the ID of the topic `name`, or 0 for the entire log if `name` is not set.
-Result<TopicId> find_topic_id(Client& client, std::optional<std::string_view> name) {
-    if (!name) return TopicId{};
-    TRY(topic, client.topic(*name));
+/// Returns the ID of the topic that `scope` selects, or kNoTopic for the entire log.
+Result<TopicId> find_topic_id(Client& client, const Scope& scope) {
+    if (!scope.is_topic()) return kNoTopic;
+    TRY(topic, client::find_topic(client, scope));
     return topic.id;
 }
 
@@ -109,8 +96,7 @@ Result<Checkpoint> extract_checkpoint(const LeaderResponse& response) {
 /// byte `length`.
 Result<void> download(Client& client, const Checkpoint& checkpoint, uint64_t length,
                       const std::function<Result<void>(ByteView)>& write) {
-    Tail commands =
-        client::Internals::open_tail(client, {.from = client::StartPosition::command_index, .value = checkpoint.id});
+    Tail commands = client::Internals::open_tail(client, {.commands_from = Index{checkpoint.id}});
     for (uint64_t offset = 0; offset < length;) {
         const auto command = commands.next();
         if (!command || !*command) {
@@ -174,7 +160,7 @@ Result<std::shared_ptr<const pb::RetentionInfo>> Client::Impl::call_retention(co
 
 Result<Cursor> Client::Impl::read_cursor(TopicId topic, std::string_view name) {
     pb::Request request;
-    request.mutable_cursors()->set_topic(topic);
+    request.mutable_cursors()->set_topic(raw(topic));
     request.mutable_cursors()->set_name(std::string(name));
     TRY(state, call_retention(request));
     if (state->cursors().empty())
@@ -182,69 +168,57 @@ Result<Cursor> Client::Impl::read_cursor(TopicId topic, std::string_view name) {
     return decode_cursor(state->cursors(0));
 }
 
-Result<void> Client::Impl::advance_cursor(TopicId topic, std::string_view name, Lsn next, std::optional<Lsn> expected) {
+Result<void> Client::Impl::advance_cursor(TopicId topic, std::string_view name, Position next,
+                                          std::optional<Position> expected) {
     return change_cursor(*this, make_cursor_change(pb::CursorChange::ADVANCE, topic, name, next), expected);
 }
 
-Result<Cursor> Client::cursor(std::string_view name, std::optional<std::string_view> topic) {
+Result<Cursor> Client::cursor(std::string_view name, const Scope& topic) {
     TRY_VOID(check_cursor_name(name));
     TRY(id, find_topic_id(*this, topic));
     return impl_->read_cursor(id, name);
 }
 
-Result<std::vector<Cursor>> Client::cursors(std::optional<std::string_view> topic) {
+Result<std::vector<Cursor>> Client::cursors(const Scope& topic) {
     TRY(id, find_topic_id(*this, topic));
     pb::Request request;
-    request.mutable_cursors()->set_topic(id);
+    request.mutable_cursors()->set_topic(raw(id));
     TRY(state, impl_->call_retention(request));
     std::vector<Cursor> cursors;
     for (const pb::CursorInfo& info : state->cursors()) cursors.push_back(decode_cursor(info));
     return cursors;
 }
 
-Result<void> Client::set_cursor(std::string_view name, Lsn lsn, const CursorOptions& options) {
-    TRY_VOID(check_cursor_change(name, lsn, options.expected_lsn));
-    if (options.expected_position) return error(Errc::bad_input, "expected_position requires the cursor of a topic");
-    if (options.topic_id) return error(Errc::bad_input, "topic_id requires the cursor of a topic");
-    if (options.must_not_exist && options.expected_lsn)
-        return error(Errc::bad_input, "must_not_exist cannot be combined with expected_lsn");
+Result<void> Client::set_cursor(std::string_view name, Location next, const CursorOptions& options) {
+    TRY_VOID(check_cursor_change(name, options.topic, next, options.expected));
+    if (options.must_not_exist && options.expected)
+        return error(Errc::bad_input, "must_not_exist cannot be combined with expected");
+    if (options.hold && options.topic.is_topic())
+        return error(Errc::bad_input, "the cursor of a topic cannot have a hold");
     if (options.hold_bytes_max && (!options.hold || *options.hold_bytes_max == 0))
         return error(Errc::bad_input, "hold_bytes_max must be positive and requires hold");
-    pb::CursorChange change = make_cursor_change(pb::CursorChange::SET, TopicId{}, name, lsn);
+    // If the topic is replaced between these two calls, the leader rejects the change.
+    TRY(id, find_topic_id(*this, options.topic));
+    TRY(position, locate(next, options.topic));
+    pb::CursorChange change = make_cursor_change(pb::CursorChange::SET, id, name, position);
     change.set_hold(options.hold);
     change.set_hold_bytes_max(options.hold_bytes_max.value_or(0));
-    return change_cursor(*impl_, std::move(change), options.must_not_exist ? Lsn{} : options.expected_lsn);
+    if (options.must_not_exist) return change_cursor(*impl_, std::move(change), Position{});
+    return change_cursor(*impl_, std::move(change), options.expected ? options.expected->number() : std::nullopt);
 }
 
-Result<void> Client::set_cursor(std::string_view name, std::string_view topic, uint64_t position,
-                                const CursorOptions& options) {
-    TRY_VOID(check_topic_cursor_change(name, position, options.expected_position));
-    if (options.hold || options.hold_bytes_max || options.expected_lsn)
-        return error(Errc::bad_input, "the cursor of a topic cannot have a hold or an expected LSN");
-    if (options.must_not_exist && options.expected_position)
-        return error(Errc::bad_input, "must_not_exist cannot be combined with expected_position");
+Result<void> Client::advance_cursor(std::string_view name, Location next, std::optional<Location> expected,
+                                    const Scope& topic) {
+    TRY_VOID(check_cursor_change(name, topic, next, expected));
     TRY(id, find_topic_id(*this, topic));
-    if (options.topic_id && *options.topic_id != id) return client::wrong_topic_id_error(topic, *options.topic_id);
-    return change_cursor(*impl_, make_cursor_change(pb::CursorChange::SET, id, name, Lsn{position}),
-                         options.must_not_exist ? Lsn{} : position_as_lsn(options.expected_position));
+    TRY(position, locate(next, topic));
+    return impl_->advance_cursor(id, name, position, expected ? expected->number() : std::nullopt);
 }
 
-Result<void> Client::advance_cursor(std::string_view name, Lsn lsn, std::optional<Lsn> expected_lsn) {
-    TRY_VOID(check_cursor_change(name, lsn, expected_lsn));
-    return impl_->advance_cursor(TopicId{}, name, lsn, expected_lsn);
-}
-
-Result<void> Client::advance_cursor(std::string_view name, std::string_view topic, uint64_t position,
-                                    std::optional<uint64_t> expected_position) {
-    TRY_VOID(check_topic_cursor_change(name, position, expected_position));
-    TRY(id, find_topic_id(*this, topic));
-    return impl_->advance_cursor(id, name, Lsn{position}, position_as_lsn(expected_position));
-}
-
-Result<void> Client::delete_cursor(std::string_view name, std::optional<std::string_view> topic) {
+Result<void> Client::delete_cursor(std::string_view name, const Scope& topic) {
     TRY_VOID(check_cursor_name(name));
     TRY(id, find_topic_id(*this, topic));
-    auto result = change_cursor(*impl_, make_cursor_change(pb::CursorChange::REMOVE, id, name, Lsn{}), {});
+    auto result = change_cursor(*impl_, make_cursor_change(pb::CursorChange::REMOVE, id, name, Position{}), {});
     const auto scope = impl_->use_check.enter();
     // An attempt whose response was lost may have deleted the cursor.
     const bool lost = impl_->session.leader_call().take_lost_attempts() != 0;
@@ -282,7 +256,7 @@ Result<void> Client::delete_topics(const std::vector<std::string>& names) {
     TRY(topics, find_topics(*impl_, names, false));
     if (topics.empty()) return {};
     pb::Request request;
-    for (const TopicInfo& topic : topics) request.mutable_delete_topics()->add_topics()->set_id(topic.id);
+    for (const TopicInfo& topic : topics) request.mutable_delete_topics()->add_topics()->set_id(raw(topic.id));
     const auto response = impl_->call_leader(request.SerializeAsString());
     const auto scope = impl_->use_check.enter();
     if (!response && impl_->session.leader_call().take_lost_attempts() != 0)
@@ -301,9 +275,10 @@ RetentionInfo client::decode_retention(const pb::RetentionInfo& source) {
     return {policy, Lsn{source.first_lsn()}, Lsn{source.last_lsn() + 1}, source.kept_bytes()};
 }
 
-Result<TrimResult> Client::trim(Lsn before) {
+Result<TrimResult> Client::trim(Location before) {
+    TRY(position, locate(before));
     pb::Request request;
-    request.mutable_trim()->set_before(raw(before));
+    request.mutable_trim()->set_before(raw(as_lsn(position)));
     TRY(state, impl_->call_retention(request));
     TrimResult trimmed{Lsn{state->first_lsn()}, {}, state->held_by()};
     if (state->held_at() != 0) trimmed.held_at = Lsn{state->held_at()};

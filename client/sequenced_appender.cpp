@@ -21,10 +21,10 @@ std::string describe_response(const proto::AppendResponseItem& item, uint64_t pr
         case AppendCode::bad_batch: return "the member rejected the batch as malformed";
         case AppendCode::too_large: return "the batch exceeds the cluster's size limit";
         case AppendCode::denied: return "this client does not have the append permission";
-        case AppendCode::condition_failed:
-            if (batch.expected_position != 0)
-                return "the expected position does not match; the next position is " + value;
-            return "the expected LSN does not match; the next LSN is " + value;
+        case AppendCode::condition_failed: {
+            const std::string unit = batch.condition_scope().unit();
+            return "the expected " + unit + " does not match; the next " + unit + " is " + value;
+        }
         case AppendCode::no_topic: return deleted_topic_error(batch.topic).message;
         case AppendCode::fenced: return label + " was reopened: its epoch is now " + value;
         case AppendCode::expired: return label + " does not exist or has expired";
@@ -95,7 +95,7 @@ bool SequencedAppender::has_pending_predecessor(const Pending& pending) const {
     });
 }
 
-void SequencedAppender::on_result(const proto::AppendResponseItem& item, uint64_t position, NodeId leader,
+void SequencedAppender::on_result(const proto::AppendResponseItem& item, Position position, NodeId leader,
                                   Instant now) {
     const auto attempt = attempts_.extract(item.stream);
     const PendingIterator it = attempt ? pending_.find(attempt.mapped()) : pending_.end();
@@ -120,7 +120,10 @@ void SequencedAppender::on_result(const proto::AppendResponseItem& item, uint64_
             return defer(pending, "the leader stepped down before the append was committed", now);
         case AttemptOutcome::refused: break;
     }
-    result.observed = Lsn{item.lsn_first};
+    if (item.code == AppendCode::condition_failed)
+        result.next_position = Position{item.lsn_first};
+    else
+        result.observed = item.lsn_first;
     if (item.code == AppendCode::out_of_order) {
         // The rejection may predate the commit of the preceding batch. It is final only if no predecessor was
         // pending at two rejections in a row.

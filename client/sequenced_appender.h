@@ -31,8 +31,8 @@ public:
     /// full. A batch for a topic must have its `topic_id` set.
     uint64_t submit(EncodedBatch batch, const BatchId& batch_id, Instant now);
     /// Moves the outcome of any finished batch to `into`, or returns false if there is none. After a
-    /// conflict, `observed` depends on `refusal`: it is the current epoch (fenced), the last sequence number
-    /// (out_of_order) or the next LSN or position (condition). `is_duplicate` is false if an earlier attempt of this
+    /// conflict, `observed` depends on `refusal`: it is the current epoch (fenced) or the last sequence number
+    /// (out_of_order). `is_duplicate` is false if an earlier attempt of this
     /// object may have committed the batch.
     bool take_result(AppendReceipt& into);
     /// Stops retrying the batch and frees its share of the window. take_result() will not report the batch,
@@ -62,7 +62,7 @@ private:
     };
     using PendingIterator = std::map<uint64_t, Pending>::iterator;
 
-    void on_result(const proto::AppendResponseItem& item, uint64_t position, NodeId leader, Instant now);
+    void on_result(const proto::AppendResponseItem& item, Position position, NodeId leader, Instant now);
     void defer(Pending& pending, std::string message, Instant now);
     void refuse(PendingIterator it, Refusal refusal, Errc code, std::string message);
     void finish(PendingIterator it, Outcome outcome);

@@ -18,14 +18,14 @@ constexpr uint32_t kInvalidFramesMax = 3;  // consecutive, from any members
 
 constexpr Duration kMissingTopicPollInterval = milliseconds(500);
 
-proto::TailFrom encode_start(StartPosition from) {
-    switch (from) {
-        case StartPosition::lsn: return proto::TailFrom::lsn;
-        case StartPosition::first: return proto::TailFrom::first;
-        case StartPosition::end: return proto::TailFrom::end;
-        case StartPosition::last_n: return proto::TailFrom::last_n;
-        case StartPosition::time_ms: return proto::TailFrom::time_ms;
-        case StartPosition::command_index: return proto::TailFrom::index;
+std::pair<proto::TailFrom, uint64_t> encode_start(const Location& from) {
+    switch (from.kind()) {
+        case Location::Kind::lsn:
+        case Location::Kind::position: return {proto::TailFrom::lsn, raw(*from.number())};
+        case Location::Kind::first: return {proto::TailFrom::first, 0};
+        case Location::Kind::end: return {proto::TailFrom::end, 0};
+        case Location::Kind::last: return {proto::TailFrom::last_n, *from.count()};
+        case Location::Kind::time: return {proto::TailFrom::time_ms, *from.time_ms()};
     }
     UNREACHABLE();
 }
@@ -47,24 +47,24 @@ TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver
       options_(options),
       tail_options_(std::move(tail)),
       last_stream_(last_stream),
-      topic_{.id = tail_options_.topic_id, .is_confirmed = tail_options_.topic_id != 0} {
-    if (topic_.id == 0 && tail_options_.has_topic()) {
-        topic_.id = topics_.find_cached(tail_options_.topic);
-        if (topic_.id == 0) state_ = State::resolving;
+      topic_{.id = scope().id(), .is_confirmed = scope().id() != kNoTopic} {
+    if (topic_.id == kNoTopic && scope().is_topic()) {
+        topic_.id = topics_.find_cached(scope().name());
+        if (topic_.id == kNoTopic) state_ = State::resolving;
     }
-    if (tail_options_.from == StartPosition::lsn) next_lsn_ = Lsn{std::max<uint64_t>(tail_options_.value, 1)};
+    if (const auto number = tail_options_.from.number()) next_ = std::max(*number, Position{1});
 }
 
 void TailStream::check_invariants() const {
     CHECK_IMPLIES(failure_, is_finished());
     CHECK_IMPLIES(topic_.lookup, state_ == State::resolving);
-    CHECK_IMPLIES(!is_finished(), (state_ == State::resolving) == (tail_options_.has_topic() && topic_.id == 0));
-    CHECK_IMPLIES(topic_.id != 0, tail_options_.has_topic());
-    CHECK_IMPLIES(topic_.is_confirmed, topic_.id != 0);
+    CHECK_IMPLIES(!is_finished(), (state_ == State::resolving) == (scope().is_topic() && topic_.id == kNoTopic));
+    CHECK_IMPLIES(topic_.id != kNoTopic, scope().is_topic());
+    CHECK_IMPLIES(topic_.is_confirmed, topic_.id != kNoTopic);
 
-    const bool has_received = received_.log_point || received_.topic_position != 0;
-    CHECK_IMPLIES(received_.log_point, !tail_options_.has_topic());
-    CHECK_IMPLIES(received_.topic_position != 0, topic_.is_confirmed);
+    const bool has_received = received_.log_point || received_.topic_position != Position{};
+    CHECK_IMPLIES(received_.log_point, !scope().is_topic());
+    CHECK_IMPLIES(received_.topic_position != Position{}, topic_.is_confirmed);
     CHECK_IMPLIES(received_.skips_trimmed_entries, received_.log_point);
     CHECK_IMPLIES(!buffer_.frames.empty(), has_received);
 
@@ -121,11 +121,11 @@ ConnectionPool::Link* TailStream::select_link() {
 
 /// Returns the start of the next stream.
 std::pair<proto::TailFrom, uint64_t> TailStream::next_start() const {
-    if (received_.topic_position != 0) return {proto::TailFrom::lsn, received_.topic_position};
+    if (received_.topic_position != Position{}) return {proto::TailFrom::lsn, raw(received_.topic_position)};
     if (received_.skips_trimmed_entries) return {proto::TailFrom::lsn, raw(received_.log_point->lsn_next)};
     if (received_.log_point) return {proto::TailFrom::index, raw(received_.log_point->index) + 1};
-    if (tail_options_.from == StartPosition::lsn) return {proto::TailFrom::lsn, raw(next_lsn_)};
-    return {encode_start(tail_options_.from), tail_options_.value};
+    if (reads_commands()) return {proto::TailFrom::index, raw(tail_options_.commands_from)};
+    return encode_start(tail_options_.from.number() ? Location(next_) : tail_options_.from);
 }
 
 void TailStream::open(ConnectionPool::Link& link, Instant now) {
@@ -141,7 +141,7 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
         params.flags = proto::kTailFollow;
     else if (tail_options_.linearizable)
         params.flags = proto::kTailLinearizable;
-    if (topic_.id != 0) params.flags |= proto::kTailTopic;
+    if (topic_.id != kNoTopic) params.flags |= proto::kTailTopic;
     std::tie(params.from, params.value) = next_start();
     params.to_lsn = tail_options_.to ? raw(*tail_options_.to) : 0;
     params.max_lag_ms = tail_options_.follow || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
@@ -151,7 +151,7 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
         params.value = params.to_lsn = 0;
         params.credit = 1;  // allows one batch
     }
-    params.size = topic_.id != 0 ? sizeof(proto::TopicTailOpen) : sizeof(proto::TailOpenWithOptions);
+    params.size = topic_.id != kNoTopic ? sizeof(proto::TopicTailOpen) : sizeof(proto::TailOpenWithOptions);
     const uint64_t extras = proto::kTailCanWait | (tail_options_.with_topic_names ? proto::kTailTopicNames : 0);
     const proto::TopicTailOpen request{{params, extras}, topic_.id};
     Slice frame =
@@ -177,24 +177,24 @@ void TailStream::finish(std::optional<Error> failure) {
 
 /// Handles a report that the requested position was trimmed. This is an error only if requested records are
 /// missing or, for a tail by index or with deletions, any entries.
-void TailStream::on_trimmed(Lsn first, Instant now) {
-    if (topic_.id != 0 || (tail_options_.with_deletions && received_.log_point)) return fail_trimmed(first);
-    const bool by_index = tail_options_.from == StartPosition::command_index;
-    const bool has_all_records = received_.log_point && first <= received_.log_point->lsn_next;
+void TailStream::on_trimmed(Position first, Instant now) {
+    if (topic_.id != kNoTopic || (tail_options_.with_deletions && received_.log_point)) return fail_trimmed(first);
+    const bool by_index = reads_commands();
+    const bool has_all_records = received_.log_point && as_lsn(first) <= received_.log_point->lsn_next;
     if (!by_index && has_all_records && !received_.skips_trimmed_entries) {
         received_.skips_trimmed_entries = true;
         return;
     }
     // The first record was trimmed while the member was locating it.
-    if (!by_index && !received_.log_point && tail_options_.from != StartPosition::lsn)
+    if (!by_index && !received_.log_point && !tail_options_.from.number())
         return retry(now, Errc::unavailable, "records were trimmed while the start position was being located");
     fail_trimmed(first);
 }
 
-void TailStream::fail_trimmed(Lsn first) {
-    nearest_lsn_ = first;
+void TailStream::fail_trimmed(Position first) {
+    nearest_ = first;
     finish(error(Errc::not_found, Reason::trimmed,
-                 std::string("the requested records were trimmed; the oldest available ") + unit() + " is " +
+                 std::string("the requested records were trimmed; the oldest available ") + scope().unit() + " is " +
                      std::to_string(raw(first))));
 }
 
@@ -220,7 +220,7 @@ void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
     if (conn != stream_.conn) return;
     if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::tail_data)
         on_end(frame.bytes.view(), now);
-    else if (topic_.id != 0)
+    else if (topic_.id != kNoTopic)
         on_topic_data(std::move(frame.bytes), now);
     else
         on_data(std::move(frame.bytes), now);
@@ -241,7 +241,7 @@ const char* TailStream::check_position(const proto::TailData& data) {
             return "the entries belong to a different log history";
         return nullptr;
     }
-    if (tail_options_.from == StartPosition::lsn && data.prev_lsn_next > raw(next_lsn_))
+    if (tail_options_.from.number() && data.prev_lsn_next > raw(next_))
         return "the entries start after the requested LSN";
     return nullptr;
 }
@@ -261,45 +261,37 @@ const char* TailStream::check_entries(ByteView entries) {
     return nullptr;
 }
 
-/// Uses the first frame to convert the start position `first`, `end` or `last_n` to an LSN.
+/// Uses the first frame of a tail of the entire log to convert the start `first`, `end` or `last` to a position.
 void TailStream::resolve_start(const proto::TailData& data) {
-    first_lsn_ = Lsn{data.first_lsn};
-    if (next_lsn_ != Lsn{}) return;
-    uint64_t start = 0;
-    switch (tail_options_.from) {
-        case StartPosition::lsn:
-        case StartPosition::command_index:
-        case StartPosition::time_ms: return;
-        case StartPosition::first: start = data.prev_lsn_next; break;
-        case StartPosition::end: start = data.commit_lsn + 1; break;
-        case StartPosition::last_n:
-            start = data.commit_lsn >= tail_options_.value ? data.commit_lsn - tail_options_.value + 1 : 1;
-            start = std::max(start, data.prev_lsn_next);
-            break;
-    }
-    next_lsn_ = std::max(Lsn{start}, first_lsn_);
+    first_ = Position{data.first_lsn};
+    const Location& from = tail_options_.from;
+    if (next_ != Position{} || reads_commands() || from.time_ms()) return;
+    const Position sent{data.prev_lsn_next}, end{data.commit_lsn + 1};
+    Position start = from == From::end() ? end : sent;
+    if (const auto count = from.count()) start = std::max(sent, end - std::min(*count, data.commit_lsn));
+    next_ = std::max(start, first_);
 }
 
 /// Returns true while the tail reads the topic's first available position, which it does before it seeks a time.
 bool TailStream::is_finding_first() const {
-    return tail_options_.with_trim_check && topic_.id != 0 && tail_options_.from == StartPosition::time_ms &&
-           first_lsn_ == Lsn{};
+    return tail_options_.with_trim_check && topic_.id != kNoTopic && tail_options_.from.time_ms() &&
+           first_ == Position{};
 }
 
-/// Sets trimmed_before_ for a tail that starts at `start`. `last` is the last LSN or position at that time.
-void TailStream::check_start(Lsn start, uint64_t last) {
-    const StartPosition from = tail_options_.from;
-    const bool is_clipped = from == StartPosition::first ||
-                            (from == StartPosition::last_n && last + 1 - raw(start) < tail_options_.value) ||
-                            (from == StartPosition::time_ms && start <= first_lsn_);
-    if (is_clipped && start > Lsn{1}) trimmed_before_ = start;
+/// Sets trimmed_before_ for a tail that starts at `start`. `last` is the last position at that time.
+void TailStream::check_start(Position start, Position last) {
+    if (reads_commands()) return;
+    const Location& from = tail_options_.from;
+    const bool is_clipped = from == From::first() || (from.count() && last + 1 - start < *from.count()) ||
+                            (from.time_ms() && start <= first_);
+    if (is_clipped && start > Position{1}) trimmed_before_ = start;
 }
 
 void TailStream::on_data(Slice payload, Instant now) {
     proto::TailData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
     if ((data.flags & proto::kTailWaiting) != 0) {
-        commit_lsn_ = data.commit_lsn;
+        last_ = Position{data.commit_lsn};
         stream_.is_caught_up = true;
         progress_.corrupt_since = kDistantPast;
         return;
@@ -321,8 +313,8 @@ void TailStream::on_data(Slice payload, Instant now) {
             LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain, Lsn{data.prev_lsn_next}, 0};
     if (first) {
         resolve_start(data);
-        check_start(std::max({next_lsn_, first_lsn_, Lsn{data.prev_lsn_next}}), data.commit_lsn);
-        if (tail_options_.from == StartPosition::lsn && first_lsn_ > next_lsn_) return fail_trimmed(first_lsn_);
+        check_start(std::max({next_, first_, Position{data.prev_lsn_next}}), Position{data.commit_lsn});
+        if (tail_options_.from.number() && first_ > next_) return fail_trimmed(first_);
     }
     if (const char* violation = check_entries(entries)) {
         received_.log_point = previous;
@@ -330,17 +322,17 @@ void TailStream::on_data(Slice payload, Instant now) {
     }
     received_.skips_trimmed_entries = false;
     pool_.record_commit(data.commit_lsn);
-    enqueue(std::move(frame), data.commit_lsn, data.flags, now);
+    enqueue(std::move(frame), Position{data.commit_lsn}, data.flags, now);
 }
 
 /// Checks that `entries` continue the topic at `data.position`, and records them as received. Returns a
 /// description of the violation, or nullptr.
 const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries) {
-    const uint64_t expected = received_.topic_position != 0 ? received_.topic_position : raw(next_lsn_);
-    const bool may_lack_start = entries.empty() && tail_options_.from == StartPosition::time_ms;
-    if (expected != 0 ? data.position != expected : data.position == 0 && !may_lack_start)
+    const Position expected = received_.topic_position != Position{} ? received_.topic_position : next_;
+    const bool may_lack_start = entries.empty() && tail_options_.from.time_ms();
+    if (expected != Position{} ? data.position != expected : data.position == Position{} && !may_lack_start)
         return "the entries do not start at the requested position";
-    uint64_t position = data.position;
+    Position position = data.position;
     ByteReader previous_chains(chains);
     EntryCursor cursor(entries);
     while (const EntryHeader* header = cursor.next()) {
@@ -363,18 +355,18 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
     proto::TopicData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
     if (is_finding_first()) {
-        if (data.position == 0) return on_invalid_data("the first position is 0", now);
-        first_lsn_ = Lsn{data.position};
+        if (data.position == Position{}) return on_invalid_data("the first position is 0", now);
+        first_ = data.position;
         topic_.is_confirmed = true;
-        check_start(Lsn{data.last_position + 1}, data.last_position);  // in case all records were trimmed
+        check_start(data.last_position + 1, data.last_position);  // in case all records were trimmed
         return close();
     }
     const ByteView chains = payload.view().first(data.size).subspan(sizeof data),
                    entries = payload.view().subspan(data.size);
     if (const char* violation = check_topic_entries(data, chains, entries)) return on_invalid_data(violation, now);
-    if (next_lsn_ == Lsn{}) {
-        next_lsn_ = Lsn{data.position};
-        check_start(next_lsn_, data.last_position);
+    if (next_ == Position{}) {
+        next_ = data.position;
+        check_start(next_, data.last_position);
     }
     topic_.is_confirmed = true;
     topic_.caught_up_lsn = Lsn{data.last_lsn};
@@ -382,9 +374,9 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
     enqueue({std::move(payload), entries, entries.size()}, data.last_position, data.flags, now);
 }
 
-void TailStream::enqueue(QueuedFrame frame, uint64_t commit_lsn, uint32_t flags, Instant now) {
+void TailStream::enqueue(QueuedFrame frame, Position last, uint32_t flags, Instant now) {
     progress_.corrupt_since = kDistantPast;
-    commit_lsn_ = commit_lsn;
+    last_ = last;
     stream_.is_caught_up = (flags & proto::kTailCaughtUp) != 0;
     if (frame.entries.empty()) return;
     stream_.has_entries = true;
@@ -401,41 +393,40 @@ void TailStream::resolve_topic(Instant now) {
     CHECK(state_ == State::resolving);
     const bool can_wait = tail_options_.follow && tail_options_.wait_for_topic;
     if (can_wait && pool_.has_ready()) progress_.has_reached_member = true;
-    if (!topic_.lookup) topic_.lookup = topics_.look_up(tail_options_.topic, false);
+    if (!topic_.lookup) topic_.lookup = topics_.look_up(scope().name(), false);
     if (const std::shared_ptr<const Error> cause = topic_.lookup->error)
         return can_wait && cause->reason == Reason::no_topic ? await_topic(now) : finish(*cause);
-    if (topic_.lookup->id == 0) return;
+    if (topic_.lookup->id == kNoTopic) return;
     topic_ = {.id = topic_.lookup->id, .is_confirmed = true};
     state_ = State::connecting;
 }
 
-/// Schedules another lookup of the missing topic. All of its records will be newer than this tail.
+/// Schedules another lookup of the missing topic.
 void TailStream::await_topic(Instant now) {
     topic_.lookup.reset();
     failover_.retry_at = now + kMissingTopicPollInterval;
-    if (tail_options_.from != StartPosition::end && tail_options_.from != StartPosition::last_n) return;
-    tail_options_.from = StartPosition::lsn;
-    next_lsn_ = Lsn{1};
+    tail_options_.from = tail_options_.from.in_new_topic();
+    if (next_ == Position{}) next_ = tail_options_.from.number().value_or(Position{});
 }
 
 /// Ends the tail, unless the ID came from the cache and the name may belong to a newer topic.
 void TailStream::on_no_topic() {
-    topics_.forget(tail_options_.topic, topic_.id);
-    if (topic_.is_confirmed) return finish(deleted_topic_error(tail_options_.topic));
+    topics_.forget(scope().name(), topic_.id);
+    if (topic_.is_confirmed) return finish(deleted_topic_error(scope().name()));
     topic_ = {};
     progress_.has_reached_member = false;
     state_ = State::resolving;
 }
 
-/// Handles a report that the stream's start is after `last`, the last LSN or position.
-void TailStream::on_beyond_end(uint64_t last) {
-    nearest_lsn_ = Lsn{last};
-    topic_.is_confirmed = topic_.id != 0;
-    if (received_.log_point || received_.topic_position != 0) return finish({});  // resumed after the last record
-    const std::string subject = topic_.id != 0 ? "topic" : "log";
-    if (last == 0) return finish(error(Errc::not_found, "the " + subject + " has no records yet"));
-    finish(error(Errc::not_found, std::string("the requested ") + unit() + " is beyond the end of the " + subject +
-                                      "; the last " + unit() + " is " + std::to_string(last)));
+/// Handles a report that the stream's start is after `last`, the last position.
+void TailStream::on_beyond_end(Position last) {
+    nearest_ = last;
+    topic_.is_confirmed = topic_.id != kNoTopic;
+    if (received_.log_point || received_.topic_position != Position{})
+        return finish({});  // resumed after the last record
+    if (last == Position{})
+        return finish(error(Errc::not_found, std::string("the ") + scope().noun() + " has no records yet"));
+    finish(error(Errc::not_found, beyond_end_error(scope(), last).message));
 }
 
 void TailStream::on_end(ByteView payload, Instant now) {
@@ -446,14 +437,14 @@ void TailStream::on_end(ByteView payload, Instant now) {
     switch (tail_end.code) {
         case TailCode::end:
             // If no entries were sent, this is the only report of the commit position.
-            commit_lsn_ = std::max(commit_lsn_, tail_end.lsn);
+            last_ = std::max(last_, Position{tail_end.lsn});
             if (tail_options_.follow && !tail_options_.to)
                 return retry(now, Errc::unavailable, name + " ended the tail");
             return finish({});
-        case TailCode::trimmed: return on_trimmed(Lsn{tail_end.lsn}, now);
-        case TailCode::beyond_end: return on_beyond_end(tail_end.lsn);
+        case TailCode::trimmed: return on_trimmed(Position{tail_end.lsn}, now);
+        case TailCode::beyond_end: return on_beyond_end(Position{tail_end.lsn});
         case TailCode::no_topic:
-            if (topic_.id == 0) break;
+            if (topic_.id == kNoTopic) break;
             return on_no_topic();
         case TailCode::unavailable:
             failover_.needs_leader = true;
@@ -525,9 +516,9 @@ bool TailStream::is_held_back(const ConnectionPool::Pong& pong) const {
         return false;
     if (received_.log_point && pong.commit_index < raw(received_.log_point->index)) return true;
     // Positions and topic names come from the applied state.
-    if (pong.is_applying && (topic_.id != 0 || tail_options_.with_topic_names)) return true;
-    const uint64_t last = topic_.id != 0 ? commit_lsn_ : pong.commit_lsn;
-    return stream_.is_caught_up && (pong.is_behind || last + 1 < raw(next_lsn_));
+    if (pong.is_applying && (topic_.id != kNoTopic || tail_options_.with_topic_names)) return true;
+    const Position last = scope().position_of(Lsn{pong.commit_lsn}, last_);
+    return stream_.is_caught_up && (pong.is_behind || last + 1 < next_);
 }
 
 /// Leaves a member that is silent, is behind or would never send new records, unless the caller has named the member.
@@ -573,23 +564,24 @@ Instant TailStream::deadline() const {
 }
 
 bool TailStream::is_requested(const EntryHeader& header) const {
-    if (tail_options_.from == StartPosition::command_index) return header.kind == EntryKind::command;
+    if (reads_commands()) return header.kind == EntryKind::command;
     if (header.kind != EntryKind::batch) return false;
-    if (next_lsn_ == Lsn{}) return header.timestamp_ms >= tail_options_.value;  // time_ms, before the start
-    return first_number(header) + header.record_count > next_lsn_;
+    if (next_ == Position{}) return header.timestamp_ms >= tail_options_.from.time_ms();  // the start is a time
+    return first_position(scope(), header) + header.record_count > next_;
 }
 
 void TailStream::collect_deletions(ByteView command) {
     pb::Command parsed;
     parsed.ParseFromArray(command.data(), static_cast<int>(command.size()));
-    for (const pb::TopicInfo& topic : parsed.request().delete_topics().topics()) deleted_topics_.push_back(topic.id());
+    for (const pb::TopicInfo& topic : parsed.request().delete_topics().topics())
+        deleted_topics_.push_back(TopicId{topic.id()});
 }
 
 void TailStream::start_entry(const EntryHeader& header, ByteView body, const QueuedFrame& frame) {
     const auto name = std::ranges::lower_bound(frame.topic_names, std::pair(header.topic, std::string_view()));
     const bool has_name = name != frame.topic_names.end() && name->first == header.topic;
     entry_.emplace(Entry{header, body, RecordReader(header, body), MetadataReader::open(header, body),
-                         has_name ? name->second : std::string_view(tail_options_.topic)});
+                         has_name ? name->second : std::string_view(scope().name())});
 }
 
 /// Advances to the next entry with a requested record. Returns false if none has arrived.
@@ -618,7 +610,7 @@ size_t TailStream::next(std::span<StreamRecord> out) {
     while (count < out.size()) {
         if (!entry_ && !next_entry()) break;
         const EntryHeader& header = entry_->header;
-        if (tail_options_.from == StartPosition::command_index) {
+        if (reads_commands()) {
             out[count++] = {Lsn{}, entry_->body, Term{header.term}, header.timestamp_ms};
             entry_.reset();
             continue;
@@ -630,9 +622,9 @@ size_t TailStream::next(std::span<StreamRecord> out) {
         }
         const ByteView metadata = entry_->metadata ? *entry_->metadata->next() : ByteView();
         const uint32_t offset = entry_->offset++;
-        const Lsn lsn = first_number(header) + offset;
-        if (lsn < next_lsn_ || lsn < first_lsn_) continue;
-        if (tail_options_.to && lsn > *tail_options_.to) {
+        const Position position = first_position(scope(), header) + offset;
+        if (position < next_ || position < first_) continue;
+        if ((tail_options_.to && position > *tail_options_.to) || header.timestamp_ms > tail_options_.to_ms) {
             finish({});
             for (QueuedFrame& queued : buffer_.frames)
                 buffer_.pinned.push_back(std::move(queued.frame));  // `out` refers to this frame
@@ -641,13 +633,13 @@ size_t TailStream::next(std::span<StreamRecord> out) {
             entry_.reset();
             break;
         }
-        next_lsn_ = lsn + 1;
+        next_ = position + 1;
         out[count++] = {Lsn{header.lsn_first + offset},
                         *record,
                         Term{header.term},
                         header.timestamp_ms,
                         header.topic,
-                        header.topic != 0 ? header.position + offset : 0,
+                        header.topic != kNoTopic ? header.position + offset : Position{},
                         entry_->topic_name,
                         metadata,
                         entry_->metadata ? entry_->metadata->base_time_ms() : 0};

@@ -8,7 +8,7 @@
 // while it catches up (docs/decisions/0038-paused-processes.md).
 //
 // A tail of one topic receives only that topic's entries. The client then verifies each entry's body and chain value,
-// and detects gaps by position. In such a tail, positions take the place of LSNs (see TailRequest).
+// and detects gaps by position.
 #pragma once
 
 #include <deque>
@@ -59,20 +59,20 @@ public:
     /// Returns the error that ended the tail early, if any: not_found (trimmed, beyond the end or
     /// Reason::no_topic), unreachable, unavailable, damaged, bad_input, or an error of TopicResolver::look_up().
     const std::optional<Error>& failure() const { return failure_; }
-    /// After a not_found failure, returns the first LSN of the log (trimmed) or the last LSN (beyond the
+    /// After a not_found failure, returns the first position of the scope (trimmed) or its last position (beyond the
     /// end).
-    Lsn nearest_lsn() const { return nearest_lsn_; }
-    Lsn next_lsn() const { return next_lsn_; }           // of the next record to return; 0 if unknown
-    uint64_t commit_lsn() const { return commit_lsn_; }  // as of the last frame
-    /// Returns the oldest available LSN if earlier records were trimmed and the start `first`, `last_n` or `time_ms`
-    /// may have included them. Otherwise returns 0. The result is final once the tail has returned a record or ended.
-    Lsn trimmed_before() const { return trimmed_before_; }
+    Position nearest_position() const { return nearest_; }
+    Position next_position() const { return next_; }  // of the next record to return; 0 if unknown
+    Position last_position() const { return last_; }  // of the last committed record, as of the last frame
+    /// Returns the oldest available position if earlier records were trimmed and a start other than a number may have
+    /// included them. Otherwise returns 0. The result is final once the tail has returned a record or ended.
+    Position trimmed_before() const { return trimmed_before_; }
     /// Returns true if all received records were consumed and the member last reported no newer ones.
     bool is_caught_up() const {
         return (is_streaming() || is_finished()) && stream_.is_caught_up && buffer_.frames.empty();
     }
-    /// Returns the ID of the tail's topic. Is 0 without a topic, and until a member has confirmed the ID.
-    TopicId topic_id() const { return topic_.is_confirmed ? topic_.id : 0; }
+    /// Returns the ID of the tail's topic. Is kNoTopic without a topic, and until a member has confirmed the ID.
+    TopicId topic_id() const { return topic_.is_confirmed ? topic_.id : kNoTopic; }
     /// For a tail of one topic that is caught up, returns an LSN up to which the topic has no further record.
     Lsn caught_up_lsn() const { return topic_.caught_up_lsn; }
     /// Returns and clears the IDs of the topics whose deletion next() has passed. Requires
@@ -103,7 +103,7 @@ private:
 
     /// The topic that the tail reads. Is empty for a tail of the entire log.
     struct Topic {
-        TopicId id = 0;
+        TopicId id = kNoTopic;
         bool is_confirmed = false;  // `id` cannot be a stale entry of the resolver's cache
         std::shared_ptr<const TopicLookup> lookup = {};
         Lsn caught_up_lsn{};
@@ -141,7 +141,7 @@ private:
     struct Received {
         std::optional<LogPoint> log_point;   // for a tail of the log; empty before the first frame
         bool skips_trimmed_entries = false;  // continue by LSN, because the next entry was trimmed but no record was
-        uint64_t topic_position = 0;         // for a tail of a topic; 0 until the start is known
+        Position topic_position{};           // for a tail of a topic; 0 until the start is known
     };
     /// The frames that were received and verified, but not yet consumed.
     struct Buffer {
@@ -161,19 +161,21 @@ private:
 
     bool is_streaming() const { return state_ == State::streaming; }
     bool is_finished() const { return state_ == State::finished; }
+    bool reads_commands() const { return tail_options_.commands_from != Index{}; }
+    const Scope& scope() const { return tail_options_.scope; }
     std::pair<proto::TailFrom, uint64_t> next_start() const;
     void open(ConnectionPool::Link& link, Instant now);
     void on_data(Slice payload, Instant now);
     void on_topic_data(Slice payload, Instant now);
     const char* check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries);
-    void enqueue(QueuedFrame frame, uint64_t commit_lsn, uint32_t flags, Instant now);
+    void enqueue(QueuedFrame frame, Position last, uint32_t flags, Instant now);
     void resolve_topic(Instant now);
     void await_topic(Instant now);
     bool is_finding_first() const;
-    void check_start(Lsn start, uint64_t last);
+    void check_start(Position start, Position last);
     void on_no_topic();
     void on_end(ByteView payload, Instant now);
-    void on_beyond_end(uint64_t last);
+    void on_beyond_end(Position last);
     /// Checks that `data` continues at the expected position. Returns a description of the violation, or
     /// nullptr.
     const char* check_position(const proto::TailData& data);
@@ -182,16 +184,11 @@ private:
     void on_invalid_data(const char* violation, Instant now);
     void retry(Instant now, Errc code, std::string message);
     void finish(std::optional<Error> failure);
-    void on_trimmed(Lsn first, Instant now);
-    void fail_trimmed(Lsn first);
+    void on_trimmed(Position first, Instant now);
+    void fail_trimmed(Position first);
     bool next_entry();
     void start_entry(const EntryHeader& header, ByteView body, const QueuedFrame& frame);
     void collect_deletions(ByteView command);
-    /// Returns the LSN of the entry's first record, or its position in a tail of one topic.
-    Lsn first_number(const EntryHeader& header) const {
-        return Lsn{topic_.id != 0 ? header.position : header.lsn_first};
-    }
-    const char* unit() const { return topic_.id != 0 ? "position" : "LSN"; }
     bool is_requested(const EntryHeader& header) const;
     void grant_credit(ConnectionPool::Link& link);
     Instant timeout_at() const;
@@ -218,11 +215,11 @@ private:
     Buffer buffer_;
     std::optional<Entry> entry_;
 
-    Lsn first_lsn_{};  // first LSN of the log when the tail started; 0 if not reported
-    Lsn next_lsn_{};   // earlier records are skipped; 0 if unknown
-    uint64_t commit_lsn_ = 0;
-    Lsn nearest_lsn_{};
-    Lsn trimmed_before_{};
+    Position first_{};  // the oldest available record when the tail started; 0 if not reported
+    Position next_{};   // earlier records are skipped; 0 if unknown
+    Position last_{};
+    Position nearest_{};
+    Position trimmed_before_{};
     std::vector<TopicId> deleted_topics_;
     std::optional<Error> failure_;
 };

@@ -20,20 +20,20 @@ bool is_abandoned(const std::shared_ptr<TopicLookup>& lookup) { return lookup.us
 
 Error wrong_topic_id_error(std::string_view name, TopicId expected) {
     return error(Errc::not_found, Reason::no_topic,
-                 "topic " + std::string(name) + " does not have the ID " + std::to_string(expected) +
+                 "topic " + std::string(name) + " does not have the ID " + std::to_string(raw(expected)) +
                      ": the topic with that ID was deleted, or the ID belongs to another topic",
                  "raftctl topic list -o json");
 }
 
 TopicId TopicResolver::find_cached(const std::string& name) const {
     const auto found = ids_.find(name);
-    return found == ids_.end() ? 0 : found->second;
+    return found == ids_.end() ? kNoTopic : found->second;
 }
 
 std::shared_ptr<const TopicLookup> TopicResolver::look_up(std::string name, bool may_create) {
     // The queue must not grow without bound while the leader is unavailable. Pruning at powers of two is cheap.
     if (lookups_to_send_alone_ == 0 && std::has_single_bit(waiting_.size())) std::erase_if(waiting_, is_abandoned);
-    auto lookup = std::make_shared<TopicLookup>(TopicLookup{std::move(name), may_create, 0, nullptr});
+    auto lookup = std::make_shared<TopicLookup>(TopicLookup{std::move(name), may_create, kNoTopic, nullptr});
     if (const Result<void> valid = check_topic_name(lookup->name))
         waiting_.push_back(lookup);
     else
@@ -103,14 +103,14 @@ void TopicResolver::on_response(const LeaderResponse& response) {
     }
     const pb::Topics& found = response.message->topics();
     std::map<std::string_view, TopicId> ids;
-    for (const pb::TopicInfo& topic : found.topics()) ids[topic.name()] = topic.id();
+    for (const pb::TopicInfo& topic : found.topics()) ids[topic.name()] = TopicId{topic.id()};
     std::string_view first_missing;  // in request order, which is the name that `closest` refers to
     for (const auto& lookup : sent)
-        if (ids[lookup->name] == 0 && (first_missing.empty() || lookup->name < first_missing))
+        if (ids[lookup->name] == kNoTopic && (first_missing.empty() || lookup->name < first_missing))
             first_missing = lookup->name;
     for (const auto& lookup : sent) {
         lookup->id = ids[lookup->name];
-        if (lookup->id != 0) {
+        if (lookup->id != kNoTopic) {
             remember(lookup->name, lookup->id);
             continue;
         }

@@ -19,9 +19,9 @@ Error wrong_topic_id_error(std::string_view name, TopicId expected);
 struct TopicLookup {
     std::string name;
     bool may_create = false;
-    TopicId id = 0;                      // set on success
+    TopicId id = kNoTopic;               // set on success
     std::shared_ptr<const Error> error;  // set on failure
-    bool is_done() const { return id != 0 || error; }
+    bool is_done() const { return id != kNoTopic || error; }
 };
 
 /// Looks up and caches topic IDs. A lookup has no timeout of its own. Single-threaded and sans-I/O.
@@ -30,7 +30,8 @@ public:
     TopicResolver(io::Network& network, ConnectionPool& pool, const SessionOptions& options, uint32_t& last_stream)
         : options_(options), call_(network, pool, options, last_stream) {}
 
-    /// Returns the cached ID of the topic `name`, or 0 if no ID is cached. The topic may have been deleted since.
+    /// Returns the cached ID of the topic `name`, or kNoTopic if no ID is cached. The topic may have been deleted
+    /// since.
     TopicId find_cached(const std::string& name) const;
     /// Starts a linearizable lookup, which completes in a later turn. If the topic does not exist, creates it if
     /// `may_create` is true, and otherwise fails with Reason::no_topic. An invalid name fails immediately.

@@ -107,10 +107,10 @@ struct AppendReceipt {
     /// If committed, the LSN of the first record; the other records follow consecutively. Is 0 in the rare
     /// case that the batch was resent after the cluster had forgotten its position.
     Lsn first_lsn{};
-    TopicId topic = 0;            // if the batch was sent to a topic, its ID
-    uint64_t first_position = 0;  // like `first_lsn`, for the position in the topic; 0 without a topic
-    Term term{};                  // if committed, the Raft term of the batch
-    uint64_t timestamp_ms = 0;    // if committed, the batch's time in milliseconds since the Unix epoch
+    TopicId topic = kNoTopic;   // if the batch was sent to a topic, its ID
+    Position first_position{};  // like `first_lsn`, for the position in the topic; 0 without a topic
+    Term term{};                // if committed, the Raft term of the batch
+    uint64_t timestamp_ms = 0;  // if committed, the batch's time in milliseconds since the Unix epoch
     /// If committed, the time that the leader took to commit the batch. When one response acknowledges
     /// several batches, only the first has this value and the others have 0.
     Duration leader_latency{};
@@ -118,9 +118,12 @@ struct AppendReceipt {
     uint64_t producer = 0;               // ID of the producer that sent the batch; 0 if none
     uint64_t sequence = 0;               // the batch's sequence number within the producer
     Refusal refusal = Refusal::other;    // if not committed, the category of the reason
-    Lsn observed{};                      // for Refusal::condition, the next LSN or position
-    bool has_expected_position = false;  // `observed` is a position
+    uint64_t observed = 0;               // for Refusal::fenced and out_of_order; see SequencedAppender
+    Position next_position{};            // for Refusal::condition, the next position in the scope of the condition
+    bool has_topic_condition = false;    // that scope is the topic instead of the entire log
     std::shared_ptr<const Error> error;  // set if not committed; may be shared between batches
+    /// Returns the position of the first record of a committed append in `scope`, or 0 if it is no longer known.
+    Position position_in(const Scope& scope) const { return scope.position_of(first_lsn, first_position); }
     /// Returns the LSN of the last record. Meaningful only if `first_lsn` is not 0.
     Lsn last_lsn() const { return first_lsn + (count == 0 ? 0 : count - 1); }
 };
@@ -131,8 +134,8 @@ struct BatchInfo {
     uint32_t count = 0;
     Term term{};
     uint64_t timestamp_ms = 0;
-    uint64_t body_checksum = 0;   // see EncodedBatch::body_checksum()
-    uint64_t first_position = 0;  // 0 if the batch has no topic or the position is no longer known
+    uint64_t body_checksum = 0;  // see EncodedBatch::body_checksum()
+    Position first_position{};   // 0 if the batch has no topic or the position is no longer known
 };
 
 /// What the cluster knows about the batch with one sequence number of a producer.
@@ -159,26 +162,19 @@ struct UnresolvedAppends {
     uint64_t first_sequence = 0, last_sequence = 0;
 };
 
-/// Where a tail starts. `value` refers to TailRequest::value.
-enum class StartPosition : uint8_t {
-    lsn,            // at LSN `value`; with `follow`, waits if that LSN is beyond the end
-    first,          // at the oldest available record
-    end,            // after the last record
-    last_n,         // `value` records before the end
-    time_ms,        // at the first record with a timestamp (Unix milliseconds) of at least `value`
-    command_index,  // returns raw commands instead of records, from Raft index `value`; LSNs are 0
-};
+/// Returns true if a range from `from` to `to` is known to be empty because both are numbers or times in the wrong
+/// order.
+inline bool is_reversed(const Location& from, const Location& to) {
+    return (to.number() && to.number() < from.number()) || (to.time_ms() && to.time_ms() < from.time_ms());
+}
 
 /// The argument of Session::open_tail(). By default, the tail reads the entire log and then ends.
-///
-/// In a tail of one topic, positions take the place of LSNs: in `value` and `to`, and in the results of next_lsn(),
-/// commit_lsn() and nearest_lsn().
 struct TailRequest {
-    StartPosition from = StartPosition::first;
-    uint64_t value = 0;          // the argument of `from`
-    std::optional<Lsn> to = {};  // the last LSN to read, inclusive
-    bool follow = false;         // wait for new records at the end of the log
-    bool linearizable = true;    // include all previously acknowledged appends; ignored with `follow`
+    Location from = Location::first();  // with `follow`, waits if a number is beyond the end
+    std::optional<Position> to = {};    // the last record to read
+    uint64_t to_ms = UINT64_MAX;        // the latest timestamp to read
+    bool follow = false;                // wait for new records at the end of the log
+    bool linearizable = true;           // include all previously acknowledged appends; ignored with `follow`
     /// For a read that is not linearizable, the maximum staleness in milliseconds. The read fails with
     /// `unavailable` unless the member can prove that it has every append acknowledged longer ago than this.
     /// 0 accepts any staleness.
@@ -187,17 +183,17 @@ struct TailRequest {
     uint32_t max_lag_ms = 0;
     uint64_t window_bytes = 8u << 20;  // flow control: maximum bytes sent but not yet consumed
     std::string member = {};           // if not empty, read only from the member with this name
-    std::string topic = {};            // if not empty, read only the topic with this name
-    TopicId topic_id = 0;              // if not 0, read only the topic with this ID, without looking up the name
+    Scope scope = {};                  // the name of a topic is looked up only if the scope has no ID
     bool with_topic_names = false;     // set StreamRecord::topic_name in a tail of the entire log
     bool with_deletions = false;       // collect the deletions for TailStream::take_deleted_topics()
     /// If true, trimmed_before() also works for a tail of one topic that starts at a time. That costs one more read.
     bool with_trim_check = false;
-    /// With `follow`, whether to wait until a missing `topic` is created. The starts `end` and `last_n` then mean
-    /// position 1. A tail never waits for a `topic_id`, or for a topic that it has already found.
+    /// With `follow`, whether to wait until a missing topic is created; see Location::in_new_topic(). A tail never
+    /// waits for a topic that it selects by ID or has already found.
     bool wait_for_topic = true;
-
-    bool has_topic() const { return !topic.empty() || topic_id != 0; }
+    /// If not 0, the tail ignores `from` and returns the raw commands from this entry on instead of records. Their LSNs
+    /// are 0.
+    Index commands_from{};
 };
 
 /// A record read from the log. The views are valid until the next call to TailStream::next().
@@ -206,12 +202,15 @@ struct StreamRecord {
     ByteView data;
     Term term{};                // the Raft term in which the record was appended
     uint64_t timestamp_ms = 0;  // append time in milliseconds since the Unix epoch
-    TopicId topic = 0;          // 0 if the record has no topic
-    uint64_t position = 0;      // within the topic
+    TopicId topic = kNoTopic;   // kNoTopic if the record has no topic
+    Position position{};        // within the topic
     /// Is empty if the record has no topic, its topic was deleted, or the tail does not provide names.
     std::string_view topic_name = {};
     ByteView metadata = {};    // for RecordMetadata::decode(); empty if the record has no metadata
     int64_t base_time_ms = 0;  // what RecordMetadata::time_delta_ms is relative to
+
+    /// Returns the record's position in `scope`, which must contain the record.
+    Position position_in(const Scope& scope) const { return scope.position_of(lsn, position); }
 };
 
 }  // namespace raftd::client

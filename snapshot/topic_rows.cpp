@@ -13,7 +13,7 @@ std::vector<TopicRow> make_topic_rows(ByteView entries) {
     std::vector<TopicRow> batches, rows;
     EntryCursor cursor(entries);
     while (const EntryHeader* header = cursor.next())
-        if (header->topic != 0) batches.push_back(TopicRow::of(*header));
+        if (header->topic != kNoTopic) batches.push_back(TopicRow::of(*header));
     std::sort(batches.begin(), batches.end());
     for (const TopicRow& batch : batches)
         if (!rows.empty() && rows.back().topic == batch.topic)

@@ -14,8 +14,8 @@ namespace raftd::snapshot {
 /// States that a range of entries contains consecutive records of a topic. The range starts and ends with a batch of
 /// that topic. Rows sort by topic and then by position.
 struct TopicRow {
-    TopicId topic = 0;
-    uint64_t position = 0;  // position of the first record
+    TopicId topic = kNoTopic;
+    Position position{};  // position of the first record
     Index first{};
     uint32_t record_count = 0;
     uint32_t entry_count = 0;  // including the entries of other topics
@@ -36,8 +36,8 @@ static_assert(sizeof(TopicRow) == 32);
 
 /// Selects the records of `topic` that are at or after both `position` and the entry `from`.
 struct TopicQuery {
-    TopicId topic = 0;
-    uint64_t position = 0;
+    TopicId topic = kNoTopic;
+    Position position{};
     Index from{};
 
     /// Returns true if the query starts after `row`, in sort order.

@@ -9,8 +9,8 @@ raftd_add_library(raftd_view PCH raftd_daemon_pch
         gateways.cpp
         json.cpp
         limits.cpp
+        location.cpp
         metrics.cpp
-        position.cpp
         records.cpp
         text.cpp
         timeline/event_order.cpp

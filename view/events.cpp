@@ -3,7 +3,13 @@
 #include <algorithm>
 #include <span>
 
-#include "view/position.h"
+#include <algorithm>
+#include <span>
+
+#include <algorithm>
+#include <span>
+
+#include "view/location.h"
 
 namespace raftd::view {
 namespace {

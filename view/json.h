@@ -6,6 +6,8 @@
 #include <string>
 #include <string_view>
 
+#include "raftd/types.h"
+
 namespace raftd::view {
 
 /// Returns `text` as a quoted JSON string. Invalid UTF-8 bytes are replaced with U+FFFD.
@@ -27,6 +29,7 @@ public:
     Json& add(std::string_view key, std::string_view value) { return put(key, quote_json(value)); }
     Json& add(std::string_view key, const char* value) { return put(key, quote_json(value)); }
     Json& add(std::string_view key, std::integral auto value) { return put(key, std::to_string(value)); }
+    Json& add(std::string_view key, Tagged auto value) { return add(key, raw(value)); }
     Json& add(std::string_view key, double value);
     Json& add(std::string_view key, bool value) { return put(key, value ? "true" : "false"); }
     Json& add(std::string_view key, const Json& value) { return put(key, value.text()); }

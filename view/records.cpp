@@ -163,9 +163,9 @@ std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView dat
                                uint64_t bytes_max, const RecordExtras& extras) {
     std::string json =
         "{\"schema\":1,\"lsn\":" + std::to_string(lsn) + ",\"timestamp_ms\":" + std::to_string(timestamp_ms) + ",";
-    if (extras.topic != 0)
+    if (extras.topic != kNoTopic)
         json += "\"topic\":" + (extras.topic_name.empty() ? "null" : quote_json(extras.topic_name)) +
-                ",\"position\":" + std::to_string(extras.position) + ",";
+                ",\"position\":" + std::to_string(raw(extras.position)) + ",";
     if (!extras.metadata.empty()) json += format_metadata_fields(extras.metadata, encoding);
     if (data.size() > bytes_max) {
         json += "\"size\":" + std::to_string(data.size()) + ",";
@@ -177,7 +177,7 @@ std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView dat
     return json + format_data_field(data, encoding) + "}";
 }
 
-Json topic_to_json(std::string_view name, uint64_t id, uint64_t next_position) {
+Json topic_to_json(std::string_view name, TopicId id, Position next_position) {
     return Json::object().add("name", name).add("id", id).add("next_position", next_position);
 }
 

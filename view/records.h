@@ -8,6 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/result.h"
+#include "raftd/types.h"
 #include "view/json.h"
 
 namespace raftd::view {
@@ -67,7 +68,8 @@ private:
 void write_record(std::string& into, Framing framing, ByteView data, bool escape);
 /// The optional parts of a record in JSON. See client::StreamRecord for the meaning of the fields.
 struct RecordExtras {
-    uint64_t topic = 0, position = 0;
+    TopicId topic = kNoTopic;
+    Position position{};
     std::string_view topic_name = {};
     ByteView metadata = {};
 };
@@ -78,7 +80,7 @@ std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView dat
 /// Returns `"data":"..."` or `"data_base64":"..."` for inclusion in a JSON object, with `name` in place of `data`.
 std::string format_data_field(ByteView data, DataEncoding encoding, const std::string& name = "data");
 /// Returns a topic in the form that raftctl and the gateway publish.
-Json topic_to_json(std::string_view name, uint64_t id, uint64_t next_position);
+Json topic_to_json(std::string_view name, TopicId id, Position next_position);
 std::string encode_base64(ByteView bytes);
 
 }  // namespace raftd::view

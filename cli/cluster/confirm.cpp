@@ -45,13 +45,13 @@ Result<void> check_endpoints_match(const Context& context, const LocatedCluster&
 
 }  // namespace
 
-Result<void> check_unambiguous_target(const Context& context, const LocatedCluster& cluster, Scope scope) {
-    if (scope == Scope::directory && context.cluster.empty()) TRY_VOID(check_endpoints_match(context, cluster));
+Result<void> check_unambiguous_target(const Context& context, const LocatedCluster& cluster, Target kind) {
+    if (kind == Target::directory && context.cluster.empty()) TRY_VOID(check_endpoints_match(context, cluster));
     if (!cluster.origin.starts_with('$')) return {};
     const auto local = find_enclosing_cluster();
     if (!local) return {};
     std::error_code ec;
-    const bool is_same = scope == Scope::directory
+    const bool is_same = kind == Target::directory
                              ? std::filesystem::equivalent(local->file, cluster.file, ec)
                              : query_cluster_id(context, cluster).value_or(local->spec->id) == local->spec->id;
     if (is_same) return {};

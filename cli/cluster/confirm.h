@@ -11,16 +11,16 @@
 namespace raftd::cli {
 
 /// Selects how check_unambiguous_target() compares two clusters.
-enum class Scope : uint8_t {
+enum class Target : uint8_t {
     cluster,    // the cluster IDs must match
     directory,  // the cluster.toml must be the same file; for commands that manage local processes and files
 };
 /// Returns a `bad_input` error if an environment variable selects a different cluster than the working
-/// directory does, because the user has probably forgotten one of the two. With Scope::directory, also fails
+/// directory does, because the user has probably forgotten one of the two. With Target::directory, also fails
 /// if --endpoint or $RAFTCTL_ENDPOINTS names members of a cluster other than `cluster`. An explicit --cluster
 /// is never ambiguous.
 Result<void> check_unambiguous_target(const Context& context, const LocatedCluster& cluster,
-                                      Scope scope = Scope::cluster);
+                                      Target kind = Target::cluster);
 
 /// Asks the user to confirm a destructive operation. On a terminal, the user must type `expected`; without a
 /// terminal, --yes is required. With --dry-run, only prints the effect of the operation.

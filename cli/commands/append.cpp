@@ -31,11 +31,17 @@ struct AppendFlags {
     std::string producer;              // --producer; if empty, use a temporary producer
     bool resume = false;               // --resume: skip the records that were already appended
     bool no_producer = false;          // --no-producer
-    uint64_t expect_lsn = 0;           // --expect-lsn: required LSN of the first record
+    Lsn expect_lsn{};                  // --expect-lsn: required LSN of the first record
     std::string topic;                 // --topic
-    std::optional<TopicId> topic_id;   // --topic-id
-    uint64_t expect_position = 0;      // --expect-position: required position of the first record
+    TopicId topic_id = kNoTopic;       // --topic-id
+    Position expect_position{};        // --expect-position: required position of the first record
     std::string resolve;               // --resolve PRODUCER:SEQUENCE
+
+    /// Returns the condition on the first record, if there is one.
+    std::optional<Location> expected() const {
+        if (expect_position != Position{}) return expect_position;
+        return client::unless_zero(expect_lsn);
+    }
 };
 
 constexpr size_t kInputBufferBytes = 256u << 10;
@@ -67,21 +73,19 @@ public:
           admin_(connection.admin),
           limits_(admin_.cluster().limits),
           splitter_(options.framing, limits_.record_bytes_max),
-          batcher_(connection, {options.batch,
-                                options.linger,
-                                {.expected_lsn = client::unless_zero(Lsn{options.expect_lsn}),
-                                 .expected_position = client::unless_zero(options.expect_position)}}),
+          batcher_(connection, {options.batch, options.linger, {.expected = options.expected()}}),
           input_bytes_(bytes) {
-        scope_.name = options.topic;
+        scope_ = named_scope(options.topic);
     }
 
     ExitCode run() {
         // Look up the topic first, so that a mistake neither waits for input nor fences another producer.
         if (auto found = find_scope(context_, client_, options_.topic, options_.topic_id))
             scope_ = *found;
-        else if (found.error().reason != Reason::no_topic || options_.expect_position > 1 || options_.topic_id)
+        else if (found.error().reason != Reason::no_topic || options_.expect_position > Position{1} ||
+                 options_.topic_id != kNoTopic)
             return fail_with_cluster(context_, connection_, found.error(), "nothing was appended: ");
-        if (scope_.id != 0) batcher_.set_topic(scope_);
+        if (scope_.id() != kNoTopic) batcher_.set_topic(scope_);
         if (!options_.producer.empty()) {
             if (auto exit = open_producer()) return *exit;
         }
@@ -103,16 +107,19 @@ public:
 private:
     bool should_stop() const { return failure_ || is_interrupted(); }
 
-    bool is_topic_missing() const { return scope_.is_topic() && scope_.id == 0; }
+    /// Returns the scope in which the expected position counts.
+    Scope condition_scope() const { return options_.expect_position != Position{} ? scope_ : Scope(); }
+
+    bool is_topic_missing() const { return scope_.is_topic() && scope_.id() == kNoTopic; }
 
     /// Creates the topic, or sets `failure_`. This happens only once there is a record to append.
     void create_topic() {
         const auto topics = client_.create_topics({options_.topic});
         if (!topics && !is_interrupted()) failure_ = topics.error();
         if (!topics) return;
-        scope_ = {topics->front()};
+        scope_ = topics->front().scope();
         batcher_.set_topic(scope_);
-        if (scope_.is_new) print_note(context_, "created topic " + scope_.name);
+        if (topics->front().is_new) print_note(context_, "created topic " + scope_.name());
     }
 
     /// Opens the named producer and reports how much it has appended. Returns an exit code on failure.
@@ -142,13 +149,13 @@ private:
         std::vector<client::BatchInfo> batches;
         if (info.records > 0) {
             if (is_topic_missing())
-                return fail_with_cluster(context_, connection_, no_topic_error(scope_.name), "cannot resume: ");
+                return fail_with_cluster(context_, connection_, no_topic_error(scope_.name()), "cannot resume: ");
             auto remembered = admin_.last_batches();
             if (!remembered) return fail_with_cluster(context_, connection_, remembered.error());
             batches = std::move(*remembered);
         }
         if (has_met_condition(info.records, batches)) batcher_.clear_condition();
-        skipper_ = ResumeSkipper(info.records, std::move(batches), scope_.id);
+        skipper_ = ResumeSkipper(info.records, std::move(batches), scope_.id());
         const bool is_lines = options_.records.empty() && options_.framing == Framing::lines;
         print_note(context_, fmt::format("resuming {} at input {} {}", options_.producer, is_lines ? "line" : "record",
                                          info.records + 1));
@@ -159,23 +166,19 @@ private:
     /// expected LSN or position. `batches` are the latest of them, newest first, and `records` counts all of them.
     /// Older batches are assumed to match if their records fit between the expected number and the first known one.
     bool has_met_condition(uint64_t records, const std::vector<client::BatchInfo>& batches) {
-        const bool is_position = options_.expect_position != 0;
-        const uint64_t expected = is_position ? options_.expect_position : options_.expect_lsn;
-        if (expected == 0 || records == 0) return false;
-        uint64_t first_known = 0;
+        if (!options_.expected() || records == 0) return false;
+        const Scope scope = condition_scope();
+        const Position expected = *options_.expected()->number();
+        Position first_known{};
         for (const client::BatchInfo& batch : batches) {
-            const uint64_t first = is_position ? batch.first_position : raw(batch.first_lsn);
+            const Position first = scope.position_of(batch.first_lsn, batch.first_position);
             if (first == expected) return true;
-            if (first == 0) break;
+            if (first == Position{}) break;
             first_known = first;
             records -= std::min<uint64_t>(records, batch.count);
         }
-        if (first_known == 0 && is_position) {
-            if (const auto topic = client_.topic(scope_.name); topic && topic->id == scope_.id)
-                first_known = topic->next_position;
-        } else if (first_known == 0) {
-            if (const auto log = client_.retention()) first_known = raw(log->next_lsn);
-        }
+        if (first_known == Position{})
+            if (const auto end = client_.locate(Location::end(), scope)) first_known = *end;
         return records != 0 && expected < first_known && records <= first_known - expected;
     }
 
@@ -220,7 +223,7 @@ private:
     void on_failed(const AppendResult& result) {
         const BatchId id = result.id.value_or(BatchId{});
         if (result.outcome == Outcome::unknown) in_doubt_.add(result.count, id.producer, id.sequence, id.sequence);
-        if (result.next_lsn) observed_ = raw(*result.next_lsn);
+        if (result.next_lsn) observed_ = as_position(*result.next_lsn);
         if (result.next_position) observed_ = *result.next_position;
         const bool is_worse = result.outcome == Outcome::unknown && (!failure_ || failure_->code != Errc::unknown);
         if (!failure_ || is_worse) failure_ = result.error;
@@ -229,18 +232,18 @@ private:
     /// The result has no LSN and no position if the cluster has forgotten them.
     void on_committed(const AppendResult& result) {
         const Lsn lsn = result.first_lsn.value_or(Lsn{});
-        const uint64_t position = result.first_position.value_or(0);
+        const Position position = result.first_position.value_or(Position{});
         if (first_ == Lsn{}) first_ = lsn;
         if (result.first_lsn) last_ = lsn + (result.count - 1);
-        if (first_position_ == 0) first_position_ = position;
+        if (first_position_ == Position{}) first_position_ = position;
         if (result.first_position) last_position_ = position + result.count - 1;
         committed_ += result.count;
         ++batches_;
         producer_ = result.id ? result.id->producer : 0;
         if (context_.output != Output::text) return;
-        const uint64_t first = scope_.is_topic() ? position : raw(lsn);
+        const Position first = scope_.position_of(lsn, position);
         for (uint64_t i = 0; i < result.count; ++i)
-            output_ += (first != 0 ? std::to_string(first + i) : std::string("?")) + "\n";
+            output_ += (first != Position{} ? std::to_string(raw(first + i)) : std::string("?")) + "\n";
     }
 
     std::string result_to_json_line(const client::AppendReceipt& result) const {
@@ -252,7 +255,7 @@ private:
                         .add("count", result.count)
                         .add("term", if_known(raw(result.term)))
                         .add("timestamp_ms", if_known(result.timestamp_ms));
-        if (scope_.is_topic()) line.add("topic", scope_.name).add("position", null_if_empty(result.first_position));
+        if (scope_.is_topic()) line.add("topic", scope_.name()).add("position", null_if_empty(result.first_position));
         if (result.producer != 0)
             line.add("producer", result.producer).add("sequence", result.sequence).add("repeated", result.is_duplicate);
         return line.to_line();
@@ -351,10 +354,11 @@ private:
         if (committed_ == 0) return "nothing was appended";
         std::string text =
             std::to_string(committed_) + (committed_ == 1 ? " record was" : " records were") + " appended";
-        return last_number() == 0 ? text : fmt::format("{}, ending at {} {}", text, scope_.unit(), last_number());
+        return last_number() == Position{} ? text
+                                           : fmt::format("{}, ending at {} {}", text, scope_.unit(), last_number());
     }
 
-    uint64_t last_number() const { return scope_.is_topic() ? last_position_ : raw(last_); }
+    Position last_number() const { return scope_.position_of(last_, last_position_); }
 
     ExitCode finish() {
         admin_.cancel_unsent();
@@ -364,7 +368,7 @@ private:
         if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
             const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
-            if (observed_ != 0) failure_->hint = command_to_show_conflict();
+            if (observed_ != Position{}) failure_->hint = command_to_show_conflict();
             return fail_with_cluster(context_, connection_, *failure_, describe_committed() + rest);
         }
         if (is_interrupted()) {
@@ -398,8 +402,8 @@ private:
                                                  in_doubt_.first, in_doubt_.last);
         if (is_interrupted() && !failure_) failure.message = "interrupted: " + failure.message;
         if (failure_) failure.message += " (" + failure_->message + ")";
-        std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(last_number() + 1);
-        failure.hint = fmt::format("raftctl tail{} {}", scope_.flag(), from);
+        std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(raw(last_number() + 1));
+        failure.hint = fmt::format("raftctl tail{} {}", topic_flag(scope_), from);
         if (!options_.producer.empty())
             failure.hint = retry_command(true);  // resumes after the committed records
         else if (in_doubt_.first != 0)
@@ -414,7 +418,7 @@ private:
             print_hint(context_, retry_command(true));
         else if (is_lines)
             print_hint(context_, fmt::format("tail -n +{} {} | raftctl append{}", committed_ + 1,
-                                             shell_quote(options_.files[0]), scope_.flag()));
+                                             shell_quote(options_.files[0]), topic_flag(scope_)));
     }
 
     /// Returns the original command line with --resume added or removed.
@@ -429,8 +433,8 @@ private:
     /// Returns a command that shows the records that made the condition fail. Suggesting the append with the current
     /// value instead would bypass the condition.
     std::string command_to_show_conflict() const {
-        const uint64_t expected = std::max(options_.expect_position, options_.expect_lsn);
-        const std::string tail = "raftctl tail" + (options_.expect_position != 0 ? scope_.flag() : "");
+        const Position expected = *options_.expected()->number();
+        const std::string tail = "raftctl tail" + topic_flag(condition_scope());
         return observed_ > expected ? fmt::format("{} --from {}", tail, expected) : tail + " -n 1";
     }
 
@@ -442,8 +446,8 @@ private:
                             .add("first_lsn", null_if_empty(raw(first_)))
                             .add("last_lsn", has_lsn ? std::optional(raw(last_)) : std::nullopt);
         if (scope_.is_topic())
-            document.add("topic", scope_.name)
-                .add("topic_id", null_if_empty(scope_.id))
+            document.add("topic", scope_.name())
+                .add("topic_id", null_if_empty(scope_.id()))
                 .add("first_position", null_if_empty(first_position_))
                 .add("last_position", null_if_empty(last_position_));
         if (is_interrupted()) document.add("interrupted", true);
@@ -466,12 +470,12 @@ private:
     uint64_t input_bytes_, bytes_read_ = 0;
     Instant last_progress_at_ = admin_.now(), next_warning_at_ = last_progress_at_ + seconds(1);
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;
-    TopicScope scope_;  // the ID is 0 until the topic exists
-    uint64_t first_position_ = 0, last_position_ = 0;
+    Scope scope_;  // has no ID until the topic exists
+    Position first_position_{}, last_position_{};
     ResumeSkipper skipper_;
     InDoubtRange in_doubt_;
     Lsn first_{}, last_{};
-    uint64_t observed_ = 0;  // if the condition failed, the next LSN or position
+    Position observed_{};  // if the condition failed, the next position in condition_scope()
     std::optional<Error> failure_, input_error_;
 };
 

@@ -38,7 +38,7 @@ std::string format_committed_lsns(const SequenceStatus& resolution) {
                                      : fmt::format("{}s {} to {}", unit, first, first + resolution.count - 1);
     };
     return "committed at " + range("LSN", raw(resolution.first_lsn.value_or(Lsn{}))) +
-           (resolution.first_position ? ", " + range("position", *resolution.first_position) : "");
+           (resolution.first_position ? ", " + range("position", raw(*resolution.first_position)) : "");
 }
 
 std::string format_resolution(const SequenceStatus& resolution) {

@@ -19,12 +19,12 @@ constexpr Duration kLagTimeout = milliseconds(300), kLagPollInterval = milliseco
 struct CursorFlags {
     std::string name;
     std::string topic;
-    std::optional<TopicId> topic_id;     // --topic-id
-    uint64_t lsn = 0;                    // a position if `topic` is set
-    std::optional<uint64_t> expect_lsn;  // --expect-lsn or --expect-position
-    bool hold = false;                   // --hold
-    std::string hold_max;                // --hold-max SIZE: the hold expires when it retains more than this
-    ConfirmOptions confirm;              // set, delete
+    TopicId topic_id = kNoTopic;       // --topic-id
+    Position next{};                   // the next record to read
+    std::optional<Position> expected;  // --expect-lsn or --expect-position
+    bool hold = false;                 // --hold
+    std::string hold_max;              // --hold-max SIZE: the hold expires when it retains more than this
+    ConfirmOptions confirm;            // set, delete
 };
 
 Json cursor_to_json(const Cursor& cursor) {
@@ -38,9 +38,9 @@ Json cursor_to_json(const Cursor& cursor) {
         .add("trimmed", cursor.is_trimmed);
 }
 
-/// Returns the cursors of `topic`, or all cursors if it is not set. The leader reads the timestamps of old records in
+/// Returns the cursors of `topic`, or all cursors for the entire log. The leader reads the timestamps of old records in
 /// the background, so this function repeats the query for a short time while the age of a record is unknown.
-Result<std::vector<Cursor>> list_with_lag(Client& client, std::optional<std::string_view> topic) {
+Result<std::vector<Cursor>> list_with_lag(Client& client, const Scope& topic) {
     const auto is_pending = [](const Cursor& cursor) { return !cursor.lag_ms && !cursor.is_trimmed; };
     auto cursors = client.cursors(topic);
     Deadline deadline(kLagTimeout);
@@ -61,10 +61,11 @@ Result<std::string> preview_hold_release(Client& client, const std::string& name
 /// hold would exceed its size limit and expire immediately.
 Result<std::optional<Lsn>> first_held_lsn(Client& client, const Cursor& cursor) {
     if (!cursor.hold) return std::optional<Lsn>();
-    if (!cursor.hold_bytes_max) return std::optional(cursor.lsn);
+    const Lsn lsn = as_lsn(cursor.position);
+    if (!cursor.hold_bytes_max) return std::optional(lsn);
     TRY(estimate, client::Admin(client).estimate_trim({}, *cursor.hold_bytes_max));
-    const bool exceeds_limit = std::max(cursor.lsn, estimate.log.first_lsn) < estimate.keep_from;
-    return exceeds_limit ? std::nullopt : std::optional(cursor.lsn);
+    const bool exceeds_limit = std::max(lsn, estimate.log.first_lsn) < estimate.keep_from;
+    return exceeds_limit ? std::nullopt : std::optional(lsn);
 }
 
 std::string format_hold(const Cursor& cursor) {
@@ -77,16 +78,16 @@ std::string format_hold(const Cursor& cursor) {
 Result<ExitCode> cursor_list(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
     const auto scope = find_scope(context, connection.client, options.topic);
-    auto cursors = scope ? list_with_lag(connection.client, scope->topic()) : scope.error();
+    auto cursors = scope ? list_with_lag(connection.client, *scope) : scope.error();
     if (!cursors) return fail_with_cluster(context, connection, cursors.error());
     std::string text;
     if (context.output == Output::text) {
-        const bool has_topics = std::ranges::any_of(*cursors, [](const auto& cursor) { return cursor.position != 0; });
+        const bool has_topics = std::ranges::any_of(*cursors, [](const auto& cursor) { return !cursor.topic.empty(); });
         std::vector<std::vector<std::string>> rows{
             {"NAME", "TOPIC", has_topics ? "NEXT" : "LSN", "LAG", "LAG TIME", "HOLD"}};
         for (const Cursor& cursor : *cursors)
             rows.push_back({cursor.name, cursor.topic.empty() ? "-" : cursor.topic,
-                            std::to_string(raw(client::next_to_read(cursor))), std::to_string(cursor.lag_records),
+                            std::to_string(raw(cursor.position)), std::to_string(cursor.lag_records),
                             view::format_lag_time(cursor.lag_ms, cursor.is_trimmed), format_hold(cursor)});
         if (!has_topics)
             for (auto& row : rows) row.erase(row.begin() + 1);
@@ -108,10 +109,10 @@ Result<ExitCode> cursor_list(const Context& context, const CursorFlags& options)
 Result<ExitCode> cursor_get(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
     const auto scope = find_scope(context, connection.client, options.topic);
-    auto cursor = scope ? connection.client.cursor(options.name, scope->topic()) : scope.error();
+    auto cursor = scope ? connection.client.cursor(options.name, *scope) : scope.error();
     if (!cursor) return fail_with_cluster(context, connection, cursor.error());
     if (context.output == Output::text)
-        write_stdout(fmt::format("{}\n", client::next_to_read(*cursor)));
+        write_stdout(fmt::format("{}\n", cursor->position));
     else
         print_json(cursor_to_json(*cursor));
     return finish_output(ExitCode::success);
@@ -119,51 +120,65 @@ Result<ExitCode> cursor_get(const Context& context, const CursorFlags& options) 
 
 /// Reports the unread records that `cursor set` has skipped, or would skip in a dry run. `previous` is the cursor
 /// before the change.
-void report_skipped(const Context& context, const CursorFlags& options, const Result<Cursor>& previous) {
+void report_skipped(const Context& context, const CursorFlags& options, const Result<Cursor>& previous,
+                    const Cursor& cursor) {
     if (!previous) return;
-    const uint64_t from = options.expect_lsn.value_or(raw(client::next_to_read(*previous)));
-    if (from == 0 || from >= options.lsn) return;
-    print_note(context, fmt::format("cursor {} {} {} ({} {} to {})", options.name,
+    const Position from = options.expected.value_or(previous->position);
+    if (from == Position{} || from >= cursor.position) return;
+    print_note(context, fmt::format("cursor {} {} {} ({} {} to {})", cursor.name,
                                     options.confirm.dry_run ? "would skip" : "skipped",
-                                    format_count(options.lsn - from, "unread record"),
-                                    options.topic.empty() ? "LSN" : "position", from, options.lsn - 1));
+                                    format_count(cursor.position - from, "unread record"), cursor.scope().unit(), from,
+                                    cursor.position - 1));
 }
 
-/// Sets `cursor` in its topic. Fails with `not_found` and suggests the nearest position if the cursor would be outside.
-Result<void> set_topic_cursor(Client& client, const TopicScope& scope, const Cursor& cursor,
-                              std::optional<uint64_t> expected) {
-    const auto hint = [&](uint64_t at) { return cursor_set_command(cursor.name, std::to_string(at), scope.flag()); };
-    TRY(location, client::locate_position(client, scope, cursor.position));
-    if (location.available != cursor.position)
-        return error(
-            Errc::not_found, Reason::trimmed,
-            fmt::format("the requested position was trimmed; the oldest available position is {}", location.available),
-            hint(location.available));
-    const auto result = client.set_cursor(cursor.name, scope.name, cursor.position,
-                                          {.must_not_exist = expected == 0u,
-                                           .expected_position = client::unless_zero(expected.value_or(0)),
-                                           .topic_id = scope.id});
-    if (result || result.error().reason != Reason::beyond_end) return result;
-    return wrap_error(result.error(), Errc::not_found, result.error().message, hint(scope.next_position));
-}
-
-Result<ExitCode> cursor_set_in_topic(const Context& context, const CursorFlags& options) {
-    if (options.hold || !options.hold_max.empty())
+/// Returns the cursor that `options` describe, without its position.
+Result<Cursor> parse_cursor(const CursorFlags& options) {
+    Cursor cursor{.name = options.name, .hold = options.hold || !options.hold_max.empty(), .topic = options.topic};
+    if (cursor.hold && !cursor.topic.empty())
         return error(Errc::bad_input,
                      "the cursor of a topic cannot have a hold, because retention applies to the entire log",
                      "set the hold on a cursor without --topic");
-    TRY(connection, connect(context));
-    const auto scope = find_scope(context, connection.client, options.topic, options.topic_id);
-    if (!scope) return fail_with_cluster(context, connection, scope.error());
-    const auto previous = connection.client.cursor(options.name, scope->topic());
-    if (options.confirm.dry_run) report_skipped(context, options, previous);
-    if (auto exit = confirm(context, connection, options.confirm, std::string())) return *exit;
-    const Cursor cursor{.name = options.name, .topic = options.topic, .position = options.lsn};
-    const auto result = set_topic_cursor(connection.client, *scope, cursor, options.expect_lsn);
-    if (!result) return fail_with_cluster(context, connection, result.error());
-    report_skipped(context, options, previous);
-    if (context.output != Output::text) print_json(cursor_to_brief_json(cursor));
-    return finish_output(ExitCode::success);
+    if (options.hold_max.empty()) return cursor;
+    cursor.hold_bytes_max = conf::parse_bytes(options.hold_max);
+    if (cursor.hold_bytes_max > 0u) return cursor;
+    return error(Errc::bad_input, fmt::format("invalid value `{}` for --hold-max: expected a size", options.hold_max),
+                 cursor_set_command(options.name, "1", " --hold --hold-max 10GiB"));
+}
+
+/// Describes the records that the retention policy could trim immediately once `cursor` is stored.
+Result<std::string> preview_cursor_change(Client& client, const Cursor& cursor) {
+    if (!cursor.topic.empty()) return std::string();
+    TRY(first_held, first_held_lsn(client, cursor));
+    return preview_hold_release(client, cursor.name, first_held);
+}
+
+/// Stores `cursor`. Fails with Reason::trimmed or Reason::beyond_end if its position is outside `scope`.
+Result<void> store_cursor(Client& client, const CursorFlags& options, const Scope& scope, const Cursor& cursor) {
+    if (scope.is_topic()) {  // the leader does not know which positions of a topic were trimmed
+        TRY(found, client::find_record(client, scope, cursor.position));
+        if (found.available != cursor.position)
+            return error(Errc::not_found, Reason::trimmed,
+                         fmt::format("the requested position was trimmed; the oldest available position is {}",
+                                     found.available));
+    }
+    return client.set_cursor(cursor.name, cursor.position,
+                             {.hold = cursor.hold,
+                              .hold_bytes_max = cursor.hold_bytes_max,
+                              .expected = client::unless_zero(options.expected.value_or(Position{})),
+                              .must_not_exist = options.expected == Position{},
+                              .topic = scope});
+}
+
+/// If `failure` is about a position outside `scope`, adds a hint with the nearest position that is inside.
+Error with_nearest_hint(Client& client, const CursorFlags& options, const Scope& scope, Position requested,
+                        Error failure) {
+    if (failure.code != Errc::not_found || failure.reason == Reason::no_topic) return failure;
+    auto nearest = client.locate(Location::end(), scope);
+    if (nearest && requested < *nearest) nearest = client.locate(Location::first(), scope);
+    if (!nearest) return failure;
+    const std::string flags = topic_flag(scope) + hold_flag(options.hold, options.hold_max);
+    failure.hint = cursor_set_command(options.name, std::to_string(raw(*nearest)), flags);
+    return failure;
 }
 
 /// Warns if a topic has a cursor called `name`, which the user may have meant instead of a new cursor of the log.
@@ -175,44 +190,24 @@ void warn_of_topic_cursor(const Context& context, Client& client, const std::str
 }
 
 Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) {
-    if (!options.topic.empty()) return cursor_set_in_topic(context, options);
-    Cursor cursor{options.name, Lsn{options.lsn}, options.hold};
-    if (!options.hold_max.empty()) {
-        auto bytes = conf::parse_bytes(options.hold_max);
-        if (!bytes || *bytes == 0)
-            return error(Errc::bad_input,
-                         fmt::format("invalid value `{}` for --hold-max: expected a size", options.hold_max),
-                         cursor_set_command(options.name, "1", " --hold --hold-max 10GiB"));
-        cursor.hold = true;
-        cursor.hold_bytes_max = *bytes;
-    }
+    TRY(cursor, parse_cursor(options));
     TRY(connection, connect(context));
-    auto first_held = first_held_lsn(connection.client, cursor);
-    auto loss = first_held ? preview_hold_release(connection.client, cursor.name, *first_held) : first_held.error();
-    const auto previous = connection.client.cursor(cursor.name);
-    if (options.confirm.dry_run) report_skipped(context, options, previous);
+    Client& client = connection.client;
+    const auto scope = find_scope(context, client, options.topic, options.topic_id);
+    if (!scope) return fail_with_cluster(context, connection, scope.error());
+    cursor.position = options.next;
+    const auto loss = preview_cursor_change(client, cursor);
+    const auto previous = client.cursor(cursor.name, *scope);
+    if (options.confirm.dry_run) report_skipped(context, options, previous, cursor);
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
-    auto result =
-        connection.client.set_cursor(cursor.name, cursor.lsn,
-                                     {.hold = cursor.hold,
-                                      .hold_bytes_max = cursor.hold_bytes_max,
-                                      .expected_lsn = client::unless_zero(Lsn{options.expect_lsn.value_or(0)}),
-                                      .must_not_exist = options.expect_lsn == 0u});
-    if (result) report_skipped(context, options, previous);
-    if (result && !previous) warn_of_topic_cursor(context, connection.client, cursor.name);
-    if (result && previous && previous->hold && !cursor.hold)
+    if (const auto stored = store_cursor(client, options, *scope, cursor); !stored)
+        return fail_with_cluster(context, connection,
+                                 with_nearest_hint(client, options, *scope, cursor.position, stored.error()));
+    report_skipped(context, options, previous, cursor);
+    if (!previous && !scope->is_topic()) warn_of_topic_cursor(context, client, cursor.name);
+    if (previous && previous->hold && !cursor.hold)
         print_note(context, fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
-                                        cursor.name, previous->lsn));
-    if (!result && result.error().code == Errc::not_found)  // the LSN is trimmed or past the end
-        if (const auto retention = connection.client.retention())
-            return fail_with_cluster(
-                context, connection,
-                wrap_error(result.error(), Errc::not_found, result.error().message,
-                           cursor_set_command(
-                               cursor.name,
-                               std::to_string(raw(std::clamp(cursor.lsn, retention->first_lsn, retention->next_lsn))),
-                               hold_flag(options.hold, options.hold_max))));
-    if (!result) return fail_with_cluster(context, connection, result.error());
+                                        cursor.name, previous->position));
     if (context.output != Output::text) print_json(cursor_to_brief_json(cursor));
     return finish_output(ExitCode::success);
 }
@@ -223,13 +218,13 @@ Result<ExitCode> cursor_delete(const Context& context, const CursorFlags& option
     if (!scope) return fail_with_cluster(context, connection, scope.error());
     auto loss = scope->is_topic() ? std::string() : preview_hold_release(connection.client, options.name, {});
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
-    auto result = connection.client.delete_cursor(options.name, scope->topic());
+    auto result = connection.client.delete_cursor(options.name, *scope);
     if (!result && result.error().code == Errc::not_found && !scope->is_topic())
         result = wrap_error(result.error(), Errc::not_found, result.error().message,
                             "raftctl cursor list; add --topic TOPIC if the cursor belongs to a topic");
     if (!result) return fail_with_cluster(context, connection, result.error());
     Json json = Json::object().add("name", options.name);
-    if (scope->is_topic()) json.add("topic", scope->name);
+    if (scope->is_topic()) json.add("topic", scope->name());
     if (context.output != Output::text) print_json(json.add("deleted", true));
     return finish_output(ExitCode::success);
 }
@@ -259,12 +254,12 @@ void add_cursor(Command& raftctl) {
                                                       "raftctl cursor set audit 1 --hold-max 10GiB"});
     CursorFlags& options = set.set_handler(cursor_set);
     set.add_string("CURSOR", options.name, "name of the cursor").required();
-    set.add_number("LSN", options.lsn, "LSN of the next record to read, or its position with --topic", {1}).required();
+    set.add_number("LSN", options.next, "LSN of the next record to read, or its position with --topic", {1}).required();
     Flag topic = add_topic_flag(set, options.topic, "the cursor's topic");
-    set.add_number("--expect-lsn LSN", options.expect_lsn,
+    set.add_number("--expect-lsn LSN", options.expected,
                    "fail unless the cursor is at this LSN; 0 if it must not exist")
         .excludes(topic);
-    set.add_number("--expect-position N", options.expect_lsn,
+    set.add_number("--expect-position N", options.expected,
                    "fail unless the cursor is at this position; 0 if it must not exist")
         .needs(topic);
     add_topic_id_flag(set, options.topic_id, topic);

@@ -70,7 +70,7 @@ Json stored_state_to_json(const StoredState& state) {
     Json cursors = Json::array(), checkpoints = Json::array();
     for (const auto& [topic, name] : state.cursors) {
         Json cursor = Json::object().add("name", name);
-        cursors.add(topic == 0 ? cursor : cursor.add("topic", state.topics.name_of(topic)));
+        cursors.add(topic == kNoTopic ? cursor : cursor.add("topic", state.topics.name_of(topic)));
     }
     for (uint64_t id : state.checkpoints) checkpoints.add(Json::object().add("id", id));
     Json marks = Json::array();

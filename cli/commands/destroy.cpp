@@ -169,7 +169,7 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
     TRY(members, local_members(cluster, {}));
     TRY_VOID(check_explicit_target(context, cluster));
-    TRY_VOID(check_unambiguous_target(context, cluster, Scope::directory));
+    TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
     TRY_VOID(check_stopped(members));
     TRY_VOID(check_removable(cluster, members));
     const std::vector<LocalMember> former = find_former_members(cluster);

@@ -12,7 +12,7 @@
 #include "cli/local/member_history.h"
 #include "cli/membership/membership.h"
 #include "client/asio_runner.h"
-#include "view/position.h"
+#include "view/location.h"
 #include "view/timeline/page.h"
 
 namespace raftd::cli {

@@ -45,7 +45,7 @@ ExitCode stop_and_start(const Context& context, const std::vector<LocalMember>& 
 
 Result<std::vector<LocalMember>> check_restartable(const Context& context, const LocatedCluster& cluster,
                                                    const RestartOptions& options) {
-    TRY_VOID(check_unambiguous_target(context, cluster, Scope::directory));
+    TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
     TRY_VOID(check_member_dirs(cluster, options.nodes));
     TRY(members, local_members(cluster, options.nodes));
     TRY_VOID(check_accessible(members));

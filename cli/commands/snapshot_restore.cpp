@@ -27,7 +27,7 @@
 #include "conf/load.h"
 #include "conf/units.h"
 #include "snapshot/state/leveldb_store.h"
-#include "view/position.h"
+#include "view/location.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -188,11 +188,10 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
 Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& options) {
     if (options.to.empty()) return std::optional<RestoreTarget>();
     constexpr const char* kUsageHint = "raftctl snapshot restore FILE DIR --to 5000, or --to @2026-11-20T10:00";
-    const auto parsed = parse_position(options.to, 0);
+    const auto parsed = parse_location(options.to, 0);
     if (!parsed) return wrap_error(parsed.error(), parsed.error().code, parsed.error().message, kUsageHint);
-    const LogPosition& position = *parsed;
-    if (position.kind == LogPosition::Kind::lsn)
-        return std::optional(RestoreTarget{RestoreTarget::By::lsn, position.value});
+    const ParsedLocation& position = *parsed;
+    if (position.number()) return std::optional(RestoreTarget{RestoreTarget::By::lsn, raw(*position.number())});
     // With --config, the restore also runs on other machines, and all of them must stop at the same record.
     if (position.is_local_time && !options.config.empty())
         return error(
@@ -200,9 +199,9 @@ Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& o
             fmt::format("--to {} has no time zone, so other machines may interpret it differently", options.to),
             fmt::format("use --to @{} to use this machine's time zone, or add a time zone, as in "
                         "@2026-11-20T10:00Z",
-                        position.value / 1000));
-    if (position.kind == LogPosition::Kind::time && !position.is_relative)
-        return std::optional(RestoreTarget{RestoreTarget::By::time_ms, position.value});
+                        *position.time_ms() / 1000));
+    if (position.time_ms() && !position.is_relative)
+        return std::optional(RestoreTarget{RestoreTarget::By::time_ms, *position.time_ms()});
     return error(Errc::bad_input, fmt::format("invalid value `{}` for --to: expected an LSN or @TIME", options.to),
                  kUsageHint);
 }

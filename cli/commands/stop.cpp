@@ -64,7 +64,7 @@ Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster, 
 
 Result<ExitCode> run_stop(const Context& context, const StopOptions& options) {
     TRY(cluster, find_local_cluster(context));
-    TRY_VOID(check_unambiguous_target(context, cluster, Scope::directory));
+    TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
     TRY(members, members_to_stop(cluster, options.nodes));
     std::vector<std::string> stopped_gateways;
     auto stopped = stop_with_gateways(context, members, stopped_gateways, options.kill);

@@ -2,7 +2,6 @@
 // runs a command for each record instead.
 #include <unistd.h>
 
-#include "base/check.h"
 #include "base/format.h"
 #include "cli/cluster/connect.h"
 #include "cli/framework/deadline.h"
@@ -12,12 +11,10 @@
 #include "cli/records/read_options.h"
 #include "client/asio_runner.h"
 #include "client/locate.h"
-#include "view/position.h"
+#include "view/location.h"
 
 namespace raftd::cli {
 namespace {
-
-using client::StartPosition;
 
 struct TailFlags {
     std::string lines;                            // -n: a count or "all"; default 10, or all with --from or --to
@@ -26,7 +23,7 @@ struct TailFlags {
     uint64_t count = UINT64_MAX;                  // --count: maximum number of records to print
     Framing framing = Framing::lines;             // --format
     DataEncoding data = DataEncoding::automatic;  // --data, for json and jsonl output
-    std::string topic;                            // --topic: positions take the place of LSNs
+    std::string topic;                            // --topic
     bool with_lsn = false;
     bool with_position = false;
     bool with_time = false;
@@ -45,47 +42,38 @@ constexpr Duration kTopicPollInterval = milliseconds(500);
 
 /// The range of records selected by --from, --to, -n and --count.
 struct TailRange {
-    TopicScope scope;
+    Scope scope;
     TailOptions options;  // without the scope and the end
-    StartPosition from = StartPosition::first;
-    uint64_t value = 0;           // the argument of `from`
-    std::optional<Lsn> to;        // the last LSN or position to include
+    Location from = Location::first();
+    std::optional<Position> to;   // the last record to include
     uint64_t to_ms = UINT64_MAX;  // last timestamp to include, if --to is a time
     uint64_t count = UINT64_MAX;
-    bool counts_back_from_to = false;  // -n with --to: select the `value` records ending at --to
+    bool counts_back_from_to = false;  // -n with --to: select the `from.count()` records ending at --to
 };
 
 Result<void> set_range_start(const TailFlags& options, int64_t now_ms, TailRange& range) {
-    using Kind = LogPosition::Kind;
     if (!options.from.empty()) {
         if (!options.lines.empty() && options.lines != "all")
             return error(Errc::bad_input, "-n and --from cannot be used together",
                          "use --count to limit the number of records");
-        TRY(from, parse_position(options.from, now_ms));
-        range.value = from.value;
-        switch (from.kind) {
-            case Kind::lsn: range.from = StartPosition::lsn; break;
-            case Kind::first: range.from = StartPosition::first; break;
-            case Kind::end: range.from = StartPosition::end; break;
-            case Kind::time: range.from = StartPosition::time_ms; break;
-        }
+        TRY(from, parse_location(options.from, now_ms));
+        range.from = from;
         return {};
     }
-    range.from = StartPosition::last_n;
-    range.value = kDefaultTailRecords;
+    range.from = From::last(kDefaultTailRecords);
     if (options.lines == "all") {
-        range.from = StartPosition::first;
+        range.from = From::first();
     } else if (!options.lines.empty()) {
         bool is_numeric =
             options.lines.size() < 19 && options.lines.find_first_not_of("0123456789") == std::string::npos;
         if (!is_numeric)
             return error(Errc::bad_input,
                          fmt::format("invalid value `{}` for -n: expected a number or `all`", options.lines));
-        range.value = std::stoull(options.lines);
-        range.counts_back_from_to = !options.to.empty() && options.to != "end" && range.value != 0;
-        if (range.value == 0) range.from = StartPosition::end;
+        const uint64_t count = std::stoull(options.lines);
+        range.from = count == 0 ? From::end() : From::last(count);
+        range.counts_back_from_to = !options.to.empty() && options.to != "end" && count != 0;
     } else if (!options.to.empty()) {
-        range.from = StartPosition::first;
+        range.from = From::first();
     }
     return {};
 }
@@ -108,15 +96,15 @@ Result<void> check_output_flags(const Context& context, const TailFlags& options
 
 Result<TailRange> parse_tail_range(const Context& context, const TailFlags& options, int64_t now_ms) {
     TailRange range;
-    range.scope.name = options.topic;
+    range.scope = named_scope(options.topic);
     range.count = options.count;
     TRY_VOID(check_output_flags(context, options));
     if (options.follow && context.output == Output::json)
         return error(Errc::bad_input, "-f cannot be used with -o json, which prints a single document",
-                     fmt::format("raftctl tail{} -f -o jsonl", range.scope.flag()));
+                     fmt::format("raftctl tail{} -f -o jsonl", topic_flag(range.scope)));
     if (!options.cursor.empty() && (!options.from.empty() || !options.lines.empty()))
         return error(Errc::bad_input, "--cursor cannot be used with --from or -n",
-                     fmt::format("raftctl tail{} --cursor {}", range.scope.flag(), shell_quote(options.cursor)));
+                     fmt::format("raftctl tail{} --cursor {}", topic_flag(range.scope), shell_quote(options.cursor)));
     // The shell would report success for a blank command, so the cursor would pass every record.
     if (!options.exec.empty() && options.exec.find_first_not_of(" \t\n") == std::string::npos)
         return error(Errc::bad_input, "the command for --exec must not be blank");
@@ -128,66 +116,41 @@ Result<TailRange> parse_tail_range(const Context& context, const TailFlags& opti
     if (options.follow && options.to == "end")
         return error(Errc::bad_input, "-f cannot be used with --to end", "omit -f or --to");
     if (options.to.empty() || options.to == "end") return range;
-    TRY(to, parse_position(options.to, now_ms));
-    if (to.kind == LogPosition::Kind::first)
-        return error(Errc::bad_input, "invalid value for --to: expected an LSN, `end` or a time");
-    if (to.kind == LogPosition::Kind::time)
-        range.to_ms = to.value;
-    else
-        range.to = Lsn{to.value};
-    if (range.from == StartPosition::lsn && range.to && raw(*range.to) < range.value)
-        return error(Errc::bad_input, "--to must not be before --from");
-    if (range.from == StartPosition::time_ms && range.to_ms < range.value)
-        return error(Errc::bad_input, "--to must not be before --from");
+    TRY(to, parse_location(options.to, now_ms));
+    if (to == Location::first())
+        return error(Errc::bad_input, "invalid value for --to: expected a number, `end` or a time");
+    if (client::is_reversed(range.from, to)) return error(Errc::bad_input, "--to must not be before --from");
+    range.to = to.number();
+    range.to_ms = to.time_ms().value_or(UINT64_MAX);
     return range;
 }
 
-/// Returns the start at `time_ms`, or at the latest time that the system clock can represent.
-From start_at_time(uint64_t time_ms) {
-    constexpr Timestamp kLatest =
-        std::chrono::floor<std::chrono::milliseconds>(std::chrono::system_clock::time_point::max());
-    return From::time(std::min(Timestamp(std::chrono::milliseconds(time_ms)), kLatest));
-}
-
-From start_of(const TailRange& range) {
-    switch (range.from) {
-        case StartPosition::lsn: return range.scope.start_at(range.value);
-        case StartPosition::first: return From::first();
-        case StartPosition::end: return From::end();
-        case StartPosition::last_n: return From::last(range.value);
-        case StartPosition::time_ms: return start_at_time(range.value);
-        case StartPosition::command_index: break;
-    }
-    UNREACHABLE();
-}
-
-/// Returns the LSN or position of the first record after --to, or std::nullopt if there is no such record yet.
-Result<std::optional<Lsn>> first_lsn_after(Client& client, const TailRange& range, bool stale) {
+/// Returns the position of the first record after --to, or std::nullopt if there is no such record yet.
+Result<std::optional<Position>> first_position_after(Client& client, const TailRange& range, bool stale) {
     TailOptions options = range.options;
     options.follow = false;
     if (stale && !options.max_staleness) options.max_staleness = to_max_staleness(0);
-    Tail tail = client.tail(range.to ? range.scope.start_at(raw(*range.to) + 1) : start_at_time(range.to_ms + 1),
-                            range.scope.restrict(options));
+    options.topic = range.scope;
+    Tail tail = client.tail(range.to ? From(*range.to + 1) : From::unix_ms(range.to_ms + 1), options);
     while (!tail.has_ended()) {
         const auto record = tail.next(std::chrono::milliseconds(100));
-        if (record && *record) return std::optional(range.scope.number_of(**record));
+        if (record && *record) return std::optional((*record)->position_in(range.scope));
         if (is_interrupted()) return error(Errc::failed, "interrupted");
         if (!record && record.error().code != Errc::not_found) return record.error();
         if (!record && record.error().reason == Reason::trimmed && range.to) return std::optional(*range.to + 1);
     }
-    return std::optional<Lsn>();
+    return std::optional<Position>();
 }
 
-/// If the log extends past --to, fixes the end of `range` at an LSN, so that -n counts back from that LSN and
+/// If the log extends past --to, fixes the end of `range` at a position, so that -n counts back from there and
 /// -f does not wait for more records.
 Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
-    TRY(after, first_lsn_after(client, range, stale));
+    TRY(after, first_position_after(client, range, stale));
     if (!after) return {};
-    range.to = Lsn{raw(*after) - 1};
-    if (*range.to == Lsn{}) range.count = 0;
+    range.to = *after - 1;
+    if (*range.to == Position{}) range.count = 0;
     if (!range.counts_back_from_to) return {};
-    range.from = StartPosition::lsn;
-    range.value = raw(*after) > range.value ? raw(*after) - range.value : 1;
+    range.from = *after - std::min(*range.from.count(), raw(*range.to));
     return {};
 }
 
@@ -203,11 +166,8 @@ Result<bool> resolve_range_scope(const Context& context, const TailFlags& option
             if (!wait(kTopicPollInterval)) return false;
             scope = find_scope(context, client, options.topic);
         }
-        if (range.from == StartPosition::end || range.from == StartPosition::last_n) {
-            range.from = StartPosition::lsn;
-            range.value = 1;
-            range.counts_back_from_to = false;
-        }
+        range.from = range.from.in_new_topic();
+        range.counts_back_from_to = false;
     }
     if (!scope) return scope.error();
     range.scope = *scope;
@@ -215,15 +175,15 @@ Result<bool> resolve_range_scope(const Context& context, const TailFlags& option
 }
 
 /// Returns the next record that the cursor `name` reads. Fails with `not_found` if there is no such cursor.
-Result<Lsn> find_cursor_start(Client& client, const TopicScope& scope, const std::string& name) {
-    const auto cursor = client.cursor(name, scope.topic());
-    if (cursor) return client::next_to_read(*cursor);
+Result<Position> find_cursor_start(Client& client, const Scope& scope, const std::string& name) {
+    const auto cursor = client.cursor(name, scope);
+    if (cursor) return cursor->position;
     if (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic) return cursor.error();
-    TRY(first, client::find_first_available(client, scope));
+    TRY(first, client.locate(Location::first(), scope));
     return error(Errc::not_found,
                  "cursor " + name + " does not exist; create it, or pass --exec COMMAND to start a consumer" +
                      (scope.is_topic() ? "" : " (the cursor of a topic requires --topic)"),
-                 cursor_set_command(name, std::to_string(raw(first)), scope.flag()));
+                 cursor_set_command(name, std::to_string(raw(first)), topic_flag(scope)));
 }
 
 class TailCommand {
@@ -259,7 +219,7 @@ public:
                         print_note(context_, "warning: " + failure->message);
                     break;
                 }
-                if (!skip_trimmed_records(*failure, Lsn{nearest})) return fail_tail(*failure, nearest);
+                if (!skip_trimmed_records(*failure, nearest)) return fail_tail(*failure, nearest);
                 tail = open_tail();
                 continue;
             }
@@ -275,7 +235,12 @@ public:
     }
 
 private:
-    Tail open_tail() { return client_.tail(start_of(range_), range_.scope.restrict(range_.options, range_.to)); }
+    Tail open_tail() {
+        TailOptions options = range_.options;
+        options.to = range_.to;
+        options.topic = range_.scope;
+        return client_.tail(range_.from, options);
+    }
     bool has_cursor() const { return !options_.cursor.empty(); }
 
     /// Returns true if a trimmed start is an error. `first` means whatever is left, and so does -n without a topic.
@@ -286,28 +251,28 @@ private:
     /// Warns once, or fails with --strict, if the range may start before the oldest available record. A log with a
     /// retention policy is always trimmed, so a read without a topic is silent unless it names a number or a time.
     Result<void> check_start(const Tail& tail) {
-        const uint64_t first = tail.trimmed_before().value_or(0);
-        if (first == 0 || std::exchange(has_checked_start_, true)) return {};
+        const Position first = tail.trimmed_before().value_or(Position{});
+        if (first == Position{} || std::exchange(has_checked_start_, true)) return {};
         const bool wants_rest = options_.from == "first" || options_.lines == "all" || has_cursor() ||
                                 (options_.from.empty() && options_.lines.empty() && options_.to.empty());
         if (wants_rest && !range_.scope.is_topic()) return {};
         const std::string message = fmt::format("the records before {} {} were trimmed", range_.scope.unit(), first);
         if (is_strict())
             return error(Errc::not_found, Reason::trimmed, message,
-                         fmt::format("raftctl tail{} --from {}", range_.scope.flag(), first));
+                         fmt::format("raftctl tail{} --from {}", topic_flag(range_.scope), first));
         print_note(context_, "warning: " + message);
         return {};
     }
 
-    /// Prints a note, at most once, when following from an LSN beyond the end of the log. Otherwise, the
+    /// Prints a note, at most once, when following from a number beyond the end. Otherwise, the
     /// command would appear to hang.
     void note_if_waiting(const Tail& tail) {
         if (has_noted_wait_ || !range_.options.follow || !tail.is_caught_up()) return;
         has_noted_wait_ = true;
-        const uint64_t last = tail.last_position().value_or(raw(tail.commit_lsn().value_or(Lsn{})));
-        if (printed_ == 0 && range_.from == StartPosition::lsn && range_.value > last + 1)
+        const Position last = tail.last_position().value_or(Position{});
+        if (printed_ == 0 && range_.from.number() > last + 1)
             print_note(context_, fmt::format("waiting for {0} {1}; the last record is {0} {2}", range_.scope.unit(),
-                                             range_.value, last));
+                                             *range_.from.number(), last));
     }
 
     void on_record(const Tail& tail, const Record& record) {
@@ -321,7 +286,7 @@ private:
     void format_record(const Tail& tail, const Record& record) {
         if (context_.output == Output::text) {
             if (options_.with_lsn) output_ += std::to_string(raw(record.lsn)) + "\t";
-            if (options_.with_position) output_ += std::to_string(*record.position) + "\t";
+            if (options_.with_position) output_ += std::to_string(raw(*record.position)) + "\t";
             if (options_.with_time) output_ += format_time_ms(record.time.time_since_epoch().count()) + "\t";
             write_record(output_, options_.framing, as_bytes(record.data), escape_);
             return;
@@ -376,31 +341,29 @@ private:
 
     /// Returns true if `failure` only means that the range is empty, as when a cursor is just past the last
     /// record.
-    bool is_at_end(const Error& failure, uint64_t nearest) const {
+    bool is_at_end(const Error& failure, Position nearest) const {
         // All records up to the --to time have been trimmed.
         if (range_.counts_back_from_to && range_.to_ms != UINT64_MAX && failure.code == Errc::not_found) return true;
-        return (has_cursor() || has_skipped_) && failure.code == Errc::not_found && range_.from == StartPosition::lsn &&
-               nearest + 1 == range_.value;
+        return (has_cursor() || has_skipped_) && failure.code == Errc::not_found && range_.from.number() == nearest + 1;
     }
 
-    /// If the start of the range was trimmed, moves the start to `first`, the oldest available LSN, and
+    /// If the start of the range was trimmed, moves the start to `first`, the oldest available record, and
     /// returns true. Returns false if `failure` must be reported instead, for example with --strict. A reader
     /// with a cursor skips records only with --skip-trimmed, but then also in the middle of the range.
-    bool skip_trimmed_records(const Error& failure, Lsn first) {
-        bool is_trimmed = failure.code == Errc::not_found && raw(first) > 0 && range_.from != StartPosition::first &&
-                          !(range_.from == StartPosition::lsn && range_.value > raw(first));
+    bool skip_trimmed_records(const Error& failure, Position first) {
+        bool is_trimmed = failure.code == Errc::not_found && raw(first) > 0 && range_.from != From::first() &&
+                          range_.from.number() <= first;
         const bool can_skip = has_cursor() ? failure.reason == Reason::trimmed && options_.skip_trimmed
                                            : is_trimmed && !is_strict() && printed_ == 0;
         if (!can_skip) return false;
         if (range_.to && *range_.to < first) return false;
         print_note(context_, fmt::format("warning: {}; starting from that {}", failure.message, range_.scope.unit()));
-        range_.from = StartPosition::lsn;
-        range_.value = raw(first);
+        range_.from = first;
         has_skipped_ = true;
         return true;
     }
 
-    ExitCode fail_tail(Error failure, uint64_t nearest) {
+    ExitCode fail_tail(Error failure, Position nearest) {
         if (has_cursor() && failure.reason == Reason::trimmed && !options_.skip_trimmed)
             failure =
                 error(Errc::not_found, Reason::trimmed,
@@ -409,11 +372,8 @@ private:
                       skip_trimmed_hint(range_.scope));
         if (printed_ > 0 && context_.output == Output::text)
             failure.message += fmt::format(" (after {} records)", printed_);
-        if (failure.code == Errc::not_found && range_.from == StartPosition::lsn) {
-            bool is_past_end = nearest < range_.value;
-            if (is_past_end)
-                failure.hint = fmt::format("raftctl tail{} --from {} -f", range_.scope.flag(), range_.value);
-        }
+        if (failure.code == Errc::not_found && range_.from.number() > nearest)
+            failure.hint = fmt::format("raftctl tail{} --from {} -f", topic_flag(range_.scope), *range_.from.number());
         return fail_run(failure);
     }
 
@@ -459,14 +419,13 @@ Result<ExitCode> run_tail(const Context& context, const TailFlags& options) {
                                   .command = options.exec,
                                   .follow = options.follow,
                                   .skip_trimmed = options.skip_trimmed,
-                                  .to = range.to.value_or(Lsn{UINT64_MAX}),
+                                  .to = range.to.value_or(Position{UINT64_MAX}),
                                   .to_ms = range.to_ms,
                                   .count = range.count});
     if (!options.cursor.empty()) {
         const auto start = find_cursor_start(connection.client, range.scope, options.cursor);
         if (!start) return fail_with_cluster(context, connection, start.error());
-        range.from = StartPosition::lsn;
-        range.value = raw(*start);
+        range.from = *start;
     }
     return TailCommand(context, options, connection, range).run();
 }

@@ -52,7 +52,7 @@ Result<ExitCode> topic_list(const Context& context, const TopicOptions& options)
         print_note(context, options.prefix.empty() ? "there are no topics" : "no topic starts with " + options.prefix);
     } else {
         std::vector<std::vector<std::string>> rows{{"NAME", "NEXT POSITION"}};
-        for (const TopicInfo& topic : *topics) rows.push_back({topic.name, std::to_string(topic.next_position)});
+        for (const TopicInfo& topic : *topics) rows.push_back({topic.name, std::to_string(raw(topic.next_position))});
         write_stdout(format_table(rows, "lr"));
     }
     return finish_output(ExitCode::success);

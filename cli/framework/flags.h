@@ -114,12 +114,14 @@ public:
     /// `Number`.
     template <class Number>
     Flag add_number(const std::string& name, Number& target, const std::string& description, Bounds bounds = {}) {
-        return add_integer(name, description, bounds, std::numeric_limits<Number>::max(),
+        return add_integer(name, description, bounds,
+                           Tagged<Number> ? UINT64_MAX : static_cast<uint64_t>(std::numeric_limits<Number>::max()),
                            [&target](uint64_t value) { target = static_cast<Number>(value); });
     }
     /// Declares a parameter whose value is a non-negative integer. `target` stays empty if the parameter is absent.
-    Flag add_number(const std::string& name, std::optional<uint64_t>& target, const std::string& description) {
-        return add_integer(name, description, {}, UINT64_MAX, [&target](uint64_t value) { target = value; });
+    template <class Number>
+    Flag add_number(const std::string& name, std::optional<Number>& target, const std::string& description) {
+        return add_integer(name, description, {}, UINT64_MAX, [&target](uint64_t value) { target = Number{value}; });
     }
     /// Declares a parameter that accepts one of the words in `choices`. Stores the value paired with that
     /// word.

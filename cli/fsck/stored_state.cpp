@@ -23,7 +23,7 @@ bool decode_state_entry(StoredState& state, std::string_view key, std::string_vi
     } else if (snapshot::parse_results_key(key, snapshot::kPositionKeys)) {
         if (value.size() % sizeof(uint64_t) != 0) return false;
     } else if (auto first_topic = snapshot::parse_state_key(key, snapshot::kTopicKeys)) {
-        if (!state.topics.decode_block(*first_topic, value)) return false;
+        if (!state.topics.decode_block(TopicId{*first_topic}, value)) return false;
     } else if (auto used = snapshot::parse_state_key(key, snapshot::kUsedIdKeys)) {
         state.used_ids.push_back(*used);
     } else if (auto index = snapshot::parse_state_key(key, snapshot::kConfigKeys)) {

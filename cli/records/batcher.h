@@ -20,15 +20,9 @@ public:
           bytes_max_(connection.admin.cluster().limits.batch_bytes_max) {}
 
     /// Sends all later batches to `topic`. They are refused if that topic is deleted.
-    void set_topic(const TopicInfo& topic) {
-        options_.append.topic = topic.name;
-        options_.append.topic_id = topic.id;
-    }
+    void set_topic(const Scope& topic) { options_.append.topic = topic; }
     /// Removes the expected LSN or position.
-    void clear_condition() {
-        options_.append.expected_lsn.reset();
-        options_.append.expected_position.reset();
-    }
+    void clear_condition() { options_.append.expected.reset(); }
     /// Returns true if `record` does not fit in the current batch, in which case the caller must flush()
     /// first.
     bool is_full_for(ByteView record) const {

@@ -24,7 +24,7 @@ public:
             {.follow = options_.follow,
              .skip_trimmed = options_.skip_trimmed,
              .should_stop = [this] { return is_interrupted() || processed_ >= options_.count || next_ > options_.to; },
-             .topic = scope_.is_topic() ? std::optional(scope_.name) : std::nullopt,
+             .topic = scope_,
              .on_warning = [this](const Error& problem) { on_warning(problem); }});
         if (!save_failure_) return state_ == State::reached_end ? Result<void>() : with_skip_hint(result);
         // Report both failures, because the hint of the first one assumes that the cursor is up to date.
@@ -41,15 +41,13 @@ private:
 
     /// Writes the cursor even if it exists, so that no command runs if this client cannot record its progress.
     Result<void> prepare_cursor() {
-        const Result<Cursor> cursor = client_.cursor(options_.cursor, scope_.topic());
+        const Result<Cursor> cursor = client_.cursor(options_.cursor, scope_);
         if (!cursor && (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic))
             return cursor.error();
         if (!cursor) return announce_new_cursor();
         cursor_ = *cursor;
-        next_ = client::next_to_read(*cursor);
-        const Result<void> written = scope_.is_topic()
-                                         ? client_.advance_cursor(options_.cursor, scope_.name, raw(next_), raw(next_))
-                                         : client_.advance_cursor(options_.cursor, next_, next_);
+        next_ = cursor->position;
+        const Result<void> written = client_.advance_cursor(options_.cursor, next_, next_, scope_);
         return written || written.error().reason == Reason::trimmed ? Result<void>() : written;
     }
 
@@ -58,22 +56,21 @@ private:
     Result<void> announce_new_cursor() {
         const std::string hint =
             "add --topic; to consume the entire log, first run " + cursor_set_command(options_.cursor, "1");
-        TRY(first, scope_.is_topic() ? client::find_first_available(client_, scope_)
+        TRY(first, scope_.is_topic() ? client_.locate(Location::first(), scope_)
                                      : client::find_new_cursor_start(client_, scope_, options_.cursor, hint));
         next_ = first;
         print_note(
             context_,
             fmt::format("cursor {} does not exist; creating it at the first record{}",
                         escape_unprintable(options_.cursor),
-                        first == Lsn{1} ? "" : fmt::format(" that was not trimmed, {} {}", scope_.unit(), first)));
+                        first == Position{1} ? "" : fmt::format(" that was not trimmed, {} {}", scope_.unit(), first)));
         if (!scope_.is_topic()) return {};
         // Client::consume() would create the cursor at position 1, because it cannot tell the user about the gap.
-        return client_.set_cursor(options_.cursor, scope_.name, raw(first),
-                                  {.must_not_exist = true, .topic_id = scope_.id});
+        return client_.set_cursor(options_.cursor, first, {.must_not_exist = true, .topic = scope_});
     }
 
     Result<void> process(const Record& record) {
-        const Lsn number = scope_.number_of(record);
+        const Position number = record.position_in(scope_);
         if (is_interrupted() || number > options_.to || timestamp_ms(record) > options_.to_ms) {
             state_ = State::reached_end;
             return error(Errc::failed, "the record is outside the requested range");
@@ -100,7 +97,7 @@ private:
         print_note(context_,
                    "warning: " + problem.message + (is_skip ? "; skipping the trimmed records" : "; retrying"));
         if (!is_skip) return;
-        if (const auto first = client::find_first_available(client_, scope_)) next_ = *first;  // may be after --to
+        if (const auto first = client_.locate(Location::first(), scope_)) next_ = *first;  // may be after --to
     }
 
     Result<void> with_skip_hint(Result<void> result) const {
@@ -108,21 +105,21 @@ private:
         return wrap_error(result.error(), Errc::not_found, result.error().message, skip_trimmed_hint(scope_));
     }
 
-    std::string retry_hint(Lsn failed) const {
+    std::string retry_hint(Position failed) const {
         // `cursor set` releases a hold unless the hold is specified again.
         const bool has_limit = cursor_.hold && cursor_.hold_bytes_max;
         const std::string hold = hold_flag(cursor_.hold, has_limit ? std::to_string(*cursor_.hold_bytes_max) : "");
         return "the next run retries this record; to skip it, run " +
-               cursor_set_command(options_.cursor, std::to_string(raw(failed + 1)), scope_.flag() + hold);
+               cursor_set_command(options_.cursor, std::to_string(raw(failed + 1)), topic_flag(scope_) + hold);
     }
 
     const Context& context_;
     Client& client_;
     const ExecConsumerOptions& options_;
-    const TopicScope& scope_;
+    const Scope& scope_;
     State state_ = State::running;
-    Cursor cursor_;  // as it was before the first record, if it existed
-    Lsn next_{};     // the first record that has not been processed
+    Cursor cursor_;    // as it was before the first record, if it existed
+    Position next_{};  // the first record that has not been processed
     uint64_t processed_ = 0;
     std::optional<Error> save_failure_;  // of the save that follows the end of State::running
     bool has_noted_interrupt_ = false;
@@ -138,7 +135,7 @@ ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection
     return fail_with_cluster(context, connection, result.error());
 }
 
-std::string skip_trimmed_hint(const TopicScope& scope) {
+std::string skip_trimmed_hint(const Scope& scope) {
     return fmt::format("add --skip-trimmed to continue at that {}", scope.unit());
 }
 

@@ -10,12 +10,12 @@ namespace raftd::cli {
 
 /// Settings for run_exec_consumer().
 struct ExecConsumerOptions {
-    TopicScope scope;
+    Scope scope;
     std::string cursor;
     std::string command;          // a shell command line
     bool follow = false;          // wait for new records at the end of the log
     bool skip_trimmed = false;    // continue at the oldest available record if the next one was trimmed
-    Lsn to{UINT64_MAX};           // the last LSN or position to process
+    Position to{UINT64_MAX};      // the last record to process
     uint64_t to_ms = UINT64_MAX;  // the last timestamp to process
     uint64_t count = UINT64_MAX;  // the maximum number of records to process
 };
@@ -25,6 +25,6 @@ struct ExecConsumerOptions {
 ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection, const ExecConsumerOptions& options);
 
 /// Returns the hint for an error that names the oldest available record, because a cursor's next one was trimmed.
-std::string skip_trimmed_hint(const TopicScope& scope);
+std::string skip_trimmed_hint(const Scope& scope);
 
 }  // namespace raftd::cli

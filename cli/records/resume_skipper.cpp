@@ -27,7 +27,8 @@ Result<void> ResumeSkipper::skip(ByteView record) {
     batch.topic_id = topic_;
     if (batch.body_checksum() != expected.body_checksum) {
         // The checksum covers the topic's ID, so it does not show which of the two differs.
-        const char* or_topic = topic_ != 0 || expected.first_position != 0 ? ", or the topic is not the same" : "";
+        const char* or_topic =
+            topic_ != kNoTopic || expected.first_position != Position{} ? ", or the topic is not the same" : "";
         if (expected.count == 1)
             return error(Errc::bad_input,
                          fmt::format("record {} of the input differs from the record previously appended at LSN {}{}",

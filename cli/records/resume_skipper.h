@@ -14,8 +14,8 @@ class ResumeSkipper {
 public:
     ResumeSkipper() = default;
     /// `records` is the number of records that the producer has appended. `batches` are its most recent
-    /// batches, newest first. They must have been appended to `topic`, or to no topic if `topic` is 0.
-    ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches, TopicId topic = 0);
+    /// batches, newest first. They must have been appended to `topic`, or to no topic for kNoTopic.
+    ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches, TopicId topic = kNoTopic);
 
     uint64_t skipped() const { return skipped_; }
     /// Returns the number of input records that still have to be skipped.
@@ -32,7 +32,7 @@ private:
     uint64_t compared_ = 0;                   // the number of records before the next batch to verify
     std::vector<client::BatchInfo> batches_;  // the batches still to verify, newest first
     std::vector<std::string> partial_batch_;  // the records seen so far of the next batch
-    TopicId topic_ = 0;
+    TopicId topic_ = kNoTopic;
 };
 
 }  // namespace raftd::cli

@@ -10,24 +10,12 @@
 namespace raftd::cli {
 namespace {
 
-/// Returns the LSN of the first record with a timestamp of `time_ms` or later, or `end` if there is none.
-Result<Lsn> first_lsn_since(Client& client, uint64_t time_ms, Lsn end) {
-    Tail tail = client.tail(From::time(Timestamp(std::chrono::milliseconds(time_ms))));
-    while (!is_interrupted()) {
-        const auto record = tail.next(std::chrono::milliseconds(100));
-        if (!record && record.error().code != Errc::not_found) return record.error();
-        if (record && *record) return (*record)->lsn;
-        if (tail.has_ended()) return end;
-    }
-    return error(Errc::failed, "interrupted; nothing was done");
-}
-
 /// Returns true if `cursor` has not read all of its records that are before the LSN `before`.
 Result<bool> is_overtaken(Client& client, const Cursor& cursor, Lsn before) {
-    if (cursor.topic.empty()) return cursor.lsn < before;
+    if (cursor.topic.empty()) return as_lsn(cursor.position) < before;
     if (cursor.lag_records == 0 || cursor.is_trimmed) return cursor.is_trimmed;
     if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was done");
-    const auto next = client::locate_position(client, {.name = cursor.topic}, cursor.position);
+    const auto next = client::find_record(client, cursor.scope(), cursor.position);
     if (next) return next->lsn < before;
     if (next.error().reason == Reason::no_topic) return false;
     return next.error();
@@ -42,8 +30,8 @@ Result<Lsn> first_retained_lsn(Client& client, const RetentionPolicy& policy) {
     if (policy.bytes) from = std::max(from, estimate.keep_from);
     if (policy.records && raw(end) > *policy.records) from = std::max(from, end - *policy.records);
     if (const uint64_t age_ms = age_limit_ms(policy); age_ms != 0 && age_ms < estimate.time_ms) {
-        TRY(first_recent, first_lsn_since(client, estimate.time_ms - age_ms, end));
-        from = std::max(from, first_recent);
+        TRY(first_recent, client.locate(Location::unix_ms(estimate.time_ms - age_ms)));
+        from = std::max(from, as_lsn(first_recent));
     }
     return from;
 }
@@ -55,10 +43,10 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     for (const Cursor& cursor : cursors) {
         if (!cursor.hold || cursor.hold_expired) continue;
         if (cursor.name == trim.released_cursor) {
-            from = cursor.lsn;
+            from = as_lsn(cursor.position);
             is_released = true;
         } else {
-            before = std::min(before, cursor.lsn);
+            before = std::min(before, as_lsn(cursor.position));
         }
     }
     client::Admin admin(client);
@@ -98,16 +86,17 @@ std::string format_overtaken_cursors(const std::vector<Cursor>& cursors) {
     constexpr size_t kNamesMax = 10;
     std::string text = format_count(cursors.size(), "cursor");
     for (size_t i = 0; i < std::min(cursors.size(), kNamesMax); ++i)
-        text += fmt::format("{} {} ({})", i == 0 ? ':' : ',', escape_unprintable(cursors[i].name),
-                            cursors[i].topic.empty()
-                                ? fmt::format("LSN {}", cursors[i].lsn)
-                                : fmt::format("position {} of {}", cursors[i].position, cursors[i].topic));
+        text += fmt::format("{} {} ({} {}{})", i == 0 ? ':' : ',', escape_unprintable(cursors[i].name),
+                            cursors[i].scope().unit(), cursors[i].position,
+                            cursors[i].topic.empty() ? "" : " of " + cursors[i].topic);
     if (cursors.size() > kNamesMax) text += fmt::format(" and {} more", cursors.size() - kNamesMax);
     return text;
 }
 
 Json cursor_to_brief_json(const Cursor& cursor) {
-    Json json = Json::object().add("name", cursor.name).add("lsn", null_if_empty(raw(cursor.lsn)));
+    Json json = Json::object()
+                    .add("name", cursor.name)
+                    .add("lsn", cursor.topic.empty() ? std::optional(cursor.position) : std::nullopt);
     if (!is_utf8(cursor.name)) json.add("name_base64", view::encode_base64(as_bytes(cursor.name)));
     if (!cursor.topic.empty()) json.add("topic", cursor.topic).add("position", cursor.position);
     return json;

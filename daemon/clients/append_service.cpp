@@ -55,7 +55,7 @@ std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest
     const EntryHeader& draft = append.draft;
     bool sequenced = draft.producer != 0;
     if ((append.flags & ~proto::kAppendResume) != 0 || draft.kind != EntryKind::batch ||
-        check_header_format(draft) != EntryError::none || (draft.position != 0 && append.expect_lsn != 0) ||
+        check_header_format(draft) != EntryError::none || (draft.position != Position{} && append.expect_lsn != 0) ||
         (!sequenced && (draft.producer_epoch != 0 || draft.sequence != 0)))
         return AppendCode::bad_batch;
     // A batch is at most batch_bytes_max, or one record of at most record_bytes_max.
@@ -125,14 +125,15 @@ void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto:
     if (auto code = check_capacity(conn, body.size())) return refuse(conn, frame.stream, *code, sequenced);
     if (append.draft.flags != 0 && !topics_.is_enabled())
         return refuse(conn, frame.stream, AppendCode::bad_batch, sequenced);
-    uint64_t position = 0;
-    if (append.draft.topic != 0) {
+    Position position{};
+    if (append.draft.topic != kNoTopic) {
         const auto topic = topics_.find_end(append.draft.topic);
         if (!topic) return refuse(conn, frame.stream, AppendCode::retry, sequenced);
         position = topic->next_position;
-        if (position == 0) return defer_refusal(conn, frame.stream, AppendCode::no_topic, 0, topic->depends_on);
-        if (append.draft.position != 0 && append.draft.position != position)
-            return defer_refusal(conn, frame.stream, AppendCode::condition_failed, position, topic->depends_on);
+        if (position == Position{})
+            return defer_refusal(conn, frame.stream, AppendCode::no_topic, 0, topic->depends_on);
+        if (append.draft.position != Position{} && append.draft.position != position)
+            return defer_refusal(conn, frame.stream, AppendCode::condition_failed, raw(position), topic->depends_on);
     }
     uint64_t next = raw(replica_.buffer().end().lsn_next);
     if (append.expect_lsn != 0 && append.expect_lsn != next)
@@ -159,7 +160,7 @@ bool AppendService::deduplicate(ClientConn& conn, const io::Frame& frame, const 
             if (const BatchResult* original = dedup.result)
                 item = {frame.stream, AppendCode::repeated, original->lsn_first, original->term,
                         original->timestamp_ms};
-            queue_response(conn, item, dedup.result != nullptr ? dedup.result->position : 0);
+            queue_response(conn, item, dedup.result != nullptr ? dedup.result->position : Position{});
         }
     }
     return true;
@@ -223,7 +224,7 @@ uint64_t AppendService::quorum_write_budget() const {
 }
 
 void AppendService::propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body,
-                            uint64_t position) {
+                            Position position) {
     conn.pipeline_broken = false;
     EntryHeader draft{};
     draft.kind = EntryKind::batch;
@@ -274,10 +275,10 @@ void AppendService::refuse(ClientConn& conn, uint32_t stream, AppendCode code, b
     queue_response(conn, {stream, code, 0, 0, 0});
 }
 
-void AppendService::queue_response(ClientConn& conn, const proto::AppendResponseItem& item, uint64_t position) {
+void AppendService::queue_response(ClientConn& conn, const proto::AppendResponseItem& item, Position position) {
     if (conn.append_responses.empty()) conns_to_flush_.push_back(conn.id);
     conn.append_responses.push_back(item);
-    if (position == 0) return;
+    if (position == Position{}) return;
     conn.append_positions.resize(conn.append_responses.size());
     conn.append_positions.back() = position;
 }

@@ -67,7 +67,9 @@ private:
         Index index;
         io::ConnId conn;
         uint32_t stream, bytes;
-        uint64_t lsn_first, position, term, timestamp_ms;
+        uint64_t lsn_first;
+        Position position;
+        uint64_t term, timestamp_ms;
         bool is_duplicate;
         Instant admitted_at{};
     };
@@ -86,8 +88,8 @@ private:
     void update_quorum_capacity();
     uint64_t quorum_write_budget() const;
     void propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body,
-                 uint64_t position);
-    void queue_response(ClientConn& conn, const proto::AppendResponseItem& item, uint64_t position = 0);
+                 Position position);
+    void queue_response(ClientConn& conn, const proto::AppendResponseItem& item, Position position = {});
     void send_responses(ClientConn& conn, NodeId leader);
     void finish(const PendingAppend& pending, proto::AppendCode code);
     void refuse(ClientConn& conn, uint32_t stream, proto::AppendCode code, bool sequenced);

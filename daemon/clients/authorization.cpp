@@ -42,7 +42,7 @@ Permission required_permission(proto::FrameType type) {
 // so without the admin permission a client may only advance the held cursor that bears its own name.
 Permission required_permission(const pb::CursorChange& change, const RetentionState& retention,
                                std::string_view client) {
-    const Cursor* cursor = retention.find_cursor(change.topic(), change.name());
+    const Cursor* cursor = retention.find_cursor(TopicId{change.topic()}, change.name());
     const bool has_hold = cursor != nullptr && cursor->hold;
     if (change.op() == pb::CursorChange::ADVANCE)
         return has_hold && change.name() != client ? Permission::admin : Permission::read;

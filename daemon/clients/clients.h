@@ -32,7 +32,7 @@ struct ClientConn {
     bool paused = false;         // reading is paused for backpressure
     // Appends
     std::vector<proto::AppendResponseItem> append_responses;  // queued in this turn
-    std::vector<uint64_t> append_positions;  // one per queued response, up to the last nonzero position
+    std::vector<Position> append_positions;  // one per queued response, up to the last nonzero position
     Duration first_commit_latency{};         // commit latency of the first queued response
     uint64_t in_flight_bytes = 0;            // admitted and awaiting a response
     /// If true, appends are refused until one carries kAppendResume. Keeps pipelined batches from overtaking

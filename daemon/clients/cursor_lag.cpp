@@ -16,37 +16,41 @@ constexpr uint64_t kTopicLagReadBytes = 256u << 10;
 }  // namespace
 
 uint64_t CursorLag::lag_of(TopicId topic, const Cursor& cursor) const {
-    const uint64_t end = topic == 0 ? raw(state_.point().lsn_next) : state_.topics().find(topic)->next_position;
-    return end - std::min(end, raw(cursor.lsn));  // a consumer group may commit an offset beyond the end
+    const Position end = end_of(Scope(topic), state_.point().lsn_next, state_.topics());
+    return end - std::min(end, cursor.position);  // a consumer group may commit an offset beyond the end
 }
 
 void CursorLag::describe(const CursorId& id, const Cursor& cursor, pb::CursorInfo& info) const {
     info.set_name(id.name);
-    info.set_lsn(raw(cursor.lsn));
+    info.set_lsn(raw(cursor.position));
     info.set_negative_offset(cursor.negative_offset);
     info.set_hold(cursor.hold);
     info.set_hold_bytes_max(cursor.hold_bytes_max);
     info.set_updated_ms(cursor.updated_ms);
     info.set_hold_expired(state_.retention().is_hold_exceeded(cursor, state_.archives()));
-    info.set_topic(id.topic);
+    info.set_topic(raw(id.topic));
     info.set_topic_name(std::string(state_.topics().name_of(id.topic)));
     info.set_lag_records(lag_of(id.topic, cursor));
     if (info.lag_records() == 0) return info.set_lag_ms(0);
-    const Sample* sample = find_sample(id, cursor.lsn);
-    const bool is_sample_trimmed = sample != nullptr && sample->record_lsn < state_.first_lsn();
-    info.set_is_trimmed(id.topic == 0 ? cursor.lsn < state_.first_lsn()
-                                      : is_sample_trimmed && sample->at == cursor.lsn);
+    const Sample* sample = find_sample(id, cursor.position);
     const LogBuffer& buffer = replica_.buffer();
-    const std::optional<Index> index = id.topic == 0 ? buffer.index_of(cursor.lsn) : std::nullopt;
+    std::optional<Index> index;
+    if (id.scope().is_topic()) {
+        info.set_is_trimmed(sample != nullptr && sample->at == cursor.position &&
+                            sample->record_lsn < state_.first_lsn());
+    } else {
+        info.set_is_trimmed(as_lsn(cursor.position) < state_.first_lsn());
+        index = buffer.index_of(as_lsn(cursor.position));
+    }
     if (info.is_trimmed() || (!index && (sample == nullptr || sample->record_lsn == Lsn{}))) return;
     const uint64_t now_ms = raw(context_.log_time(buffer.end().timestamp_ms));
     info.set_lag_ms(now_ms - std::min(now_ms, index ? buffer.header(*index).timestamp_ms : sample->timestamp_ms));
 }
 
 /// Returns the sample for a cursor that is at `at`, or nullptr if there is no usable sample.
-const CursorLag::Sample* CursorLag::find_sample(const CursorId& id, Lsn at) const {
+const CursorLag::Sample* CursorLag::find_sample(const CursorId& id, Position at) const {
     const auto found = samples_.find(id);
-    if (found == samples_.end() || found->second.at == Lsn{}) return nullptr;
+    if (found == samples_.end() || found->second.at == Position{}) return nullptr;
     // A consumer that is catching up has moved on by the time of the next request. Its recent position gives an
     // upper bound on the lag.
     const Sample& sample = found->second;
@@ -56,8 +60,9 @@ const CursorLag::Sample* CursorLag::find_sample(const CursorId& id, Lsn at) cons
 
 bool CursorLag::needs_sample(TopicId topic, const Cursor& cursor) const {
     if (lag_of(topic, cursor) == 0) return false;
-    return topic != 0 || (cursor.lsn >= std::max(state_.first_lsn(), reader_.base().lsn_next) &&
-                          !replica_.buffer().index_of(cursor.lsn));
+    if (topic != kNoTopic) return true;
+    const Lsn lsn = as_lsn(cursor.position);
+    return lsn >= std::max(state_.first_lsn(), reader_.base().lsn_next) && !replica_.buffer().index_of(lsn);
 }
 
 void CursorLag::refresh(const CursorId& id, const Cursor& cursor) {
@@ -68,7 +73,7 @@ void CursorLag::refresh(const CursorId& id, const Cursor& cursor) {
         std::erase_if(samples_,
                       [&](const auto& item) { return !retention.find_cursor(item.first.topic, item.first.name); });
     Sample& sample = samples_[id];
-    if (sample.at == cursor.lsn || context_.now < sample.requested_at + kLagReadInterval) return;
+    if (sample.at == cursor.position || context_.now < sample.requested_at + kLagReadInterval) return;
     sample.requested_at = context_.now;
     ++lookups_in_turn_;
     queue_.push_back(id);
@@ -83,17 +88,17 @@ void CursorLag::read_next() {
         const Cursor* cursor = state_.retention().find_cursor(id.topic, id.name);
         if (cursor == nullptr || !needs_sample(id.topic, *cursor)) continue;
         is_reading_ = true;
-        if (id.topic != 0) {
-            search_topic(id, topic_index_.make_query(id.topic, raw(cursor->lsn)));
+        if (id.topic != kNoTopic) {
+            search_topic(id, topic_index_.make_query(id.topic, cursor->position));
             continue;
         }
-        auto on_read = [this, id, lsn = cursor->lsn](wal::ReadResult& result) {
-            if (result.code == wal::ReadCode::ok) sample_batch(id, lsn, result.entries.view());
+        auto on_read = [this, id, at = cursor->position](wal::ReadResult& result) {
+            if (result.code == wal::ReadCode::ok) sample_batch(id, at, result.entries.view());
             finish_read();
         };
         const Index upto = std::min(state_.applied(), reader_.durable());
-        reader_.read_from_files({wal::ReadRequest::By::lsn, raw(cursor->lsn), 1, upto}, ReadFrom::segments_or_archives,
-                                on_read);
+        reader_.read_from_files({wal::ReadRequest::By::lsn, raw(cursor->position), 1, upto},
+                                ReadFrom::segments_or_archives, on_read);
     }
     is_draining_ = false;
 }
@@ -108,7 +113,7 @@ void CursorLag::search_topic(const CursorId& id, const snapshot::TopicQuery& que
     const snapshot::TopicRecord* topic = state_.topics().find(id.topic);
     if (topic == nullptr || query.from <= reader_.base().index || context_.stopping) return finish_read();
     if (query.from > topic->last_index) {
-        samples_[id] = {Lsn{query.position}, {}, 0, context_.now, samples_[id].requested_at};
+        samples_[id] = {query.position, {}, 0, context_.now, samples_[id].requested_at};
         return finish_read();
     }
     topic_index_.find(query, [this, id, query](const TopicRanges& found) {
@@ -118,7 +123,7 @@ void CursorLag::search_topic(const CursorId& id, const snapshot::TopicQuery& que
 }
 
 void CursorLag::read_range(const CursorId& id, const snapshot::TopicQuery& query, IndexRange range) {
-    const Lsn at{query.position};
+    const Position at = query.position;
     std::vector<Slice> entries;
     if (const auto last = reader_.read_from_memory(range.first, range.last, UINT64_MAX, entries)) {
         if (std::ranges::any_of(entries, [&](const Slice& slice) { return sample_batch(id, at, slice.view()); }))
@@ -134,11 +139,13 @@ void CursorLag::read_range(const CursorId& id, const snapshot::TopicQuery& query
 }
 
 /// Stores the sample for the record at `at` and returns true, if `entries` contain that record or a later one.
-bool CursorLag::sample_batch(const CursorId& id, Lsn at, ByteView entries) {
+bool CursorLag::sample_batch(const CursorId& id, Position at, ByteView entries) {
+    const Scope scope = id.scope();
     for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
-        const uint64_t first = id.topic == 0 ? header->lsn_first : header->position;
-        if ((id.topic != 0 && header->topic != id.topic) || first + header->record_count <= raw(at)) continue;
-        const Lsn record_lsn{first <= raw(at) ? header->lsn_first + (raw(at) - first) : 0};
+        if (scope.is_topic() && header->topic != scope.id()) continue;
+        const Position first = first_position(scope, *header);
+        if (first + header->record_count <= at) continue;
+        const Lsn record_lsn{first <= at ? header->lsn_first + (at - first) : 0};
         samples_[id] = {at, record_lsn, header->timestamp_ms, context_.now, samples_[id].requested_at};
         return true;
     }

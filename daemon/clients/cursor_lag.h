@@ -17,10 +17,11 @@ class Status;
 
 namespace raftd::daemon {
 
-/// Identifies a cursor. `topic` is 0 for a cursor of the entire log.
+/// Identifies a cursor. `topic` is kNoTopic for a cursor of the entire log.
 struct CursorId {
-    TopicId topic = 0;
+    TopicId topic = kNoTopic;
     std::string name;
+    Scope scope() const { return Scope(topic); }
     auto operator<=>(const CursorId&) const = default;
 };
 
@@ -41,18 +42,18 @@ public:
 private:
     /// The result of the latest read for a cursor.
     struct Sample {
-        Lsn at{};          // the cursor's LSN or position; 0 if no read has succeeded
+        Position at{};     // the cursor's position; 0 if no read has succeeded
         Lsn record_lsn{};  // the LSN of that record; 0 if the log no longer contains it
         uint64_t timestamp_ms = 0;
         Instant read_at = kDistantPast, requested_at = kDistantPast;
     };
     uint64_t lag_of(TopicId topic, const Cursor& cursor) const;
-    const Sample* find_sample(const CursorId& id, Lsn at) const;
+    const Sample* find_sample(const CursorId& id, Position at) const;
     bool needs_sample(TopicId topic, const Cursor& cursor) const;
     void read_next();
     void search_topic(const CursorId& id, const snapshot::TopicQuery& query);
     void read_range(const CursorId& id, const snapshot::TopicQuery& query, IndexRange range);
-    bool sample_batch(const CursorId& id, Lsn at, ByteView entries);
+    bool sample_batch(const CursorId& id, Position at, ByteView entries);
     void finish_read();
 
     Context& context_;

@@ -329,7 +329,7 @@ void ProducerService::fill(pb::SequenceInfo& out, const BatchResult& result) {
     out.set_term(result.term);
     out.set_timestamp_ms(result.timestamp_ms);
     out.set_body_checksum(result.body_checksum);
-    out.set_position(result.position);
+    out.set_position(raw(result.position));
 }
 
 void ProducerService::fill_evicted(pb::ProducerResponse& out, const std::string& name) const {

@@ -50,7 +50,7 @@ const pb::CursorChange& cursor_change_of(const pb::Request& request) {
     return request.has_change_cursor_if() ? request.change_cursor_if() : request.change_cursor();
 }
 
-CursorId id_of_cursor(const pb::CursorChange& change) { return {change.topic(), change.name()}; }
+CursorId id_of_cursor(const pb::CursorChange& change) { return {TopicId{change.topic()}, change.name()}; }
 
 /// Returns the subject to which the preconditions of `change` refer.
 std::string subject_of(const pb::CursorChange& change) {
@@ -60,12 +60,12 @@ std::string subject_of(const pb::CursorChange& change) {
 /// Returns true if `topic` can no longer exist. A request for such a topic must fail with `no_topic` instead of any
 /// other error, because that tells a gateway to replace its cached ID.
 bool is_deleted(const State& state, TopicId topic) {
-    return topic != 0 && creation_index(topic) <= state.applied() && state.topics().find(topic) == nullptr;
+    return topic != kNoTopic && creation_index(topic) <= state.applied() && state.topics().find(topic) == nullptr;
 }
 
-/// Returns the cursor that `change` refers to, or a cursor at LSN 0 if that cursor does not exist.
+/// Returns the cursor that `change` refers to, or a cursor at position 0 if that cursor does not exist.
 Cursor cursor_or_default(const State& state, const pb::CursorChange& change) {
-    const Cursor* cursor = state.retention().find_cursor(change.topic(), change.name());
+    const Cursor* cursor = state.retention().find_cursor(TopicId{change.topic()}, change.name());
     return cursor == nullptr ? Cursor{} : *cursor;
 }
 
@@ -73,7 +73,7 @@ Cursor cursor_or_default(const State& state, const pb::CursorChange& change) {
 bool is_result_of(const pb::CursorChange& change, const Cursor& cursor) {
     const bool has_same_hold =
         cursor.hold == change.hold() && (!cursor.hold || cursor.hold_bytes_max == change.hold_bytes_max());
-    return raw(cursor.lsn) == change.lsn() && (change.op() == pb::CursorChange::ADVANCE || has_same_hold);
+    return raw(cursor.position) == change.lsn() && (change.op() == pb::CursorChange::ADVANCE || has_same_hold);
 }
 
 /// Returns the command for `request`, including its ChangeId if the feature level allows that.
@@ -88,7 +88,7 @@ pb::Command identified_command_of(const State& state, const pb::Request& request
 
 /// Converts the rejection of a retention command into an error for the client.
 Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) const {
-    const Lsn first = state_.first_lsn(), last = state_.point().lsn_next - 1;
+    const Lsn first = state_.first_lsn();
     switch (rejection) {
         case Rejection::not_found:
             return !cursor.name.empty()
@@ -109,13 +109,8 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
             return error(Errc::not_found, Reason::trimmed,
                          fmt::format("the requested LSN was trimmed; the oldest available LSN is {}", first));
         case Rejection::beyond_end:
-            if (const snapshot::TopicRecord* topic = state_.topics().find(cursor.topic))
-                return error(
-                    Errc::not_found, Reason::beyond_end,
-                    fmt::format("the requested position is beyond the end of the topic; the last position is {}",
-                                topic->next_position - 1));
-            return error(Errc::not_found, Reason::beyond_end,
-                         fmt::format("the requested LSN is beyond the end of the log; the last LSN is {}", last));
+            return beyond_end_error(cursor.scope(),
+                                    end_of(cursor.scope(), state_.point().lsn_next, state_.topics()) - 1);
         case Rejection::stale_checkpoint:
             return error(Errc::conflict, "a checkpoint at the same or a later LSN already exists",
                          "raftctl checkpoint list");
@@ -178,11 +173,11 @@ void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequ
 }
 
 void RetentionRequests::handle_list_cursors(const Requester& from, const pb::Request& request) {
-    const CursorId selection{request.cursors().topic(), request.cursors().name()};
+    const CursorId selection{TopicId{request.cursors().topic()}, request.cursors().name()};
     pending_.read(
         from, [this, selection, in_all_topics = request.cursors().in_all_topics()](const Requester& to, Index) {
             if (in_all_topics) return send_cursors_named(to, selection.name);
-            if (selection.topic != 0 && state_.topics().find(selection.topic) == nullptr)
+            if (selection.topic != kNoTopic && state_.topics().find(selection.topic) == nullptr)
                 return send_error(clients_, to, error_of(Rejection::no_topic));
             for_each_cursor(selection, [this](const CursorId& id, const Cursor& cursor) { lag_.refresh(id, cursor); });
             send_cursors(to, selection);
@@ -209,17 +204,19 @@ bool RetentionRequests::has_applied_all_changes(const CursorId& cursor) const {
     return has_applied_earlier_terms && !is_changing;
 }
 
-/// Returns true if the request has no expected LSN or the cursor is at that LSN. Otherwise responds to the
+/// Returns true if the request has no expected position or the cursor is at that position. Otherwise responds to the
 /// request, possibly later, and returns false.
-bool RetentionRequests::check_expected_lsn(const Requester& from, const pb::Request& request) {
+bool RetentionRequests::check_expected_position(const Requester& from, const pb::Request& request) {
     const pb::CursorChange& params = cursor_change_of(request);
     if (!params.has_expected_lsn() && !request.has_change_cursor_if()) return true;
     if (!params.has_expected_lsn()) {
-        send_error(clients_, from, error(Errc::bad_input, "a compare-and-set requires an expected LSN"));
+        send_error(clients_, from,
+                   error(Errc::bad_input, fmt::format("a compare-and-set requires an expected {}",
+                                                      id_of_cursor(params).scope().unit())));
     } else if (!has_applied_all_changes(id_of_cursor(params))) {
         send_error(clients_, from,
                    error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"));
-    } else if (raw(cursor_or_default(state_, params).lsn) == params.expected_lsn()) {
+    } else if (raw(cursor_or_default(state_, params).position) == params.expected_lsn()) {
         return true;
     } else {
         // A deposed leader has a stale position, so only a linearizable read can establish a mismatch.
@@ -232,7 +229,7 @@ bool RetentionRequests::check_expected_lsn(const Requester& from, const pb::Requ
 bool RetentionRequests::has_made_last_change(const pb::Request& request) const {
     const pb::CursorChange& params = cursor_change_of(request);
     if (precondition_of(request).serial == 0) return false;
-    const ChangeId last = state_.retention().cursor_changed_by(params.topic(), params.name());
+    const ChangeId last = state_.retention().cursor_changed_by(TopicId{params.topic()}, params.name());
     if (last != ChangeId{}) return last == precondition_of(request);
     // The change was made below kChangeIdFeatureLevel. If this leader does not remember the change, only an advance
     // counts as a retry, because a consumer loop would otherwise stop at a leader change.
@@ -243,15 +240,17 @@ bool RetentionRequests::has_made_last_change(const pb::Request& request) const {
 void RetentionRequests::send_mismatch(const Requester& to, const pb::Request& request) const {
     const pb::CursorChange& params = cursor_change_of(request);
     const Cursor cursor = cursor_or_default(state_, params);
-    const Lsn expected{params.expected_lsn()};
-    if (cursor.lsn == expected)
+    const Scope scope = id_of_cursor(params).scope();
+    const Position expected{params.expected_lsn()};
+    if (cursor.position == expected)
         return send_error(clients_, to, error(Errc::unavailable, "the cursor changed during the comparison"));
     if (is_result_of(params, cursor) && has_made_last_change(request)) return send_cursors(to, id_of_cursor(params));
-    if (params.topic() != 0 && state_.topics().find(params.topic()) == nullptr)
+    if (scope.is_topic() && state_.topics().find(scope.id()) == nullptr)
         return send_error(clients_, to, error_of(Rejection::no_topic));
-    const char* unit = params.topic() != 0 ? "position" : "LSN";
-    const std::string actual = cursor.lsn == Lsn{} ? "does not exist" : fmt::format("is at {} {}", unit, cursor.lsn);
-    const std::string wanted = expected == Lsn{} ? "not to exist" : fmt::format("to be at {} {}", unit, expected);
+    const std::string actual =
+        cursor.position == Position{} ? "does not exist" : fmt::format("is at {} {}", scope.unit(), cursor.position);
+    const std::string wanted =
+        expected == Position{} ? "not to exist" : fmt::format("to be at {} {}", scope.unit(), expected);
     send_error(clients_, to,
                error(Errc::conflict, Reason::cursor_moved,
                      fmt::format("cursor {} {}, but was expected {}", params.name(), actual, wanted),
@@ -273,7 +272,7 @@ Result<void> RetentionRequests::check_cursor_change(const pb::CursorChange& para
     if (params.name().empty() || params.name().size() > kCursorNameBytesMax)
         return error(Errc::bad_input, fmt::format("a cursor name must be 1 to {} bytes long", kCursorNameBytesMax));
     if (params.op() != pb::CursorChange::REMOVE && params.lsn() == 0)
-        return error(Errc::bad_input, params.topic() != 0 ? "positions start at 1" : "LSNs start at 1");
+        return error(Errc::bad_input, fmt::format("{}s start at 1", id_of_cursor(params).scope().unit()));
     if (params.op() != pb::CursorChange::REMOVE) TRY_VOID(check_cursor_name(params.name()));
     if (params.topic() == 0) return {};
     if (params.hold())
@@ -303,8 +302,8 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     // request does not inherit the gateway's admin permission.
     const bool is_callers_advance = conn.principal && conn.principal->is_gateway &&
                                     params.op() == pb::CursorChange::ADVANCE && params.name() == request.caller();
-    const bool is_new = !remove && !is_deleted(state_, params.topic()) &&
-                        state_.retention().find_cursor(params.topic(), params.name()) == nullptr;
+    const bool is_new = !remove && !is_deleted(state_, TopicId{params.topic()}) &&
+                        state_.retention().find_cursor(TopicId{params.topic()}, params.name()) == nullptr;
     if (is_new && (!conn.can_administer() || is_callers_advance)) {
         const uint64_t limit = state_.limits().retention.consumer_cursors_max();
         if (count >= limit) return send_error(clients_, from, error_of(Rejection::full));
@@ -316,8 +315,8 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
             clients_, from,
             error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"));
     // Compare first, because a request that changes nothing must not invalidate other clients' preconditions.
-    if (!check_expected_lsn(from, request)) return;
-    const ChangeId last_change = state_.retention().cursor_changed_by(params.topic(), params.name());
+    if (!check_expected_position(from, request)) return;
+    const ChangeId last_change = state_.retention().cursor_changed_by(TopicId{params.topic()}, params.name());
     if (!pending_.check_precondition(from, request, subject_of(params), last_change)) return;
     auto on_applied = [this, id = id_of_cursor(params)](const Requester& to, const ApplyResult& effects) {
         unmark_if_applied(id);
@@ -344,10 +343,10 @@ void RetentionRequests::unmark_if_applied(const CursorId& cursor) {
 /// Returns true if `commit` would succeed without changing a cursor, even after the entire log has been applied.
 bool RetentionRequests::is_unchanged(const pb::CommitOffsets& commit) const {
     return state_.can_commit(commit) && std::ranges::all_of(commit.cursors(), [&](const auto& change) {
-               const Cursor* cursor = state_.retention().find_cursor(change.topic(), commit.name());
-               return (cursor == nullptr ? 0 : raw(cursor->lsn)) == change.lsn() &&
+               const Cursor* cursor = state_.retention().find_cursor(TopicId{change.topic()}, commit.name());
+               return (cursor == nullptr ? 0 : raw(cursor->position)) == change.lsn() &&
                       (cursor == nullptr || cursor->negative_offset == change.negative_offset()) &&
-                      has_applied_all_changes({change.topic(), commit.name()});
+                      has_applied_all_changes({TopicId{change.topic()}, commit.name()});
            });
 }
 
@@ -367,17 +366,18 @@ void RetentionRequests::handle_commit_offsets(const Requester& from, const pb::R
         [this, commit](const Requester& to, const ApplyResult& effects) { send_commit_result(to, commit, effects); });
     if (!entry) return;
     for (const pb::CommitOffsets::Cursor& change : commit.cursors())
-        mark_changing({change.topic(), commit.name()}, *entry);
+        mark_changing({TopicId{change.topic()}, commit.name()}, *entry);
 }
 
 void RetentionRequests::send_commit_result(const Requester& to, const pb::CommitOffsets& commit,
                                            const ApplyResult& effects) {
-    for (const pb::CommitOffsets::Cursor& change : commit.cursors()) unmark_if_applied({change.topic(), commit.name()});
+    for (const pb::CommitOffsets::Cursor& change : commit.cursors())
+        unmark_if_applied({TopicId{change.topic()}, commit.name()});
     if (!effects.retention)
         return send_error(clients_, to, error(Errc::conflict, Reason::fenced, "another coordinator has taken over"));
     const Rejection rejection = effects.retention->rejection;
     if (rejection == Rejection::none) return send_response(clients_, to, make_response());
-    const Error cause = error_of(rejection, {0, commit.name()});
+    const Error cause = error_of(rejection, {kNoTopic, commit.name()});
     // A client would retry `unavailable` until its timeout.
     send_error(
         clients_, to,
@@ -394,7 +394,7 @@ void RetentionRequests::for_each_cursor(const CursorId& selection,
         return;
     }
     for (const auto& [topic, cursors] : state_.retention().all_cursors())
-        if (selection.topic == 0 || selection.topic == topic)
+        if (selection.topic == kNoTopic || selection.topic == topic)
             for (const auto& [name, cursor] : cursors) visit({topic, name}, cursor);
 }
 

@@ -54,7 +54,7 @@ private:
     void send_commit_result(const Requester& to, const pb::CommitOffsets& commit, const ApplyResult& effects);
     Result<void> check_cursor_name(const std::string& name) const;
     Result<void> check_cursor_change(const pb::CursorChange& params) const;
-    bool check_expected_lsn(const Requester& from, const pb::Request& request);
+    bool check_expected_position(const Requester& from, const pb::Request& request);
     bool has_made_last_change(const pb::Request& request) const;
     void send_mismatch(const Requester& to, const pb::Request& request) const;
     void send_policy(const Requester& to, const pb::RetentionRequest& query) const;

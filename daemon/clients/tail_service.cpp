@@ -47,7 +47,7 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     if (tails_.contains(key)) return false;
     const Quota quota{conn.usage->tails, tails_.size(), context_.options.settings.limits.tails_max};
     if (context_.stopping || !has_capacity(quota, conn.is_admin_socket)) {
-        send_end(key, TailCode::busy, 0);
+        send_end(key, TailCode::busy);
         return true;
     }
     bool follow = (open.flags & proto::kTailFollow) != 0;
@@ -71,13 +71,13 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     if ((open.flags & proto::kTailTopic) != 0) {
         proto::TopicTailOpen with_topic;
         if (!proto::read_fixed(frame.bytes.view(), with_topic)) return false;
-        tail.topic = TopicTail{.id = with_topic.topic, .to = std::exchange(tail.to_lsn, 0)};
+        tail.topic = TopicTail{.id = with_topic.topic, .to = Position{std::exchange(tail.to_lsn, 0)}};
     }
     ++conn.tails;
     ++conn.usage->tails;
     Tail& added = tails_.emplace(key, tail).first->second;
     if (!is_well_formed(open)) {
-        end(added, TailCode::bad_request, 0);
+        end(added, TailCode::bad_request);
     } else if (linearizable || (tail.topic && creation_index(tail.topic->id) > state_.applied())) {
         // A client learns only committed topic IDs, so the read index tells a new topic from an invalid ID.
         start_read_index(added);
@@ -174,17 +174,17 @@ void TailService::on_read_failed(ReadId read) {
     auto found = reads_.find(read);
     if (found == reads_.end()) return;
     if (Tail* tail = find(found->second.first, found->second.second))
-        end(*tail, tail->max_lag > Duration{} ? TailCode::lagging : TailCode::unavailable, 0);
+        end(*tail, tail->max_lag > Duration{} ? TailCode::lagging : TailCode::unavailable);
     reads_.erase(found);
 }
 
-void TailService::end(Tail& tail, TailCode code, uint64_t lsn) {
-    send_end(tail.key, code, lsn);
+void TailService::end(Tail& tail, TailCode code, Position position) {
+    send_end(tail.key, code, position);
     tail.done = true;
 }
 
-void TailService::send_end(const Key& key, TailCode code, uint64_t lsn) {
-    proto::TailEnd fixed{sizeof fixed, code, lsn};
+void TailService::send_end(const Key& key, TailCode code, Position position) {
+    proto::TailEnd fixed{sizeof fixed, code, raw(position)};
     clients_.send(key.first, proto::make_frame(proto::FrameType::tail_end, key.second, proto::fixed_bytes(fixed)));
 }
 
@@ -218,7 +218,7 @@ bool TailService::serve_one(Tail& tail, uint64_t& budget) {
         // A read index reused from another tail may simply be too old. If the tail's own read index is not
         // reached in time, this member lags more than the client accepts.
         if (tail.owns_read)
-            end(tail, TailCode::lagging, 0);
+            end(tail, TailCode::lagging);
         else
             start_read_index(tail);
         return !tail.done;
@@ -230,7 +230,7 @@ bool TailService::serve_one(Tail& tail, uint64_t& budget) {
     // This member may stay behind for a long time, for example with a full disk. Let the client try another
     // member.
     if (tail.phase == Phase::catching_up && context_.now >= catch_up_deadline(tail)) {
-        end(tail, TailCode::lagging, 0);
+        end(tail, TailCode::lagging);
         return false;
     }
     if (tail.topic) return serve_topic(tail, budget);
@@ -244,7 +244,7 @@ bool TailService::serve_one(Tail& tail, uint64_t& budget) {
             if (tail.done) return false;
         }
         if (tail.next > tail.stop_at) {
-            end(tail, TailCode::end, raw(committed_.lsn_next) - 1);
+            end(tail, TailCode::end, last_in_log());
             return false;
         }
         if (tail.next > committed_.index || tail.credit == 0 || !can_send(tail)) return false;
@@ -288,7 +288,7 @@ void TailService::seek(Tail& tail) {
     if (!tail.follow) tail.stop_at = committed_.index;
     uint64_t lsn_end = raw(committed_.lsn_next), lsn_first = raw(first_lsn());
     uint64_t lsn = tail.value;
-    tail.initial_lsn_end = lsn_end;
+    tail.initial_end = as_position(committed_.lsn_next);
     switch (tail.from) {
         case TailFrom::first:
             if (first_lsn() == reader_.base().lsn_next) return start_streaming(tail, reader_.base().index + 1);
@@ -297,9 +297,9 @@ void TailService::seek(Tail& tail) {
             break;
         case TailFrom::end: return start_streaming(tail, committed_.index + 1);
         case TailFrom::index:
-            if (Index{tail.value} < state_.first_index()) return end(tail, TailCode::trimmed, lsn_first);
+            if (Index{tail.value} < state_.first_index()) return end(tail, TailCode::trimmed, as_position(first_lsn()));
             if (tail.value <= raw(committed_.index) + 1 || tail.follow) return start_streaming(tail, Index{tail.value});
-            return end(tail, TailCode::beyond_end, lsn_end - 1);
+            return end(tail, TailCode::beyond_end, last_in_log());
         case TailFrom::time_ms:
             // Search memory first, because recent entries may not be in files yet. Uncommitted entries may be
             // replaced by entries with other timestamps.
@@ -319,9 +319,9 @@ void TailService::seek(Tail& tail) {
     }
     if (lsn >= lsn_end) {
         if (tail.follow) return start_streaming(tail, committed_.index + 1);
-        return end(tail, TailCode::beyond_end, lsn_end - 1);
+        return end(tail, TailCode::beyond_end, last_in_log());
     }
-    if (lsn < lsn_first) return end(tail, TailCode::trimmed, lsn_first);
+    if (lsn < lsn_first) return end(tail, TailCode::trimmed, as_position(first_lsn()));
     if (auto index = replica_.buffer().index_of(Lsn{lsn})) return start_streaming(tail, *index);
     locate(tail, wal::ReadRequest::By::lsn, lsn);
 }
@@ -385,11 +385,11 @@ void TailService::on_read_done(const Key& key, uint64_t generation, const wal::R
                 tail->phase = locating ? Phase::catching_up : Phase::streaming;
                 return;
             }
-            return end(*tail, TailCode::trimmed, raw(first_lsn()));
+            return end(*tail, TailCode::trimmed, as_position(first_lsn()));
         case wal::ReadCode::corrupt:
         case wal::ReadCode::failed:
             context_.log(LogLevel::error, "log_read_failed")("message", result.message);
-            return end(*tail, TailCode::damaged, 0);
+            return end(*tail, TailCode::damaged);
     }
 }
 
@@ -417,26 +417,26 @@ bool TailService::send_from_memory(Tail& tail, uint64_t& budget) {
 void TailService::send(Tail& tail, const LogPoint& before, const LogPoint& after, const std::vector<Slice>& entries) {
     // The requested record was trimmed during the lookup.
     if (!tail.announced && tail.from == TailFrom::lsn && tail.value < raw(first_lsn()) && tail.value != 0)
-        return end(tail, TailCode::trimmed, raw(first_lsn()));
+        return end(tail, TailCode::trimmed, as_position(first_lsn()));
     uint64_t bytes = 0;
     for (const Slice& slice : entries) bytes += slice.size();
     uint32_t flags = after.index >= committed_.index ? proto::kTailCaughtUp : 0;
     // The first frame reports the end of the log as of seek(). The client counts the last N records from that
     // LSN, and the log may have grown while files were read.
-    uint64_t lsn_end = tail.announced ? raw(committed_.lsn_next) : tail.initial_lsn_end;
+    const Lsn lsn_end = tail.announced ? committed_.lsn_next : as_lsn(tail.initial_end);
     ByteWriter names;
     if (tail.wants_names && !add_topic_names(tail, entries, names)) return;
     const auto size = static_cast<uint32_t>(sizeof(proto::TailData) + names.view().size());
     ByteWriter fixed;
     fixed.put(proto::TailData{size, flags, raw(before.index), raw(before.term), before.chain, raw(before.lsn_next),
-                              lsn_end - 1, raw(committed_.index), raw(first_lsn())});
+                              raw(lsn_end) - 1, raw(committed_.index), raw(first_lsn())});
     fixed.put_bytes(names.view());
     clients_.send(tail.key.first,
                   proto::make_frame_prefix(proto::FrameType::tail_data, tail.key.second, fixed.view(), bytes));
     if (!entries.empty()) context_.world.network.send(tail.key.first, entries);
     tail.next = after.index + 1;
     on_sent(tail, bytes + names.view().size(), tail.next > committed_.index);
-    if (tail.to_lsn != 0 && raw(after.lsn_next) > tail.to_lsn) end(tail, TailCode::end, raw(committed_.lsn_next) - 1);
+    if (tail.to_lsn != 0 && raw(after.lsn_next) > tail.to_lsn) end(tail, TailCode::end, last_in_log());
 }
 
 /// Encodes the names of the topics in `entries`. Returns false if the tail has to wait until a name is applied.
@@ -444,7 +444,7 @@ bool TailService::add_topic_names(Tail& tail, const std::vector<Slice>& entries,
     std::vector<TopicId> topics;
     for (const Slice& slice : entries)
         for (EntryCursor cursor(slice.view()); const EntryHeader* header = cursor.next();)
-            if (header->topic != 0 && (topics.empty() || topics.back() != header->topic))
+            if (header->topic != kNoTopic && (topics.empty() || topics.back() != header->topic))
                 topics.push_back(header->topic);
     std::sort(topics.begin(), topics.end());
     topics.erase(std::unique(topics.begin(), topics.end()), topics.end());

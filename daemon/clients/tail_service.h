@@ -28,7 +28,7 @@ public:
     /// malformed or its stream is in use, in which case the caller closes the connection.
     bool on_open(ClientConn& conn, const io::Frame& frame);
     /// Refuses the tail on `stream` because the client lacks the read permission.
-    void deny(const ClientConn& conn, uint32_t stream) { send_end({conn.id, stream}, proto::TailCode::denied, 0); }
+    void deny(const ClientConn& conn, uint32_t stream) { send_end({conn.id, stream}, proto::TailCode::denied); }
     /// Adds flow-control credit to a tail. Returns false if the frame is malformed.
     bool on_credit(ClientConn& conn, const io::Frame& frame);
     /// Closes the tail on the frame's stream, if there is one. Always returns true.
@@ -66,10 +66,10 @@ private:
     };
     /// The part of a tail's state that concerns its topic.
     struct TopicTail {
-        TopicId id = 0;
-        uint64_t to = 0;             // the last requested position, or 0 for no limit
-        uint64_t position = 0;       // position of the next record to send
-        uint64_t stop = UINT64_MAX;  // the position after the last record to send
+        TopicId id = kNoTopic;
+        Position to{};               // the last requested position, or 0 for no limit
+        Position position{};         // position of the next record to send
+        Position stop{UINT64_MAX};   // the position after the last record to send
         bool is_start_open = false;  // the tail starts at the first suitable record at or after `position`
         uint64_t time_ms = 0;        // while is_start_open, records before this time are not suitable
         Lsn lsn_min{1};              // the record at `position` has at least this LSN; 0 if unknown
@@ -79,7 +79,7 @@ private:
     };
     /// The batches for one frame of a topic tail. The views point into `owners`.
     struct TopicFrame {
-        uint64_t position = 0;
+        Position position{};
         std::vector<uint64_t> previous_chains;
         std::vector<ByteView> batches;
         std::vector<Slice> owners;
@@ -102,7 +102,7 @@ private:
         Index next{};                  // the next entry to send
         Index stop_at{};               // the last entry to send, or kNoEnd when following
         uint64_t read_bytes;           // size limit of the next file read
-        uint64_t initial_lsn_end = 1;  // the committed lsn_next at the time of seek()
+        Position initial_end{1};       // the position after the last record at the time of the seek
         bool announced = false;        // the first frame has been sent
         bool can_wait = false;         // the client sent kTailCanWait
         bool wants_names = false;      // the client sent kTailTopicNames
@@ -142,15 +142,17 @@ private:
     bool filter_topic(Tail& tail, uint64_t previous_chain, const std::vector<Slice>& entries, TopicFrame& frame);
     bool add_topic_batch(Tail& tail, const EntryHeader& header, uint64_t previous_chain, ByteView entry,
                          TopicFrame& frame);
-    bool skip_topic_gap(Tail& tail, uint64_t available);
+    bool skip_topic_gap(Tail& tail, Position available);
     void send_topic(Tail& tail, const TopicFrame& frame);
 
-    void end(Tail& tail, proto::TailCode code, uint64_t lsn);
-    void send_end(const Key& key, proto::TailCode code, uint64_t lsn);
+    void end(Tail& tail, proto::TailCode code, Position position = {});
+    void send_end(const Key& key, proto::TailCode code, Position position = {});
     bool can_send(const Tail& tail) const;
     Index clamp_to_end_lsn(const Tail& tail, Index last) const;
     /// Returns the oldest LSN that clients can read.
     Lsn first_lsn() const { return std::max(reader_.base().lsn_next, state_.first_lsn()); }
+    /// Returns the position of the last committed record in the entire log.
+    Position last_in_log() const { return as_position(committed_.lsn_next) - 1; }
     Tail* find(const Key& key, uint64_t generation);
 
     Replica& replica_;

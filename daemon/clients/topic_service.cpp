@@ -18,9 +18,9 @@ constexpr Duration kSuggestionPausePerName = microseconds(50);
 
 pb::TopicInfo& add_topic_info(pb::Response& response, const snapshot::TopicRecord& topic, std::string_view name) {
     pb::TopicInfo& info = *response.mutable_topics()->add_topics();
-    info.set_id(topic.id);
+    info.set_id(raw(topic.id));
     info.set_name(std::string(name));
-    info.set_next_position(topic.next_position);
+    info.set_next_position(raw(topic.next_position));
     return info;
 }
 
@@ -64,17 +64,17 @@ bool TopicService::catch_up() {
 
 void TopicService::project(const EntryHeader& header) {
     const Index index{header.index};
-    if (header.topic != 0) projected_[header.topic] = {header.position + header.record_count, index};
+    if (header.topic != kNoTopic) projected_[header.topic] = {header.position + header.record_count, index};
     if (header.kind != EntryKind::command) return;
     std::vector<Slice> entry;
     replica_.buffer().slices(index, index, entry);
     const pb::Command command = decode_command(entry.front().view().subspan(kEntryHeaderBytes));
     for (const pb::TopicInfo& deleted : command.request().delete_topics().topics())
-        projected_[deleted.id()] = {0, index};
+        projected_[TopicId{deleted.id()}] = {Position{}, index};
 }
 
 void TopicService::on_applied(const EntryHeader& header, const ApplyResult& effects) {
-    if (header.topic != 0) forget_if_applied(header.topic);
+    if (header.topic != kNoTopic) forget_if_applied(header.topic);
     for (TopicId topic : effects.deleted_topics) forget_if_applied(topic);
 }
 
@@ -89,7 +89,7 @@ std::optional<TopicService::TopicEnd> TopicService::find_end(TopicId topic) {
     const Index created = creation_index(topic);
     if (created > state_.applied() && created <= projected_upto_) return std::nullopt;
     const snapshot::TopicRecord* applied = state_.topics().find(topic);
-    return TopicEnd{applied != nullptr ? applied->next_position : 0, state_.applied()};
+    return TopicEnd{applied != nullptr ? applied->next_position : Position{}, state_.applied()};
 }
 
 void TopicService::handle_create(const Requester& from, const pb::Request& request) {
@@ -126,14 +126,15 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
     pb::Response response = make_response();
     Index depends_on{};
     for (const pb::TopicInfo& requested : request.delete_topics().topics()) {
-        const std::optional<TopicEnd> end = find_end(requested.id());
-        const std::string_view name = state_.topics().name_of(requested.id());
-        if (!end || (end->next_position != 0 && name.empty()))
+        const TopicId id{requested.id()};
+        const std::optional<TopicEnd> end = find_end(id);
+        const std::string_view name = state_.topics().name_of(id);
+        if (!end || (end->next_position != Position{} && name.empty()))
             return refuse(from, error(Errc::unavailable, "the leader has not applied earlier requests yet"));
-        if (end->next_position == 0)
+        if (end->next_position == Position{})
             depends_on = std::max(depends_on, end->depends_on);
         else
-            add_topic_info(response, {requested.id(), end->next_position}, name);
+            add_topic_info(response, {id, end->next_position}, name);
     }
     // Another request's deletion must be committed before this request reports that the topic is gone.
     if (depends_on > state_.applied()) return refuse(from, error(Errc::unavailable, "the topic is being deleted"));

@@ -30,8 +30,8 @@ public:
 
     /// The state of a topic at the end of the leader's log.
     struct TopicEnd {
-        uint64_t next_position = 0;  // 0 if the topic does not exist
-        Index depends_on{};          // this state is final once the entry is committed
+        Position next_position{};  // 0 if the topic does not exist
+        Index depends_on{};        // this state is final once the entry is committed
     };
     /// Returns the state of `topic` at the end of the log. Returns std::nullopt if the leader has to apply more entries
     /// first. Requires that this member is the leader.

@@ -14,21 +14,21 @@ void TailService::seek_topic(Tail& tail) {
     TopicTail& read = *tail.topic;
     if (tail.read_index > state_.applied()) return;
     const snapshot::TopicRecord* topic = state_.topics().find(read.id);
-    if (topic == nullptr) return end(tail, proto::TailCode::no_topic, 0);
-    const uint64_t next = tail.initial_lsn_end = topic->next_position;
-    if (tail.from == TailFrom::lsn && tail.value >= next && !tail.follow)
+    if (topic == nullptr) return end(tail, proto::TailCode::no_topic);
+    const Position next = tail.initial_end = topic->next_position;
+    if (tail.from == TailFrom::lsn && Position{tail.value} >= next && !tail.follow)
         return end(tail, proto::TailCode::beyond_end, next - 1);
     switch (tail.from) {
-        case TailFrom::lsn: read.position = tail.value; break;
+        case TailFrom::lsn: read.position = Position{tail.value}; break;
         case TailFrom::end: read.position = next; break;
-        case TailFrom::last_n: read.position = next - std::min(tail.value, next - 1); break;
-        default: read.position = 1;
+        case TailFrom::last_n: read.position = next - std::min(tail.value, raw(next) - 1); break;
+        default: read.position = Position{1};
     }
     read.is_start_open = tail.from != TailFrom::lsn;
     if (tail.from == TailFrom::time_ms) read.time_ms = tail.value;
     if (read.time_ms != 0) read.lsn_min = {};
     if (!tail.follow) read.stop = next;
-    if (read.to != 0 && read.to < read.stop) read.stop = read.to + 1;
+    if (read.to != Position{} && read.to < read.stop) read.stop = read.to + 1;
     read.index_min = topic_index_.make_query(read.id, read.position, read.time_ms).from;
     start_streaming(tail, read.index_min);
 }
@@ -39,7 +39,7 @@ bool TailService::serve_topic(Tail& tail, uint64_t& budget) {
     while (tail.phase == Phase::streaming && !tail.done) {
         const snapshot::TopicRecord* topic = state_.topics().find(read.id);
         if (topic == nullptr) {
-            end(tail, proto::TailCode::no_topic, 0);
+            end(tail, proto::TailCode::no_topic);
         } else if (read.position >= std::min(read.stop, topic->next_position)) {
             wait_or_end_topic(tail, *topic);
             return false;
@@ -62,7 +62,7 @@ bool TailService::serve_topic(Tail& tail, uint64_t& budget) {
 void TailService::wait_or_end_topic(Tail& tail, const snapshot::TopicRecord& topic) {
     TopicTail& read = *tail.topic;
     if (read.time_ms == 0) read.is_start_open = false;
-    if (!tail.announced) send_topic(tail, {read.is_start_open ? 0 : read.position, {}, {}, {}});
+    if (!tail.announced) send_topic(tail, {read.is_start_open ? Position{} : read.position, {}, {}, {}});
     if (read.position >= read.stop) return end(tail, proto::TailCode::end, topic.next_position - 1);
     tail.next = read.index_min = state_.applied() + 1;
     if (read.time_ms == 0) read.lsn_min = state_.point().lsn_next;
@@ -144,11 +144,11 @@ bool TailService::filter_topic(Tail& tail, uint64_t previous_chain, const std::v
 bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_t previous_chain, ByteView entry,
                                   TopicFrame& frame) {
     TopicTail& read = *tail.topic;
-    const uint64_t end_position = header.position + header.record_count;
+    const Position end_position = header.position + header.record_count;
     const uint64_t trimmed = raw(first_lsn()) - std::min(raw(first_lsn()), header.lsn_first);
     if (end_position <= read.position || trimmed >= header.record_count || header.timestamp_ms < read.time_ms)
         return true;
-    const uint64_t available = header.position + trimmed;
+    const Position available = header.position + trimmed;
     if (available > read.position && (!frame.batches.empty() || !skip_topic_gap(tail, available))) return false;
     if (read.position >= read.stop) return false;
     if (frame.batches.empty()) frame.position = read.position;
@@ -165,7 +165,7 @@ bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_
 
 /// Handles missing records between the tail's position and the position `available`. Returns true if the tail now
 /// continues at `available`. Otherwise the tail has ended or will search again.
-bool TailService::skip_topic_gap(Tail& tail, uint64_t available) {
+bool TailService::skip_topic_gap(Tail& tail, Position available) {
     TopicTail& read = *tail.topic;
     const bool is_untrimmed = read.lsn_min >= first_lsn();
     if (is_untrimmed && std::exchange(read.uses_index, false)) {
@@ -175,7 +175,7 @@ bool TailService::skip_topic_gap(Tail& tail, uint64_t available) {
         read.found = {};
         tail.next = read.index_min;
     } else if (is_untrimmed) {
-        end(tail, proto::TailCode::damaged, 0);
+        end(tail, proto::TailCode::damaged);
     } else if (!read.is_start_open) {
         end(tail, proto::TailCode::trimmed, available);
     } else {
@@ -188,10 +188,10 @@ bool TailService::skip_topic_gap(Tail& tail, uint64_t available) {
 void TailService::send_topic(Tail& tail, const TopicFrame& frame) {
     const TopicTail& read = *tail.topic;
     const snapshot::TopicRecord* topic = state_.topics().find(read.id);
-    if (topic == nullptr) return end(tail, proto::TailCode::no_topic, 0);
+    if (topic == nullptr) return end(tail, proto::TailCode::no_topic);
     const bool is_caught_up = read.position >= topic->next_position;
     // The first frame of a tail without `follow` reports the end as of seek_topic(), like that of any other tail.
-    const uint64_t last_position = (tail.announced || tail.follow ? topic->next_position : tail.initial_lsn_end) - 1;
+    const Position last_position = (tail.announced || tail.follow ? topic->next_position : tail.initial_end) - 1;
     const ByteView chains = std::as_bytes(std::span(frame.previous_chains));
     ByteWriter fixed;
     fixed.put(proto::TopicData{static_cast<uint32_t>(sizeof(proto::TopicData) + chains.size()),

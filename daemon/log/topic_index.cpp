@@ -57,7 +57,7 @@ struct TopicIndex::ArchiveSearch {
 
 void TopicIndex::Rows::add(const EntryHeader& header) {
     upto = Index{header.index};
-    if (header.topic == 0) return;
+    if (header.topic == kNoTopic) return;
     if (pages.empty() || pages.back().is_sorted) pages.emplace_back();
     pages.back().last = upto;
     std::vector<TopicRow>& rows = pages.back().rows;
@@ -129,7 +129,7 @@ void TopicIndex::on_rebuild_read(const wal::ReadResult& result) {
     while (const EntryHeader* header = cursor.next()) rebuilt_->add(*header);
 }
 
-TopicQuery TopicIndex::make_query(TopicId topic, uint64_t position, uint64_t time_ms) const {
+TopicQuery TopicIndex::make_query(TopicId topic, Position position, uint64_t time_ms) const {
     const auto& marks = state_.archives().marks();
     const auto after = std::partition_point(marks.begin(), marks.end(), [&](const ArchiveMark& mark) {
         return mark.lsn_first <= state_.first_lsn() || mark.timestamp_ms < time_ms;

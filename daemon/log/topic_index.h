@@ -40,7 +40,7 @@ public:
 
     /// Returns a query for the untrimmed records of `topic` from `position` on that have a timestamp of at least
     /// `time_ms`. The query may also select some earlier records.
-    snapshot::TopicQuery make_query(TopicId topic, uint64_t position, uint64_t time_ms = 0) const;
+    snapshot::TopicQuery make_query(TopicId topic, Position position, uint64_t time_ms = 0) const;
     /// Searches the log from `query.from` on, which must be an applied entry that the log still contains. Calls
     /// `callback` immediately if no file has to be read, and otherwise in a later turn. Each call searches at least
     /// one entry.

@@ -26,8 +26,8 @@ auto archive_after(const std::deque<ArchiveMark>& marks, Lsn lsn) {
 using namespace snapshot;
 
 CursorRecord record_of(const Cursor& cursor) {
-    return {raw(cursor.lsn),   cursor.hold_bytes_max, cursor.updated_ms, cursor.hold, 0,
-            cursor.changed_by, cursor.negative_offset};
+    return {raw(cursor.position), cursor.hold_bytes_max, cursor.updated_ms, cursor.hold, 0,
+            cursor.changed_by,    cursor.negative_offset};
 }
 
 CheckpointRecord record_of(const Checkpoint& checkpoint) {
@@ -36,6 +36,12 @@ CheckpointRecord record_of(const Checkpoint& checkpoint) {
 }
 
 }  // namespace
+
+Position end_of(const Scope& scope, Lsn lsn_next, const TopicTable& topics) {
+    if (!scope.is_topic()) return as_position(lsn_next);
+    const TopicRecord* topic = topics.find(scope.id());
+    return topic != nullptr ? topic->next_position : Position{};
+}
 
 const char* text_of(TrimReason reason) {
     switch (reason) {
@@ -86,9 +92,9 @@ ChangeId RetentionState::change_id_of(const EntryHeader& header, const pb::Comma
 
 bool RetentionState::is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const {
     if (!cursor.hold || cursor.hold_bytes_max == 0) return false;
-    if (feature_level_ >= 2 && cursor.lsn < first_lsn_) return true;  // already trimmed past the cursor
+    if (feature_level_ >= 2 && cursor.held_from() < first_lsn_) return true;  // already trimmed past the cursor
     // Count from the start of the next archive, so that the hold retains at least hold_bytes_max.
-    auto after = archive_after(archives.marks(), std::max(cursor.lsn, first_lsn_));
+    auto after = archive_after(archives.marks(), std::max(cursor.held_from(), first_lsn_));
     return after != archives.marks().end() && counted_bytes(*after, archives) > cursor.hold_bytes_max;
 }
 
@@ -137,7 +143,8 @@ TrimTarget RetentionState::policy_trim_target(const ArchiveBounds& archives, con
 TrimFloor RetentionState::trim_floor(const ArchiveBounds& archives, Lsn lsn_next) const {
     TrimFloor floor{lsn_next, {}};
     for (const auto& [name, cursor] : cursors())
-        if (cursor.hold && cursor.lsn < floor.lsn && !is_hold_exceeded(cursor, archives)) floor = {cursor.lsn, name};
+        if (cursor.hold && cursor.held_from() < floor.lsn && !is_hold_exceeded(cursor, archives))
+            floor = {cursor.held_from(), name};
     return floor;
 }
 
@@ -148,7 +155,8 @@ RetentionResult RetentionState::trim(const TrimTarget& target, const ArchiveBoun
     if (floor.lsn < target.before) effects.floor = floor;
     const Lsn first = std::min(target.before, floor.lsn);
     for (const auto& [name, cursor] : cursors())
-        if (cursor.lsn < first && cursor.lsn >= first_lsn_ && is_hold_exceeded(cursor, archives))
+        if (cursor.hold && cursor.held_from() < first && cursor.held_from() >= first_lsn_ &&
+            is_hold_exceeded(cursor, archives))
             effects.exceeded_holds.push_back(name);
     if (first <= first_lsn_) return effects;
     first_lsn_ = effects.trimmed_to = first;
@@ -215,30 +223,31 @@ void RetentionState::remove_cursors_of(TopicId topic) {
 Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, const pb::CursorChange& change,
                                        const TopicTable& topics) {
     const std::string& name = change.name();
-    const Lsn lsn{change.lsn()};
+    const Scope scope(TopicId{change.topic()});
+    const Position position{change.lsn()};
     if (name.empty() || name.size() > kCursorNameBytesMax) return Rejection::malformed;
-    const TopicRecord* topic = topics.find(change.topic());
-    if (change.topic() != 0 && topic == nullptr) return Rejection::no_topic;
-    const Cursor* existing = find_cursor(change.topic(), name);
+    const Position end = end_of(scope, Lsn{header.lsn_first}, topics);
+    if (end == Position{}) return Rejection::no_topic;
+    const Cursor* existing = find_cursor(scope.id(), name);
     if (change.op() == pb::CursorChange::REMOVE) {
         if (existing == nullptr) return Rejection::not_found;
-        remove_cursor(change.topic(), name, id);
+        remove_cursor(scope.id(), name, id);
         return Rejection::none;
     }
     const bool is_set = change.op() == pb::CursorChange::SET;
-    if ((!is_set && change.op() != pb::CursorChange::ADVANCE) || (topic != nullptr && change.hold()))
+    if ((!is_set && change.op() != pb::CursorChange::ADVANCE) || (scope.is_topic() && change.hold()))
         return Rejection::malformed;
-    const Lsn first = topic != nullptr ? Lsn{1} : first_lsn_;
+    const Position first = scope.position_of(first_lsn_, Position{1});
     // Ignore an outdated advance, which comes from a slower consumer or is a delayed request.
-    if (!is_set && existing != nullptr && lsn < first && lsn <= existing->lsn) return Rejection::none;
-    if (lsn < first) return Rejection::trimmed;
-    if (raw(lsn) > (topic != nullptr ? topic->next_position : header.lsn_first)) return Rejection::beyond_end;
+    if (!is_set && existing != nullptr && position < first && position <= existing->position) return Rejection::none;
+    if (position < first) return Rejection::trimmed;
+    if (position > end) return Rejection::beyond_end;
     if (existing == nullptr && cursor_count_ >= limits_.cursors_max) return Rejection::full;
-    Cursor& cursor = add_cursor(change.topic(), name);
+    Cursor& cursor = add_cursor(scope.id(), name);
     if (is_set) {
-        cursor = {lsn, change.hold(), change.hold() ? change.hold_bytes_max() : 0, header.timestamp_ms};
+        cursor = {position, change.hold(), change.hold() ? change.hold_bytes_max() : 0, header.timestamp_ms};
     } else {
-        cursor.lsn = std::max(cursor.lsn, lsn);
+        cursor.position = std::max(cursor.position, position);
         cursor.updated_ms = header.timestamp_ms;
         cursor.negative_offset = 0;
     }
@@ -254,18 +263,18 @@ Rejection RetentionState::apply_commit(const EntryHeader& header, ChangeId id, c
     const bool has_negative_offsets = feature_level_ >= kGatewayFeatureLevel;
     std::map<TopicId, Cursor> changes;
     for (const pb::CommitOffsets::Cursor& change : commit.cursors())
-        if (change.topic() == 0 || topics.find(change.topic()) != nullptr)
-            changes[change.topic()] = {Lsn{change.lsn()},   false, 0,
-                                       header.timestamp_ms, id,    has_negative_offsets ? change.negative_offset() : 0};
+        if (const TopicId topic{change.topic()}; topic == kNoTopic || topics.find(topic) != nullptr)
+            changes[topic] = {Position{change.lsn()}, false, 0,
+                              header.timestamp_ms,    id,    has_negative_offsets ? change.negative_offset() : 0};
     uint64_t added = 0;
     for (const auto& [topic, cursor] : changes) {
         const Cursor* existing = find_cursor(topic, name);
         if (existing != nullptr && existing->hold) return Rejection::held;
-        added += existing == nullptr && cursor.lsn != Lsn{};
+        added += existing == nullptr && cursor.position != Position{};
     }
     if (added != 0 && cursor_count_ + added > limits_.consumer_cursors_max()) return Rejection::full;
     for (const auto& [topic, cursor] : changes) {
-        if (cursor.lsn != Lsn{})
+        if (cursor.position != Position{})
             add_cursor(topic, name) = cursor;
         else if (find_cursor(topic, name) != nullptr)
             remove_cursor(topic, name, id);
@@ -401,9 +410,9 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
         const auto [name, topic] = *parsed;
         if (!record || name.empty() || name.size() > kCursorNameBytesMax || find_cursor(topic, name) != nullptr)
             return false;
-        add_cursor(topic, name) = {Lsn{record->lsn},   record->hold != 0,  record->hold_bytes_max,
-                                   record->updated_ms, record->changed_by, record->negative_offset};
-        return topic == 0 || record->hold == 0;
+        add_cursor(topic, name) = {Position{record->lsn}, record->hold != 0,  record->hold_bytes_max,
+                                   record->updated_ms,    record->changed_by, record->negative_offset};
+        return topic == kNoTopic || record->hold == 0;
     }
     if (auto id = parse_state_key(key, kCheckpointKeys)) {
         auto record = decode_checkpoint_record(value);
@@ -422,12 +431,10 @@ bool RetentionState::is_consistent(const LogPoint& applied, uint64_t bytes_total
         checkpoints_.size() - uploads_ > limits_.checkpoints_max)
         return false;
     for (const auto& [id, named] : cursors_) {
-        const TopicRecord* topic = topics.find(id);
-        const Lsn topic_end{topic != nullptr ? topic->next_position : 0};
-        const Lsn end = id == 0 ? applied.lsn_next : topic_end;
+        const Position end = end_of(Scope(id), applied.lsn_next, topics);
         // A consumer group may commit an offset beyond the end, but only in a topic that exists.
         for (const auto& [name, cursor] : named)
-            if (cursor.lsn > end && (end == Lsn{} || !name.starts_with(kGroupCursorPrefix))) return false;
+            if (cursor.position > end && (end == Position{} || !name.starts_with(kGroupCursorPrefix))) return false;
     }
     for (const auto& [id, checkpoint] : checkpoints_) {
         const Index last = checkpoint.is_complete() ? checkpoint.committed : Index{id};

@@ -60,17 +60,23 @@ struct RetentionLimits {
 
 /// A consumer's stored position in the log or in a topic.
 struct Cursor {
-    Lsn lsn{};                    // the next LSN to read; for the cursor of a topic, the next position
-    bool hold = false;            // if true, records from `lsn` on are protected from trimming
+    Position position{};          // the next record to read
+    bool hold = false;            // if true, records from `position` on are protected from trimming
     uint64_t hold_bytes_max = 0;  // the most that the hold may retain; 0 for no limit
     uint64_t updated_ms = 0;      // the log time of the last update
     ChangeId changed_by{};        // the request that made the last update
     int64_t negative_offset = 0;  // if nonzero, a consumer group committed this value instead of a position
+    /// Returns the first LSN that the hold protects. Requires `hold`, which only a cursor of the entire log can have.
+    Lsn held_from() const { return as_lsn(position); }
     bool operator==(const Cursor&) const = default;
 };
 
 /// The cursors of the entire log or of one topic, by name.
 using CursorMap = std::map<std::string, Cursor, std::less<>>;
+
+/// Returns the position after the last record of `scope` in a log whose next LSN is `lsn_next`. Returns 0 if `scope` is
+/// a topic that does not exist.
+Position end_of(const Scope& scope, Lsn lsn_next, const snapshot::TopicTable& topics);
 
 /// The metadata of an application checkpoint, or of an upload in progress. Its ID is the index of the entry
 /// that started the upload.
@@ -142,8 +148,8 @@ public:
     /// Returns the ID of the last change of a cursor. If the cursor does not exist, returns the greatest ID among all
     /// removals of cursors, which is at least the ID of this cursor's removal.
     ChangeId cursor_changed_by(TopicId topic, std::string_view name) const;
-    /// Returns the cursors of `topic`, or those of the entire log if `topic` is 0.
-    const CursorMap& cursors(TopicId topic = 0) const;
+    /// Returns the cursors of `topic`, or those of the entire log for kNoTopic.
+    const CursorMap& cursors(TopicId topic = kNoTopic) const;
     /// Returns the cursor `name` of `topic`, or nullptr if the cursor does not exist.
     const Cursor* find_cursor(TopicId topic, std::string_view name) const;
     /// Returns all cursors by topic. No CursorMap in the result is empty.

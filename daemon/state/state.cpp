@@ -46,12 +46,13 @@ void encode_results(const Producer& producer, StoreBatch& content) {
     for (size_t at = 0; at < results.size();) {
         const uint64_t sequence = producer.last_sequence - (results.size() - 1 - at);
         const size_t end = std::min(results.size(), at + kResultsPerBlock - sequence % kResultsPerBlock);
-        uint64_t positions[kResultsPerBlock], count = 0;
+        Position positions[kResultsPerBlock];
+        size_t count = 0;
         bool has_positions = false;
         for (; at < end; ++at) {
             const BatchResult& result = results[at];
             records[count] = result;
-            has_positions |= (positions[count++] = result.position) != 0;
+            has_positions |= (positions[count++] = result.position) != Position{};
         }
         content.keys[results_key(producer.id, sequence / kResultsPerBlock)] =
             as_text(std::as_bytes(std::span(records, count)));
@@ -123,8 +124,8 @@ void State::limit_marks() {
 }
 
 void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
-    effects.work += (header.topic != 0 ? kTopicBatchWork : 0) + (header.producer != 0 ? kProducerBatchWork : 0);
-    if (header.topic != 0)
+    effects.work += (header.topic != kNoTopic ? kTopicBatchWork : 0) + (header.producer != 0 ? kProducerBatchWork : 0);
+    if (header.topic != kNoTopic)
         effects.has_invalid_position =
             !topics_.add_batch(header.topic, header.position, header.record_count, Index{header.index});
     if (header.producer == 0) return;
@@ -353,7 +354,7 @@ void State::create_topics(const EntryHeader& header, const pb::CreateTopics& par
 void State::delete_topics(const pb::DeleteTopics& params, ApplyResult& effects) {
     std::set<TopicId> ids;
     for (const pb::TopicInfo& topic : params.topics())
-        if (topics_.find(topic.id()) != nullptr) ids.insert(topic.id());
+        if (const TopicId id{topic.id()}; topics_.find(id) != nullptr) ids.insert(id);
     effects.deleted_topics.assign(ids.begin(), ids.end());
     effects.work += topics_.remove(effects.deleted_topics);
     for (TopicId id : ids) retention_.remove_cursors_of(id);
@@ -581,7 +582,7 @@ public:
         if (auto id = parse_state_key(key, kProducerKeys)) return decode_producer(*id, value);
         if (auto id = parse_results_key(key)) return decode_result_block(*id, key, value);
         if (auto id = parse_results_key(key, kPositionKeys)) return decode_positions(*id, key, value);
-        if (auto first = parse_state_key(key, kTopicKeys)) return topics_.decode_block(*first, value);
+        if (auto first = parse_state_key(key, kTopicKeys)) return topics_.decode_block(TopicId{*first}, value);
         if (auto id = parse_state_key(key, kUsedIdKeys)) return used_ids_.insert(NodeId{*id}).second && value.empty();
         if (auto index = parse_state_key(key, kConfigKeys)) {
             configs_[Index{*index}] = value;
@@ -646,7 +647,7 @@ private:
         if (block == result_blocks_.end()) return false;
         ByteReader reader(as_bytes(value));
         for (BatchResult& result : std::span(results_[id]).subspan(block->second.first, block->second.second))
-            result.position = reader.get<uint64_t>();
+            result.position = reader.get<Position>();
         return reader.is_at_end();
     }
 

@@ -69,7 +69,7 @@ inline constexpr uint64_t kProducerQuotaMin = 16;
 
 /// The result of a producer's batch. `body_checksum` holds the batch_fingerprint().
 struct BatchResult : snapshot::BatchResultRecord {
-    uint64_t position = 0;  // the first record's position; 0 if unknown or if the batch has no topic
+    Position position{};  // the first record's position; 0 if unknown or if the batch has no topic
 };
 
 /// The results of a producer's latest batches, oldest first.

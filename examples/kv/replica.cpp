@@ -130,7 +130,7 @@ void Replica::poll_read_index() {
 }
 
 void Replica::on_read_index(bool is_confirmed) {
-    const Lsn upto = read_index_tail_->commit_lsn().value_or(Lsn{});
+    const Lsn upto = raftd::as_lsn(read_index_tail_->last_position().value_or(raftd::Position{}));
     read_index_tail_.reset();
     std::deque<Read> reads = std::exchange(unconfirmed_reads_, {});
     for (Read& read : reads) {

@@ -7,7 +7,7 @@
 #include "base/format.h"
 #include "base/topic.h"
 #include "conf/units.h"
-#include "view/position.h"
+#include "view/location.h"
 
 namespace raftd::gateway {
 namespace {
@@ -60,10 +60,10 @@ const std::vector<Route> kRoutes{
      Permission::read,
      "Reads a range of records or follows the log. A request with `Accept: text/event-stream` always "
      "follows the log.",
-     {{"from", ParamType::position, "where to start: an LSN, `first`, `end`, `@TIME` or `-2h`"},
+     {{"from", ParamType::location, "where to start: an LSN, `first`, `end`, `@TIME` or `-2h`"},
       {"last", ParamType::number,
        "start this many records before the end of the log; the default is 10 unless `from` is given"},
-      {"to", ParamType::position, "where to stop, inclusive: an LSN or a time"},
+      {"to", ParamType::location, "where to stop, inclusive: an LSN or a time"},
       {"count", ParamType::number, "stop after this many records"},
       {"follow", ParamType::flag, "keep the response open and send new records as they are committed"},
       {"format", ParamType::format, "`jsonl` (default), `lines`, `nul`, `length` or `raw`"},
@@ -336,10 +336,9 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         case ParamType::number_or_zero:
             if (value == "0" || is_positive_number(value)) return std::nullopt;
             return invalid("expected a positive integer or 0");
-        case ParamType::position: {
-            const auto position = view::parse_position(value, 0);
-            if (position) return std::nullopt;
-            return wrap_error(position.error(), Errc::bad_input, position.error().message, position.error().hint);
+        case ParamType::location: {
+            const auto location = view::parse_location(value, 0);
+            return location ? std::nullopt : std::optional(location.error());
         }
         case ParamType::duration: {
             const auto time = conf::parse_duration(value);
@@ -455,9 +454,10 @@ std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
     if (has_topic && (parsed.has("lsn") || parsed.has("expect_lsn")))
         return bad_request("the cursor of a topic stores a position, not an LSN",
                            "use `position` and `expect_position`");
-    if (parsed.has("lsn") || parsed.has("position")) return std::nullopt;
-    return bad_request(has_topic ? "missing parameter `position`: the position of the next record to read"
-                                 : "missing parameter `lsn`: the LSN of the next record to read");
+    const Scope scope = parsed.scope();
+    if (parsed.has(scope.key())) return std::nullopt;
+    return bad_request(
+        fmt::format("missing parameter `{}`: the {} of the next record to read", scope.key(), scope.unit()));
 }
 
 }  // namespace

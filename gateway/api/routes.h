@@ -56,7 +56,7 @@ enum class ParamType : uint8_t {
     lsn_or_zero,
     number,
     number_or_zero,
-    position,
+    location,
     duration,
     size,
     flag,
@@ -111,6 +111,8 @@ struct ParsedRequest {
     std::string text(std::string_view name) const { return has(name) ? params.find(name)->second : ""; }
     /// Returns the value of a numeric query parameter, or 0 if the parameter is absent.
     uint64_t number(std::string_view name) const;
+    /// Returns the scope that the parameters `topic` and `topic_id` select.
+    Scope scope() const { return has("topic") ? Scope(text("topic"), TopicId{number("topic_id")}) : Scope(); }
     /// Returns true if a boolean query parameter is present and true.
     bool flag(std::string_view name) const { return text(name) == "true"; }
 };

@@ -13,11 +13,6 @@ constexpr uint64_t kSmallBatchBytes = 64u << 10;
 /// The conditional batches in flight may exceed this total size only if there is just one (see quotas.cpp).
 constexpr uint64_t kConditionalBytesMax = 1u << 20;
 
-/// Returns the topic whose next position decides the batch's condition, or 0 if the next LSN decides it.
-TopicId condition_subject(const client::EncodedBatch& batch) {
-    return batch.expected_position != 0 ? batch.topic_id : 0;
-}
-
 }  // namespace
 
 AppendQueue::AppendQueue(io::Network& network, io::Clock& clock, const client::SessionOptions& options)
@@ -131,7 +126,7 @@ void AppendQueue::send_conditional() {
     const client::Appender& window = conditional_.current.session->appender();
     for (auto next = conditional_.queue.begin(); next != conditional_.queue.end();) {
         const auto queued = next++;
-        const TopicId subject = condition_subject(queued->batch);
+        const TopicId subject = queued->batch.condition_scope().id();
         const uint64_t ticket = queued->ticket;
         if (conditions_.contains(subject)) continue;
         if (window.bytes() != 0 && window.bytes() + queued->batch.frame.size() > kConditionalBytesMax) return;
@@ -180,11 +175,12 @@ void AppendQueue::release_sequenced(uint64_t ticket) {
     if (--batch.share->second.batches == 0) sequenced_.shares.erase(batch.share);
 }
 
-void AppendQueue::refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn observed) {
+void AppendQueue::refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause,
+                         Position next_position) {
     client::AppendReceipt result;
     result.count = queued->batch.count;
     result.refusal = refusal;
-    result.observed = observed;
+    result.next_position = next_position;
     result.error = std::make_shared<const Error>(std::move(cause));
     if (queued->batch.series) queued->batch.series->has_failed = true;
     store_result(queued->ticket, std::move(result));
@@ -209,23 +205,24 @@ void AppendQueue::expire(Queue& queue, Instant now) {
 /// with `ticket`. This is linearizable for batches that were already queued when the decided batch was sent.
 void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::AppendReceipt& result) {
     const auto by_position = conditions_.find(result.topic);
-    const TopicId subject = by_position != conditions_.end() && by_position->second.ticket == ticket ? result.topic : 0;
+    const TopicId subject =
+        by_position != conditions_.end() && by_position->second.ticket == ticket ? result.topic : kNoTopic;
     const uint64_t last_ticket = conditions_.extract(subject).mapped().last_ticket;
-    const uint64_t first = subject != 0 ? result.first_position : raw(result.first_lsn);
-    const bool is_committed = result.outcome == client::Outcome::committed && first != 0;
+    const Scope scope(subject);
+    const Position first = result.position_in(scope);
+    const bool is_committed = result.outcome == client::Outcome::committed && first != Position{};
     const bool has_failed = result.outcome == client::Outcome::refused && result.refusal == client::Refusal::condition;
     if (!is_committed && !has_failed) return;
-    const uint64_t actual = is_committed ? first + result.count : raw(result.observed);
+    const Position actual = is_committed ? first + result.count : result.next_position;
     Queue& queue = conditional_.queue;
     for (auto next = queue.begin(); next != queue.end() && next->ticket <= last_ticket;) {
         const auto queued = next++;
-        if (condition_subject(queued->batch) != subject) continue;
-        const uint64_t expected = subject != 0 ? queued->batch.expected_position : raw(queued->batch.expected_lsn);
+        if (queued->batch.condition_scope().id() != subject) continue;
+        const Position expected = queued->batch.expected();
         // After a commit, later numbers are left to the leader, because a caller may have pipelined its appends.
         if (expected == actual || (is_committed && expected > actual)) continue;
-        const std::string message =
-            fmt::format("the next {} is {}, not {}", subject != 0 ? "position" : "LSN", actual, expected);
-        refuse(queue, queued, client::Refusal::condition, error(Errc::conflict, message), Lsn{actual});
+        const std::string message = fmt::format("the next {} is {}, not {}", scope.unit(), actual, expected);
+        refuse(queue, queued, client::Refusal::condition, error(Errc::conflict, message), actual);
     }
 }
 

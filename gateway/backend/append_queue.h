@@ -135,7 +135,8 @@ private:
     void send_sequenced();
     void release_sequenced(uint64_t ticket);
     void dequeue(Queue& queue, Queue::iterator queued);
-    void refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause, Lsn observed = {});
+    void refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause,
+                Position next_position = {});
     void expire(Queue& queue, Instant now);
     void refuse_failed_conditions(uint64_t ticket, const client::AppendReceipt& result);
     void store_result(uint64_t ticket, client::AppendReceipt result);
@@ -149,7 +150,8 @@ private:
     io::Clock& clock_;
     client::SessionOptions options_;
     Lane plain_, conditional_;
-    /// The conditional batches in flight, by the topic whose position they expect. The key for an expected LSN is 0.
+    /// The conditional batches in flight, by the topic whose position they expect. The key for an expected LSN is
+    /// kNoTopic.
     std::map<TopicId, ConditionInFlight> conditions_;
     SequencedLane sequenced_;
     std::string signing_secret_;

@@ -19,7 +19,7 @@ public:
     bool is_partitioned_since(Instant progress, Instant now) {
         if (!tail_ && now >= std::max(started_at_, progress) + kInterval) {
             started_at_ = now;
-            tail_ = session_.open_tail({.from = client::StartPosition::end, .window_bytes = 1});
+            tail_ = session_.open_tail({.from = From::end(), .window_bytes = 1});
         }
         return failed_probe_at_ > progress;
     }

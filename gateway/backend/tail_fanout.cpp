@@ -49,7 +49,7 @@ void RecordFormat::encode(std::string& text, const client::StreamRecord& record,
     if (kind == Kind::event_stream)
         text.append("id: ")
             .append(id_prefix)
-            .append(std::to_string(raw(number_of(record))))
+            .append(std::to_string(raw(record.position_in(scope))))
             .append(id_suffix)
             .append("\ndata: ");
     text += view::format_record_json(raw(record.lsn), record.timestamp_ms, record.data, encoding, bytes_max,
@@ -99,10 +99,10 @@ void EncodedRecords::clear(size_t kept_bytes) {
     if (buffer_.capacity() > kept_bytes) buffer_.shrink_to_fit();
 }
 
-std::string_view TailFanout::Channel::read(Lsn& next, size_t bytes_max) const {
-    uint64_t index = raw(next) - first_;
+std::string_view TailFanout::Channel::read(Position& next, size_t bytes_max) const {
+    uint64_t index = next - first_;
     const std::string_view text = records_.read(index, bytes_max);
-    next = Lsn{first_ + index};
+    next = first_ + index;
     return text;
 }
 
@@ -113,7 +113,7 @@ void TailFanout::Channel::append(const client::StreamRecord& record, uint64_t ke
         return;
     }
     records_.append(format_, record);
-    first_ += records_.shrink(kept_bytes);
+    first_ = first_ + records_.shrink(kept_bytes);
 }
 
 void TailFanout::Channel::close() {
@@ -121,20 +121,23 @@ void TailFanout::Channel::close() {
     if (entry_) fanout_.channels_.erase(*std::exchange(entry_, std::nullopt));
 }
 
-std::shared_ptr<TailFanout::Channel> TailFanout::subscribe(const RecordFormat& format, Lsn next, Lsn end,
+std::shared_ptr<TailFanout::Channel> TailFanout::subscribe(const RecordFormat& format, Position next, Position end,
                                                            Lsn log_last) {
     size_t truncating = 0;
-    for (auto [entry, last] = channels_.equal_range(format.topic); entry != last; ++entry) {
+    for (auto [entry, last] = channels_.equal_range(format.scope.id()); entry != last; ++entry) {
         Channel& channel = *entry->second;
         if (channel.format_ == format) return channel.can_serve(next) ? channel.shared_from_this() : nullptr;
         truncating += channel.format_.bytes_max != UINT64_MAX;
     }
     if (format.bytes_max != UINT64_MAX && truncating >= kTruncatingChannelsMax) return nullptr;
     // The first reader may wait for a future record, while later readers need the records before that one.
-    const Lsn first = std::min(next, end);
-    if (!tail_) start(format.topic != 0 ? log_last + 1 : first);
-    if (format.topic == 0) return next >= next_lsn_ ? std::make_shared<Channel>(*this, format, next_lsn_) : nullptr;
-    if (may_have_passed(format.topic, log_last)) return nullptr;
+    const Position first = std::min(next, end);
+    if (!format.scope.is_topic()) {
+        if (!tail_) start(as_lsn(first));
+        return as_lsn(next) >= next_lsn_ ? std::make_shared<Channel>(*this, format, as_position(next_lsn_)) : nullptr;
+    }
+    if (!tail_) start(log_last + 1);
+    if (may_have_passed(format.scope.id(), log_last)) return nullptr;
     auto channel = std::make_shared<Channel>(*this, format, first);
     unverified_.push_back(channel);
     verify_topic(*channel);
@@ -151,8 +154,7 @@ void TailFanout::start(Lsn from) {
 
 void TailFanout::open_tail(Lsn from, uint32_t batch_delay_ms) {
     batch_delay_ms_ = batch_delay_ms;
-    tail_ = session_.open_tail({.from = client::StartPosition::lsn,
-                                .value = raw(from),
+    tail_ = session_.open_tail({.from = from,
                                 .follow = true,
                                 .max_lag_ms = batch_delay_ms,
                                 .window_bytes = bytes_max_ / 4,
@@ -191,7 +193,7 @@ void TailFanout::read_records(Instant now) {
     uint64_t bytes_read = 0, appends = 0, timestamp_ms = UINT64_MAX;
     // A buffer can take four times the kept bytes. The channels get two thirds of the memory, and channels of topics
     // get half of that if there are any.
-    const size_t log_channels = channels_.count(0);
+    const size_t log_channels = channels_.count(kNoTopic);
     const uint64_t log_bytes = bytes_max_ / (log_channels == channels_.size() ? 6 : 12);
     const uint64_t kept_bytes = std::min(kChannelBytes, log_bytes / std::max<size_t>(log_channels, 1));
     while (bytes_read < kFanoutReadBytes) {
@@ -207,7 +209,7 @@ void TailFanout::read_records(Instant now) {
     }
     for (TopicId topic : tail.take_deleted_topics()) close_topic(topic);
     // A member that lags behind the requested LSN also reports that the tail has caught up, but has not started it.
-    has_position_ |= bytes_read != 0 || (tail.is_caught_up() && Lsn{tail.commit_lsn()} + 1 >= next_lsn_);
+    has_position_ |= bytes_read != 0 || (tail.is_caught_up() && as_lsn(tail.last_position()) + 1 >= next_lsn_);
     if (bytes_read == 0) return;
     const Duration delay = update_pacing(now, static_cast<int64_t>(appends + bytes_read / kBytesPerAppend));
     next_read_at_ = now + delay;
@@ -222,11 +224,11 @@ void TailFanout::read_records(Instant now) {
 
 void TailFanout::distribute(const client::StreamRecord& record, uint64_t log_kept_bytes) {
     next_lsn_ = record.lsn + 1;
-    for (auto entry = channels_.begin(); entry != channels_.end() && entry->first == 0; ++entry) {
+    for (auto entry = channels_.begin(); entry != channels_.end() && entry->first == kNoTopic; ++entry) {
         entry->second->append(record, log_kept_bytes);
         wake(*entry->second);
     }
-    if (record.topic == 0) return;
+    if (record.topic == kNoTopic) return;
     if (history_.empty() || history_.back().topic != record.topic) history_.push_back({record.topic, {}});
     history_.back().last = record.lsn;
     if (history_.size() > kHistoryRunsMax) {
@@ -240,7 +242,7 @@ void TailFanout::distribute(const client::StreamRecord& record, uint64_t log_kep
 
 /// All channels of topics share their memory, so that a busy topic gets a useful buffer among thousands of idle ones.
 void TailFanout::append_to_topic(Channel& channel, const client::StreamRecord& record) {
-    if (channel.has_record(Lsn{record.position})) return;  // the first reader's own tail was ahead of the shared tail
+    if (channel.has_record(record.position)) return;  // the first reader's own tail was ahead of the shared tail
     if (channel.buffering_) {
         topic_bytes_ -= channel.records_.memory_bytes();
         buffering_.splice(buffering_.end(), buffering_, *channel.buffering_);
@@ -258,7 +260,7 @@ void TailFanout::release_memory(Channel& channel) {
     if (!channel.buffering_) return;
     buffering_.erase(*std::exchange(channel.buffering_, std::nullopt));
     topic_bytes_ -= channel.records_.memory_bytes();
-    channel.first_ += channel.records_.size();
+    channel.first_ = channel.end();
     channel.records_.clear();
 }
 
@@ -266,10 +268,10 @@ void TailFanout::release_memory(Channel& channel) {
 /// comes later in the log than anything that the shared tail has passed or skipped.
 void TailFanout::verify_topic(Channel& channel) {
     if (!has_position_) return;
-    if (!channel.lookup_) channel.lookup_ = session_.topics().look_up(channel.format_.topic_name, false);
+    if (!channel.lookup_) channel.lookup_ = session_.topics().look_up(channel.format_.scope.name(), false);
     if (!channel.lookup_->is_done()) return;
-    channel.is_verified_ = std::exchange(channel.lookup_, nullptr)->id == channel.format_.topic;
-    if (!channel.is_verified_) close_topic(channel.format_.topic);
+    channel.is_verified_ = std::exchange(channel.lookup_, nullptr)->id == channel.format_.scope.id();
+    if (!channel.is_verified_) close_topic(channel.format_.scope.id());
 }
 
 /// Closes all channels of `topic`. Their readers open their own tails, which report a deletion.
@@ -283,7 +285,7 @@ void TailFanout::close_topic(TopicId topic) {
 
 void TailFanout::wake(Channel& channel) {
     if (std::exchange(channel.woken_in_run_, run_count_) == run_count_) return;
-    woken_.push_back(channel.format_.topic);
+    woken_.push_back(channel.format_.scope.id());
     woken_readers_ += channel.weak_from_this().use_count();
 }
 

@@ -31,12 +31,8 @@ struct RecordFormat {
     view::DataEncoding encoding = view::DataEncoding::automatic;  // of the record data in JSON
     uint64_t bytes_max = UINT64_MAX;                              // JSON truncates records to this size
     std::string id_prefix = {};                                   // starts each ID in an event stream
-    TopicId topic = 0;                                            // if not 0, the response contains only this topic
-    std::string topic_name = {};
-
-    /// Returns the number by which the response counts `record`: its position in `topic`, or otherwise its LSN.
-    Lsn number_of(const client::StreamRecord& record) const { return topic != 0 ? Lsn{record.position} : record.lsn; }
-    /// Appends the encoded record to `text`. `id_suffix` follows the record's number in the ID of an event.
+    Scope scope = {};  // has the name and the ID if the response contains only one topic
+    /// Appends the encoded record to `text`. `id_suffix` follows the record's position in the ID of an event.
     void encode(std::string& text, const client::StreamRecord& record, std::string_view id_suffix = {}) const;
     /// Reads one record that was encoded as Kind::binary. The result points into the reader's buffer.
     static client::StreamRecord decode_binary(ByteReader& reader);
@@ -71,17 +67,17 @@ public:
     /// All channels together use at most about `bytes_max` of memory. The TailFanout must outlive its channels.
     TailFanout(client::Session& session, uint64_t bytes_max) : session_(session), bytes_max_(bytes_max) {}
 
-    /// Returns the channel for a reader that needs the records starting at the number `next`, and whose own `tail`
+    /// Returns the channel for a reader that needs the records starting at the position `next`, and whose own `tail`
     /// has caught up. Returns null if the reader must catch up again or if there are too many channels. A channel
     /// of Kind::none keeps no records: it stops serving `next` when that record arrives, which wakes the reader.
-    std::shared_ptr<Channel> subscribe(const RecordFormat& format, Lsn next, const client::TailStream& tail) {
-        return subscribe(format, next, Lsn{tail.commit_lsn()} + 1, tail.caught_up_lsn());
+    std::shared_ptr<Channel> subscribe(const RecordFormat& format, Position next, const client::TailStream& tail) {
+        return subscribe(format, next, tail.last_position() + 1, tail.caught_up_lsn());
     }
-    /// Subscribes a reader without a tail, which knows that the number `end` followed the last record of the format's
-    /// topic when the log ended at the LSN `log_last`.
-    std::shared_ptr<Channel> subscribe(const RecordFormat& format, Lsn next, Lsn end, Lsn log_last);
+    /// Subscribes a reader without a tail, which knows that the position `end` followed the last record of the format's
+    /// scope when the log ended at the LSN `log_last`.
+    std::shared_ptr<Channel> subscribe(const RecordFormat& format, Position next, Position end, Lsn log_last);
     /// Reads new records into the channels. Call this in each turn. Returns the topics whose subscribers need to
-    /// run, because records arrived or their channels were closed. Topic 0 stands for the entire log.
+    /// run, because records arrived or their channels were closed. kNoTopic stands for the entire log.
     std::vector<TopicId> run(Instant now);
     /// Records the time at which the subscribers finished running. Call this after each run() that returned a topic.
     /// Time spent on a delivery does not count as idle time. Otherwise, slow deliveries could hold an appender
@@ -132,26 +128,26 @@ private:
 };
 
 /// A bounded buffer of the newest records of the log or of one topic, encoded in one format. Records are identified
-/// by RecordFormat::number_of().
+/// by their positions in RecordFormat::scope.
 class TailFanout::Channel : public std::enable_shared_from_this<Channel> {
 public:
-    Channel(TailFanout& fanout, const RecordFormat& format, Lsn first)
-        : fanout_(fanout), format_(format), first_(raw(first)), entry_(fanout.channels_.emplace(format.topic, this)) {}
+    Channel(TailFanout& fanout, const RecordFormat& format, Position first)
+        : fanout_(fanout), format_(format), first_(first), entry_(fanout.channels_.emplace(format.scope.id(), this)) {}
     ~Channel() { close(); }
     Channel(const Channel&) = delete;
     Channel& operator=(const Channel&) = delete;
 
     /// Returns true if the record at `next` is buffered or will be. Returns false if the record is older than
     /// the buffer or the channel is closed.
-    bool can_serve(Lsn next) const { return entry_ && raw(next) >= first_; }
+    bool can_serve(Position next) const { return entry_ && next >= first_; }
     /// Returns true if the record at `next` has arrived. Requires can_serve(next).
-    bool has_record(Lsn next) const { return next < end(); }
-    /// Returns the number of the next record to arrive.
-    Lsn end() const { return Lsn{first_ + records_.size()}; }
+    bool has_record(Position next) const { return next < end(); }
+    /// Returns the position of the next record to arrive.
+    Position end() const { return first_ + records_.size(); }
     /// Returns as many complete encoded records starting at `next` as fit in `bytes_max`, but at least one,
     /// and advances `next` past them. The view is valid until the next call to TailFanout::run(). Requires
     /// has_record(next).
-    std::string_view read(Lsn& next, size_t bytes_max) const;
+    std::string_view read(Position& next, size_t bytes_max) const;
 
 private:
     friend class TailFanout;
@@ -160,7 +156,7 @@ private:
 
     TailFanout& fanout_;
     const RecordFormat format_;
-    uint64_t first_;  // the number of the first record that is kept
+    Position first_;  // of the first record that is kept
     EncodedRecords records_;
     std::optional<Channels::iterator> entry_;                 // empty once the channel is closed
     std::optional<std::list<Channel*>::iterator> buffering_;  // set while records_ counts toward topic_bytes_

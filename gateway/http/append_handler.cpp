@@ -54,12 +54,12 @@ Framing parse_framing(const ParsedRequest& parsed) {
     return view::find_framing(parsed.text("format")).value_or(Framing::raw);
 }
 
-/// Returns the response for a refused batch. `next_field` names the number that a failed condition reports.
-HttpError to_append_error(const AppendReceipt& result, const char* next_field) {
+/// Returns the response for a refused batch. `scope` is the scope of its condition.
+HttpError to_append_error(const AppendReceipt& result, const Scope& scope) {
     HttpError http_error = to_http_error(*result.error);
     const auto add_observed = [&](Reason reason, const char* name) {
         http_error.error.reason = reason;
-        http_error.number_fields.emplace_back(name, raw(result.observed));
+        http_error.number_fields.emplace_back(name, result.observed);
     };
     switch (result.refusal) {
         case Refusal::busy:
@@ -76,7 +76,8 @@ HttpError to_append_error(const AppendReceipt& result, const char* next_field) {
             break;
         case Refusal::condition:
             http_error.status = 412;
-            add_observed(Reason::condition_failed, next_field);
+            http_error.error.reason = Reason::condition_failed;
+            http_error.number_fields.emplace_back(std::string("next_") + scope.key(), raw(result.next_position));
             break;
         case Refusal::fenced: add_observed(Reason::fenced, "epoch"); break;
         case Refusal::out_of_order: add_observed(Reason::out_of_order, "last_sequence"); break;
@@ -105,8 +106,8 @@ public:
           is_single_record_(!parsed.has("format")),
           body_bytes_(request.body_bytes),
           topic_(context.session.topics(), parsed, context.timeout),
-          expected_lsn_(parsed.number("expect_lsn")),
-          expected_position_(parsed.number("expect_position")),
+          expected_lsn_{parsed.number("expect_lsn")},
+          expected_position_{parsed.number("expect_position")},
           key_(parsed.text("key")),
           is_atomic_(parsed.flag("atomic") || parsed.has("producer")),
           start_deadline_(context.clock.now() + context.timeout),
@@ -163,7 +164,7 @@ public:
         collect_outcomes(now);
         if (failure_ && in_flight_.empty()) retry_or_fail(now);
         // The lookup waits for the first batch, so that an invalid or empty request creates no topic.
-        if (!error_ && !unsubmitted_.empty()) error_ = topic_.resolve(now, expected_position_ <= 1);
+        if (!error_ && !unsubmitted_.empty()) error_ = topic_.resolve(now, expected_position_ <= Position{1});
         if (error_) unsubmitted_.clear();
         if (!error_ && !failure_) {
             if (topic_.is_resolved()) submit_batches();
@@ -226,16 +227,16 @@ private:
         const bool is_deleted = failure.first.refusal == Refusal::no_topic;
         const bool has_no_effect = record_count_ == 0 && receipt_.unknown.empty();
         const bool may_be_stale = has_no_effect && topic_.is_unconfirmed() && may_depend_on_topic_id(failure.first);
-        const bool can_retry = is_deleted || may_be_stale
-                                   ? topic_.invalidate() && has_no_effect && (may_be_stale || expected_position_ <= 1)
-                                   : series_ && failure.is_busy && failure.is_temporary;
+        const bool can_retry = is_deleted || may_be_stale ? topic_.invalidate() && has_no_effect &&
+                                                                (may_be_stale || expected_position_ <= Position{1})
+                                                          : series_ && failure.is_busy && failure.is_temporary;
         if (can_retry && !error_ && now < progress_at_ + kBusyTimeout) {
             unsubmitted_.insert(unsubmitted_.begin(), failure.batches.begin(), failure.batches.end());
             if (series_) series_ = std::make_shared<client::BatchSeries>();
         } else if (is_deleted) {
             error_ = topic_.deleted_error();
         } else {
-            error_ = to_append_error(failure.first, expected_position_ != 0 ? "next_position" : "next_lsn");
+            error_ = to_append_error(failure.first, expected_position_ != Position{} ? topic_.scope() : Scope());
         }
     }
 
@@ -250,7 +251,7 @@ private:
             batch.series = series_;
             batch.topic_id = topic_.id();
             in_flight_.push_back(
-                {0, batch.frame.size(), series_ || batch.topic_id != 0 ? batch : client::EncodedBatch()});
+                {0, batch.frame.size(), series_ || batch.topic_id != kNoTopic ? batch : client::EncodedBatch()});
             in_flight_.back().ticket = context_.append_queue.submit(std::move(batch), batch_id_, caller_);
         }
     }
@@ -325,7 +326,7 @@ private:
         if (builder_.end_offsets.empty() || error_) return;
         unsubmitted_.push_back(builder_.build());
         if (!std::exchange(has_sealed_, true)) {
-            unsubmitted_.back().expected_lsn = Lsn{expected_lsn_};
+            unsubmitted_.back().expected_lsn = expected_lsn_;
             unsubmitted_.back().expected_position = expected_position_;
         }
         builder_ = {};
@@ -335,7 +336,7 @@ private:
     void record_commit(const AppendReceipt& result) {
         if (record_count_ == 0) first_lsn_ = result.first_lsn;
         if (record_count_ == 0) first_position_ = result.first_position;
-        last_position_ = result.first_position == 0 ? 0 : result.first_position + result.count - 1;
+        last_position_ = result.first_position == Position{} ? Position{} : result.first_position + result.count - 1;
         lsn_ranges_ += record_count_ == 0 || result.first_lsn != last_lsn_ + 1;
         last_lsn_ = result.first_lsn == Lsn{} ? Lsn{} : result.last_lsn();
         record_count_ += result.count;
@@ -393,7 +394,8 @@ private:
         if (record_count_ > 0) {
             http_error.error.message += fmt::format("; the first {} records were committed", record_count_);
             if (last_lsn_ != Lsn{}) http_error.number_fields.emplace_back("last_lsn", raw(last_lsn_));
-            if (last_position_ != 0) http_error.number_fields.emplace_back("last_position", last_position_);
+            if (last_position_ != Position{})
+                http_error.number_fields.emplace_back("last_position", raw(last_position_));
         }
         if (record_count_ > 0 && receipt_.unknown.empty()) {
             http_error.string_fields.emplace_back("cause", view::http_error_code(http_error.error));
@@ -411,8 +413,9 @@ private:
     const bool is_single_record_;               // the body is one record
     const std::optional<uint64_t> body_bytes_;  // std::nullopt for a chunked body
     TopicSelector topic_;
-    const uint64_t expected_lsn_, expected_position_;  // conditions on the first record; 0 means no condition
-    const bool is_conditional_ = expected_lsn_ != 0 || expected_position_ != 0;
+    const Lsn expected_lsn_;            // of the first record; 0 for any
+    const Position expected_position_;  // of the first record in its topic; 0 for any
+    const bool is_conditional_ = expected_lsn_ != Lsn{} || expected_position_ != Position{};
     const std::string key_;
     const bool is_atomic_;          // the body must not be split into several batches
     const Instant start_deadline_;  // for learning the cluster's limits
@@ -431,7 +434,7 @@ private:
     bool has_sealed_ = false;  // the first batch has been built
     // Committed so far:
     Lsn first_lsn_{}, last_lsn_{};
-    uint64_t first_position_ = 0, last_position_ = 0;
+    Position first_position_{}, last_position_{};
     uint64_t record_count_ = 0, batch_count_ = 0, timestamp_ms_ = 0;
     uint32_t lsn_ranges_ = 0;  // the number of contiguous LSN ranges
     Term term_{};

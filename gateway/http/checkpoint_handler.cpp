@@ -261,9 +261,8 @@ private:
         const uint64_t entry_bytes = std::max(limits.record_bytes_max, limits.batch_bytes_max);
         if (!usage_.acquire(Resource::download_bytes, kCheckpointWindowBytes + entry_bytes + limits.batch_bytes_max))
             return false;
-        tail_ = context_.session.open_tail({.from = client::StartPosition::command_index,
-                                            .value = checkpoint_.id,
-                                            .window_bytes = kCheckpointWindowBytes});
+        tail_ = context_.session.open_tail(
+            {.window_bytes = kCheckpointWindowBytes, .commands_from = Index{checkpoint_.id}});
         return true;
     }
 

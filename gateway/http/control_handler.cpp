@@ -34,7 +34,7 @@ view::Json to_json(const pb::CursorInfo& cursor) {
 }
 
 view::Json to_json(const pb::TopicInfo& topic) {
-    return view::topic_to_json(topic.name(), topic.id(), topic.next_position());
+    return view::topic_to_json(topic.name(), TopicId{topic.id()}, Position{topic.next_position()});
 }
 
 view::Json to_json(const client::ProducerInfo& info) {
@@ -53,7 +53,7 @@ uint64_t parse_id(const std::string& text) {
     return is_numeric ? std::stoull(text) : 0;
 }
 
-pb::Request cursor_change_request(const ParsedRequest& parsed, TopicId topic) {
+pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scope, Position position) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_name(parsed.path_param);
@@ -61,13 +61,13 @@ pb::Request cursor_change_request(const ParsedRequest& parsed, TopicId topic) {
         change.set_op(pb::CursorChange::REMOVE);
     else
         change.set_op(parsed.flag("advance") ? pb::CursorChange::ADVANCE : pb::CursorChange::SET);
-    change.set_topic(topic);
-    change.set_lsn(parsed.number(topic != 0 ? "position" : "lsn"));
+    change.set_topic(raw(scope.id()));
+    change.set_lsn(raw(position));
     change.set_hold(parsed.flag("hold") || parsed.has("hold_max"));
     change.set_hold_bytes_max(conf::parse_bytes(parsed.text("hold_max")).value_or(0));
     request.set_caller(parsed.caller);
-    const char* expected = topic != 0 ? "expect_position" : "expect_lsn";
-    if (parsed.has(expected)) client::set_expected_lsn(request, Lsn{parsed.number(expected)});
+    const std::string expected = std::string("expect_") + scope.key();
+    if (parsed.has(expected)) client::set_expected_position(request, Position{parsed.number(expected)});
     return request;
 }
 
@@ -88,7 +88,7 @@ uint32_t parse_epoch(const ParsedRequest& parsed) {
 std::string cursors_request(const std::string& name, TopicId topic) {
     pb::Request request;
     request.mutable_cursors()->set_name(name);
-    request.mutable_cursors()->set_topic(topic);
+    request.mutable_cursors()->set_topic(raw(topic));
     return request.SerializeAsString();
 }
 
@@ -97,7 +97,7 @@ std::string topics_request(const ParsedRequest& parsed, TopicId topic) {
     pb::Request request;
     switch (parsed.route->operation) {
         case Operation::create_topic: request.mutable_create_topics()->add_names(parsed.path_param); break;
-        case Operation::delete_topic: request.mutable_delete_topics()->add_topics()->set_id(topic); break;
+        case Operation::delete_topic: request.mutable_delete_topics()->add_topics()->set_id(raw(topic)); break;
         case Operation::get_topic: request.mutable_get_topics()->add_names(parsed.path_param); break;
         default:
             pb::GetTopics& query = *request.mutable_get_topics();
@@ -141,9 +141,9 @@ public:
         }
         auto response = leader_call_.take_response();
         if (out_of_range_ && (response || now >= deadline_)) {
-            std::optional<uint64_t> first_lsn;
-            if (response && response->retention) first_lsn = response->retention->first_lsn();
-            return respond_error(cursor_range_error(*out_of_range_, request_.number("lsn"), first_lsn));
+            std::optional<Position> first;
+            if (response && response->retention) first = Position{response->retention->first_lsn()};
+            return respond_error(cursor_range_error(*out_of_range_, position_, first));
         }
         if (!response && now < deadline_) return false;
         if (!response) {
@@ -210,7 +210,8 @@ private:
             default:
                 if (request_.flag("advance") && (request_.flag("hold") || request_.has("hold_max")))
                     return bad_request("`advance` leaves the hold unchanged, so it cannot be combined with a hold");
-                return start_change(cursor_change_request(request_, topic_.id()));
+                position_ = Position{request_.number(topic_.scope().key())};
+                return start_change(cursor_change_request(request_, topic_.scope(), position_));
         }
         return std::nullopt;
     }
@@ -306,7 +307,7 @@ private:
     bool respond_unknown(const Error& cause) {
         HttpError http_error =
             to_http_error(error(Errc::unknown, "the change may have taken effect: " + cause.message));
-        if (request_.route->operation == Operation::delete_topic && topic_.required_id() == 0) {
+        if (request_.route->operation == Operation::delete_topic && topic_.required_id() == kNoTopic) {
             http_error.status = 424;  // A retry by name could delete a newer topic.
             std::string name;         // HTTP clients would remove the segments `.` and `..` of an unencoded name
             for (const char c : topic_.name()) name += c == '/' ? "%2F" : std::string(1, c);
@@ -369,8 +370,7 @@ private:
                                  "a cursor with a hold can be advanced only by an admin or by a client whose "
                                  "name matches the cursor name");
         if (cause.code == Errc::not_found && request_.route->operation == Operation::set_cursor) {
-            if (cause.reason == Reason::beyond_end)
-                return respond_error(cursor_range_error(cause, request_.number("lsn"), {}));
+            if (cause.reason == Reason::beyond_end) return respond_error(cursor_range_error(cause, position_, {}));
             out_of_range_ = cause;
             leader_call_.start(retention_request());  // The response contains the first LSN.
             return false;
@@ -389,7 +389,7 @@ private:
     bool respond_topic(const pb::Topics& found) {
         if (found.topics().empty()) return respond_error(no_topic_error(request_.path_param, found.closest()));
         const pb::TopicInfo& topic = found.topics(0);
-        context_.session.topics().remember(topic.name(), topic.id());
+        context_.session.topics().remember(topic.name(), TopicId{topic.id()});
         if (request_.route->operation == Operation::get_topic) return respond_with_cluster(to_json(topic));
         return respond_with_cluster(to_json(topic).add("created", topic.is_new()), topic.is_new() ? 201 : 200);
     }
@@ -496,6 +496,7 @@ private:
     std::optional<Signer::Receipt> receipt_;
     bool has_followed_up_ = false;  // the first of two responses from the leader has been handled
     uint64_t last_sequence_ = 0;    // from that first response
+    Position position_{};           // where the request moves its cursor
     bool has_tried_name_ = false;
     bool is_detached_ = false;
     std::optional<Error> out_of_range_;  // the leader's refusal, while the first LSN is being requested

@@ -4,9 +4,9 @@
 // failure still gets a status. After that, a response ends normally only if it is complete. A reader that follows a
 // missing topic gets its headers at once, and then waits for the topic.
 //
-// A reader's position is a record number and how many bytes of that record's encoding remain to be sent. A reader can
-// therefore release all of its buffers at any time and fetch the records again later. That keeps memory bounded
-// without ever aborting a slow client. In a read of one topic, the numbers of type Lsn are positions.
+// A reader's progress is a record's position and how many bytes of that record's encoding remain to be sent. A reader
+// can therefore release all of its buffers at any time and fetch the records again later. That keeps memory bounded
+// without ever aborting a slow client.
 #include <algorithm>
 
 #include "gateway/backend/leader_probe.h"
@@ -19,7 +19,6 @@
 namespace raftd::gateway {
 namespace {
 
-using client::StartPosition;
 using FormatKind = RecordFormat::Kind;
 
 constexpr Resource kDownload = Resource::download_bytes;
@@ -34,7 +33,8 @@ constexpr Duration kTimeSlice = milliseconds(100), kStallTimeout = seconds(1);
 constexpr Duration kResubscribeDelay = milliseconds(250);
 /// A reader that waits for its topic awaits this ID, which no record has. The gateway wakes all such readers together
 /// once per second, so their lookups share requests to the leader.
-constexpr TopicId kFutureTopic = UINT64_MAX;
+constexpr TopicId kFutureTopic{UINT64_MAX};
+constexpr Position kNoLast{UINT64_MAX};
 
 class ReadHandler final : public RequestHandler {
 public:
@@ -61,12 +61,12 @@ public:
                 context_.http.respond(id_, {204}, {});  // stops an EventSource from reconnecting
                 return true;
             }
-            topic_.require_id(query_.tail.topic_id);
+            topic_.require_id(query_.tail.scope.id());
         }
         if (is_awaiting_topic_ || (!has_begun_ && !tail_)) {
             if (const auto http_error = topic_.resolve(now)) return handle_lookup_error(*http_error, now);
             if (!topic_.is_resolved()) return false;
-            query_.set_source(cluster_, topic_.id());
+            query_.set_source(cluster_, topic_.scope());
             if (is_awaiting_topic_) on_topic_created(now);
         }
         if (channel_) read_channel(now);
@@ -93,7 +93,7 @@ public:
     bool is_unbounded_stream() const override { return query_.tail.follow; }
     std::optional<TopicId> awaited_topic() const override {
         if (is_awaiting_topic_ && topic_.deadline() == kNever) return kFutureTopic;
-        const bool is_waiting = channel_ && channel_->can_serve(awaited_lsn()) && !channel_->has_record(awaited_lsn());
+        const bool is_waiting = channel_ && channel_->can_serve(awaited()) && !channel_->has_record(awaited());
         return is_waiting ? std::optional(topic_.id()) : std::nullopt;
     }
     Instant deadline() const override {
@@ -106,12 +106,12 @@ private:
     bool is_event_stream() const { return query_.record_format.kind == FormatKind::event_stream; }
     bool is_bounded() const { return query_.count != kUnbounded || query_.tail.to || query_.to_ms != kUnbounded; }
     bool is_blocked() const { return context_.http.queued_bytes(id_) > 0; }
-    Lsn awaited_lsn() const { return next_lsn_ != Lsn{} ? next_lsn_ : log_end_; }
-    Lsn number_of(const client::StreamRecord& record) const { return query_.record_format.number_of(record); }
+    Position awaited() const { return next_ != Position{} ? next_ : scope_end_; }
+    const Scope& scope() const { return query_.tail.scope; }
 
     /// Returns true if the response has ended, and false if the reader waits for its topic to be created.
     bool handle_lookup_error(const HttpError& http_error, Instant now) {
-        if (http_error.error.reason != Reason::no_topic || !query_.tail.follow || topic_.required_id() != 0) {
+        if (http_error.error.reason != Reason::no_topic || !query_.tail.follow || topic_.required_id() != kNoTopic) {
             if (!has_begun_) return respond_error(http_error);
             context_.http.abort_response(id_);
             return true;
@@ -132,11 +132,9 @@ private:
         is_awaiting_topic_ = false;
         progress_at_ = now;
         if (!is_event_stream()) return;
-        const client::TailRequest& start = query_.tail;
-        if (start.from == StartPosition::lsn)
-            send_id(std::to_string(start.value - 1));
-        else
-            send_id("@" + std::to_string(start.from == StartPosition::time_ms ? start.value : 0));
+        const Location& start = query_.tail.from;
+        send_id(start.number() ? std::to_string(raw(*start.number()) - 1)
+                               : "@" + std::to_string(start.time_ms().value_or(0)));
     }
 
     /// Reads through the reader's own tail. Returns true if the response has ended.
@@ -148,17 +146,17 @@ private:
             client::StreamRecord records[kRecordsPerRead];
             const size_t count = tail.next({records, std::min<uint64_t>(kRecordsPerRead, query_.count)});
             if (is_finding_end() && (count > 0 || (tail.has_ended() && !tail.failure()))) {
-                last_lsn_ = count > 0 ? raw(number_of(records[0])) - 1 : tail.commit_lsn();
+                last_ = count > 0 ? records[0].position_in(scope()) - 1 : tail.last_position();
                 close_tail();
             } else if (count > 0) {
-                if (next_lsn_ == Lsn{} && set_start(records[0], tail, now)) return true;
+                if (next_ == Position{} && set_start(records[0], tail, now)) return true;
                 encode({records, std::min<uint64_t>(count, query_.count)});
                 tail.next({});  // releases the frames of the encoded records
             } else if (tail.has_ended()) {
                 if (handle_tail_end(tail, now)) return true;
                 if (!topic_.is_resolved()) return false;
             } else if (tail.is_caught_up() && (query_.tail.follow || has_begun_)) {
-                if (next_lsn_ == Lsn{}) set_start_without_records(tail, now);
+                if (next_ == Position{}) set_start_without_records(tail, now);
                 if (query_.count != 0) {
                     wait_at_end(tail);
                     return false;
@@ -170,21 +168,18 @@ private:
         return false;
     }
 
-    /// Returns true while a range that ends at a time looks up its last LSN, which the headers need.
-    bool is_finding_end() const { return !query_.tail.follow && query_.to_ms != kUnbounded && last_lsn_ == kUnbounded; }
+    /// Returns true while a range that ends at a time looks up its last position, which the headers need.
+    bool is_finding_end() const { return !query_.tail.follow && query_.to_ms != kUnbounded && last_ == kNoLast; }
 
     /// Returns false if the reader has to wait for memory.
     bool open_tail(Instant now) {
         client::TailRequest options = query_.tail;
         if (is_finding_end()) {
-            options.from = StartPosition::time_ms;
-            options.value = query_.to_ms + 1;
-        } else if (next_lsn_ != Lsn{}) {
+            options.from = From::unix_ms(query_.to_ms + 1);
+        } else if (next_ != Position{}) {
             // Following makes a member that lags behind the previous member wait instead of ending early.
-            options = {.from = StartPosition::lsn, .value = raw(next_lsn_), .follow = true};
-            if (query_.count != kUnbounded) options.to = next_lsn_ + (query_.count - 1);
-            options.topic = topic_.name();
-            options.topic_id = topic_.id();
+            options = {.from = next_, .follow = true, .scope = scope()};
+            if (query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
         }
         options.with_trim_check = !has_begun_ && !is_finding_end();
         options.with_topic_names = !query_.is_single && query_.record_format.kind != FormatKind::framed;
@@ -228,54 +223,53 @@ private:
                                   (queued > 2 * io::kSmallWriteBytes ? queued : 0));
     }
 
-    /// Fixes the first LSN and expresses all bounds except a time as a number of records.
-    void set_position(Lsn first) {
-        next_lsn_ = first;
-        if (query_.tail.to) last_lsn_ = std::min(last_lsn_, raw(*query_.tail.to));
-        if (last_lsn_ != kUnbounded)
-            query_.count = std::min(query_.count, std::max(last_lsn_ + 1, raw(first)) - raw(first));
+    /// Fixes the first position and expresses all bounds except a time as a number of records.
+    void set_position(Position first) {
+        next_ = first;
+        if (query_.tail.to) last_ = std::min(last_, *query_.tail.to);
+        if (last_ != kNoLast) query_.count = std::min(query_.count, std::max(last_ + 1, first) - first);
     }
 
     /// Sends the headers when the first record has arrived. Returns true if that completes the response.
     bool set_start(const client::StreamRecord& first, const client::TailStream& tail, Instant now) {
-        if (!query_.tail.follow) last_lsn_ = std::min(last_lsn_, std::max(tail.commit_lsn(), raw(number_of(first))));
-        set_position(number_of(first));
+        if (!query_.tail.follow) last_ = std::min(last_, std::max(tail.last_position(), first.position_in(scope())));
+        set_position(first.position_in(scope()));
         if (query_.is_single) return begin_single(first, now);
         if (has_begun_) return false;
         begin_response(now);
         // If the connection breaks within the first event, a relative start must not be resolved again.
-        if (is_event_stream() && query_.tail.from != StartPosition::lsn && query_.tail.from != StartPosition::first)
-            send_id(std::to_string(raw(next_lsn_) - 1));
+        if (is_event_stream() && !query_.tail.from.number() && query_.tail.from != From::first())
+            send_id(std::to_string(raw(next_) - 1));
         return false;
     }
 
     void set_start_without_records(const client::TailStream& tail, Instant now) {
-        if (tail.next_lsn() != Lsn{}) set_position(tail.next_lsn());
+        if (tail.next_position() != Position{}) set_position(tail.next_position());
         if (has_begun_) return;
         begin_response(now);
         if (is_event_stream())
-            send_id(next_lsn_ != Lsn{} ? std::to_string(raw(next_lsn_) - 1) : "@" + std::to_string(query_.tail.value));
+            send_id(next_ != Position{} ? std::to_string(raw(next_) - 1)
+                                        : "@" + std::to_string(query_.tail.from.time_ms().value_or(0)));
     }
 
     /// Replaces the tail of a reader that has caught up with a TailFanout channel, if possible.
     void wait_at_end(const client::TailStream& tail) {
         has_used_slice_ = true;
-        log_end_ = Lsn{tail.commit_lsn()} + 1;
-        const bool can_share = !is_bounded() && next_lsn_ != Lsn{};
-        if (can_share) channel_ = context_.fanout.subscribe(query_.record_format, next_lsn_, tail);
+        scope_end_ = tail.last_position() + 1;
+        const bool can_share = !is_bounded() && next_ != Position{};
+        if (can_share) channel_ = context_.fanout.subscribe(query_.record_format, next_, tail);
         if (!channel_ && usage_.is_contended(kDownload))
-            channel_ = context_.fanout.subscribe(
-                {.kind = FormatKind::none, .topic = topic_.id(), .topic_name = topic_.name()}, awaited_lsn(), tail);
-        needs_channel_ = can_share && topic_.id() != 0;
+            channel_ = context_.fanout.subscribe({.kind = FormatKind::none, .scope = scope()}, awaited(), tail);
+        needs_channel_ = can_share && scope().is_topic();
         if (channel_) release_buffers();
     }
 
     void read_channel(Instant now) {
-        while (channel_->can_serve(awaited_lsn())) {
-            if (!channel_->has_record(awaited_lsn())) return;
-            Lsn after = next_lsn_;
+        while (channel_->can_serve(awaited())) {
+            if (!channel_->has_record(awaited())) return;
+            Position after = next_;
             if (!send_text(channel_->read(after, text_bytes_max()), now)) return;
-            next_lsn_ = after;
+            next_ = after;
         }
         channel_.reset();
     }
@@ -299,7 +293,7 @@ private:
     bool send_pending(Instant now) {
         for (uint64_t after = pending_sent_; after < pending_.size(); pending_sent_ = after) {
             if (!send_text(pending_.read(after, text_bytes_max()), now)) return false;
-            next_lsn_ = next_lsn_ + (after - pending_sent_);
+            next_ = next_ + (after - pending_sent_);
             query_.count = count_after(after - pending_sent_);
         }
         if (is_last_chunk_) query_.count = 0;
@@ -313,7 +307,7 @@ private:
     /// Returns the limit for a text with several records. A partly sent record must be passed to send_text() alone.
     size_t text_bytes_max() const { return unsent_bytes_ != 0 ? 0 : chunk_bytes_max(); }
 
-    /// Sends `text`, which encodes either the record at next_lsn_ or the records from there on that fit in
+    /// Sends `text`, which encodes either the record at next_ or the records from there on that fit in
     /// text_bytes_max(). Returns true once all of the text has been sent.
     ///
     /// A record that is fetched again may be encoded differently, because its topic may have been deleted. The topic's
@@ -354,9 +348,9 @@ private:
                                         {"Raftd-Lsn", std::to_string(raw(record.lsn))},
                                         {"Raftd-Term", std::to_string(raw(record.term))},
                                         {"Raftd-Timestamp-Ms", std::to_string(record.timestamp_ms)}}};
-        if (record.topic != 0) {
-            response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(record.topic));
-            response_head.headers.emplace_back("Raftd-Position", std::to_string(record.position));
+        if (record.topic != kNoTopic) {
+            response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(raw(record.topic)));
+            response_head.headers.emplace_back("Raftd-Position", std::to_string(raw(record.position)));
         }
         if (record.data.size() <= io::kSmallWriteBytes) {
             context_.http.respond(id_, with_cluster_header(response_head), std::string(as_text(record.data)));
@@ -377,16 +371,17 @@ private:
             type = "application/x-ndjson";
         io::HttpResponse response_head{
             200, {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}};
-        if (topic_.id() != 0) response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(topic_.id()));
-        const uint64_t first = tail_ ? raw(context_.session.tail(*tail_).trimmed_before()) : 0;
-        if (first != 0) response_head.headers.emplace_back("Raftd-Trimmed-Before", std::to_string(first));
+        if (topic_.id() != kNoTopic)
+            response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(raw(topic_.id())));
+        const Position first = tail_ ? context_.session.tail(*tail_).trimmed_before() : Position{};
+        if (first != Position{}) response_head.headers.emplace_back("Raftd-Trimmed-Before", std::to_string(raw(first)));
         // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
         if (query_.tail.follow)
             response_head.headers.emplace_back("X-Accel-Buffering", "no");
         else
             response_head.headers.emplace_back("Raftd-Count", std::to_string(query_.count));
         send_headers(response_head, now);
-        if (first != 0 && is_event_stream() && topic_.id() != 0)  // an EventSource cannot read headers
+        if (first != Position{} && is_event_stream() && scope().is_topic())  // an EventSource cannot read headers
             context_.http.send_body(
                 id_, "event: trimmed\ndata: " + view::Json::object().add("first_position", first).to_line() + "\n");
     }
@@ -404,7 +399,7 @@ private:
         if (!has_begun_) begin_response(now);
         if (is_event_stream()) {
             context_.http.send_body(id_, ": end\n");
-            send_id(std::to_string(std::max<uint64_t>(raw(next_lsn_), 1) - 1));
+            send_id(std::to_string(std::max<uint64_t>(raw(next_), 1) - 1));
         }
         context_.http.end_response(id_);
         return true;
@@ -421,21 +416,20 @@ private:
         }
         if (can_look_up) {  // The cached ID was stale, and the name may belong to a newer topic.
             close_tail();
-            last_lsn_ = kUnbounded;
+            last_ = kNoLast;
             context_.clock.wake_at(now);
             return false;
         }
         if (is_deleted) return respond_error(topic_.deleted_error());
-        if (has_begun_ && next_lsn_ == Lsn{}) return finish(now);  // `to` was reached before the start time
+        if (has_begun_ && next_ == Position{}) return finish(now);  // `to` was reached before the start time
         if (has_begun_) {  // The member lacks records that the response still needs.
             close_tail();
             return false;
         }
         // Reading an empty log, or starting right after the last record, gives an empty result, not an error.
-        const client::TailRequest& options = query_.tail;
-        const bool is_next = options.value == raw(tail.nearest_lsn()) + 1 && !query_.is_single;
-        const bool is_empty =
-            failure && failure->code == Errc::not_found && (options.from != StartPosition::lsn || is_next);
+        const std::optional<Position> start = query_.tail.from.number();
+        const bool is_next = start == tail.nearest_position() + 1 && !query_.is_single;
+        const bool is_empty = failure && failure->code == Errc::not_found && (!start || is_next);
         if (failure && !is_empty) return respond_error(tail_error(*failure, tail));
         if (query_.is_single) return respond_error(error(Errc::not_found, "the record does not exist"));
         return finish(now);
@@ -450,32 +444,32 @@ private:
     HttpError tail_error(const Error& failure, const client::TailStream& tail) const {
         HttpError http_error = to_http_error(failure);
         if (failure.code != Errc::not_found) return http_error;
-        const bool trimmed = raw(tail.nearest_lsn()) > query_.tail.value;
+        const bool trimmed = tail.nearest_position() > query_.tail.from.number();
         http_error.status = trimmed ? 410 : 416;
         http_error.error.reason = trimmed ? Reason::trimmed : Reason::beyond_end;
-        const std::string unit = topic_.id() != 0 ? "position" : "lsn";
-        http_error.number_fields.emplace_back((trimmed ? "first_" : "last_") + unit, raw(tail.nearest_lsn()));
+        http_error.number_fields.emplace_back(std::string(trimmed ? "first_" : "last_") + scope().key(),
+                                              raw(tail.nearest_position()));
         return http_error;
     }
 
-    ReadQuery query_;  // query_.count is the number of records that remain from next_lsn_ on
+    ReadQuery query_;  // query_.count is the number of records that remain from next_ on
     const std::string last_event_id_;
     std::string cluster_;  // starts the IDs of an event stream; empty until known
     TopicSelector topic_;
     Quotas::Usage usage_;
     const Instant headers_deadline_;  // for the response headers
 
-    Lsn next_lsn_{};                  // the first record that has not been sent completely; 0 until known
-    uint64_t unsent_bytes_ = 0;       // remaining bytes of a partly sent record at next_lsn_; otherwise 0
-    uint64_t last_lsn_ = kUnbounded;  // the last LSN of the range
-    Lsn log_end_{};                   // the LSN after the log's last record, when the reader last caught up
+    Position next_{};            // the first record that has not been sent completely; 0 until known
+    uint64_t unsent_bytes_ = 0;  // remaining bytes of a partly sent record at next_; otherwise 0
+    Position last_ = kNoLast;    // the last record of the range
+    Position scope_end_{};       // after the last record of the scope, when the reader last caught up
     bool has_begun_ = false;
     bool is_awaiting_topic_ = false;  // the response has begun, but the topic does not exist yet
 
     std::optional<client::TailId> tail_;
     uint64_t tail_bytes_ = 0;  // reserved for tail_
     EncodedRecords pending_;
-    uint64_t pending_sent_ = 0;    // the index in pending_ of the record at next_lsn_
+    uint64_t pending_sent_ = 0;    // the index in pending_ of the record at next_
     bool needs_channel_ = false;   // tail_ reads a topic and has caught up, but TailFanout has rejected it
     bool is_last_chunk_ = false;   // the record after pending_ is beyond query_.to_ms
     bool has_used_slice_ = false;  // the reader has sent data or caught up since it opened tail_

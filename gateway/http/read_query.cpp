@@ -6,12 +6,11 @@
 #include "base/format.h"
 #include "conf/units.h"
 #include "gateway/http/middleware.h"
-#include "view/position.h"
+#include "view/location.h"
 
 namespace raftd::gateway {
 namespace {
 
-using client::StartPosition;
 using view::DataEncoding;
 using view::Framing;
 using FormatKind = RecordFormat::Kind;
@@ -46,8 +45,7 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
                                   "remove `format` or the Accept header");
     record_format.framing = view::find_framing(format).value_or(Framing::lines);
     record_format.encoding = view::find_encoding(parsed.text("data")).value_or(DataEncoding::automatic);
-    record_format.topic_name = tail.topic = parsed.text("topic");
-    tail.topic_id = parsed.number("topic_id");
+    tail.scope = parsed.scope();
     tail.follow = is_event_stream || parsed.flag("follow");
     tail.linearizable = !parsed.flag("stale") && !tail.follow;
     if (parsed.has("max_lag")) {
@@ -58,53 +56,38 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     if (parsed.has("bytes")) record_format.bytes_max = parsed.number("bytes");
     if (parsed.has("count")) count = parsed.number("count");
     is_single ? set_single(parsed.path_param) : set_range(parsed, now_ms);
-    if (tail.from == StartPosition::last_n && !tail.follow) count = std::min(count, tail.value);
+    if (!tail.follow) count = std::min(count, tail.from.count().value_or(kUnbounded));
 }
 
 void ReadQuery::set_single(const std::string& text) {
-    uint64_t lsn = 0;
-    const auto [end, parse_status] = std::from_chars(text.data(), text.data() + text.size(), lsn);
-    if (parse_status != std::errc() || end != text.data() + text.size() || lsn == 0) {
-        parse_error =
-            bad_request(fmt::format("invalid {} `{}`", tail.has_topic() ? "position" : "LSN", text.substr(0, 200)),
-                        tail.has_topic() ? "a position is a positive integer" : "an LSN is a positive integer");
+    const auto at = view::parse_location(text, 0);
+    if (!at || !at->number()) {
+        parse_error = bad_request(fmt::format("invalid {} `{}`", tail.scope.unit(), text.substr(0, 200)),
+                                  "expected a positive integer");
         return;
     }
-    tail.from = StartPosition::lsn;
-    tail.value = lsn;
-    tail.to = Lsn{lsn};
+    tail.from = *at;
+    tail.to = at->number();
     count = 1;
 }
 
 void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
     if (parsed.has("from") && parsed.has("last"))
         parse_error = bad_request("cannot combine `from` and `last`", "remove one of them");
-    tail.from = StartPosition::last_n;
-    tail.value = parsed.has("last") ? parsed.number("last") : kDefaultRecordCount;
-    using Kind = view::LogPosition::Kind;
-    if (parsed.has("from")) {
-        const auto from = view::parse_position(parsed.text("from"), now_ms);
-        tail.value = from->value;
-        switch (from->kind) {
-            case Kind::lsn: tail.from = StartPosition::lsn; break;
-            case Kind::first: tail.from = StartPosition::first; break;
-            case Kind::end: tail.from = StartPosition::end; break;
-            case Kind::time: tail.from = StartPosition::time_ms; break;
-        }
-    }
+    tail.from = From::last(parsed.has("last") ? parsed.number("last") : kDefaultRecordCount);
+    if (parsed.has("from")) tail.from = *view::parse_location(parsed.text("from"), now_ms);
     if (!parsed.has("to") || parsed.text("to") == "end") {
         if (parsed.has("to") && tail.follow) parse_error = bad_request("cannot use to=end when following the log");
         return;
     }
     if (!parsed.has("from"))
         parse_error = bad_request("`to` requires `from`", "pass from=first to start at the oldest record");
-    const auto to = view::parse_position(parsed.text("to"), now_ms);
-    if (to->kind == Kind::first) parse_error = bad_request("invalid value for `to`: expected an LSN, `end` or a time");
-    if (to->kind == Kind::time) to_ms = to->value;
-    if (to->kind == Kind::lsn) tail.to = Lsn{to->value};
-    const bool backwards = (tail.from == StartPosition::lsn && tail.to && raw(*tail.to) < tail.value) ||
-                           (tail.from == StartPosition::time_ms && to_ms < tail.value);
-    if (backwards) parse_error = bad_request("`to` is before `from`");
+    const Location to = *view::parse_location(parsed.text("to"), now_ms);
+    if (to == Location::first())
+        parse_error = bad_request("invalid value for `to`: expected a number, `end` or a time");
+    to_ms = to.time_ms().value_or(kUnbounded);
+    tail.to = to.number();
+    if (client::is_reversed(tail.from, to)) parse_error = bad_request("`to` is before `from`");
 }
 
 std::string ReadQuery::id_suffix(uint64_t count_left) const {
@@ -114,22 +97,21 @@ std::string ReadQuery::id_suffix(uint64_t count_left) const {
 }
 
 std::string ReadQuery::retry_id(int64_t now_ms) const {
-    if (parse_error || (tail.from != StartPosition::end && tail.from != StartPosition::time_ms)) return {};
-    const uint64_t start_ms = tail.from == StartPosition::end ? static_cast<uint64_t>(now_ms) : tail.value;
+    if (parse_error || (tail.from != From::end() && !tail.from.time_ms())) return {};
+    const uint64_t start_ms = tail.from.time_ms().value_or(static_cast<uint64_t>(now_ms));
     return std::string(kAnyClusterPrefix) + std::to_string(start_ms) + id_suffix(count);
 }
 
 std::string ReadQuery::start_in_future_topic() {
-    if (tail.from != StartPosition::end && tail.from != StartPosition::last_n) return {};
-    tail.from = StartPosition::lsn;
-    tail.value = 1;
+    const Location start = tail.from.in_new_topic();
+    if (std::exchange(tail.from, start) == start) return {};
     return std::string(kAnyClusterPrefix) + "0" + id_suffix(count);
 }
 
-void ReadQuery::set_source(const std::string& cluster, TopicId topic) {
-    record_format.topic = tail.topic_id = topic;
+void ReadQuery::set_source(const std::string& cluster, const Scope& scope) {
+    record_format.scope = tail.scope = scope;
     if (record_format.kind == FormatKind::event_stream)
-        record_format.id_prefix = topic == 0 ? cluster + "-" : fmt::format("{}.{}-", cluster, topic);
+        record_format.id_prefix = scope.is_topic() ? fmt::format("{}.{}-", cluster, scope.id()) : cluster + "-";
 }
 
 bool ReadQuery::resume(const std::string& id, const std::string& cluster) {
@@ -137,8 +119,8 @@ bool ReadQuery::resume(const std::string& id, const std::string& cluster) {
     std::string_view rest = std::string_view(id).substr(prefix_bytes);
     const bool is_time = rest.starts_with('@');
     rest.remove_prefix(is_time);
-    uint64_t position = 0;
-    if (prefix_bytes == 0 || !consume_number(rest, position) ||
+    uint64_t number = 0;  // a time, or the position of the last record that the client has received
+    if (prefix_bytes == 0 || !consume_number(rest, number) ||
         !(rest.empty() || (consume_bound(rest, count) && consume_bound(rest, to_ms) && rest.empty()))) {
         parse_error = bad_request(fmt::format("invalid Last-Event-ID `{}`", id.substr(0, 100)),
                                   "send the last event's ID exactly as it was received");
@@ -153,22 +135,23 @@ bool ReadQuery::resume(const std::string& id, const std::string& cluster) {
     }
     if (!id.starts_with(kAnyClusterPrefix) && !resume_topic(id.substr(cluster_bytes, prefix_bytes - cluster_bytes)))
         return false;
-    tail.from = is_time ? StartPosition::time_ms : StartPosition::lsn;
-    tail.value = is_time ? position : position + 1;
-    if (!is_time && tail.to && position >= raw(*tail.to)) count = 0;
+    tail.from = is_time ? From::unix_ms(number) : From::position(number + 1);
+    if (!is_time && tail.to && Position{number} >= *tail.to) count = 0;
     return true;
 }
 
 /// `text` is the part of an event ID between the cluster and the position: ".TOPIC-" or "-".
 bool ReadQuery::resume_topic(std::string_view text) {
-    TopicId topic = 0;
-    if (text.starts_with('.') && !consume_number(text = text.substr(1), topic)) text = {};
-    if (text != "-" || (topic != 0) != tail.has_topic() || (tail.topic_id != 0 && tail.topic_id != topic)) {
+    uint64_t number = 0;
+    if (text.starts_with('.') && !consume_number(text = text.substr(1), number)) text = {};
+    const Scope sent(TopicId{number});
+    const bool has_other_id = tail.scope.id() != kNoTopic && tail.scope.id() != sent.id();
+    if (text != "-" || sent.is_topic() != tail.scope.is_topic() || has_other_id) {
         parse_error = bad_request("Last-Event-ID belongs to a stream with a different `topic` or `topic_id`",
                                   "resume a stream with its original URL");
         return false;
     }
-    tail.topic_id = topic;
+    if (sent.is_topic()) tail.scope = {tail.scope.name(), sent.id()};
     return true;
 }
 

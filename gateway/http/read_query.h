@@ -17,11 +17,11 @@ struct ReadQuery {
     ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request, int64_t now_ms);
 
     /// Replaces the start and the bounds with those in `id`, the value of a Last-Event-ID header. Also sets
-    /// tail.topic_id if the ID contains one. Returns false and sets `parse_error` if the ID is malformed or does not
-    /// belong to `cluster`, which is a short cluster ID.
+    /// the ID of tail.scope if `id` contains one. Returns false and sets `parse_error` if the ID is malformed or does
+    /// not belong to `cluster`, which is a short cluster ID.
     bool resume(const std::string& id, const std::string& cluster);
-    /// Selects the ID of the topic, or 0 without a topic. An event ID then starts with "CLUSTER.TOPIC-" or "CLUSTER-".
-    void set_source(const std::string& cluster, TopicId topic);
+    /// Selects the scope, with its ID if it is a topic. An event ID then starts with "CLUSTER.TOPIC-" or "CLUSTER-".
+    void set_source(const std::string& cluster, const Scope& scope);
     /// Returns the part of an event ID after the position: "-COUNT-TIME" if a count or a time bounds the
     /// stream, and an empty string otherwise. A bound that does not apply is left empty. `count_left` is the
     /// number of records that remain after the event.

@@ -58,14 +58,14 @@ HttpError quota_error(std::string message, const std::string& settings) {
     return http_error;
 }
 
-HttpError cursor_range_error(Error cause, uint64_t lsn, std::optional<uint64_t> first_lsn) {
+HttpError cursor_range_error(Error cause, Position position, std::optional<Position> first) {
     if (cause.reason != Reason::trimmed && cause.reason != Reason::beyond_end) {
-        if (!first_lsn) return to_http_error(error(Errc::unavailable, "cannot set the cursor: " + cause.message));
-        cause.reason = lsn < *first_lsn ? Reason::trimmed : Reason::beyond_end;
+        if (!first) return to_http_error(error(Errc::unavailable, "cannot set the cursor: " + cause.message));
+        cause.reason = position < *first ? Reason::trimmed : Reason::beyond_end;
     }
     if (cause.reason == Reason::beyond_end) return {416, std::move(cause)};
     HttpError http_error{410, std::move(cause)};
-    if (first_lsn) http_error.number_fields.emplace_back("first_lsn", *first_lsn);
+    if (first) http_error.number_fields.emplace_back("first_lsn", raw(*first));
     return http_error;
 }
 

@@ -61,8 +61,8 @@ public:
     /// Returns true if the response is a stream that follows new data, such as a read with `follow`. Shutdown
     /// aborts such streams instead of waiting for them.
     virtual bool is_unbounded_stream() const { return false; }
-    /// Returns a topic, or 0 for the entire log, if the handler is idle, apart from heartbeats, until TailFanout has
-    /// new records of that topic. The gateway then skips the handler in most turns.
+    /// Returns a topic, or kNoTopic for the entire log, if the handler is idle, apart from heartbeats, until TailFanout
+    /// has new records of that topic. The gateway then skips the handler in most turns.
     virtual std::optional<TopicId> awaited_topic() const { return std::nullopt; }
     /// Returns the time at which run() must be called even if no event arrives, or kNever.
     virtual Instant deadline() const { return kNever; }
@@ -97,11 +97,10 @@ HttpError to_http_error(const Error& error);
 HttpError body_error(io::HttpParseError fault);
 /// Returns a 429 error for an exhausted quota. `settings` names the settings that raise the quota.
 HttpError quota_error(std::string message, const std::string& settings);
-/// Returns the error for a cursor that the leader refused to set because `lsn` is outside the log: 410 if
-/// `lsn` was trimmed, and 416 if it is beyond the end. A 0.1.0 leader sets no reason in `cause`. In that case
-/// `lsn` is compared with `first_lsn`, the start of the log. If `first_lsn` is also unknown, the status is
-/// 503.
-HttpError cursor_range_error(Error cause, uint64_t lsn, std::optional<uint64_t> first_lsn);
+/// Returns the error for a cursor that the leader refused to set because `position` is outside its scope: 410 if the
+/// position was trimmed, and 416 if it is beyond the end. A 0.1.0 leader sets no reason in `cause`. In that case
+/// `position` is compared with `first`, the start of the log. If `first` is also unknown, the status is 503.
+HttpError cursor_range_error(Error cause, Position position, std::optional<Position> first);
 /// Returns an error if a request other than GET has a header or a body that the gateway would otherwise
 /// silently ignore, such as Idempotency-Key. Returns std::nullopt if the request is acceptable.
 std::optional<HttpError> check_headers(const io::HttpRequest& request, const ParsedRequest& parsed);

@@ -11,18 +11,18 @@ TopicSelector::TopicSelector(client::TopicResolver& resolver, const ParsedReques
       timeout_(timeout),
       is_append_(parsed.route->operation == Operation::append),
       can_read_(has_permission(parsed.permissions, Permission::read)),
-      required_id_(parsed.number("topic_id")),
+      required_id_{parsed.number("topic_id")},
       // After a lost attempt, a deletion could not tell a stale ID from its own success.
       may_use_cache_(parsed.route->operation != Operation::delete_topic) {}
 
 std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
     if (is_resolved()) return std::nullopt;
     if (!lookup_) {
-        const TopicId cached = may_use_cache_ ? resolver_.find_cached(name_) : 0;
-        if (required_id_ == 0 || required_id_ == cached) id_ = cached;
-        is_unconfirmed_ = id_ != 0 && required_id_ == 0;
-        if (id_ != 0) return std::nullopt;
-        lookup_ = resolver_.look_up(name_, may_create && required_id_ == 0);
+        const TopicId cached = may_use_cache_ ? resolver_.find_cached(name_) : kNoTopic;
+        if (required_id_ == kNoTopic || required_id_ == cached) id_ = cached;
+        is_unconfirmed_ = id_ != kNoTopic && required_id_ == kNoTopic;
+        if (id_ != kNoTopic) return std::nullopt;
+        lookup_ = resolver_.look_up(name_, may_create && required_id_ == kNoTopic);
         timeout_at_ = now + timeout_;
     }
     if (!lookup_->is_done() && now < timeout_at_) return std::nullopt;
@@ -34,7 +34,7 @@ std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
     }
     const bool is_missing = lookup->error && lookup->error->reason == Reason::no_topic;
     if (lookup->error && !is_missing) return to_http_error(*lookup->error);
-    if (required_id_ != 0 && lookup->id != required_id_) return deleted_error();
+    if (required_id_ != kNoTopic && lookup->id != required_id_) return deleted_error();
     // The hint may name another topic, which only a caller with the read permission may learn.
     if (is_missing) return to_http_error(can_read_ ? *lookup->error : no_topic_error(name_));
     id_ = lookup->id;
@@ -42,13 +42,13 @@ std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
 }
 
 bool TopicSelector::invalidate() {
-    resolver_.forget(name_, std::exchange(id_, 0));
+    resolver_.forget(name_, std::exchange(id_, kNoTopic));
     is_unconfirmed_ = may_use_cache_ = false;
-    return required_id_ == 0;
+    return required_id_ == kNoTopic;
 }
 
 HttpError TopicSelector::deleted_error() const {
-    if (required_id_ == 0) return to_http_error(deleted_topic_error(name_));
+    if (required_id_ == kNoTopic) return to_http_error(deleted_topic_error(name_));
     return {is_append_ ? 404 : 409,
             error(Errc::not_found, Reason::no_topic,
                   fmt::format("topic {} with ID {} was deleted or never existed", name_, required_id_),

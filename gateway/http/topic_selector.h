@@ -10,17 +10,20 @@
 
 namespace raftd::gateway {
 
-/// The topic of one request. A request without a topic has an empty name and the ID 0, and is always resolved.
+/// The topic of one request. A request without a topic has an empty name and the ID kNoTopic, and is always resolved.
 class TopicSelector {
 public:
     /// A lookup that takes longer than `timeout` fails.
     TopicSelector(client::TopicResolver& resolver, const ParsedRequest& parsed, Duration timeout);
 
     const std::string& name() const { return name_; }
-    /// Returns the topic's ID, or 0 until resolve() has succeeded.
+    /// Returns the topic's ID, or kNoTopic until resolve() has succeeded.
     TopicId id() const { return id_; }
-    bool is_resolved() const { return name_.empty() || id_ != 0; }
-    /// Returns the ID that the request requires the topic to have, or 0 if any topic with the name is acceptable.
+    /// Returns the entire log, or the topic with its name and id().
+    Scope scope() const { return name_.empty() ? Scope() : Scope(name_, id_); }
+    bool is_resolved() const { return name_.empty() || id_ != kNoTopic; }
+    /// Returns the ID that the request requires the topic to have, or kNoTopic if any topic with the name is
+    /// acceptable.
     TopicId required_id() const { return required_id_; }
     void require_id(TopicId topic) { required_id_ = topic; }
     /// Uses required_id(), if there is one, without checking that it belongs to the name.
@@ -44,7 +47,7 @@ private:
     const std::string name_;
     const Duration timeout_;
     const bool is_append_, can_read_;
-    TopicId required_id_, id_ = 0;
+    TopicId required_id_, id_ = kNoTopic;
     bool is_unconfirmed_ = false, may_use_cache_;
     std::shared_ptr<const client::TopicLookup> lookup_;
     Instant timeout_at_{};

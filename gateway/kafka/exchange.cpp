@@ -178,11 +178,11 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
         const Lsn log_last{found.last_lsn()};
         listing.first_lsn = Lsn{found.first_lsn()};
         if (names.erase(std::string(kAllTopic)) != 0)
-            listing.topics[std::string(kAllTopic)] = {{0, raw(log_last) + 1, log_last}};
+            listing.topics[std::string(kAllTopic)] = {{kNoTopic, as_position(log_last) + 1, log_last}};
         for (const pb::TopicInfo& info : found.topics()) {
             const std::string topic = info.name().substr(0, info.name().find(':'));
-            listing.topics[topic].push_back({info.id(), info.next_position(), log_last});
-            backend.session.topics().remember(info.name(), info.id());
+            listing.topics[topic].push_back({TopicId{info.id()}, Position{info.next_position()}, log_last});
+            backend.session.topics().remember(info.name(), TopicId{info.id()});
             if (found.more()) last = topic;
         }
         listing.partition_count += static_cast<uint64_t>(found.topics_size());

@@ -9,6 +9,7 @@
 
 #include "base/random.h"
 #include "gateway/kafka/coordinator.h"
+#include "gateway/kafka/offset.h"
 
 namespace raftd::gateway::kafka {
 
@@ -24,9 +25,9 @@ std::optional<std::pair<std::string, int32_t>> split_partition_name(std::string_
 /// The state of some Kafka topics, from linearizable reads.
 struct TopicListing {
     struct Partition {
-        TopicId id = 0;    // 0 for kAllTopic
-        uint64_t end = 0;  // the next position; for kAllTopic, the next LSN
-        Lsn log_last{};    // the last LSN of the log at the time of the read
+        TopicId id = kNoTopic;  // kNoTopic for kAllTopic
+        Position end{};         // after the last record
+        Lsn log_last{};         // the last LSN of the log at the time of the read
     };
     std::map<std::string, std::vector<Partition>> topics;  // only those that exist
     Lsn first_lsn{};                                       // of the log
@@ -76,9 +77,9 @@ struct ProducerState {
 /// A connection's position in a partition that it fetches.
 struct PartitionReader {
     std::optional<TopicId> topic = {};  // empty until the partition has been looked up
-    uint64_t next = 0;                  // the position that the next fetch is expected to request
-    uint64_t end = 0;                   // all earlier positions are committed
-    int64_t log_start_offset = -1;      // -1 if unknown
+    Position next{};                    // the position that the next fetch is expected to request
+    Position end{};                     // all earlier positions are committed
+    int64_t log_start_offset = kNoOffset;
     std::shared_ptr<TailFanout::Channel> channel = {};
     /// The value of Client::fetch_count in the last fetch that returned records, and in the last that requested them.
     uint64_t served_in = 0, requested_in = 0;
@@ -111,7 +112,7 @@ struct Client {
     /// The positions at which a client would continue after its last fetch of a partition.
     struct LastRead {
         TopicId topic;
-        uint64_t first, next;  // both inclusive
+        Position first, next;  // both inclusive
     };
     std::map<uint64_t, LastRead> read_topics;  // by a hash of the partition's name; outlives `readers`
     uint64_t fetch_count = 0;

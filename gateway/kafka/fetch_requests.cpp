@@ -1,4 +1,4 @@
-// Fetch and ListOffsets. An offset is a position minus one.
+// Fetch and ListOffsets.
 //
 // A partition near its end is served from the gateway's shared tail. Other partitions take turns with the connection's
 // own tail. An offset or a topic is reported as missing only after a linearizable read, because such an error makes a
@@ -34,9 +34,9 @@ ErrorCode check_read(const Exchange& exchange, const std::string& topic, int32_t
     return is_valid_topic_name(topic) && index >= 0 ? ErrorCode::none : ErrorCode::unknown_topic_or_partition;
 }
 
-/// Returns the first offset of a partition, or -1 if that offset can be found only by reading the partition.
+/// Returns the first offset of a partition, or kNoOffset if that offset can be found only by reading the partition.
 int64_t known_start_offset(const TopicListing& listing, TopicId topic) {
-    return topic == 0 || listing.first_lsn == Lsn{1} ? static_cast<int64_t>(raw(listing.first_lsn)) - 1 : -1;
+    return topic == kNoTopic || listing.first_lsn == Lsn{1} ? to_offset(as_position(listing.first_lsn)) : kNoOffset;
 }
 
 uint64_t to_unsigned(int32_t value) { return static_cast<uint64_t>(std::max(value, 0)); }
@@ -91,13 +91,13 @@ private:
         PartitionReader& reader;
         FetchResponse::Partition& result;
         uint64_t bytes_max;
-        uint64_t first;  // the requested position
+        Position first;  // the requested position
         RecordBatchWriter batch = {};
         State state = State::open;
 
         bool is_open() const { return state == State::open; }
         /// Returns true if the shared tail can serve the reader's next record.
-        bool is_shared() const { return reader.channel && reader.channel->can_serve(Lsn{reader.next}); }
+        bool is_shared() const { return reader.channel && reader.channel->can_serve(reader.next); }
         /// Returns true if the reader's next record is known to be committed.
         bool is_behind() const { return reader.topic && reader.next < reader.end; }
     };
@@ -110,7 +110,7 @@ private:
                 *client_.readers.try_emplace(partition_name(topic, to_unsigned(request.index))).first;
             if (std::exchange(reader.requested_in, client_.fetch_count) == client_.fetch_count) return;  // a duplicate
             reader.requested_at = now;
-            const uint64_t position = request.offset < 0 ? 0 : static_cast<uint64_t>(request.offset) + 1;
+            const Position position = to_position(request.offset);
             if (std::exchange(reader.next, position) != position) reset_reader(name, reader);
             items_.push_back({topic, name, reader, result, to_unsigned(request.max_bytes), position});
         }
@@ -206,12 +206,12 @@ private:
     /// another topic with that name, and would therefore skip the first records of `current`. Any other position was
     /// chosen by the client, for example from a commit in `current`.
     bool has_lost_topic(const Item& item, TopicId current) {
-        const uint64_t position = item.reader.next;
+        const Position position = item.reader.next;
         const Client::LastRead read{current, position, position};
         Client::LastRead& stored =
             client_.read_topics.try_emplace(checksum(as_bytes(item.partition)), read).first->second;
         const Client::LastRead last = std::exchange(stored, read);
-        return last.topic != current && position != 1 && position >= last.first && position <= last.next;
+        return last.topic != current && position != Position{1} && position >= last.first && position <= last.next;
     }
 
     void on_lookup(const Result<TopicListing>& listing) {
@@ -226,7 +226,7 @@ private:
             PartitionReader& reader = item.reader;
             if (found == nullptr) {
                 fail(item, listing ? ErrorCode::unknown_topic_or_partition : read_error(listing.error()));
-            } else if (has_lost_topic(item, found->id) || reader.next == 0 || reader.next > found->end) {
+            } else if (has_lost_topic(item, found->id) || reader.next == Position{} || reader.next > found->end) {
                 fail(item, ErrorCode::offset_out_of_range);
             } else {
                 reset_reader(item.partition, reader);
@@ -234,17 +234,16 @@ private:
                 reader.end = found->end;
                 reader.log_start_offset = known_start_offset(*listing, found->id);
                 if (reader.end - reader.next > kSubscribeDistance) continue;
-                const RecordFormat format{
-                    .kind = RecordFormat::Kind::binary, .topic = found->id, .topic_name = item.partition};
-                reader.channel =
-                    exchange_.backend.fanout.subscribe(format, Lsn{reader.end}, Lsn{reader.end}, found->log_last);
+                const RecordFormat format{.kind = RecordFormat::Kind::binary,
+                                          .scope = found->id == kNoTopic ? Scope() : Scope(item.partition, found->id)};
+                reader.channel = exchange_.backend.fanout.subscribe(format, reader.end, reader.end, found->log_last);
             }
         }
     }
 
     /// Adds the available records of a partition. Returns false if more records exist but have to be waited for.
     bool read(Item& item) {
-        if (item.reader.channel) item.reader.end = std::max(item.reader.end, raw(item.reader.channel->end()));
+        if (item.reader.channel) item.reader.end = std::max(item.reader.end, item.reader.channel->end());
         if (!item.is_open() || !item.is_behind()) return true;
         if (bytes_ != 0 && bytes_ + BatchHeader::kBytes >= bytes_max_) return is_full_ = true;
         if (!item.is_shared() && !read_own_tail(item)) return false;
@@ -254,8 +253,8 @@ private:
     bool read_shared_tail(Item& item) {
         const TailFanout::Channel& channel = *item.reader.channel;
         if (client_.tail_partition == item.partition) client_.tail.reset();  // it would fall behind the reader
-        while (item.is_open() && channel.has_record(Lsn{item.reader.next})) {
-            Lsn next{item.reader.next};
+        while (item.is_open() && channel.has_record(item.reader.next)) {
+            Position next = item.reader.next;
             ByteReader records(as_bytes(channel.read(next, io::kSmallWriteBytes)));
             if (bytes_ + records.remaining().size() > io::kSmallWriteBytes && !client_.reserve_download()) return false;
             while (!records.is_at_end() && add(item, RecordFormat::decode_binary(records))) continue;
@@ -267,17 +266,16 @@ private:
         if (!client_.reserve_download()) return false;
         if (client_.tail && client_.tail_partition != item.partition && is_full_) return true;  // keeps the read-ahead
         if (!client_.tail || client_.tail_partition != item.partition) {
-            client_.tail = std::make_unique<Lookahead>(exchange_.backend.session,
-                                                       client::TailRequest{.from = client::StartPosition::lsn,
-                                                                           .value = item.reader.next,
-                                                                           .window_bytes = kFetchWindowBytes,
-                                                                           .topic_id = *item.reader.topic});
+            client_.tail = std::make_unique<Lookahead>(
+                exchange_.backend.session,
+                client::TailRequest{
+                    .from = item.reader.next, .window_bytes = kFetchWindowBytes, .scope = Scope(*item.reader.topic)});
             client_.tail_partition = item.partition;
             client_.tail_opened_in = client_.fetch_count;
         }
         Lookahead& tail = *client_.tail;
         for (const client::StreamRecord* record; (record = tail.peek()) != nullptr && add(item, *record);) tail.pop();
-        item.reader.end = std::max({item.reader.end, item.reader.next, tail.stream().commit_lsn() + 1});
+        item.reader.end = std::max({item.reader.end, item.reader.next, tail.stream().last_position() + 1});
         if (!item.is_open()) return true;
         if (!tail.stream().has_ended()) return false;
         const std::optional<Error> failure = tail.stream().failure();
@@ -292,7 +290,7 @@ private:
         const uint64_t other_bytes = bytes_ - item.batch.size();
         const uint64_t limit =
             bytes_ == 0 ? UINT64_MAX : std::min(item.bytes_max, bytes_max_ - std::min(bytes_max_, other_bytes));
-        if (!item.batch.try_add(record, static_cast<int64_t>(item.reader.next) - 1, limit)) {
+        if (!item.batch.try_add(record, to_offset(item.reader.next), limit)) {
             mark_full(item);
             return false;
         }
@@ -306,7 +304,7 @@ private:
         for (Item& item : items_) {
             if (item.result.error != ErrorCode::none) continue;
             item.result.high_watermark = item.result.last_stable_offset =
-                static_cast<int64_t>(std::max(item.reader.end, item.reader.next)) - 1;
+                to_offset(std::max(item.reader.end, item.reader.next));
             item.result.log_start_offset = item.reader.log_start_offset;
             item.result.records.data = item.batch.finish();
             if (const auto last = client_.read_topics.find(checksum(as_bytes(item.partition)));
@@ -353,7 +351,7 @@ private:
 bool find_offset(Exchange& exchange, const TopicListing& listing, const TopicListing::Partition& partition,
                  int64_t timestamp, ListOffsetsResponse::Partition& result) {
     const bool is_earliest = timestamp == ListOffsetsRequest::kEarliest;
-    if (timestamp == ListOffsetsRequest::kLatest) result.offset = static_cast<int64_t>(partition.end) - 1;
+    if (timestamp == ListOffsetsRequest::kLatest) result.offset = to_offset(partition.end);
     if (is_earliest) result.offset = known_start_offset(listing, partition.id);
     if (timestamp < ListOffsetsRequest::kEarliest) result.error = ErrorCode::unsupported_version;
     if (result.offset >= 0 || result.error != ErrorCode::none) return true;
@@ -362,21 +360,20 @@ bool find_offset(Exchange& exchange, const TopicListing& listing, const TopicLis
     if (!client.tail || !client.tail_partition.empty())
         client.tail = std::make_unique<Lookahead>(
             exchange.backend.session,
-            client::TailRequest{.from = is_earliest ? client::StartPosition::first : client::StartPosition::time_ms,
-                                .value = is_earliest ? 0 : static_cast<uint64_t>(timestamp),
+            client::TailRequest{.from = is_earliest ? From::first() : From::unix_ms(static_cast<uint64_t>(timestamp)),
                                 .window_bytes = 1,
-                                .topic_id = partition.id});
+                                .scope = Scope(partition.id)});
     client.tail_partition.clear();
     const client::TailStream& stream = client.tail->stream();
     if (const client::StreamRecord* record = client.tail->peek()) {
-        result.offset = static_cast<int64_t>(partition.id != 0 ? record->position : raw(record->lsn)) - 1;
+        result.offset = to_offset(record->position_in(Scope(partition.id)));
         if (!is_earliest) result.timestamp = static_cast<int64_t>(record->timestamp_ms);
     } else if (!stream.has_ended()) {
         return false;
     } else if (stream.failure()) {
         result.error = ErrorCode::not_leader_or_follower;
     } else if (is_earliest) {
-        result.offset = static_cast<int64_t>(partition.end) - 1;  // all records were trimmed
+        result.offset = to_offset(partition.end);  // all records were trimmed
     }
     client.release_download();
     return true;

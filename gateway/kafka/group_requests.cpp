@@ -13,8 +13,8 @@ constexpr size_t kGroupProtocolsMax = 16, kClientIdBytesMax = 100;
 constexpr uint64_t kGroupMemberBytes = 512;  // estimated, without the contents of the member's request
 constexpr size_t kCursorsPerCommit = 128;    // keeps a command below the limit of 4 KiB
 
-/// The new LSN or position of cursors, by topic. 0 removes the cursor.
-using CursorChanges = std::map<TopicId, uint64_t>;
+/// The new offsets of cursors, by topic. kNoOffset removes the cursor.
+using CursorChanges = std::map<TopicId, int64_t>;
 
 std::string cursor_name(const std::string& group) { return std::string(kGroupCursorPrefix) + group; }
 
@@ -125,11 +125,11 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
         commit.set_coordinator_epoch(*ticket);
         for (size_t count = 0; count < kCursorsPerCommit && !changes.empty(); ++count, changes.erase(changes.begin())) {
             pb::CommitOffsets::Cursor& cursor = *commit.add_cursors();
-            cursor.set_topic(changes.begin()->first);
+            const auto [topic, offset] = *changes.begin();
+            cursor.set_topic(raw(topic));
             // A negative offset makes the consumer choose a new position, so all records count as unread.
-            const auto offset = static_cast<int64_t>(changes.begin()->second - 1);
-            cursor.set_lsn(offset < -1 ? 1 : changes.begin()->second);
-            cursor.set_negative_offset(offset < -1 ? offset : 0);
+            cursor.set_lsn(raw(to_position(offset < kNoOffset ? 0 : offset)));
+            cursor.set_negative_offset(offset < kNoOffset ? offset : 0);
         }
         exchange.query(request, [=, &exchange](const QueryResult& result) {
             result ? commit_cursors(exchange, group, ticket, changes, then)
@@ -162,7 +162,7 @@ void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, cons
         for (size_t p = 0; p < request.topics[t].partitions.size(); ++p) {
             const auto [index, offset] = request.topics[t].partitions[p];
             if (const TopicListing::Partition* found = listing->find(request.topics[t].name, index))
-                changes[found->id] = static_cast<uint64_t>(offset) + 1;  // the offset -1 removes the cursor
+                changes[found->id] = offset;
             else
                 response.topics[t].partitions[p].error = ErrorCode::unknown_topic_or_partition;
         }
@@ -176,7 +176,7 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
     for (const pb::CursorInfo& cursor : cursors.cursors())
         if (const auto partition = split_partition_name(cursor.topic() == 0 ? kAllTopic : cursor.topic_name()))
             offsets[partition->first][partition->second] =
-                cursor.negative_offset() != 0 ? cursor.negative_offset() : static_cast<int64_t>(cursor.lsn() - 1);
+                cursor.negative_offset() != 0 ? cursor.negative_offset() : to_offset(Position{cursor.lsn()});
     OffsetFetchResponse response{.error = error};
     if (!request.topics) {
         for (const auto& [name, partitions] : offsets) {
@@ -238,7 +238,8 @@ void delete_group(Exchange& exchange, const std::string& name, const std::functi
     const auto remove_all = [=, &exchange](const QueryResult& result) {
         if (!result) return then(ErrorCode::coordinator_not_available);
         CursorChanges removals;
-        for (const pb::CursorInfo& cursor : (*result)->retained().cursors()) removals[cursor.topic()] = 0;
+        for (const pb::CursorInfo& cursor : (*result)->retained().cursors())
+            removals[TopicId{cursor.topic()}] = kNoOffset;
         removals.empty() ? then(ErrorCode::group_id_not_found) : commit_cursors(exchange, name, ticket, removals, then);
     };
     // Only one request per group holds a list of its cursors.

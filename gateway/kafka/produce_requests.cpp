@@ -81,7 +81,7 @@ public:
                 item.fail(check_request(request, item));
                 if (item.topic_name == kAllTopic || item.has_failed()) continue;
                 item.topic = exchange.backend.session.topics().find_cached(item.partition());
-                if (item.topic == 0) missing_.insert(item.topic_name);
+                if (item.topic == kNoTopic) missing_.insert(item.topic_name);
             }
     }
     ~Produce() {
@@ -105,7 +105,7 @@ private:
         ProduceResponse::Partition& result;
         std::string_view records;
         Place place = place_of(records, topic_name, result.index);
-        TopicId topic = 0;
+        TopicId topic = kNoTopic;
         std::string producer = {};  // the key in Client::producers; empty without idempotence
         uint64_t ticket = 0, bytes = 0;
         bool is_confirmed = false;                               // `topic` does not come from the cache
@@ -156,7 +156,7 @@ private:
                 item.topic = partition->id;
             else if (!listing)
                 item.fail(query_failure(listing.error()));
-            else if (item.topic == 0 && item.topic_name != kAllTopic)
+            else if (item.topic == kNoTopic && item.topic_name != kAllTopic)
                 item.fail({ErrorCode::unknown_topic_or_partition});
         }
     }
@@ -208,7 +208,7 @@ private:
         item.producer.clear();  // the name contains the topic's ID
         if (lookup->error && lookup->error->reason == Reason::no_topic)
             item.fail({ErrorCode::unknown_topic_or_partition, lookup->error->message});
-        else if (lookup->id == 0)  // an earlier attempt of this batch may have been committed
+        else if (lookup->id == kNoTopic)  // an earlier attempt of this batch may have been committed
             item.fail({ErrorCode::request_timed_out,
                        lookup->error ? lookup->error->message : std::string("no leader responded in time")});
         return true;
@@ -428,9 +428,9 @@ private:
         has_recent_batches_ = true;
         uint64_t records = state.records;
         const auto remember = [&](const pb::SequenceInfo& batch) {
-            const uint64_t first = item.topic != 0 ? batch.position() : batch.lsn_first();
-            state.recent.push_back({records -= batch.record_count(), batch.record_count(), batch.body_checksum(),
-                                    static_cast<int64_t>(first) - 1});
+            const Position first = Scope(item.topic).position_of(Lsn{batch.lsn_first()}, Position{batch.position()});
+            state.recent.push_back(
+                {records -= batch.record_count(), batch.record_count(), batch.body_checksum(), to_offset(first)});
         };
         if (producer.has_sequence()) remember(producer.sequence());
         std::ranges::for_each(producer.before(), remember);
@@ -448,12 +448,12 @@ private:
                 client_.has_stale_topic |= item.batch.series != nullptr;
             }
             if (client_.has_stale_topic && item.batch.series && result->outcome == client::Outcome::refused) {
-                if (item.topic != 0) start_lookup(item, now);
+                if (item.topic != kNoTopic) start_lookup(item, now);
                 refused_.push_back(&item);
                 continue;
             }
             if (item.decoded && update_producer(item, *result)) {
-                item.is_confirmed = item.topic == 0;
+                item.is_confirmed = item.topic == kNoTopic;
                 restarted_.insert(static_cast<size_t>(&item - items_.data()));
                 continue;
             }
@@ -462,8 +462,7 @@ private:
             in_flight_bytes_ -= item.bytes;
             update_usage();
             if (result->outcome == client::Outcome::committed)
-                item.result.base_offset =
-                    static_cast<int64_t>(item.topic != 0 ? result->first_position : raw(result->first_lsn)) - 1;
+                item.result.base_offset = to_offset(result->position_in(Scope(item.topic)));
             else
                 on_failure(item, *result);
         }

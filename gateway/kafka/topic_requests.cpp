@@ -222,7 +222,7 @@ void delete_next_topic(Exchange& exchange, DeleteTopicsRequest request, TopicLis
         if (error != ErrorCode::none) continue;
         pb::Request message;
         for (uint64_t index = 0; const TopicListing::Partition& partition : found.mapped()) {
-            message.mutable_delete_topics()->add_topics()->set_id(partition.id);
+            message.mutable_delete_topics()->add_topics()->set_id(raw(partition.id));
             exchange.backend.session.topics().forget(partition_name(name, index++), partition.id);
         }
         return exchange.query(message, [&exchange, request = std::move(request), listing = std::move(listing),

@@ -1,7 +1,6 @@
-// The client library: append records to a cluster's log, read them, and consume them through a cursor. A record's
-// position in the log is its log sequence number (LSN). LSNs are consecutive and start at 1. docs/guides/cpp.md has
-// examples. A record may also belong to a topic, a named stream within the log that numbers its records 1, 2, 3 and so
-// on.
+// The client library: append records to a cluster's log, read them, and consume them through a cursor. Each
+// record has a log sequence number (LSN). LSNs are consecutive and start at 1. docs/guides/cpp.md has examples. A
+// record may also belong to a topic, a named stream within the log that numbers its records 1, 2, 3 and so on.
 //
 // Threads: the library works on the caller's thread, inside its functions, and makes no progress between calls. Calls
 // on a Client and its tails must not overlap, so use one Client per thread. The process aborts if two calls overlap, or
@@ -67,13 +66,18 @@ using Timestamp = std::chrono::sys_time<std::chrono::milliseconds>;
 
 /// A record that was read from the log.
 struct Record {
-    Lsn lsn{};              // the position in the log
+    Lsn lsn{};              // the record's number in the entire log
     std::string_view data;  // arbitrary bytes; valid until the tail returns its next record or is destroyed
     Timestamp time{};       // when the leader appended the record
     /// The name of the record's topic, which is valid as long as `data`. Is empty if the record has no topic or its
     /// topic was deleted.
     std::string_view topic = {};
-    std::optional<uint64_t> position = {};  // within the topic, even a deleted one; empty if the record has no topic
+    std::optional<Position> position = {};  // within the topic, even a deleted one; empty if the record has no topic
+
+    /// Returns the record's position in `scope`, which must contain the record.
+    [[nodiscard]] Position position_in(const Scope& scope) const {
+        return scope.position_of(lsn, position.value_or(Position{}));
+    }
 };
 
 /// Matches the types that can be appended as one record: strings, contiguous std::byte ranges and Record.
@@ -134,19 +138,13 @@ private:
 
 /// Settings for Client::append() and Client::submit().
 struct AppendOptions {
-    /// If set, the batch is committed only if its first record gets this LSN. Otherwise the batch is refused with
-    /// `conflict` and Reason::condition_failed.
-    std::optional<Lsn> expected_lsn = {};
-    /// If set, the batch is appended to this topic. A missing topic is created, unless `expected_position` is above 1,
-    /// in which case the batch is refused with `not_found` and Reason::no_topic.
-    std::optional<std::string> topic = {};
-    /// If set, the batch is committed only if its first record gets this position in `topic`, so 1 requires an empty
-    /// topic. Otherwise the batch is refused with `conflict` and Reason::condition_failed. Requires `topic`, and cannot
-    /// be combined with `expected_lsn`.
-    std::optional<uint64_t> expected_position = {};
-    /// If set, the batch is committed only if `topic` has this ID (TopicInfo::id). Otherwise the batch is refused with
-    /// `not_found` and Reason::no_topic. This keeps a condition from matching a newer topic of the same name.
-    std::optional<uint64_t> topic_id = {};
+    /// If this is a topic, the batch is appended to it. A missing topic is created, unless the scope has an ID or
+    /// `expected` is a position above 1. The batch is then refused with `not_found` and Reason::no_topic, as it is if
+    /// the topic has another ID. An ID therefore keeps a condition from matching a newer topic of the same name.
+    Scope topic = {};
+    /// If set, the batch is committed only if its first record gets this Lsn, or this Position in `topic`. Otherwise
+    /// the batch is refused with `conflict` and Reason::condition_failed. Any other form is refused with `bad_input`.
+    std::optional<Location> expected = {};
 };
 
 /// Identifies a batch among those of one Client. Later batches have higher tickets.
@@ -172,42 +170,14 @@ struct [[nodiscard]] AppendResult {
     /// `disk_full`, `too_large`, `condition_failed`, `fenced`, `producer_expired`, `sequence_reused`, `no_topic`,
     /// `topic_limit` and `feature_level`, if any applies.
     std::optional<Error> error = {};
-    std::optional<Lsn> next_lsn = {};  // if `expected_lsn` did not match, the LSN that the batch would have had
+    std::optional<Lsn> next_lsn = {};  // if a condition on the entire log failed, the LSN that the batch would have had
     std::optional<BatchId> id = {};    // set if the batch was sent
     /// The position of the first record of a batch that was committed to a topic. Like `first_lsn`, it may be unknown.
-    std::optional<uint64_t> first_position = {};
-    std::optional<uint64_t> next_position = {};  // if `expected_position` did not match, the topic's next position
+    std::optional<Position> first_position = {};
+    std::optional<Position> next_position = {};  // if a condition on the topic failed, the topic's next position
 
     /// Returns true if the batch was committed.
     explicit operator bool() const { return outcome == Outcome::committed; }
-};
-
-/// The position at which a tail starts.
-class From {
-public:
-    /// Starts at the oldest record that has not been trimmed.
-    static From first() { return {Kind::first, 0}; }
-    /// Starts after the last record.
-    static From end() { return {Kind::end, 0}; }
-    /// Starts at the record with the LSN `position`, which must not be 0.
-    static From lsn(Lsn position) { return {Kind::lsn, raw(position)}; }
-    /// Starts at the record whose LSN is the number `position`, which must not be 0.
-    static From lsn(uint64_t position) { return {Kind::lsn, position}; }
-    /// Starts at the record with the position `number` in TailOptions::topic. The number must not be 0.
-    static From position(uint64_t number) { return {Kind::position, number}; }
-    /// Starts `count` records before the end, or at the oldest record if there are fewer. With TailOptions::follow or
-    /// `max_staleness`, the end is the last commit that the serving member knows of, so the tail can start earlier.
-    static From last(uint64_t count) { return {Kind::last, count}; }
-    /// Starts at the first record that was appended at or after `start`, rounded down to a millisecond.
-    static From time(std::chrono::system_clock::time_point start);
-
-private:
-    friend class Client;
-    enum class Kind : uint8_t { first, end, lsn, last, time, position };
-    From(Kind kind, uint64_t value) : kind_(kind), value_(value) {}
-
-    Kind kind_;
-    uint64_t value_;
 };
 
 /// Settings for Client::tail(). By default, a tail ends at the end of the log and includes every append that was
@@ -217,21 +187,17 @@ struct TailOptions {
     /// waits through outages of any length. If `topic` does not exist yet, the tail waits for it, and From::end() and
     /// From::last() start at its first record.
     bool follow = false;
-    /// If set, the tail ends after the record with this LSN, which must not be 0.
-    std::optional<Lsn> to = {};
+    /// If set, the tail ends after the record with this number, or before the first record that is newer than this
+    /// time. Location::end() is the default, and cannot be combined with `follow`. The other forms are invalid.
+    std::optional<Location> to = {};
     /// If set, the tail may omit appends that were acknowledged less than this long ago, which usually saves a round
     /// trip to the leader. Must be positive, and cannot be combined with `follow`. milliseconds::max() accepts any
     /// staleness, so the tail works without a leader.
     std::optional<std::chrono::milliseconds> max_staleness = {};
     /// If set, the tail reads only from the member with this name.
     std::optional<std::string> member = {};
-    /// If set, the tail returns only the records of this topic. Cannot be combined with From::lsn() or `to`.
-    std::optional<std::string> topic = {};
-    /// If set, the tail ends after the record with this position, which must not be 0. Requires `topic`.
-    std::optional<uint64_t> to_position = {};
-    /// If set, the tail reads the topic that had this ID (TopicInfo::id) when the caller looked up `topic`, and fails
-    /// with Reason::no_topic if that topic was deleted since. Requires `topic`.
-    std::optional<uint64_t> topic_id = {};
+    /// If this is a topic, the tail returns only its records, and the start and `to` count in its positions.
+    Scope topic = {};
 };
 
 /// A stream of records in LSN order, without gaps or duplicates, that survives reconnects and leader changes.
@@ -292,7 +258,7 @@ public:
     /// - `not_found` with Reason::no_topic if the topic is deleted, even if it is created again, or if a tail without
     ///   `follow` does not find the topic;
     /// - `not_found` with Reason::unknown_member if no member has the name TailOptions::member;
-    /// - `bad_input` if the start position or the options are invalid;
+    /// - `bad_input` if the start or the options are invalid;
     /// - `damaged` if no member can supply intact records;
     /// - one of the errors that are common to all functions of Client.
     [[nodiscard]] Result<std::optional<Record>> next(std::optional<std::chrono::milliseconds> wait = {});
@@ -301,16 +267,13 @@ public:
     /// Returns true if next() has returned all received records and the member had no newer ones when it last sent
     /// data. Returns false while the tail is reconnecting. Does not block.
     [[nodiscard]] bool is_caught_up() const;
-    /// Returns the last committed LSN that a member has reported to this tail. Returns std::nullopt before the first
-    /// report, if the log has never had a record, and for the tail of a topic. Does not block.
-    [[nodiscard]] std::optional<Lsn> commit_lsn() const;
-    /// Returns the last position of the topic that a member has reported to this tail. Returns std::nullopt before the
-    /// first report, if the topic has never had a record, and for a tail of the entire log. Does not block.
-    [[nodiscard]] std::optional<uint64_t> last_position() const;
-    /// Returns the oldest available LSN, or position in the topic, if From::first(), From::last() or From::time()
+    /// Returns the position of the last committed record of the log or topic that a member has reported to this tail.
+    /// Returns std::nullopt before the first report, and if there has never been a record. Does not block.
+    [[nodiscard]] std::optional<Position> last_position() const;
+    /// Returns the oldest available position in the log or topic if From::first(), From::last() or From::time()
     /// started there and earlier records were trimmed. The tail may then lack records of the requested range. The
     /// result is final once next() has returned a record or the tail has ended. Does not block.
-    [[nodiscard]] std::optional<uint64_t> trimmed_before() const;
+    [[nodiscard]] std::optional<Position> trimmed_before() const;
 
 private:
     friend class Client;
@@ -336,10 +299,10 @@ struct ConsumeOptions {
     /// returns true, consume() saves the cursor and returns. During an outage, the function is called between attempts,
     /// each of which takes up to ClientOptions::timeout.
     std::function<bool()> should_stop = {};
-    /// If set, the consumer reads only this topic, and its cursor belongs to the topic. With `follow`, the
+    /// If this is a topic, the consumer reads only its records, and the cursor belongs to it. With `follow`, the
     /// consumer waits for a topic that does not exist yet. consume() fails with `not_found` and Reason::no_topic if the
     /// topic is deleted, even if it is created again, or if a consumer without `follow` does not find the topic.
-    std::optional<std::string> topic = {};
+    Scope topic = {};
     /// If set, is called with the problems that consume() does not return: records that it skips (Reason::trimmed), a
     /// request that it repeats because of an outage, and a failure to save the cursor after the handler has failed.
     std::function<void(const Error&)> on_warning = {};
@@ -351,14 +314,12 @@ struct CursorOptions {
     bool hold = false;
     /// If set, the hold expires once it retains more than this many bytes. Must be positive, and requires `hold`.
     std::optional<uint64_t> hold_bytes_max = {};
-    /// If set, the cursor must exist and be at this LSN (compare-and-set).
-    std::optional<Lsn> expected_lsn = {};
-    /// If true, the cursor must not exist yet. Cannot be combined with `expected_lsn` or `expected_position`.
+    /// If set, the cursor must exist and be at this number (compare-and-set). The other forms are invalid.
+    std::optional<Location> expected = {};
+    /// If true, the cursor must not exist yet. Cannot be combined with `expected`.
     bool must_not_exist = false;
-    /// If set, the cursor of a topic must exist and be at this position (compare-and-set).
-    std::optional<uint64_t> expected_position = {};
-    /// If set, the cursor's topic must have this ID (TopicInfo::id). Otherwise the call fails with Reason::no_topic.
-    std::optional<uint64_t> topic_id = {};
+    /// The topic to which the cursor belongs, if any. Such a cursor cannot have a hold.
+    Scope topic = {};
 };
 
 /// The limits beyond which the cluster trims the log automatically. A limit that is not set does not apply.
@@ -386,7 +347,8 @@ struct RetentionInfo {
 /// - `unavailable` if members can be reached, but no leader responds;
 /// - `denied` if authentication fails or the client's certificate lacks the permission;
 /// - `conflict` if the members belong to another cluster, and `too_new` if their protocol is incompatible;
-/// - `not_found` with Reason::no_topic if an argument names a topic that must exist but does not;
+/// - `not_found` with Reason::no_topic if an argument names a topic that must exist but does not, or that has
+///   another ID than the Scope requires;
 /// - `conflict` with Reason::feature_level if an argument names a topic before `raftctl feature raise` enabled topics;
 /// - `unknown` if a change was not acknowledged but may have taken effect.
 class Client {
@@ -433,8 +395,13 @@ public:
     [[nodiscard]] Tail tail(const TailOptions& options = {});
     /// Starts reading the log at `from`. The Tail reports all errors, including invalid arguments. Does not block,
     /// except that a tail that follows from From::end() or From::last() waits for a member to report the end, so that
-    /// the tail includes every append that begins after this call.
-    [[nodiscard]] Tail tail(From from, const TailOptions& options = {});
+    /// the tail includes every append that begins after this call. With TailOptions::follow or `max_staleness`, the end
+    /// is the last commit that the serving member knows of, so such a tail can start earlier.
+    [[nodiscard]] Tail tail(Location from, const TailOptions& options = {});
+    /// Returns the position of `location` in the entire log or in `topic`, using linearizable reads. The result is at
+    /// most the position after the last record, except that a number is returned without checking that it exists.
+    /// Fails with the errors of Tail::next() if a record has to be read.
+    [[nodiscard]] Result<Position> locate(Location location, const Scope& topic = {});
     /// Calls `handler` for each record in order, starting at the cursor `name`, and advances the cursor past the
     /// records for which `handler` has succeeded. Blocks until `options` end the loop or an error occurs. `handler` may
     /// use this client.
@@ -467,33 +434,24 @@ public:
     }
 
     /// Returns the cursor `name`, using a linearizable read. Fails with `not_found` if there is no such cursor.
-    /// Each topic has its own cursors. If `topic` is not set, `name` refers to a cursor of the entire log.
-    [[nodiscard]] Result<Cursor> cursor(std::string_view name, std::optional<std::string_view> topic = {});
-    /// Returns the cursors of `topic`, or all cursors if `topic` is not set, using a linearizable read.
-    [[nodiscard]] Result<std::vector<Cursor>> cursors(std::optional<std::string_view> topic = {});
-    /// Creates the cursor `name` or moves it in either direction, so that `lsn` is the next record to read, and sets
-    /// its hold. Fails with `not_found` if `lsn` was trimmed or is after the log's next LSN, with `unavailable` if the
-    /// cursor limit is reached, and with `conflict` and Reason::cursor_moved if a condition in `options` is false.
-    [[nodiscard]] Result<void> set_cursor(std::string_view name, Lsn lsn, const CursorOptions& options = {});
-    /// Creates the cursor `name` of `topic` or moves it in either direction, so that `position` is the next record to
-    /// read. Of `options`, only `expected_position`, `must_not_exist` and `topic_id` may be set. Fails with `not_found`
-    /// if `position` is after the topic's next position, with `unavailable` if the cursor limit is reached, and with
-    /// `conflict` and Reason::cursor_moved if a condition is false. A trimmed position is accepted, and reading from it
-    /// then fails.
-    [[nodiscard]] Result<void> set_cursor(std::string_view name, std::string_view topic, uint64_t position,
-                                          const CursorOptions& options = {});
-    /// Creates the cursor `name` or moves it forward to `lsn`. Never moves the cursor back and does not change its
-    /// hold. Fails with `not_found` if `lsn` is outside the log. If `expected_lsn` is set, fails with `conflict` and
-    /// Reason::cursor_moved unless the cursor is at that LSN.
-    [[nodiscard]] Result<void> advance_cursor(std::string_view name, Lsn lsn, std::optional<Lsn> expected_lsn = {});
-    /// Creates the cursor `name` of `topic` or moves it forward to `position`. Never moves the cursor back. Fails with
-    /// `not_found` if `position` is after the topic's next position. If `expected_position` is set, fails with
-    /// `conflict` and Reason::cursor_moved unless the cursor is at that position.
-    [[nodiscard]] Result<void> advance_cursor(std::string_view name, std::string_view topic, uint64_t position,
-                                              std::optional<uint64_t> expected_position = {});
-    /// Deletes the cursor `name` of `topic`, or of the entire log if `topic` is not set, and releases its hold. Fails
+    /// Each topic has its own cursors. Without `topic`, `name` refers to a cursor of the entire log.
+    [[nodiscard]] Result<Cursor> cursor(std::string_view name, const Scope& topic = {});
+    /// Returns the cursors of `topic`, or all cursors if there is no topic, using a linearizable read.
+    [[nodiscard]] Result<std::vector<Cursor>> cursors(const Scope& topic = {});
+    /// Creates the cursor `name` or moves it in either direction, so that locate(`next`) is the next record to read,
+    /// and sets its hold. Fails with `not_found` if `next` was trimmed or is beyond the end, with `unavailable` if the
+    /// cursor limit is reached, and with `conflict` and Reason::cursor_moved if a condition in `options` is false. The
+    /// cursor of a topic accepts a trimmed position, and reading from it then fails.
+    [[nodiscard]] Result<void> set_cursor(std::string_view name, Location next, const CursorOptions& options = {});
+    /// Creates the cursor `name` of `topic` or of the entire log, or moves it forward to locate(`next`). Never moves
+    /// the cursor back and does not change its hold. Fails with `not_found` if `next` is beyond the end, or if it was
+    /// trimmed and there is no topic. If `expected` is set, fails with `conflict` and Reason::cursor_moved unless the
+    /// cursor is at that number.
+    [[nodiscard]] Result<void> advance_cursor(std::string_view name, Location next,
+                                              std::optional<Location> expected = {}, const Scope& topic = {});
+    /// Deletes the cursor `name` of `topic`, or of the entire log if there is no topic, and releases its hold. Fails
     /// with `not_found` if there is no such cursor.
-    [[nodiscard]] Result<void> delete_cursor(std::string_view name, std::optional<std::string_view> topic = {});
+    [[nodiscard]] Result<void> delete_cursor(std::string_view name, const Scope& topic = {});
 
     /// Returns the topic `name`, using a linearizable read. Fails with `not_found` if there is no such topic.
     [[nodiscard]] Result<TopicInfo> topic(std::string_view name);
@@ -508,9 +466,9 @@ public:
     /// they are trimmed. Fails with `not_found` and deletes nothing if one of the topics does not exist.
     [[nodiscard]] Result<void> delete_topics(const std::vector<std::string>& names);
 
-    /// Removes the records with an LSN below `before`, stopping at the first cursor that has a hold. Returns the new
-    /// start of the log. Fails with `not_found` if `before` is after the log's next LSN.
-    [[nodiscard]] Result<TrimResult> trim(Lsn before);
+    /// Removes the records of the entire log that precede locate(`before`), stopping at the first cursor that has a
+    /// hold. Returns the new start of the log. Fails with `not_found` if `before` is after the log's next LSN.
+    [[nodiscard]] Result<TrimResult> trim(Location before);
     /// Returns the retention policy and the extent of the log.
     [[nodiscard]] Result<RetentionInfo> retention();
     /// Replaces the entire retention policy and returns the resulting state. Fails with `bad_input` if a limit is set

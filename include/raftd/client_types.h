@@ -31,7 +31,7 @@ enum class ResolutionStatus : uint8_t {
 struct Resolution {
     ResolutionStatus status = ResolutionStatus::pending;  // whether the batch is in the log
     std::optional<Lsn> first_lsn = {};            // LSN of the append's own first record, if committed and still known
-    std::optional<uint64_t> first_position = {};  // like `first_lsn`, for the position in the append's topic
+    std::optional<Position> first_position = {};  // like `first_lsn`, for the position in the append's topic
 };
 
 /// The cluster's state of an idempotent producer.
@@ -55,17 +55,20 @@ struct TrimResult {
 
 /// A named stream of records within the log. Its records have the positions 1, 2, 3 and so on.
 struct TopicInfo {
-    uint64_t id = 0;  // differs from the ID of an earlier topic with the same name
+    TopicId id = kNoTopic;  // differs from the ID of an earlier topic with the same name
     std::string name;
-    uint64_t next_position = 1;  // the position that the next appended record will get
-    bool is_new = false;         // the call that returned this value created the topic
+    Position next_position{1};  // the position that the next appended record will get
+    bool is_new = false;        // the call that returned this value created the topic
+
+    /// Returns a scope that selects this topic, and never a newer one with the same name.
+    [[nodiscard]] Scope scope() const { return {name, id}; }
 };
 
 /// A named position in the log or in a topic, stored by the cluster for a consumer.
 struct Cursor {
-    std::string name;   // unique within the topic, or among the cursors without a topic
-    Lsn lsn{};          // the next record to read; 0 for the cursor of a topic
-    bool hold = false;  // if true, records at or above `lsn` are not trimmed
+    std::string name;     // unique within the topic, or among the cursors without a topic
+    Position position{};  // the next record to read; for a cursor of the entire log, as_lsn() returns its LSN
+    bool hold = false;    // if true, records at or above `position` are not trimmed
     /// If set, the hold expires once it retains more than this many bytes.
     std::optional<uint64_t> hold_bytes_max = {};
     uint64_t updated_ms = 0;    // time of the last update by the log's clock, in Unix milliseconds
@@ -78,7 +81,9 @@ struct Cursor {
     /// background, so the first request after the cursor has moved may report false.
     bool is_trimmed = false;
     std::string topic = {};  // empty for a cursor of the entire log
-    uint64_t position = 0;   // the next record to read in `topic`
+
+    /// Returns the scope in which `position` counts.
+    [[nodiscard]] Scope scope() const { return topic.empty() ? Scope() : Scope(topic); }
 };
 
 /// Describes a snapshot of application state that the cluster stores. It covers all records through `upto`.

@@ -2,6 +2,7 @@
 // where an index is expected. These types and functions have no shared state and can be used on any thread.
 #pragma once
 
+#include <chrono>
 #include <compare>
 #include <cstdint>
 #include <iosfwd>
@@ -13,11 +14,20 @@
 namespace raftd {
 
 enum class Term : uint64_t {};     // Raft term; 0 before the first election
-enum class Index : uint64_t {};    // position in the Raft log; the first entry is 1, 0 = genesis
+enum class Index : uint64_t {};    // number of a Raft log entry; the first entry is 1, 0 = genesis
 enum class Lsn : uint64_t {};      // log sequence number of a record; consecutive from 1, 0 = none
 enum class NodeId : uint64_t {};   // ID of a member; 0 = none
 enum class WriteId : uint64_t {};  // sequence number of a log write; 0 = none
 enum class ReadId : uint64_t {};   // ID of a linearizable read
+
+/// Identifies a topic. An ID is never reused, even if the name is.
+enum class TopicId : uint64_t {};
+/// The TopicId of a record or cursor that belongs to no topic.
+inline constexpr TopicId kNoTopic{};
+
+/// The number of a record within a Scope; consecutive from 1, 0 = none. In the entire log, a record's position equals
+/// its LSN. A topic numbers its own records.
+enum class Position : uint64_t {};
 
 /// Matches the strongly typed integers, which are enums based on uint64_t.
 template <class E>
@@ -53,6 +63,110 @@ template <class Char, class Traits, Tagged E>
 std::basic_ostream<Char, Traits>& operator<<(std::basic_ostream<Char, Traits>& out, E value) {
     return out << raw(value);
 }
+
+/// Returns the position of the record `lsn` in the entire log.
+constexpr Position as_position(Lsn lsn) { return Position{raw(lsn)}; }
+/// Returns the LSN of the record at `position`, which must be a position in the entire log.
+constexpr Lsn as_lsn(Position position) { return Lsn{raw(position)}; }
+
+/// The records to which a read, a cursor or a condition refers: the entire log or one topic. A topic is selected by
+/// its name, its ID or both. With an ID, a scope never refers to a newer topic of the same name.
+class Scope {
+public:
+    /// Selects the entire log.
+    Scope() = default;
+    /// Selects the topic `name`, which must have the ID `id` unless that is kNoTopic. The constructor is implicit, so a
+    /// name can be passed wherever a Scope is expected. An empty name is invalid, and never selects the entire log.
+    template <class Name>
+    requires std::is_convertible_v<const Name&, std::string_view> Scope(const Name& name, TopicId id = kNoTopic)
+        : name_(std::string_view(name)), id_(id), is_topic_(true) {}
+    /// Selects the topic `id`, or the entire log if `id` is kNoTopic. Client accepts a topic only with its name.
+    explicit Scope(TopicId id) : id_(id), is_topic_(id != kNoTopic) {}
+
+    /// Returns true if the scope is one topic.
+    [[nodiscard]] bool is_topic() const { return is_topic_; }
+    /// Returns the topic's name, or an empty string if the scope has none.
+    [[nodiscard]] const std::string& name() const { return name_; }
+    /// Returns the topic's ID, or kNoTopic if the scope has none.
+    [[nodiscard]] TopicId id() const { return id_; }
+    /// Returns the word for a position in messages: "LSN" in the entire log, and "position" in a topic.
+    [[nodiscard]] const char* unit() const { return is_topic_ ? "position" : "LSN"; }
+    /// Returns the word for a position in JSON keys, HTTP parameters and flags: "lsn" or "position".
+    [[nodiscard]] const char* key() const { return is_topic_ ? "position" : "lsn"; }
+    /// Returns the word for the scope in messages: "log" or "topic".
+    [[nodiscard]] const char* noun() const { return is_topic_ ? "topic" : "log"; }
+    /// Returns the position in this scope of a record that has the LSN `lsn` and the position `in_topic` in its topic.
+    [[nodiscard]] Position position_of(Lsn lsn, Position in_topic) const {
+        return is_topic_ ? in_topic : as_position(lsn);
+    }
+    bool operator==(const Scope&) const = default;
+
+private:
+    std::string name_;
+    TopicId id_ = kNoTopic;
+    bool is_topic_ = false;
+};
+
+/// Says where in the log or in a topic an operation applies. An Lsn and a Position convert to a Location implicitly.
+/// An Lsn always refers to the entire log, so a function that expects a location in a topic rejects it with
+/// `bad_input`. No record has the number 0.
+class Location {
+public:
+    /// The form of a location. Each enumerator corresponds to the function with the same name.
+    enum class Kind : uint8_t { lsn, position, first, end, last, time };
+
+    /// Refers to the record with this LSN.
+    Location(Lsn number) : Location(Kind::lsn, raw(number)) {}
+    /// Refers to the record with this position in the scope of the operation.
+    Location(Position number) : Location(Kind::position, raw(number)) {}
+    /// Refers to the record with this LSN.
+    static Location lsn(Lsn number) { return number; }
+    /// Refers to the record whose LSN is `number`.
+    static Location lsn(uint64_t number) { return Lsn{number}; }
+    /// Refers to the record whose position in the scope of the operation is `number`.
+    static Location position(uint64_t number) { return Position{number}; }
+    /// Refers to the oldest record that has not been trimmed, or to the end if there is no such record.
+    static Location first() { return {Kind::first, 0}; }
+    /// Refers to the end, which is after the last record.
+    static Location end() { return {Kind::end, 0}; }
+    /// Refers to the record that is `count` records before the end, or to first() if there are fewer records.
+    static Location last(uint64_t count) { return {Kind::last, count}; }
+    /// Refers to the oldest available record that was appended at or after `at`, rounded down to a millisecond, or to
+    /// the end if there is no such record. As the end of a range, it includes all records up to that millisecond.
+    static Location time(std::chrono::system_clock::time_point at) {
+        const int64_t ms = std::chrono::floor<std::chrono::milliseconds>(at).time_since_epoch().count();
+        return unix_ms(ms < 0 ? 0 : static_cast<uint64_t>(ms));
+    }
+    /// Refers to the oldest available record that was appended at or after `ms` milliseconds since the Unix epoch.
+    static Location unix_ms(uint64_t ms) { return {Kind::time, ms}; }
+
+    /// Returns the form of the location.
+    [[nodiscard]] Kind kind() const { return kind_; }
+    /// Returns the position if the location was given as an LSN or a position, and otherwise std::nullopt.
+    [[nodiscard]] std::optional<Position> number() const {
+        return kind_ == Kind::lsn || kind_ == Kind::position ? std::optional(Position{value_}) : std::nullopt;
+    }
+    /// Returns the argument of last(), or std::nullopt if the location has another form.
+    [[nodiscard]] std::optional<uint64_t> count() const { return value_if(Kind::last); }
+    /// Returns the time of time() or unix_ms() in Unix milliseconds, or std::nullopt if the location has another form.
+    [[nodiscard]] std::optional<uint64_t> time_ms() const { return value_if(Kind::time); }
+    /// Returns true for end() and last(), whose meaning depends on when they are evaluated.
+    [[nodiscard]] bool depends_on_end() const { return kind_ == Kind::end || kind_ == Kind::last; }
+    /// Returns where a reader starts if it has waited for its topic to be created. All records of that topic are newer
+    /// than the reader, so end() and last() become position 1.
+    [[nodiscard]] Location in_new_topic() const { return depends_on_end() ? Location(Position{1}) : *this; }
+    bool operator==(const Location&) const = default;
+
+private:
+    Location(Kind kind, uint64_t value) : kind_(kind), value_(value) {}
+    std::optional<uint64_t> value_if(Kind kind) const { return kind_ == kind ? std::optional(value_) : std::nullopt; }
+
+    Kind kind_;
+    uint64_t value_;
+};
+
+/// Another name for Location that reads well as the start of a tail, as in `client.tail(From::first())`.
+using From = Location;
 
 /// The type of a log entry. Only batches consume LSNs. The values are persistent and must never change.
 enum class EntryKind : uint8_t {

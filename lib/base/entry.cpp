@@ -25,7 +25,7 @@ uint64_t records_bytes(uint32_t count, ByteView body) {
 }
 
 uint64_t batch_fingerprint(const EntryHeader& header) {
-    if (header.topic == 0) return header.body_checksum;
+    if (header.topic == kNoTopic) return header.body_checksum;
     return checksum({reinterpret_cast<const std::byte*>(&header.topic), sizeof header.topic}, header.body_checksum);
 }
 
@@ -58,10 +58,10 @@ const char* text_of(EntryError entry_error) {
 // is too old (H17).
 EntryError check_header_format(const EntryHeader& header) {
     if (header.kind < EntryKind::batch || header.codec != 0 || (header.flags & ~kEntryHasMetadata) != 0 ||
-        (header.topic == 0 && header.position != 0))
+        (header.topic == kNoTopic && header.position != Position{}))
         return EntryError::invalid_header;
     if (header.kind != EntryKind::batch) {
-        if (header.flags != 0 || header.topic != 0) return EntryError::invalid_header;
+        if (header.flags != 0 || header.topic != kNoTopic) return EntryError::invalid_header;
         return header.record_count == 0 ? EntryError::none : EntryError::invalid_records;
     }
     if (header.record_count == 0 || uint64_t{header.record_count} * 4 > header.body_bytes)

@@ -32,8 +32,8 @@ struct EntryHeader {
     uint64_t producer;      // index of the producer's registration, or 0 if there is no producer
     uint64_t sequence;
     uint64_t body_checksum;  // XXH3-64 of the body
-    uint64_t topic;          // ID of the batch's topic, or 0 if the batch has no topic
-    uint64_t position;       // position of the first record in the topic, or 0 if there is no topic
+    TopicId topic;           // kNoTopic if the entry is not a batch of a topic
+    Position position;       // position of the first record in the topic, or 0 if there is no topic
     uint64_t chain;          // XXH3-64 of the preceding 88 bytes, seeded with the previous chain
 };
 static_assert(sizeof(EntryHeader) == 96);
@@ -53,6 +53,11 @@ struct LogPoint {
 /// Returns the size in bytes of the entry, including its header.
 constexpr uint64_t encoded_bytes(const EntryHeader& header) { return uint64_t{kEntryHeaderBytes} + header.body_bytes; }
 inline EntryId id_of(const EntryHeader& header) { return {Term{header.term}, Index{header.index}}; }
+/// Returns the position of the batch's first record in `scope`, which must contain the batch.
+inline Position first_position(const Scope& scope, const EntryHeader& batch) {
+    return scope.position_of(Lsn{batch.lsn_first}, batch.position);
+}
+
 /// Returns the value by which a retry of a batch is distinguished from a different batch. The value covers the body
 /// and the topic, and equals the body checksum for a batch without a topic.
 uint64_t batch_fingerprint(const EntryHeader& header);

@@ -38,6 +38,13 @@ Error no_topic_error(std::string_view name, std::string_view closest) {
                  closest.empty() ? "raftctl topic list" : "did you mean " + std::string(closest) + "?");
 }
 
+Error beyond_end_error(const Scope& scope, Position last) {
+    const std::string unit = scope.unit();
+    return error(Errc::not_found, Reason::beyond_end,
+                 "the requested " + unit + " is beyond the end of the " + scope.noun() + "; the last " + unit + " is " +
+                     std::to_string(raw(last)));
+}
+
 Error deleted_topic_error(std::string_view name) {
     return error(Errc::not_found, Reason::no_topic,
                  (name.empty() ? "the topic" : "topic " + std::string(name)) + " was deleted", "raftctl topic list");

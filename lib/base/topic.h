@@ -9,9 +9,6 @@
 
 namespace raftd {
 
-/// Identifies a topic. An ID is never reused, even if the name is. 0 means no topic.
-using TopicId = uint64_t;
-
 inline constexpr uint32_t kTopicsFeatureLevel = 2;
 inline constexpr size_t kTopicNameBytesMax = 255;
 inline constexpr uint64_t kTopicsPerCommandMax = 1024;
@@ -29,9 +26,11 @@ inline constexpr std::string_view kCoordinatorProducer = "kafka-groups";
 inline constexpr std::string_view kKafkaProducerPrefix = "__kafka/";
 
 /// Returns the ID of topic number `ordinal`, counting from 0, among those that the command at `index` creates.
-constexpr TopicId make_topic_id(Index index, uint64_t ordinal) { return raw(index) * kTopicsPerCommandMax + ordinal; }
+constexpr TopicId make_topic_id(Index index, uint64_t ordinal) {
+    return TopicId{raw(index) * kTopicsPerCommandMax + ordinal};
+}
 /// Returns the index of the command that created the topic.
-constexpr Index creation_index(TopicId topic) { return Index{topic / kTopicsPerCommandMax}; }
+constexpr Index creation_index(TopicId topic) { return Index{raw(topic) / kTopicsPerCommandMax}; }
 
 /// Fails with `bad_input` if `name` is not a valid topic name. The message names the violated rule.
 Result<void> check_topic_name(std::string_view name);
@@ -39,5 +38,7 @@ Result<void> check_topic_name(std::string_view name);
 Error no_topic_error(std::string_view name, std::string_view closest = {});
 /// Returns a `not_found` error with Reason::no_topic for a topic that was deleted. `name` is empty if it is unknown.
 Error deleted_topic_error(std::string_view name);
+/// Returns a `not_found` error with Reason::beyond_end for a position after `last`, the last position of `scope`.
+Error beyond_end_error(const Scope& scope, Position last);
 
 }  // namespace raftd

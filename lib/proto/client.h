@@ -93,8 +93,8 @@ enum class TailFrom : uint32_t {
 inline constexpr uint32_t kTailFollow = 1;
 /// TailOpen flag: perform a ReadIndex first, so that the tail includes every previously acknowledged append.
 inline constexpr uint32_t kTailLinearizable = 2;
-/// TailOpen flag: read only one topic. The request is a TopicTailOpen, and the data frames start with TopicData. All
-/// LSNs in the request and in TailEnd are positions. TailFrom::index is not allowed.
+/// TailOpen flag: read only one topic. The request is a TopicTailOpen, and the data frames start with TopicData. The
+/// request and TailEnd then number the records by their positions in the topic. TailFrom::index is not allowed.
 inline constexpr uint32_t kTailTopic = 4;
 
 /// Opens a stream of committed entries, identified by the frame's `stream`. The member sends data as long as
@@ -120,7 +120,7 @@ inline constexpr uint64_t kTailTopicNames = 2;
 /// The request for a tail with kTailTopic.
 struct TopicTailOpen {
     TailOpenWithOptions request;  // `size` includes the topic
-    uint64_t topic;
+    TopicId topic;
 };
 /// Grants a tail additional flow-control credit.
 struct TailCredit {
@@ -159,8 +159,8 @@ struct TailData {
 struct TopicData {
     uint32_t size;
     uint32_t flags;          // kTailCaughtUp
-    uint64_t position;       // next position to deliver; 0 until a record with the requested time exists
-    uint64_t last_position;  // the topic's last position, as known to the sender
+    Position position;       // next position to deliver; 0 until a record with the requested time exists
+    Position last_position;  // the topic's last position, as known to the sender
     uint64_t last_lsn;       // the log's last LSN; with kTailCaughtUp, the topic has no unsent record up to this LSN
 };
 /// The reason why a tail ended.

@@ -140,7 +140,7 @@ bool SimClient::submit(bool is_probe) {
     client::EncodedBatch batch =
         load_.topics != 0 && !is_probe ? make_topic_batch(records) : client::EncodedBatch::encode(records);
     if (load_.topics != 0) oracle_.on_submitted(first, batch);
-    if (batch.topic_id != 0) batch.topic.clear();
+    if (batch.topic_id != kNoTopic) batch.topic.clear();
     if (session_->submit(std::move(batch)) == 0) return false;
     seq_ += count;
     if (is_named_) named_sent_ += count;
@@ -161,7 +161,8 @@ client::EncodedBatch SimClient::make_topic_batch(std::span<const ByteView> recor
     batch.topic = topic_;
     const TopicId id = oracle_.topics().find(topic_);
     if (!topic_.empty() && random_.chance(0.1))
-        batch.expected_position = id == 0 ? random_.between(1, 2) : oracle_.topics().at(id).next_position();
+        batch.expected_position =
+            id == kNoTopic ? Position{random_.between(1, 2)} : oracle_.topics().at(id).next_position();
     if (random_.chance(0.05)) batch.topic_id = id;
     return batch;
 }
@@ -269,10 +270,7 @@ void SimClient::follow_from(Lsn first) {
     load_.follow = true;
     appending_ = false;
     names_.clear();  // a tail that is reopened after a trim must not be tied to a member either
-    tail_ = session_->open_tail({.from = client::StartPosition::lsn,
-                                 .value = raw(first),
-                                 .follow = true,
-                                 .with_topic_names = load_.topics != 0});
+    tail_ = session_->open_tail({.from = first, .follow = true, .with_topic_names = load_.topics != 0});
     tail_next_ = first;
     tail_opened_at_ = kernel_.now();
     tail_until_ = machine_->io().clock.now() + seconds(1'000'000);
@@ -294,10 +292,9 @@ void SimClient::run_tail(Instant now) {
     }
     if (!tail_) {
         client::TailRequest options{.with_topic_names = load_.topics != 0};
-        options.from = client::StartPosition::lsn;
         if (random_.chance(0.2) && raw(tail_next_) > 1)
             tail_next_ = Lsn{raw(tail_next_) - random_.below(std::min<uint64_t>(raw(tail_next_), 50))};
-        options.value = raw(tail_next_);
+        options.from = tail_next_;
         options.follow = true;
         options.window_bytes = random_.chance(0.3) ? 4096 : 1u << 20;
         if (options.window_bytes == 4096) options.max_lag_ms = 50;
@@ -333,9 +330,8 @@ void SimClient::run_read(Instant now) {
         read_lsn_ = oracle_.acked_end() - 1;
         read_seen_ = false;
         client::TailRequest options{.with_topic_names = load_.topics != 0};
-        options.from = client::StartPosition::lsn;
-        options.value = raw(read_lsn_);
-        options.to = read_lsn_;
+        options.from = read_lsn_;
+        options.to = as_position(read_lsn_);
         if (random_.chance(0.7)) options.member = random_member_name();
         read_ = session_->open_tail(options);
         return;
@@ -378,7 +374,7 @@ bool SimClient::open_topic_read(Instant now) {
 /// Opens a tail of an entire topic for read_all(), unless one is open or has completed. Returns true if it did.
 bool SimClient::open_full_topic_read(Instant now) {
     if (topic_reader_->is_open() || topic_reader_->is_complete()) return false;
-    topic_reader_->open({.member = full_read_member_, .topic = random_topic_name(random_, load_.topics)});
+    topic_reader_->open({.member = full_read_member_, .scope = random_topic_name(random_, load_.topics)});
     machine_->io().clock.wake_at(now + milliseconds(200));  // the tail may fail without any event
     return true;
 }

@@ -26,7 +26,7 @@ void TopicOperator::start_operation(Schedule::Event& event) {
         const std::string name = fmt::format("t{}", random.between(random.chance(0.1) ? 1 : 2, name_count_));
         event.description += " " + name;
         if (is_deletion)
-            request_.mutable_delete_topics()->add_topics()->set_id(cluster_.checker().topics->find(name));
+            request_.mutable_delete_topics()->add_topics()->set_id(raw(cluster_.checker().topics->find(name)));
         else
             request_.mutable_create_topics()->add_names(name);
     }
@@ -38,17 +38,18 @@ void TopicOperator::start_operation(Schedule::Event& event) {
 void TopicOperator::check_response(const pb::Topics& response) const {
     const TopicChecker& topics = *cluster_.checker().topics;
     for (const pb::TopicInfo& deleted : request_.delete_topics().topics())
-        if (deleted.id() != 0) topics.check_missing(topics.at(deleted.id()).name, deleted.id(), *sent_at_);
+        if (const TopicId id{deleted.id()}; id != kNoTopic) topics.check_missing(topics.at(id).name, id, *sent_at_);
     for (const pb::TopicInfo& info : response.topics()) {
-        const TopicChecker::Topic& topic = topics.at(info.id());
+        const TopicChecker::Topic& topic = topics.at(TopicId{info.id()});
+        const Position next{info.next_position()};
         if (info.name() != topic.name || (topic.deleted_at != Index{} && topic.deleted_at <= sent_at_->index) ||
-            info.next_position() < topic.position_at(sent_at_->lsn_end) || info.next_position() > topic.next_position())
+            next < topic.position_at(sent_at_->lsn_end) || next > topic.next_position())
             fail_run("a response has a wrong or stale state of topic {} ({})", topic.name, info.id());
     }
     for (uint32_t number = 1; request_.has_get_topics() && number <= name_count_; ++number) {
         const std::string name = fmt::format("t{}", number);
         if (std::ranges::count(response.topics(), name, &pb::TopicInfo::name) == 0)
-            topics.check_missing(name, 0, *sent_at_);
+            topics.check_missing(name, kNoTopic, *sent_at_);
     }
 }
 

@@ -5,7 +5,12 @@
 
 namespace raftd::sim {
 
-using client::StartPosition;
+static std::string describe(const Location& start) {
+    if (const auto number = start.number()) return fmt::format("position {}", *number);
+    if (const auto count = start.count()) return fmt::format("{} before the end", *count);
+    if (const auto time_ms = start.time_ms()) return fmt::format("time {}", *time_ms);
+    return start == From::first() ? "first" : "end";
+}
 
 std::string random_topic_name(Random& random, uint32_t count) {
     return fmt::format("t{}", 1 + random.below(1 + random.below(count)));
@@ -14,23 +19,25 @@ std::string random_topic_name(Random& random, uint32_t count) {
 client::TailRequest TopicReader::random_options(Random& random, const std::string& name) const {
     constexpr uint64_t kRecordsMax = 200;  // most reads are short, so that their cost does not grow with the log
     const TopicId id = oracle_.topics().find(name);
-    const uint64_t end = id == 0 ? 1 : oracle_.topics().at(id).next_position();
-    const uint64_t position =
-        random.chance(0.5) ? random.between(1, end) : end + 3 - random.below(std::min(end, uint64_t{30}));
+    const Position end = id == kNoTopic ? Position{1} : oracle_.topics().at(id).next_position();
+    const Position position = random.chance(0.5) ? Position{random.between(1, raw(end))}
+                                                 : end + 3 - random.below(std::min(raw(end), uint64_t{30}));
     client::TailRequest options;
-    options.topic = name;
+    options.scope = {name, random.chance(0.2) ? id : kNoTopic};
     options.wait_for_topic = false;  // the refusal is checked against the model
-    if (random.chance(0.2)) options.topic_id = id;
-    options.from = static_cast<StartPosition>(random.between(0, static_cast<uint64_t>(StartPosition::time_ms)));
-    if (options.from == StartPosition::lsn) options.value = position;
-    if (options.from == StartPosition::last_n) options.value = random.below(kRecordsMax);
-    if (options.from == StartPosition::time_ms) {
-        options.value = position < end ? oracle_.topics().at(id).times_ms[position - 1] + random.below(2)
-                                       : oracle_.committed_time_ms() + random.below(1000);
+    switch (random.between(0, 4)) {
+        case 0: options.from = position; break;
+        case 1: options.from = From::first(); break;
+        case 2: options.from = From::end(); break;
+        case 3: options.from = From::last(random.below(kRecordsMax)); break;
+        default:
+            options.from = From::unix_ms(position < end ? oracle_.topics().at(id).times_ms[position - Position{1}] +
+                                                              random.below(2)
+                                                        : oracle_.committed_time_ms() + random.below(1000));
     }
-    const uint64_t start = options.from == StartPosition::first ? 1 : position;
-    const bool is_long = options.from != StartPosition::end && start + kRecordsMax < end;
-    if (random.chance(is_long ? 0.9 : 0.3)) options.to = Lsn{start + random.below(kRecordsMax)};
+    const Position start = options.from == From::first() ? Position{1} : position;
+    const bool is_long = options.from != From::end() && start + kRecordsMax < end;
+    if (random.chance(is_long ? 0.9 : 0.3)) options.to = start + random.below(kRecordsMax);
     options.follow = random.chance(0.4);
     options.linearizable = !options.follow && random.chance(0.8);
     if (options.follow && random.chance(0.3)) options.max_lag_ms = 50;
@@ -44,34 +51,31 @@ void TopicReader::open(const client::TailRequest& options) {
     options_ = options;
     opened_at_ = oracle_.commit_mark();
     visible_ = options.linearizable ? opened_at_ : CommitMark{};
-    id_ = options.topic_id != 0 ? options.topic_id : session_.topics().find_cached(options.topic);
-    next_ = 0;
+    id_ = options.scope.id() != kNoTopic ? options.scope.id() : session_.topics().find_cached(options.scope.name());
+    next_ = {};
     is_complete_ = false;
 }
 
 void TopicReader::require(bool holds, std::string_view problem) const {
     if (!holds)
-        fail_run("a tail of topic {} ({}) {}; its start is {}/{} and its next position is {}", options_.topic, id_,
-                 problem, static_cast<int>(options_.from), options_.value, next_);
+        fail_run("a tail of topic {} ({}) {}; its start is {} and its next position is {}", options_.scope.name(), id_,
+                 problem, describe(options_.from), next_);
 }
 
 /// Returns the position at which the tail starts if the member's log has the extent `mark`.
-uint64_t TopicReader::start_at(const CommitMark& mark) const {
-    const uint64_t first = topic().position_at(mark.first_lsn), end = topic().position_at(mark.lsn_end);
-    switch (options_.from) {
-        case StartPosition::lsn: return options_.value;
-        case StartPosition::end: return end;
-        case StartPosition::last_n: return std::max(first, end - std::min(end, options_.value));
-        case StartPosition::time_ms: return std::max(first, topic().position_at_time(options_.value));
-        default: return first;
-    }
+Position TopicReader::start_at(const CommitMark& mark) const {
+    const Position first = topic().position_at(mark.first_lsn), end = topic().position_at(mark.lsn_end);
+    if (const auto number = options_.from.number()) return *number;
+    if (const auto count = options_.from.count()) return std::max(first, end - std::min(raw(end), *count));
+    if (const auto time_ms = options_.from.time_ms()) return std::max(first, topic().position_at_time(*time_ms));
+    return options_.from == From::end() ? end : first;
 }
 
 bool TopicReader::poll() {
     if (!tail_) return false;
-    const uint64_t next_before = next_;
+    const Position next_before = next_;
     client::TailStream& tail = session_.tail(*tail_);
-    if (tail.topic_id() != 0) id_ = tail.topic_id();
+    if (tail.topic_id() != kNoTopic) id_ = tail.topic_id();
     std::array<client::StreamRecord, 64> records;
     while (const size_t count = tail.next(records))
         for (size_t i = 0; i < count; ++i) check_record(records[i]);
@@ -82,39 +86,40 @@ bool TopicReader::poll() {
 }
 
 void TopicReader::check_record(const client::StreamRecord& record) {
-    require(record.topic == id_ && topic().name == options_.topic, "returned a record of another topic");
+    require(record.topic == id_ && topic().name == options_.scope.name(), "returned a record of another topic");
     oracle_.on_delivered(record);
-    if (next_ == 0) {
+    if (next_ == Position{}) {
         require(topic().deleted_at == Index{} || topic().deleted_at > visible_.index, "ignored the topic's deletion");
         require(record.position >= start_at(visible_), "started too early");
         require(record.position <= start_at(oracle_.commit_mark()), "started too late");
-        coverage_.hit(CoveragePoint::topic_start_trimmed, options_.from == StartPosition::first && record.position > 1);
+        coverage_.hit(CoveragePoint::topic_start_trimmed,
+                      options_.from == From::first() && record.position > Position{1});
         next_ = record.position;
     }
     require(record.position == next_, "has a gap");
-    require(!options_.to || record.position <= raw(*options_.to), "passed its end");
+    require(!options_.to || record.position <= *options_.to, "passed its end");
     ++next_;
 }
 
 void TopicReader::check_end(const client::TailStream& tail) {
     const std::optional<Error>& failure = tail.failure();
     const CommitMark now = oracle_.commit_mark();
-    const uint64_t nearest = raw(tail.nearest_lsn());
+    const Position nearest = tail.nearest_position();
     is_complete_ = !failure || failure->reason == Reason::no_topic;
     if (!failure) {
-        const uint64_t end = options_.follow ? UINT64_MAX : topic().position_at(visible_.lsn_end);
-        const uint64_t stop = options_.to ? std::min(end, raw(*options_.to) + 1) : end;
-        require((next_ != 0 ? next_ : start_at(now)) >= stop, "ended too early");
+        const Position end = options_.follow ? Position{UINT64_MAX} : topic().position_at(visible_.lsn_end);
+        const Position stop = options_.to ? std::min(end, *options_.to + 1) : end;
+        require((next_ != Position{} ? next_ : start_at(now)) >= stop, "ended too early");
     } else if (failure->reason == Reason::no_topic) {
-        oracle_.topics().check_missing(options_.topic, tail.topic_id(), opened_at_);
-        coverage_.hit(CoveragePoint::topic_read_deleted, next_ != 0);
+        oracle_.topics().check_missing(options_.scope.name(), tail.topic_id(), opened_at_);
+        coverage_.hit(CoveragePoint::topic_read_deleted, next_ != Position{});
     } else if (failure->reason == Reason::trimmed) {
-        require(tail.next_lsn() != Lsn{} && raw(tail.next_lsn()) < nearest &&
+        require(tail.next_position() != Position{} && tail.next_position() < nearest &&
                     nearest >= topic().position_at(visible_.first_lsn) && nearest <= topic().position_at(now.first_lsn),
                 fmt::format("wrongly reported that the records before position {} were trimmed", nearest));
         coverage_.hit(CoveragePoint::topic_read_trimmed);
     } else if (failure->code == Errc::not_found && failure->reason != Reason::unknown_member) {
-        require(options_.value > nearest && nearest + 1 >= topic().position_at(visible_.lsn_end) &&
+        require(options_.from.number() > nearest && nearest + 1 >= topic().position_at(visible_.lsn_end) &&
                     nearest < topic().next_position(),
                 fmt::format("wrongly reported that the last position is {}", nearest));
     } else {
@@ -127,7 +132,7 @@ void TopicReader::check_caught_up() const {
     // A tail that is tied to a removed member is never updated again.
     if (!tail_ || !options_.member.empty() || !session_.tail(*tail_).is_caught_up()) return;
     require(topic().deleted_at == Index{}, "did not end when the topic was deleted");
-    require((next_ != 0 ? next_ : start_at(oracle_.commit_mark())) >= topic().next_position(), "has stalled");
+    require((next_ != Position{} ? next_ : start_at(oracle_.commit_mark())) >= topic().next_position(), "has stalled");
 }
 
 }  // namespace raftd::sim

@@ -31,7 +31,7 @@ public:
     void check_caught_up() const;
 
 private:
-    uint64_t start_at(const CommitMark& mark) const;
+    Position start_at(const CommitMark& mark) const;
     void check_record(const client::StreamRecord& record);
     void check_end(const client::TailStream& tail);
     void require(bool holds, std::string_view problem) const;
@@ -44,8 +44,8 @@ private:
     std::optional<client::TailId> tail_;
     client::TailRequest options_;
     CommitMark opened_at_, visible_;  // the tail must reflect at least `visible_`
-    TopicId id_ = 0;                  // may be outdated until the tail has confirmed an ID
-    uint64_t next_ = 0;               // the position of the next record; 0 before the first one
+    TopicId id_ = kNoTopic;           // may be outdated until the tail has confirmed an ID
+    Position next_{};                 // the position of the next record; 0 before the first one
 };
 
 }  // namespace raftd::sim

@@ -81,9 +81,9 @@ void ClientOracle::assign_lsn(RecordId id, uint64_t lsn, const char* verb) {
 void ClientOracle::check_location(RecordId id, const RecordState& state) const {
     const Submission& sent = submissions_[state.submission];
     const auto [topic, position] = topics().locate(Lsn{state.lsn});
-    if (topic == 0 ? !sent.topic.empty() : topics().at(topic).name != sent.topic)
+    if (topic == kNoTopic ? !sent.topic.empty() : topics().at(topic).name != sent.topic)
         fail_run("{} was sent to topic `{}` but is in topic {}", describe(id), sent.topic, topic);
-    if (sent.expected_position != 0 && position != sent.expected_position + id.seq - sent.first_seq)
+    if (sent.expected_position != Position{} && position != sent.expected_position + id.seq - sent.first_seq)
         fail_run("{} is at position {}, but its batch expected {}", describe(id), position, sent.expected_position);
 }
 
@@ -97,20 +97,20 @@ void ClientOracle::check_topic_result(RecordId first, const client::AppendReceip
     const Submission& sent = submissions_[state_of(first).submission];
     if (result.outcome == client::Outcome::committed && result.first_lsn != Lsn{}) {
         const auto [topic, position] = topics().locate(result.first_lsn);
-        const bool is_forgotten = result.is_duplicate && result.first_position == 0;
+        const bool is_forgotten = result.is_duplicate && result.first_position == Position{};
         if (result.topic != topic || (result.first_position != position && !is_forgotten))
             fail_run("{} was acknowledged at position {} of topic {} but is at position {} of topic {}",
                      describe(first), result.first_position, result.topic, position, topic);
-        coverage_.hit(CoveragePoint::topic_append_repeated, result.is_duplicate && result.first_position != 0);
+        coverage_.hit(CoveragePoint::topic_append_repeated, result.is_duplicate && result.first_position != Position{});
     }
     if (result.outcome != client::Outcome::refused) return;
     coverage_.hit(CoveragePoint::topic_limit, result.error->reason == Reason::topic_limit);
     if (result.error->reason == Reason::no_topic) {
         topics().check_missing(sent.topic, result.topic, sent.sent_at);
-        coverage_.hit(CoveragePoint::topic_append_deleted, result.topic != 0);
+        coverage_.hit(CoveragePoint::topic_append_deleted, result.topic != kNoTopic);
     } else if (result.refusal == client::Refusal::condition) {
         const TopicChecker::Topic& topic = topics().at(result.topic);
-        const uint64_t observed = raw(result.observed);
+        const Position observed = result.next_position;
         if (observed == sent.expected_position || observed < topic.position_at(sent.sent_at.lsn_end) ||
             observed > topic.next_position())
             fail_run("{} was refused with the wrong next position {}", describe(first), observed);
@@ -186,10 +186,10 @@ void ClientOracle::on_delivered(const client::StreamRecord& record) {
         on_delivered(record.lsn, record.data);
     }
     if (!checker_.topics) return;
-    if (topics().locate(record.lsn) != TopicChecker::Location{record.topic, record.position})
+    if (topics().locate(record.lsn) != TopicChecker::TopicPosition{record.topic, record.position})
         fail_run("LSN {} was delivered as position {} of topic {}", record.lsn, record.position, record.topic);
     if (is_foreign) return;
-    const TopicChecker::Topic* topic = record.topic != 0 ? &topics().at(record.topic) : nullptr;
+    const TopicChecker::Topic* topic = record.topic != kNoTopic ? &topics().at(record.topic) : nullptr;
     const bool may_lack_name = topic == nullptr || topic->deleted_at != Index{};
     if (record.topic_name.empty() ? !may_lack_name : topic == nullptr || record.topic_name != topic->name)
         fail_run("LSN {} was delivered with the wrong topic name `{}`", record.lsn, record.topic_name);

@@ -86,7 +86,8 @@ private:
     };
     struct Submission {
         std::string topic;
-        uint64_t first_seq = 0, expected_position = 0;
+        uint64_t first_seq = 0;
+        Position expected_position{};
         bool has_metadata = false;
         CommitMark sent_at;
     };

@@ -8,19 +8,20 @@
 
 namespace raftd::sim {
 
-uint64_t TopicChecker::Topic::position_at(Lsn lsn) const {
-    return static_cast<uint64_t>(std::lower_bound(lsns.begin(), lsns.end(), lsn) - lsns.begin()) + 1;
+Position TopicChecker::Topic::position_at(Lsn lsn) const {
+    return Position{static_cast<uint64_t>(std::lower_bound(lsns.begin(), lsns.end(), lsn) - lsns.begin()) + 1};
 }
 
-uint64_t TopicChecker::Topic::position_at_time(uint64_t time_ms) const {
-    return static_cast<uint64_t>(std::lower_bound(times_ms.begin(), times_ms.end(), time_ms) - times_ms.begin()) + 1;
+Position TopicChecker::Topic::position_at_time(uint64_t time_ms) const {
+    return Position{
+        static_cast<uint64_t>(std::lower_bound(times_ms.begin(), times_ms.end(), time_ms) - times_ms.begin()) + 1};
 }
 
 void TopicChecker::on_created(ByteView entry) {
     EntryCursor cursor(entry);
     const EntryHeader& header = *cursor.next();
-    if (header.kind != EntryKind::command && header.topic == 0) return;
-    const bool needs_body = header.topic == 0 || on_entry;
+    if (header.kind != EntryKind::command && header.topic == kNoTopic) return;
+    const bool needs_body = header.topic == kNoTopic || on_entry;
     uncommitted_[header.chain] = {header, needs_body ? std::string(as_text(cursor.body())) : ""};
 }
 
@@ -28,7 +29,7 @@ void TopicChecker::on_committed(uint64_t chain) {
     const auto entry = uncommitted_.extract(chain);
     if (entry.empty()) return;
     const auto& [header, body] = entry.mapped();
-    header.topic != 0 ? apply_batch(header) : apply_command(Index{header.index}, body);
+    header.topic != kNoTopic ? apply_batch(header) : apply_command(Index{header.index}, body);
     if (on_entry) on_entry(header, as_bytes(body));
 }
 
@@ -51,11 +52,12 @@ void TopicChecker::apply_command(Index index, const std::string& body) {
     pb::Command command;
     CHECK(command.ParseFromString(body));
     for (const pb::TopicInfo& deleted : command.request().delete_topics().topics()) {
-        const Topic& topic = at(deleted.id());
+        const TopicId id{deleted.id()};
+        const Topic& topic = at(id);
         if (topic.deleted_at != Index{}) continue;
-        if (deleted.name() != topic.name || deleted.next_position() != topic.next_position())
+        if (deleted.name() != topic.name || Position{deleted.next_position()} != topic.next_position())
             fail_run("entry {} deletes topic {} with the wrong name or next position", index, deleted.id());
-        topics_.at(deleted.id()).deleted_at = index;
+        topics_.at(id).deleted_at = index;
         ids_.erase(topic.name);
     }
     std::set<std::string> added;
@@ -64,7 +66,8 @@ void TopicChecker::apply_command(Index index, const std::string& body) {
     if (ids_.size() + added.size() > topics_max_) return;
     for (TopicId id = make_topic_id(index, 0); const std::string& name : added) {
         topics_[id].name = name;
-        ids_[name] = id++;
+        ids_[name] = id;
+        ++id;
     }
 }
 
@@ -76,13 +79,13 @@ const TopicChecker::Topic& TopicChecker::at(TopicId id) const {
 
 TopicId TopicChecker::find(const std::string& name) const {
     const auto found = ids_.find(name);
-    return found == ids_.end() ? 0 : found->second;
+    return found == ids_.end() ? kNoTopic : found->second;
 }
 
 void TopicChecker::check_missing(const std::string& name, TopicId id, const CommitMark& since) const {
     const TopicId current = find(name);
-    if (id != 0 ? at(id).deleted_at == Index{} : current != 0 && creation_index(current) <= since.index)
-        fail_run("topic {} ({}) was reported as missing, but it exists", name, id != 0 ? id : current);
+    if (id != kNoTopic ? at(id).deleted_at == Index{} : current != kNoTopic && creation_index(current) <= since.index)
+        fail_run("topic {} ({}) was reported as missing, but it exists", name, id != kNoTopic ? id : current);
 }
 
 void TopicChecker::check_table(const snapshot::TopicTable& table) const {

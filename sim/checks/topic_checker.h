@@ -27,17 +27,17 @@ public:
         std::vector<Lsn> lsns{};  // LSN of each record, in order of position
         std::vector<uint64_t> times_ms{};
 
-        uint64_t next_position() const { return lsns.size() + 1; }
+        Position next_position() const { return Position{lsns.size() + 1}; }
         /// Returns the first position whose LSN is at least `lsn`, or next_position() if no record matches.
-        uint64_t position_at(Lsn lsn) const;
+        Position position_at(Lsn lsn) const;
         /// Returns the first position whose timestamp is at least `time_ms`, or next_position() if no record matches.
-        uint64_t position_at_time(uint64_t time_ms) const;
+        Position position_at_time(uint64_t time_ms) const;
     };
     /// The topic and position of a record. Both are 0 if the record has no topic.
-    struct Location {
-        TopicId topic = 0;
-        uint64_t position = 0;
-        bool operator==(const Location&) const = default;
+    struct TopicPosition {
+        TopicId topic = kNoTopic;
+        Position position{};
+        bool operator==(const TopicPosition&) const = default;
     };
 
     explicit TopicChecker(uint64_t topics_max) : topics_max_(topics_max) {}
@@ -52,11 +52,13 @@ public:
 
     /// Returns the topic with `id`, even if it was deleted. Throws Violation if no committed command created it.
     const Topic& at(TopicId id) const;
-    /// Returns the ID of the topic that currently has `name`, or 0 if the name is unused.
+    /// Returns the ID of the topic that currently has `name`, or kNoTopic if the name is unused.
     TopicId find(const std::string& name) const;
-    Location locate(Lsn lsn) const { return raw(lsn) < locations_.size() ? locations_[raw(lsn)] : Location{}; }
-    /// Throws Violation unless a request that began at `since` may fail with `no_topic`. `id` is 0 if the request
-    /// failed while looking up `name`.
+    TopicPosition locate(Lsn lsn) const {
+        return raw(lsn) < locations_.size() ? locations_[raw(lsn)] : TopicPosition{};
+    }
+    /// Throws Violation unless a request that began at `since` may fail with `no_topic`. `id` is kNoTopic if the
+    /// request failed while looking up `name`.
     void check_missing(const std::string& name, TopicId id, const CommitMark& since) const;
     /// Throws Violation unless `table`, which must reflect the entire committed log, matches the model.
     void check_table(const snapshot::TopicTable& table) const;
@@ -68,8 +70,8 @@ private:
     uint64_t topics_max_;
     std::map<uint64_t, std::pair<EntryHeader, std::string>> uncommitted_;  // by chain value, with the body
     std::map<TopicId, Topic> topics_;
-    std::map<std::string, TopicId> ids_;  // IDs of the topics that are not deleted
-    std::vector<Location> locations_;     // by LSN
+    std::map<std::string, TopicId> ids_;    // IDs of the topics that are not deleted
+    std::vector<TopicPosition> locations_;  // by LSN
 };
 
 }  // namespace raftd::sim

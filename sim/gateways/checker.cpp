@@ -1,5 +1,7 @@
 #include "sim/gateways/checker.h"
 
+#include "gateway/kafka/offset.h"
+
 namespace raftd::sim {
 namespace {
 
@@ -69,7 +71,7 @@ void GatewayChecker::on_committed(const EntryHeader& header, ByteView body) {
         return;
     }
     RecordReader reader(header, body);
-    for (auto offset = static_cast<int64_t>(header.position) - 1; const auto record = reader.next(); ++offset) {
+    for (auto offset = gateway::kafka::to_offset(header.position); const auto record = reader.next(); ++offset) {
         const std::string_view text = as_text(*record);
         if (const size_t start = text.find(kGatewayRecordPrefix); start != text.npos)  // skips the metadata
             on_stored(std::string(text.substr(start)), {header.topic, offset, header.producer});
@@ -107,7 +109,7 @@ const GatewayChecker::Location* GatewayChecker::locate(const std::string& value,
 
 void GatewayChecker::on_acked(const std::string& partition, int64_t offset, const std::vector<std::string>& values) {
     for (const std::string& value : values) {
-        const Location* copy = locate(value, partition, offset, 0);
+        const Location* copy = locate(value, partition, offset, kNoTopic);
         if (copy == nullptr)
             return fail(GatewayCheck::lost_record, "{} was acknowledged at offset {} of {}, but is not stored there",
                         value, offset, partition);
@@ -133,7 +135,7 @@ TopicId GatewayChecker::on_read(const std::string& partition, int64_t offset, co
     if (const Location* copy = locate(value, partition, offset, expected)) return copy->topic;
     fail(GatewayCheck::wrong_record, "{} was read at offset {} of {}, but is not stored there", value, offset,
          partition);
-    return 0;
+    return kNoTopic;
 }
 
 bool GatewayChecker::is_trimmed(TopicId topic, int64_t offset) const {
@@ -192,7 +194,7 @@ void GatewayChecker::on_commit_sent(int64_t serial, std::shared_ptr<const Gatewa
 /// Returns the commit that `request` belongs to, or null if the request has no mark.
 GatewayChecker::Commit* GatewayChecker::find_commit(const pb::CommitOffsets& request) {
     for (const pb::CommitOffsets::Cursor& cursor : request.cursors())
-        if (cursor.topic() == log_.topics->find(kMarkTopic)) return &commits_.at(cursor.lsn() - 1);
+        if (TopicId{cursor.topic()} == log_.topics->find(kMarkTopic)) return &commits_.at(cursor.lsn() - 1);
     return nullptr;
 }
 
@@ -225,8 +227,9 @@ void GatewayChecker::on_applied(const daemon::State& state) {
         coverage_.hit(CoveragePoint::coordinator_moved, epoch_starts_.size() > 1);
     for (auto& [name, serial] : applied_commits_) {
         const auto* cursor = state.retention().find_cursor(log_.topics->find(kMarkTopic), name);
-        if (cursor == nullptr || raw(cursor->lsn) - 1 == serial) continue;
-        const uint64_t previous = std::exchange(serial, raw(cursor->lsn) - 1);
+        if (cursor == nullptr || static_cast<uint64_t>(gateway::kafka::to_offset(cursor->position)) == serial) continue;
+        const uint64_t previous =
+            std::exchange(serial, static_cast<uint64_t>(gateway::kafka::to_offset(cursor->position)));
         check_applied_commit(name, serial, previous);
     }
     epoch_ = epoch;

@@ -128,7 +128,7 @@ public:
 
 private:
     void send_next() override {
-        if (!has_topic_id_) topic_ = 0;
+        if (!has_topic_id_) topic_ = kNoTopic;
         const std::string start = has_topic_id_ ? fmt::format("{}&topic_id={}", next_offset_ + 1, topic_) : "first";
         send("GET", fmt::format("/v1/records?topic={}&follow=true&from={}", name_of_topic_, start));
     }
@@ -142,16 +142,16 @@ private:
             if (line.value("position").empty()) continue;
             on_record(std::stoll(line.value("position")) - 1, line.value("data"));
             checker_.on_token_used(secret_, connection.gateway, checker_.created_at(line.value("data")), true);
-            has_topic_id_ = connection.response.header("Raftd-Topic-Id") == std::to_string(topic_);
+            has_topic_id_ = connection.response.header("Raftd-Topic-Id") == std::to_string(raw(topic_));
             deadline_ = now() + request_timeout_;
         }
     }
 
     void on_record(int64_t offset, const std::string& value) {
         const TopicId previous = std::exchange(topic_, checker_.on_read(name_of_topic_, offset, value, topic_));
-        if (previous != 0 && previous != topic_)
+        if (previous != kNoTopic && previous != topic_)
             checker_.fail(GatewayCheck::recreated_topic, "{} continued in a newer topic {}", name_, name_of_topic_);
-        if (previous != 0 ? offset != next_offset_ : !checker_.is_trimmed(topic_, offset - 1))
+        if (previous != kNoTopic ? offset != next_offset_ : !checker_.is_trimmed(topic_, offset - 1))
             checker_.fail(GatewayCheck::skipped_record, "{} skipped to offset {} of {}", name_, offset, name_of_topic_);
         next_offset_ = offset + 1;
         on_progress("read", checker_.created_at(value));
@@ -163,7 +163,7 @@ private:
     }
 
     const std::string name_of_topic_;
-    TopicId topic_ = 0;  // of the last record
+    TopicId topic_ = kNoTopic;  // of the last record
     bool has_topic_id_ = false;
     int64_t next_offset_ = 0;
 };

@@ -297,11 +297,11 @@ private:
             return checker_.fail(GatewayCheck::skipped_record, "{} got no valid batch at offset {} of {}", name_,
                                  offset, name);
         auto& [topic, next] = from.fetched[index];
-        if (next != offset) topic = 0;  // the consumer has chosen another position
+        if (next != offset) topic = kNoTopic;  // the consumer has chosen another position
         next = offset;
         for (const std::string& value : kafka::values_of(batch)) {
             const TopicId previous = std::exchange(topic, checker_.on_read(name, next, value, topic));
-            if (previous != 0 && previous != topic && next != 0)
+            if (previous != kNoTopic && previous != topic && next != 0)
                 checker_.fail(GatewayCheck::recreated_topic, "{} continued at offset {} in a newer topic {} on {}",
                               name_, next, name, from.broker);
             // A consumer that reconnects or commits cannot be protected from skipping records of a newer topic.

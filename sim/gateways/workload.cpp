@@ -187,8 +187,8 @@ void GatewayWorkload::Impl::fire(uint32_t kind, uint64_t data) {
 void GatewayWorkload::Impl::delete_topics() {
     pb::Request request;
     const auto add = [&](const std::string& name) {
-        if (const TopicId id = cluster_.checker().topics->find(name))
-            request.mutable_delete_topics()->add_topics()->set_id(id);
+        if (const TopicId id = cluster_.checker().topics->find(name); id != kNoTopic)
+            request.mutable_delete_topics()->add_topics()->set_id(raw(id));
     };
     add(kRecreatedHttpTopic);
     for (const KafkaPartition& partition : kKafkaPartitions)

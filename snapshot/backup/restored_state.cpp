@@ -86,12 +86,12 @@ public:
 
     /// Takes into account an entry after the restore point. Entries must be added in log order.
     void add_dropped_entry(const EntryHeader& header, ByteView body) {
-        if (header.topic != 0) positions_.try_emplace(header.topic, header.position);
+        if (header.topic != kNoTopic) positions_.try_emplace(header.topic, header.position);
         pb::Command command;
         if (header.kind != EntryKind::command || !command.ParseFromArray(body.data(), static_cast<int>(body.size())))
             return;
         for (const pb::TopicInfo& deleted : command.request().delete_topics().topics())
-            add_topic({{deleted.id(), deleted.next_position(), at_}, deleted.name()});
+            add_topic({{TopicId{deleted.id()}, Position{deleted.next_position()}, at_}, deleted.name()});
     }
     /// Takes into account a topic as it was when it was deleted or when the backup ended.
     void add_topic(const NamedTopic& topic) {
@@ -101,8 +101,9 @@ public:
         std::vector<NamedTopic> restored;
         for (const auto& [id, topic] : topics_) {
             const auto dropped = positions_.find(id);
-            const uint64_t next = dropped != positions_.end() ? dropped->second : topic.first.next_position;
-            restored.push_back({{id, next, next == 1 ? Index{} : std::min(topic.first.last_index, at_)}, topic.second});
+            const Position next = dropped != positions_.end() ? dropped->second : topic.first.next_position;
+            restored.push_back(
+                {{id, next, next == Position{1} ? Index{} : std::min(topic.first.last_index, at_)}, topic.second});
         }
         TopicTable table;
         table.add(restored);
@@ -111,7 +112,7 @@ public:
 
 private:
     Index at_;
-    std::map<TopicId, uint64_t> positions_;  // position of each topic's first dropped batch
+    std::map<TopicId, Position> positions_;  // position of each topic's first dropped batch
     std::map<TopicId, std::pair<TopicRecord, std::string>> topics_;
 };
 
@@ -120,7 +121,7 @@ Result<void> roll_back_topics(const BackupReader& backup, const RestorePlan& pla
     const RestorePoint& point = *plan.restore_point;
     TopicTable saved;
     for (const auto& [key, value] : state.keys)
-        if (const auto first = parse_state_key(key, kTopicKeys); first && !saved.decode_block(*first, value))
+        if (const auto first = parse_state_key(key, kTopicKeys); first && !saved.decode_block(TopicId{*first}, value))
             return corrupt_state_error(backup, "the topic table is invalid");
     TopicRollback rollback(point.at.index);
     for (size_t rank = 0; rank < saved.size(); ++rank) rollback.add_topic(saved.at_rank(rank));

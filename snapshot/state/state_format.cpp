@@ -76,13 +76,13 @@ std::optional<ArchiveMarkRecord> decode_archive_mark(std::string_view value) {
 }
 
 std::string cursor_key(std::string_view name, TopicId topic) {
-    return (topic == 0 ? std::string("n/") : state_key(kTopicCursorKeys, topic)).append(name);
+    return (topic == kNoTopic ? std::string("n/") : state_key(kTopicCursorKeys, raw(topic))).append(name);
 }
 
 std::optional<CursorKey> parse_cursor_key(std::string_view key) {
     if (key.starts_with("n/")) return CursorKey{key.substr(2)};
-    const TopicId topic = parse_state_key(key.substr(0, kKeyBytes), kTopicCursorKeys).value_or(0);
-    if (topic == 0) return std::nullopt;
+    const TopicId topic{parse_state_key(key.substr(0, kKeyBytes), kTopicCursorKeys).value_or(0)};
+    if (topic == kNoTopic) return std::nullopt;
     return CursorKey{key.substr(kKeyBytes), topic};
 }
 

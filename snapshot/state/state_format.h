@@ -37,12 +37,12 @@ inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u',
 inline constexpr std::string_view kRetentionKey = "t";
 inline constexpr std::string_view kGatewaysKey = "w";  // holds a pb::GatewayState
 
-/// Returns the store key of the cursor `name` of `topic`, or of the entire log if `topic` is 0.
-std::string cursor_key(std::string_view name, TopicId topic = 0);
+/// Returns the store key of the cursor `name` of `topic`, or of the entire log for kNoTopic.
+std::string cursor_key(std::string_view name, TopicId topic = kNoTopic);
 /// The fields of a cursor's store key.
 struct CursorKey {
     std::string_view name;  // points into the key
-    TopicId topic = 0;
+    TopicId topic = kNoTopic;
 };
 /// Returns the fields of `key`, or std::nullopt if `key` is not a cursor key.
 std::optional<CursorKey> parse_cursor_key(std::string_view key);

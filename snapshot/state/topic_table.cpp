@@ -95,7 +95,7 @@ uint64_t TopicTable::remove(std::span<const TopicId> ids) {
         std::vector<uint32_t>& page = by_name_[slot.page];
         page.erase(page.begin() + static_cast<ptrdiff_t>(slot.offset));
         if (page.empty()) by_name_.erase(by_name_.begin() + static_cast<ptrdiff_t>(slot.page));
-        rows_[row].record.next_position = 0;
+        rows_[row].record.next_position = {};
         --size_;
         name_bytes_ -= rows_[row].name_size;
     }
@@ -127,7 +127,7 @@ void TopicTable::compact() {
         }
 }
 
-bool TopicTable::add_batch(TopicId id, uint64_t position, uint32_t count, Index index) {
+bool TopicTable::add_batch(TopicId id, Position position, uint32_t count, Index index) {
     const size_t row = row_of(id);
     if (row == rows_.size() || rows_[row].record.next_position != position) return false;
     rows_[row].record = {id, position + count, index};
@@ -136,7 +136,7 @@ bool TopicTable::add_batch(TopicId id, uint64_t position, uint32_t count, Index 
 
 void TopicTable::encode(const std::function<void(std::string key, std::string value)>& store) const {
     std::string block;  // reused, so that it grows only once
-    TopicId first = 0;
+    TopicId first = kNoTopic;
     size_t count = 0;
     for (size_t row = 0; row < rows_.size(); ++row) {
         if (rows_[row].is_removed()) continue;
@@ -145,7 +145,7 @@ void TopicTable::encode(const std::function<void(std::string key, std::string va
         block.append(reinterpret_cast<const char*>(&rows_[row]), sizeof(TopicRecord) + sizeof(Row::name_size));
         block.append(name_at(row));
         if (count % kTopicsPerBlock != 0 && count != size_) continue;
-        store(state_key(kTopicKeys, first), block);
+        store(state_key(kTopicKeys, raw(first)), block);
         block.clear();
     }
 }
@@ -153,11 +153,11 @@ void TopicTable::encode(const std::function<void(std::string key, std::string va
 bool TopicTable::decode_block(TopicId first, std::string_view value) {
     ByteReader reader(as_bytes(value));
     std::vector<NamedTopic> topics;
-    TopicId previous = rows_.empty() ? 0 : rows_.back().record.id;
+    TopicId previous = rows_.empty() ? kNoTopic : rows_.back().record.id;
     do {
         const NamedTopic topic{reader.get<TopicRecord>(), reader.get_text()};
-        const bool is_empty = topic.record.next_position == 1;
-        if (!reader.ok() || topic.record.id <= previous || topic.record.next_position == 0 ||
+        const bool is_empty = topic.record.next_position == Position{1};
+        if (!reader.ok() || topic.record.id <= previous || topic.record.next_position == Position{} ||
             is_empty != (topic.record.last_index == Index{}) || !check_topic_name(topic.name))
             return false;
         previous = topic.record.id;

@@ -15,8 +15,8 @@ namespace raftd::snapshot {
 
 /// The replicated state of one topic, apart from its name.
 struct TopicRecord {
-    TopicId id = 0;
-    uint64_t next_position = 1;
+    TopicId id = kNoTopic;
+    Position next_position{1};
     /// No batch of the topic has a higher index. This is the index of the newest batch, except after a point-in-time
     /// restore. It is 0 if the topic has never had a batch.
     Index last_index{};
@@ -61,7 +61,7 @@ public:
     uint64_t remove(std::span<const TopicId> ids);
     /// Records that the entry at `index` added `count` records at `position`. Returns false and changes nothing unless
     /// the topic exists and `position` is its next position.
-    bool add_batch(TopicId id, uint64_t position, uint32_t count, Index index);
+    bool add_batch(TopicId id, Position position, uint32_t count, Index index);
 
     /// Passes the table to `store` as keys and values for the state store. A value is a block of topics in order of
     /// ID, each encoded as a TopicRecord, a u32 length and the name.
@@ -77,7 +77,7 @@ private:
     struct Row {
         TopicRecord record;
         uint32_t name_size, name_offset;
-        bool is_removed() const { return record.next_position == 0; }
+        bool is_removed() const { return record.next_position == Position{}; }
     };
     static constexpr uint64_t kRowBytes = sizeof(Row) + sizeof(uint32_t);
     /// A position in by_name_.

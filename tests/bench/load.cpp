@@ -179,7 +179,7 @@ private:
     struct Pending {
         int64_t scheduled_ns = 0;
         uint64_t checksum = 0;
-        uint64_t position = 0;  // 0 without a topic
+        Position position{};  // 0 without a topic
     };
 
     bool open_client() {
@@ -284,15 +284,15 @@ private:
         std::memcpy(record_.data(), random_bytes_.data() + random_.next() % kRandomBytes, record_.size());
         std::memcpy(record_.data(), &stamp, std::min(sizeof stamp, record_.size()));
         const ByteView record(record_);
-        uint64_t position = 0;
+        Position position{};
         if (client_) {
             TopicInfo* topic = topics_.empty() ? nullptr : &topics_[sent_ % topics_.size()];
             if (topic != nullptr) append_options_.topic = topic->name;
-            if (topic != nullptr && options_.is_conditional) append_options_.expected_position = topic->next_position;
+            if (topic != nullptr && options_.is_conditional) append_options_.expected = topic->next_position;
             batch_.clear();
             batch_.add(record);
             if (!client_->submit(batch_, append_options_)) return false;
-            if (topic != nullptr) position = topic->next_position++;
+            if (topic != nullptr) position = std::exchange(topic->next_position, topic->next_position + 1);
         } else if (Connection& connection = *connections_[sent_ % connections_.size()]; connection.peer) {
             if (!connection.peer->can_send(record.size())) return false;
             connection.peer->encode(sent_, as_text(record), connection.out);
@@ -423,18 +423,18 @@ Result<void> read_records(const std::string& address, const std::string& topic, 
     TRY_VOID(admin.connect(seconds(10)));
     admin.omit_topic_names();
     const int64_t start = now_ns();
-    TopicId wanted = 0;
+    TopicId wanted = kNoTopic;
     if (is_scan) {
         TRY(found, reader.topic(topic));
         wanted = found.id;
     }
-    Tail tail = reader.tail(From::first(), {.topic = is_scan ? std::nullopt : client::unless_zero(topic)});
+    const Scope scope = topic.empty() ? Scope() : Scope(topic);
+    Tail tail = reader.tail(From::first(), {.topic = is_scan ? Scope() : scope});
     for (;;) {
         TRY(record, tail.next());
         if (!record) break;
         if (is_scan && client::Admin::last_record(tail).topic != wanted) continue;
-        if ((topic.empty() ? raw(record->lsn) : record->position) != ++result.records)
-            return error(Errc::failed, "a record is missing");
+        if (raw(record->position_in(scope)) != ++result.records) return error(Errc::failed, "a record is missing");
         result.last_lsn = raw(record->lsn);
         result.bytes += record->data.size();
         result.content += checksum(as_bytes(record->data));

@@ -14,19 +14,19 @@ namespace raftd {
 struct ArchiveLog {
     LogPoint before, end;
     std::vector<std::byte> bytes;
-    std::vector<LogPoint> points;                // the point after each entry
-    std::vector<uint64_t> end_offsets;           // the byte offset after each entry
-    uint64_t topic = 0;                          // topic of subsequently added batches
-    std::map<uint64_t, uint64_t> record_counts;  // by topic
+    std::vector<LogPoint> points;               // the point after each entry
+    std::vector<uint64_t> end_offsets;          // the byte offset after each entry
+    TopicId topic = kNoTopic;                   // topic of subsequently added batches
+    std::map<TopicId, uint64_t> record_counts;  // by topic
 
     explicit ArchiveLog(const LogPoint& start = {}) : before(start), end(start) {}
 
     void add(EntryKind kind, uint32_t record_count, ByteView body, Term term = Term{1}, uint64_t ms = 0) {
         EntryHeader header = make_batch_header(record_count, body);
         header.kind = kind;
-        if (kind == EntryKind::batch && topic != 0) {
+        if (kind == EntryKind::batch && topic != kNoTopic) {
             header.topic = topic;
-            header.position = (record_counts[topic] += record_count) - record_count + 1;
+            header.position = Position{(record_counts[topic] += record_count) - record_count + 1};
         }
         finalize_header(header, end, std::max(term, end.term), ms);
         const auto* head = reinterpret_cast<const std::byte*>(&header);

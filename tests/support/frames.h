@@ -57,8 +57,8 @@ struct AppendDraft {
         expect_lsn = lsn;
         return *this;
     }
-    AppendDraft& with_topic(uint64_t topic, uint64_t expected_position = 0) {
-        header.topic = topic, header.position = expected_position;
+    AppendDraft& with_topic(TopicId topic, uint64_t expected_position = 0) {
+        header.topic = topic, header.position = Position{expected_position};
         return *this;
     }
     Slice frame(uint32_t stream) const {

@@ -112,7 +112,7 @@ private:
         for (; count > 0; --count) {
             std::swap(topics_[random_.below(topics_.size())], topics_.back());
             pb::TopicInfo& topic = *request.mutable_delete_topics()->add_topics();
-            topic.set_id(topics_.back().id);
+            topic.set_id(raw(topics_.back().id));
             topic.set_name(name_of(0, kLimits.topics.name_bytes_max / kLimits.topics.topics_max));
             topics_.pop_back();
         }
@@ -154,7 +154,7 @@ private:
         commit.set_coordinator_epoch(coordinator_epoch_);
         for (uint64_t i = 0; i < kGroupCursors; ++i) {
             pb::CommitOffsets::Cursor& cursor = *commit.add_cursors();
-            cursor.set_topic(topics_[i * (topics_.size() / kGroupCursors)].id);
+            cursor.set_topic(raw(topics_[i * (topics_.size() / kGroupCursors)].id));
             cursor.set_lsn(position);
         }
         emit_(log_.add_request(request));
@@ -168,7 +168,8 @@ private:
             draft.producer = producer.id;
             draft.sequence = ++producer.sequence;
             draft.topic = topic.id;
-            draft.position = topic.next_position++;
+            draft.position = topic.next_position;
+            ++topic.next_position;
             emit_(log_.add(EntryKind::batch, {}, draft));
         }
     }

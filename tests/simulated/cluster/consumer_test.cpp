@@ -31,7 +31,7 @@ struct PublicConsumer : sim::SimFixture, testing::Test {
         };
         return api->consume("c", handler, {.follow = false, .skip_trimmed = skip_trimmed});
     }
-    uint64_t position() { return raw(api->cursor("c").value().lsn); }
+    uint64_t position() { return raw(api->cursor("c").value().position); }
 };
 
 TEST_F(PublicConsumer, FailedRecordIsProcessedAgain) {
@@ -120,7 +120,7 @@ TEST_F(PublicConsumer, StopsIfCursorWasMoved) {
     EXPECT_EQ(seen.size(), 100u);
     EXPECT_EQ(position(), 3u);
     EXPECT_EQ(api->set_cursor("c", Lsn{7}, {.must_not_exist = true}).error().reason, Reason::cursor_moved);
-    EXPECT_TRUE(api->set_cursor("c", Lsn{7}, {.expected_lsn = Lsn{3}}));
+    EXPECT_TRUE(api->set_cursor("c", Lsn{7}, {.expected = Lsn{3}}));
 }
 
 TEST_F(PublicConsumer, TrimmedRecordsAreSkippedOnlyOnRequest) {
@@ -168,57 +168,59 @@ TEST_F(PublicConsumer, TakingRecordsFromTailDoesNotReadAhead) {
 }
 
 TEST_F(PublicConsumer, AppendsToTopicsAndReadsByPosition) {
-    const AppendResult first = api->append({"a", "b", "c"}, {.topic = "t", .expected_position = 1});
+    const AppendResult first = api->append({"a", "b", "c"}, {.topic = "t", .expected = Position{1}});
     EXPECT_EQ(first.first_lsn, Lsn{kRecords + 1});
-    EXPECT_EQ(first.first_position, 1u);
-    const AppendResult stale = api->append("x", {.topic = "t", .expected_position = 0});
-    EXPECT_EQ(stale.next_position, 4u);
+    EXPECT_EQ(first.first_position, Position{1});
+    const AppendResult stale = api->append("x", {.topic = "t", .expected = Position{0}});
+    EXPECT_EQ(stale.next_position, Position{4});
     EXPECT_FALSE(stale.next_lsn);
-    EXPECT_EQ(api->append("x", {.expected_lsn = Lsn{1}, .topic = "t"}).next_lsn, Lsn{kRecords + 4});
-    EXPECT_EQ(api->append("x", {.topic = "u", .expected_position = 2}).error.value().reason, Reason::no_topic);
-    for (const AppendOptions& invalid : {AppendOptions{.topic = ""}, {.topic = "a b"}, {.expected_position = 1}})
+    EXPECT_EQ(api->append("x", {.topic = "t", .expected = Lsn{1}}).next_lsn, Lsn{kRecords + 4});
+    EXPECT_EQ(api->append("x", {.topic = "u", .expected = Position{2}}).error.value().reason, Reason::no_topic);
+    for (const AppendOptions& invalid : {AppendOptions{.topic = ""}, {.topic = "a b"}, {.expected = Location::end()}})
         EXPECT_EQ(api->append("x", invalid).error.value().code, Errc::bad_input);
 
-    Tail topic = api->tail(From::position(2), {.topic = "t", .to_position = 2});
+    Tail topic = api->tail(From::position(2), {.to = Position{2}, .topic = "t"});
     EXPECT_EQ(topic.next().value().value().data, "b");
     EXPECT_FALSE(topic.next().value());
-    EXPECT_EQ(topic.last_position(), 3u);
-    EXPECT_FALSE(topic.commit_lsn());
+    EXPECT_EQ(topic.last_position(), Position{3});
     Tail log = api->tail(From::lsn(kRecords));
     EXPECT_FALSE(log.next().value().value().position);
     const Record record = log.next().value().value();
     EXPECT_EQ(record.topic, "t");
-    EXPECT_EQ(record.position, 1u);
+    EXPECT_EQ(record.position, Position{1});
     EXPECT_FALSE(api->tail(From::position(4), {.topic = "t"}).next().value());
     EXPECT_EQ(api->tail(From::position(5), {.topic = "t"}).next().error().reason, Reason::beyond_end);
     EXPECT_EQ(api->tail(From::first(), {.topic = "u"}).next().error().reason, Reason::no_topic);
     EXPECT_EQ(api->tail(From::first(), {.topic = ""}).next().error().code, Errc::bad_input);
     EXPECT_EQ(api->tail(From::lsn(1), {.topic = "t"}).next().error().code, Errc::bad_input);
-    EXPECT_EQ(api->tail(From::position(1)).next().error().code, Errc::bad_input);
+    EXPECT_EQ(api->tail({.to = Lsn{1}, .topic = "t"}).next().error().code, Errc::bad_input);
+    EXPECT_EQ(api->set_cursor("c", Lsn{1}, {.topic = "t"}).error().code, Errc::bad_input);
+    EXPECT_EQ(api->advance_cursor("c", Position{2}, Lsn{1}, "t").error().code, Errc::bad_input);
+    EXPECT_EQ(api->tail(Position{7}).next().value().value().lsn, Lsn{7});
     EXPECT_TRUE(api->create_topics({"t", "u"}).value().at(1).is_new);
     EXPECT_EQ(api->topics().value().size(), 2u);
-    EXPECT_EQ(api->topic("t").value().next_position, 4u);
+    EXPECT_EQ(api->topic("t").value().next_position, Position{4});
 }
 
 TEST_F(PublicConsumer, ConsumerOfTopicUsesPositionsAndItsOwnCursor) {
     ASSERT_TRUE(api->append({"a", "b", "c", "d"}, {.topic = "t"}));
     ASSERT_TRUE(api->set_cursor("c", Lsn{7}));
-    ASSERT_TRUE(api->set_cursor("old", "t", 1, {.must_not_exist = true}));
+    ASSERT_TRUE(api->set_cursor("old", Position{1}, {.must_not_exist = true, .topic = "t"}));
     ASSERT_TRUE(api->trim(Lsn{kRecords + 3}));
     std::string data;
     const auto handler = [&](const Record& record) { data += record.data; };
     EXPECT_EQ(api->consume("c", handler, {.follow = false, .topic = "t"}).error().reason, Reason::trimmed);
     ASSERT_TRUE(api->consume("c", handler, {.follow = false, .skip_trimmed = true, .topic = "t"}));
-    EXPECT_EQ(api->cursor("c", "t").value().position, 5u);
+    EXPECT_EQ(api->cursor("c", "t").value().position, Position{5});
     EXPECT_EQ(position(), 7u);
     const Error failure = api->consume("old", handler, {.follow = false, .topic = "t"}).error();
     EXPECT_TRUE(failure.message.ends_with("the oldest available position is 3")) << failure.message;
     ASSERT_TRUE(api->consume("old", handler, {.follow = false, .skip_trimmed = true, .topic = "t"}));
     EXPECT_EQ(data, "cdcd");
-    EXPECT_EQ(api->set_cursor("c", "t", 3, {.hold = true}).error().code, Errc::bad_input);
-    ASSERT_TRUE(api->set_cursor("c", "t", 3, {.expected_position = 5}));
-    EXPECT_EQ(api->advance_cursor("c", "t", 4, 5).error().reason, Reason::cursor_moved);
-    ASSERT_TRUE(api->advance_cursor("c", "t", 4, 3));
+    EXPECT_EQ(api->set_cursor("c", Position{3}, {.hold = true, .topic = "t"}).error().code, Errc::bad_input);
+    ASSERT_TRUE(api->set_cursor("c", Position{3}, {.expected = Position{5}, .topic = "t"}));
+    EXPECT_EQ(api->advance_cursor("c", Position{4}, Position{5}, "t").error().reason, Reason::cursor_moved);
+    ASSERT_TRUE(api->advance_cursor("c", Position{4}, Position{3}, "t"));
     ASSERT_TRUE(api->delete_cursor("old", "t"));
     EXPECT_EQ(api->cursors("t").value().size(), 1u);
 }
@@ -234,7 +236,7 @@ TEST_F(PublicConsumer, TrimmedStartIsReported) {
     const auto trimmed_before = [&](From from, const TailOptions& options) {
         Tail tail = api->tail(from, options);
         EXPECT_TRUE(tail.next());
-        return tail.trimmed_before().value_or(0);
+        return raw(tail.trimmed_before().value_or(Position{}));
     };
     for (const char* topic : {"t", "gone"})
         EXPECT_EQ(api->tail({.topic = topic}).next().error().reason, Reason::trimmed);
@@ -252,7 +254,7 @@ TEST_F(PublicConsumer, TrimmedStartIsReported) {
 
 TEST_F(PublicConsumer, ConsumerThatOmitsItsTopicIsRefused) {
     ASSERT_TRUE(api->append("a", {.topic = "t"}));
-    ASSERT_TRUE(api->set_cursor("c", "t", 1));
+    ASSERT_TRUE(api->set_cursor("c", Position{1}, {.topic = "t"}));
     EXPECT_EQ(consume().error().code, Errc::conflict);
     EXPECT_EQ(api->cursors().value().size(), 1u);
     ASSERT_TRUE(api->set_cursor("c", Lsn{kRecords}));
@@ -305,10 +307,10 @@ TEST_F(PublicConsumer, ConsumerDoesNotContinueInRecreatedTopic) {
         EXPECT_EQ(record.data, "old");
         EXPECT_TRUE(api->delete_topics({"t"}));
         EXPECT_TRUE(api->append({"new", "newer"}, {.topic = "t"}));
-        EXPECT_TRUE(api->set_cursor("c", "t", 1));
+        EXPECT_TRUE(api->set_cursor("c", Position{1}, {.topic = "t"}));
     };
     EXPECT_EQ(api->consume("c", recreate, {.follow = false, .topic = "t"}).error().reason, Reason::no_topic);
-    EXPECT_EQ(api->cursor("c", "t").value().position, 1u);
+    EXPECT_EQ(api->cursor("c", "t").value().position, Position{1});
 }
 
 // The new topic has as many records as the old one, so the position alone would match.
@@ -317,19 +319,19 @@ TEST_F(PublicConsumer, TopicIdKeepsAConditionFromMatchingARecreatedTopic) {
         EXPECT_TRUE(api->append("a", {.topic = "t"}));
         return api->topic("t").value().id;
     };
-    const uint64_t old_id = create();
+    const TopicId old_id = create();
     ASSERT_TRUE(api->delete_topics({"t"}));
-    EXPECT_EQ(api->append("x", {.topic = "t", .topic_id = old_id}).error.value().reason, Reason::no_topic);
+    EXPECT_EQ(api->append("x", {.topic = {"t", old_id}}).error.value().reason, Reason::no_topic);
     EXPECT_FALSE(api->topic("t"));
-    const uint64_t id = create();
-    for (const uint64_t wrong : {old_id, uint64_t{0}, api->create_topics({"u"}).value().front().id}) {
-        const AppendResult result = api->append("x", {.topic = "t", .expected_position = 2, .topic_id = wrong});
+    const TopicId id = create();
+    for (const TopicId wrong : {old_id, TopicId{1}, api->create_topics({"u"}).value().front().id}) {
+        const AppendResult result = api->append("x", {.topic = {"t", wrong}, .expected = Position{2}});
         EXPECT_EQ(result.error.value().reason, Reason::no_topic);
-        EXPECT_EQ(api->set_cursor("c", "t", 1, {.topic_id = wrong}).error().reason, Reason::no_topic);
+        EXPECT_EQ(api->set_cursor("c", Position{1}, {.topic = {"t", wrong}}).error().reason, Reason::no_topic);
     }
-    EXPECT_EQ(api->append("x", {.topic_id = id}).error.value().code, Errc::bad_input);
-    EXPECT_EQ(api->append("b", {.topic = "t", .expected_position = 2, .topic_id = id}).first_position, 2u);
-    EXPECT_TRUE(api->set_cursor("c", "t", 1, {.topic_id = id}));
+    EXPECT_EQ(api->append("x", {.topic = Scope(id)}).error.value().code, Errc::bad_input);
+    EXPECT_EQ(api->append("b", {.topic = {"t", id}, .expected = Position{2}}).first_position, Position{2});
+    EXPECT_TRUE(api->set_cursor("c", Position{1}, {.topic = {"t", id}}));
 }
 
 TEST_F(PublicConsumer, UnsetRetentionLimitIsRemoved) {

@@ -105,7 +105,7 @@ TEST_F(SimKafkaFairness, PipelinedRequestsStayChargedUntilTheirResponses) {
         for (size_t count = 0; count < connections * 64; ++count)
             (count % 64 == 0 ? add_attacker() : attackers.back()).send(kProduce, request);
         run_for(milliseconds(200));
-        const uint64_t started = state(leader()).topics().find("t")->next_position - 1 - stored;
+        const uint64_t started = raw(state(leader()).topics().find("t")->next_position) - 1 - stored;
         EXPECT_GE(used(Resource::upload_bytes), started * partitions * 256);
         EXPECT_LT(started * partitions * 256, limit(Resource::upload_bytes));
         EXPECT_GT(started, 0u);

@@ -32,7 +32,7 @@ struct RetryingProducer {
             const uint32_t leader = world.leader();
             const auto* topic =
                 leader != 0 && world.cluster.is_up(leader) ? world.state(leader).topics().find("t") : nullptr;
-            repeated += topic != nullptr && std::cmp_greater(topic->next_position - 1, next * kBatchRecords);
+            repeated += topic != nullptr && std::cmp_greater(raw(topic->next_position) - 1, next * kBatchRecords);
         }
     }
     void on_response(const ProduceResponse& response) {

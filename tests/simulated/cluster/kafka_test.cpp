@@ -296,7 +296,8 @@ TEST_F(SimKafka, CommitStoresAnyOffsetAndWritesOnlyChanges) {
         }
     EXPECT_EQ(client.committed("other", "t").offset, -1);
     EXPECT_EQ(client.commit({"g"}, "t", -2), none);
-    EXPECT_EQ(state(leader()).retention().find_cursor(state(leader()).topics().find("t")->id, "kafka/g")->lsn, Lsn{1});
+    EXPECT_EQ(state(leader()).retention().find_cursor(state(leader()).topics().find("t")->id, "kafka/g")->position,
+              Position{1});
     EXPECT_EQ(client.commit({"g"}, "t", -1), none);
     EXPECT_EQ(client.committed("g", "t").offset, -1);
 }

@@ -339,7 +339,7 @@ TEST_F(RetentionTest, CheckpointUploadSurvivesCrashes) {
     crash_random_member();
 
     std::vector<std::byte> read_back;
-    requester->open_tail({.from = client::StartPosition::command_index, .value = id});
+    requester->open_tail({.commands_from = Index{id}});
     run_until([&] {
         for (const auto& body : std::exchange(requester->bodies, {})) {
             pb::Command command;

@@ -66,14 +66,14 @@ TEST_F(TailTest, FindsTimestampInUnsyncedEntries) {
     uint64_t from_ms = cluster.checker().committed_time_ms() + 1;
     kernel.run_until(kernel.now() + milliseconds(200));
 
-    client::TailRequest options{.from = client::StartPosition::time_ms, .value = from_ms, .linearizable = false};
+    client::TailRequest options{.from = From::unix_ms(from_ms), .linearizable = false};
     TailReader reader(kernel, network, Cluster::name_of(slow), options);
     run_until([&] { return reader.has_ended(); });
     ASSERT_FALSE(reader.has_failed());
     ASSERT_GT(reader.lsns.size(), 5u);
     EXPECT_GE(reader.timestamps.front(), from_ms);
 
-    options = {.from = client::StartPosition::first, .linearizable = false};
+    options = {.from = From::first(), .linearizable = false};
     TailReader full_reader(kernel, network, Cluster::name_of(slow), options);
     run_until([&] { return full_reader.has_ended(); });
     uint64_t before = reader.lsns.front() - 1;
@@ -84,12 +84,11 @@ TEST_F(TailTest, FindsTimestampInUnsyncedEntries) {
 TEST_F(TailTest, FollowFromFutureTimeStartsAtThatTime) {
     start_loaded(seconds(2));
     const uint64_t from_ms = cluster.checker().committed_time_ms() + 1000;
-    TailReader reader(
-        kernel, network, Cluster::name_of(follower()),
-        {.from = client::StartPosition::time_ms, .value = from_ms, .follow = true, .linearizable = false});
+    TailReader reader(kernel, network, Cluster::name_of(follower()),
+                      {.from = From::unix_ms(from_ms), .follow = true, .linearizable = false});
     run_until([&] { return reader.lsns.size() > 10 || reader.has_failed(); });
     ASSERT_FALSE(reader.has_failed()) << reader.error_message();
-    TailReader all(kernel, network, Cluster::name_of(leader()), {.from = client::StartPosition::first});
+    TailReader all(kernel, network, Cluster::name_of(leader()), {.from = From::first()});
     run_until([&] { return all.has_ended(); });
     const auto first = std::ranges::lower_bound(all.timestamps, from_ms) - all.timestamps.begin();
     EXPECT_EQ(reader.lsns.front(), all.lsns.at(static_cast<size_t>(first)));
@@ -101,7 +100,7 @@ TEST_F(TailTest, FindsTimestampWhileCommitIndexAdvances) {
     start_loaded(seconds(5));
     writer->set_appending(false);
     run_for(seconds(2));
-    TailReader full_reader(kernel, network, Cluster::name_of(leader()), {.from = client::StartPosition::first});
+    TailReader full_reader(kernel, network, Cluster::name_of(leader()), {.from = From::first()});
     run_until([&] { return full_reader.has_ended(); });
     ASSERT_GT(full_reader.timestamps.size(), 500u);
     const uint64_t from_ms = full_reader.timestamps[full_reader.timestamps.size() / 2];
@@ -113,8 +112,7 @@ TEST_F(TailTest, FindsTimestampWhileCommitIndexAdvances) {
         cluster.disk(member).hung_until = kernel.now() + milliseconds(300);
         run_for(milliseconds(after_ms));
         TailReader reader(kernel, network, Cluster::name_of(member),
-                          {.from = client::StartPosition::time_ms,
-                           .value = from_ms,
+                          {.from = From::unix_ms(from_ms),
                            .follow = true,
                            .linearizable = false,
                            .member = Cluster::name_of(member)});
@@ -133,7 +131,7 @@ TEST_F(TailTest, BatchesRecordsForReaderThatToleratesLag) {
     load.appends_per_second = 200, load.batch_max = 1, load.reads_per_second = 0;
     start_writer(load);
     run_until([&] { return writer->acked() > 20; });
-    client::TailRequest options{.from = client::StartPosition::first, .follow = true};
+    client::TailRequest options{.from = From::first(), .follow = true};
     TailReader quick(kernel, network, Cluster::name_of(1), options);
     options.max_lag_ms = 100;
     TailReader patient(kernel, network, Cluster::name_of(1), options);
@@ -158,7 +156,7 @@ TEST(TailBatching, FlushesBatchedRecordsWhenIdle) {
     SimFixture world(32, slow_heartbeats());
     world.start_all();
     world.start_writer({.appends_per_second = 200, .batch_max = 1, .reads_per_second = 0, .follow = false});
-    const client::TailRequest options{.from = client::StartPosition::first, .follow = true, .max_lag_ms = 30};
+    const client::TailRequest options{.from = From::first(), .follow = true, .max_lag_ms = 30};
     TailReader reader(world.kernel, world.network, Cluster::name_of(world.leader()), options);
     for (int round = 0; round < 10; ++round) {
         world.writer->set_appending(true);
@@ -201,8 +199,7 @@ struct BoundedReads : TailTest {
     /// Returns the last LSN that `member` serves with the given staleness bound, or std::nullopt if the read
     /// fails.
     std::optional<uint64_t> read_last_lsn(uint32_t member, uint32_t max_lag_ms, std::string* error = nullptr) {
-        client::TailRequest options{
-            .from = client::StartPosition::first, .linearizable = false, .max_lag_ms = max_lag_ms};
+        client::TailRequest options{.from = From::first(), .linearizable = false, .max_lag_ms = max_lag_ms};
         options.member = Cluster::name_of(member);  // prevents the client from failing over
         TailReader reader(kernel, network, Cluster::name_of(member), options);
         for (Instant end = kernel.now() + seconds(30); !reader.has_ended() && kernel.now() < end;)

@@ -89,9 +89,9 @@ TEST_F(ClientApi, AppendsAndPrintsRecordsOfATail) {
 
 TEST_F(ClientApi, FailedConditionReportsNextLsn) {
     Client client = open();
-    EXPECT_TRUE(client.append("a", {.expected_lsn = Lsn{1}}));
+    EXPECT_TRUE(client.append("a", {.expected = Lsn{1}}));
     for (const Lsn wrong : {Lsn{0}, Lsn{1}}) {
-        const AppendResult result = client.append("b", {.expected_lsn = wrong});
+        const AppendResult result = client.append("b", {.expected = wrong});
         EXPECT_EQ(result.error.value().reason, Reason::condition_failed);
         EXPECT_EQ(result.next_lsn, Lsn{2});
     }
@@ -189,11 +189,11 @@ TEST_F(ClientApi, InvalidArgumentsAreRejected) {
     EXPECT_TRUE(is_rejected(client.tail(From::lsn(0)).next()));
     EXPECT_TRUE(is_rejected(client.tail(From::first(), {.to = Lsn{0}}).next()));
     EXPECT_TRUE(is_rejected(client.tail(From::first(), {.follow = true, .max_staleness = 1s}).next()));
-    EXPECT_TRUE(is_rejected(client.tail({.topic_id = 1}).next()));
+    EXPECT_TRUE(is_rejected(client.tail({.topic = Scope(TopicId{1})}).next()));
     EXPECT_TRUE(is_rejected(client.consume("", [](const Record&) {})));
     EXPECT_TRUE(is_rejected(client.consume("c", nullptr)));
     EXPECT_TRUE(is_rejected(client.set_cursor("c", Lsn{1}, {.hold_bytes_max = 1})));
-    EXPECT_TRUE(is_rejected(client.set_cursor("c", Lsn{1}, {.expected_lsn = Lsn{1}, .must_not_exist = true})));
+    EXPECT_TRUE(is_rejected(client.set_cursor("c", Lsn{1}, {.expected = Lsn{1}, .must_not_exist = true})));
     EXPECT_TRUE(is_rejected(client.advance_cursor("c", Lsn{1}, Lsn{0})));
     EXPECT_TRUE(is_rejected(client.set_retention({.records = 0})));
     EXPECT_TRUE(is_rejected(client.put_checkpoint(Lsn{1}, 1, {}, nullptr)));

@@ -60,8 +60,7 @@ TEST(ClientMalformedResponse, CausesNoCrashOrWrongRecord) {
         Session session(cluster, cluster, options);
         cluster.attach(session);
         TailRequest tail_options;
-        tail_options.from = StartPosition::lsn;
-        tail_options.value = 1;
+        tail_options.from = Lsn{1};
         TailId id = session.open_tail(tail_options);
         std::vector<std::string> received;
         for (int round = 0; round < 40; ++round) {

@@ -274,7 +274,7 @@ TEST_F(ClientProducer, ConditionIsNotCheckedForDuplicates) {
     EXPECT_EQ(writer->results[0].outcome, Outcome::committed);
     EXPECT_EQ(writer->results[1].outcome, Outcome::refused);
     EXPECT_EQ(writer->results[1].error->code, Errc::conflict);
-    EXPECT_EQ(writer->results[1].observed, Lsn{2});
+    EXPECT_EQ(writer->results[1].next_position, Position{2});
     EXPECT_EQ(writer->results[2].first_lsn, Lsn{2});
     // H12: the retry of a successful conditional append is a duplicate, even though the log has grown since.
     cluster.member(1).holds_responses = true;

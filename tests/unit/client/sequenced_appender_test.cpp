@@ -142,7 +142,7 @@ TEST_F(SequencedAppend, TimesOutWhenClusterIsUnreachable) {
 TEST_F(SequencedAppend, FailedConditionReportsNextLsn) {
     submit(1, "a", 1, Lsn{5});
     EXPECT_EQ(wait_for_result(1).refusal, Refusal::condition);
-    EXPECT_EQ(wait_for_result(1).observed, Lsn{1});
+    EXPECT_EQ(wait_for_result(1).next_position, Position{1});
 }
 
 }  // namespace

@@ -83,7 +83,7 @@ struct ClientTail : ::testing::Test {
 
 TEST_F(ClientTail, ReadsFromFirstRecordToEnd) {
     fill(20);
-    start({.from = StartPosition::first});
+    start({.from = From::first()});
     ASSERT_TRUE(read_to_end());
     expect_records(1, 60);
     EXPECT_FALSE(tail().failure());
@@ -91,21 +91,21 @@ TEST_F(ClientTail, ReadsFromFirstRecordToEnd) {
 
 TEST_F(ClientTail, StartsAndEndsInsideBatches) {
     fill(20);
-    start({.from = StartPosition::lsn, .value = 8, .to = Lsn{32}});
+    start({.from = From::position(8), .to = Position{32}});
     ASSERT_TRUE(read_to_end());
     expect_records(8, 32);
 }
 
 TEST_F(ClientTail, ReadsLastNRecords) {
     fill(20);
-    start({.from = StartPosition::last_n, .value = 10});
+    start({.from = From::last(10)});
     ASSERT_TRUE(read_to_end());
     expect_records(51, 60);
 }
 
 TEST_F(ClientTail, LastNLargerThanLogReturnsAllRecords) {
     fill(2);
-    start({.from = StartPosition::last_n, .value = 10});
+    start({.from = From::last(10)});
     ASSERT_TRUE(read_to_end());
     expect_records(1, 6);
 }
@@ -113,14 +113,14 @@ TEST_F(ClientTail, LastNLargerThanLogReturnsAllRecords) {
 TEST_F(ClientTail, StartsAtFirstBatchWithGivenTimestamp) {
     fill(20);
     uint64_t stamp = cluster.log().points[3].timestamp_ms;  // the position after the second batch
-    start({.from = StartPosition::time_ms, .value = stamp});
+    start({.from = From::unix_ms(stamp)});
     ASSERT_TRUE(read_to_end());
     expect_records(4, 60);
 }
 
 TEST_F(ClientTail, FollowsFromTheEnd) {
     fill(3);
-    start({.from = StartPosition::end, .follow = true});
+    start({.from = From::end(), .follow = true});
     cluster.run_for(seconds(100));
     EXPECT_TRUE(tail().is_caught_up());
     cluster.log().add_text({"t10", "t11"});
@@ -134,7 +134,7 @@ TEST_F(ClientTail, FollowsFromTheEnd) {
 // skipped.
 TEST_F(ClientTail, FollowFromEndSkipsNothingAcrossReconnect) {
     fill(3);
-    start({.from = StartPosition::end, .follow = true});
+    start({.from = From::end(), .follow = true});
     cluster.run_for(milliseconds(50));
     for (uint64_t member = 1; member <= 3; ++member) cluster.disconnect(member, FakeMember::Reachability::refuses);
     cluster.run_for(seconds(2));
@@ -149,7 +149,7 @@ TEST_F(ClientTail, FollowFromEndSkipsNothingAcrossReconnect) {
 TEST_F(ClientTail, FollowSurvivesOutageButEndsWhenDenied) {
     fill(3);
     options.fail_fast = true;
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     ASSERT_TRUE(read(9));
     for (uint64_t member = 1; member <= 3; ++member) cluster.disconnect(member, FakeMember::Reachability::refuses);
     cluster.run_for(seconds(600));
@@ -163,7 +163,7 @@ TEST_F(ClientTail, FollowSurvivesOutageButEndsWhenDenied) {
 TEST_F(ClientTail, FailsOverWithoutGapsOrDuplicates) {
     fill(400);
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).frame_bytes_max = 1000;
-    start({.from = StartPosition::first, .window_bytes = 4000});
+    start({.from = From::first(), .window_bytes = 4000});
     for (size_t count = 100; count < 1200; count += 100) {
         ASSERT_TRUE(read(count));
         uint64_t serving = serving_member();
@@ -178,7 +178,7 @@ TEST_F(ClientTail, UnconsumedBytesStayWithinTheWindow) {
     fill(2000);
     uint64_t window = 20'000, frame = 2000;
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).frame_bytes_max = frame;
-    start({.from = StartPosition::first, .window_bytes = window});
+    start({.from = From::first(), .window_bytes = window});
     cluster.run_for(seconds(30));  // an idle reader causes no timeout and no more data
     EXPECT_FALSE(tail().has_ended());
     EXPECT_GT(tail().queued_bytes(), window / 2);
@@ -196,7 +196,7 @@ TEST_F(ClientTail, CorruptDataIsNotDelivered) {
     };
     for (int round = 0; round < 20; ++round) {
         texts.clear(), lsns.clear();
-        start({.from = StartPosition::first});
+        start({.from = From::first()});
         ASSERT_TRUE(read_to_end());
         expect_records(1, 90);
     }
@@ -207,7 +207,7 @@ TEST_F(ClientTail, FailsWhenAllMembersSendCorruptData) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member)
         cluster.member(member).edit_entries = [](std::vector<std::byte>& bytes) { bytes.back() ^= std::byte{1}; };
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     ASSERT_TRUE(read_to_end());
     ASSERT_TRUE(tail().failure());
     EXPECT_EQ(tail().failure()->code, Errc::damaged);
@@ -218,7 +218,7 @@ TEST_F(ClientTail, FailsWhenAllMembersSendCorruptData) {
 TEST_F(ClientTail, WaitsForRepairOfCorruption) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code = proto::TailCode::damaged;
-    start({.from = StartPosition::first});
+    start({.from = From::first()});
     cluster.run_for(seconds(5));  // the client must also try the third member
     EXPECT_FALSE(tail().has_ended());
     cluster.member(3).tail_code.reset();
@@ -231,7 +231,7 @@ TEST_F(ClientTail, UnrepairedCorruptionFailsEvenWhenFollowing) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code = proto::TailCode::damaged;
     for (const bool follow : {false, true}) {
-        start({.from = StartPosition::first, .follow = follow});
+        start({.from = From::first(), .follow = follow});
         const Instant before = cluster.now();
         ASSERT_TRUE(read_to_end());
         ASSERT_TRUE(tail().failure());
@@ -243,7 +243,7 @@ TEST_F(ClientTail, UnrepairedCorruptionFailsEvenWhenFollowing) {
 // H24: a restored cluster assigns the same LSNs to different records.
 TEST_F(ClientTail, DivergentHistoryIsAnError) {
     fill(3);
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     ASSERT_TRUE(read(9));
     cluster.log() = {};
     cluster.log().add_noop(Term{1});
@@ -262,7 +262,7 @@ TEST_F(ClientTail, AGapBetweenFramesIsNotDelivered) {
     cluster.member(1).edit_tail_header = [&](proto::TailData& data) {
         if (++calls == 4) ++data.prev_index;
     };
-    start({.from = StartPosition::first});
+    start({.from = From::first()});
     ASSERT_TRUE(read_to_end());
     expect_records(1, 120);
     EXPECT_GE(calls, 4);
@@ -270,13 +270,13 @@ TEST_F(ClientTail, AGapBetweenFramesIsNotDelivered) {
 
 TEST_F(ClientTail, BeyondTheEndIsReportedUnlessFollowing) {
     fill(3);
-    start({.from = StartPosition::lsn, .value = 100});
+    start({.from = From::position(100)});
     ASSERT_TRUE(read_to_end());
     ASSERT_TRUE(tail().failure());
     EXPECT_EQ(tail().failure()->code, Errc::not_found);
-    EXPECT_EQ(tail().nearest_lsn(), Lsn{9});
+    EXPECT_EQ(tail().nearest_position(), Position{9});
 
-    start({.from = StartPosition::lsn, .value = 11, .follow = true});
+    start({.from = From::position(11), .follow = true});
     cluster.run_for(seconds(60));
     EXPECT_FALSE(tail().has_ended());
     cluster.log().add_text({"t10", "t11", "t12"});
@@ -290,15 +290,15 @@ TEST_F(ClientTail, BeyondTheEndIsReportedUnlessFollowing) {
 TEST_F(ClientTail, EndFrameWithoutDataReportsCommitLsn) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code = proto::TailCode::end;
-    start({.from = StartPosition::end});
+    start({.from = From::end()});
     ASSERT_TRUE(read_to_end());
     EXPECT_FALSE(tail().failure());
-    EXPECT_EQ(tail().commit_lsn(), 9u);
+    EXPECT_EQ(tail().last_position(), Position{9});
 }
 
 TEST_F(ClientTail, TimesOutWhenClusterIsUnresponsive) {
     fill(3);
-    start({.from = StartPosition::first});
+    start({.from = From::first()});
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).mute = true;
     Instant before = cluster.now();
     ASSERT_TRUE(read_to_end());
@@ -311,7 +311,7 @@ TEST_F(ClientTail, TimesOutWhenClusterIsUnresponsive) {
 TEST_F(ClientTail, TimesOutWhenNoLeaderConfirmsRead) {
     fill(3);
     for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code = proto::TailCode::unavailable;
-    start({.from = StartPosition::first});
+    start({.from = From::first()});
     Instant before = cluster.now();
     ASSERT_TRUE(read_to_end());
     ASSERT_TRUE(tail().failure());
@@ -331,7 +331,7 @@ TEST_F(ClientTail, SkipsTwoMembersWithoutLeader) {
         cluster.member(member).tail_code = proto::TailCode::unavailable;
     }
     cluster.member(3).leader = 3;
-    start({.from = StartPosition::first});
+    start({.from = From::first()});
     Instant before = cluster.now();
     ASSERT_TRUE(read_to_end());
     expect_records(1, 9);
@@ -341,7 +341,7 @@ TEST_F(ClientTail, SkipsTwoMembersWithoutLeader) {
 TEST_F(ClientTail, TriesAnotherMemberWhenOneIsBusy) {
     fill(3);
     cluster.member(1).tail_code = proto::TailCode::busy;
-    start({.from = StartPosition::first});
+    start({.from = From::first()});
     Instant before = cluster.now();
     ASSERT_TRUE(read_to_end());
     expect_records(1, 9);
@@ -351,7 +351,7 @@ TEST_F(ClientTail, TriesAnotherMemberWhenOneIsBusy) {
 TEST_F(ClientTail, TriesThirdMemberWhenTwoAreBusy) {
     fill(3);
     for (uint64_t member = 1; member <= 2; ++member) cluster.member(member).tail_code = proto::TailCode::busy;
-    start({.from = StartPosition::first});
+    start({.from = From::first()});
     ASSERT_TRUE(read_to_end());
     expect_records(1, 9);
 }
@@ -359,7 +359,7 @@ TEST_F(ClientTail, TriesThirdMemberWhenTwoAreBusy) {
 TEST_F(ClientTail, FollowContinuesAfterMemberEndsStream) {
     fill(3);
     cluster.member(1).tail_code = proto::TailCode::end;
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     ASSERT_TRUE(read(9));
     expect_records(1, 9);
 }
@@ -367,7 +367,7 @@ TEST_F(ClientTail, FollowContinuesAfterMemberEndsStream) {
 // Otherwise a following tail would wait forever on a member that is silently partitioned.
 TEST_F(ClientTail, FollowLeavesUnresponsiveMember) {
     fill(3);
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     ASSERT_TRUE(read(9));
     uint64_t serving = serving_member();
     cluster.disconnect(serving, FakeMember::Reachability::silent);
@@ -378,7 +378,7 @@ TEST_F(ClientTail, FollowLeavesUnresponsiveMember) {
 
 TEST_F(ClientTail, NotCaughtUpWhileDisconnected) {
     fill(3);
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     ASSERT_TRUE(read(9));
     cluster.run_for(seconds(1));
     EXPECT_TRUE(tail().is_caught_up());
@@ -390,7 +390,7 @@ TEST_F(ClientTail, NotCaughtUpWhileDisconnected) {
 // Until the new member responds, the client does not know whether records were appended in the meantime.
 TEST_F(ClientTail, NotCaughtUpRightAfterReconnect) {
     fill(3);
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     ASSERT_TRUE(read(9));
     for (uint64_t member = 1; member <= 3; ++member) cluster.disconnect(member, FakeMember::Reachability::up);
     const auto count_opens = [&] {
@@ -406,7 +406,7 @@ TEST_F(ClientTail, NotCaughtUpRightAfterReconnect) {
 // The trim removed all records and the no-op entry after them, so the reader has not missed a record.
 TEST_F(ClientTail, TrimOfConsumedRecordsIsNotAnError) {
     fill(3);
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     ASSERT_TRUE(read(9));
     trim_before_next_open(10);
     cluster.log().add_text({"t10"});
@@ -417,15 +417,15 @@ TEST_F(ClientTail, TrimOfConsumedRecordsIsNotAnError) {
     trim_before_next_open(12);
     ASSERT_TRUE(read_to_end());
     EXPECT_EQ(tail().failure()->code, Errc::not_found);
-    EXPECT_EQ(tail().nearest_lsn(), Lsn{12});
+    EXPECT_EQ(tail().nearest_position(), Position{12});
 }
 
 // The caller requested the available records rather than a specific LSN, so the trim is not an error.
 TEST_F(ClientTail, RetriesAfterTrimWhileLocatingFirstRecord) {
     fill(3);
-    for (const StartPosition from : {StartPosition::first, StartPosition::last_n}) {
+    for (const From from : {From::first(), From::last(100)}) {
         texts.clear(), lsns.clear();
-        start({.from = from, .value = 100});
+        start({.from = from});
         trim_before_next_open(2);
         ASSERT_TRUE(read_to_end());
         EXPECT_FALSE(tail().failure());
@@ -437,7 +437,7 @@ TEST_F(ClientTail, RetriesAfterTrimWhileLocatingFirstRecord) {
 // records.
 TEST_F(ClientTail, FollowLeavesMemberWithoutLeader) {
     fill(3);
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     ASSERT_TRUE(read(9));
     uint64_t serving = serving_member();
     raftd::fakes::FakeLog stale = cluster.log();
@@ -566,11 +566,11 @@ struct LaggingMember : ClientTail {
     void follow_empty_topic(uint64_t position) {
         cluster.edit_frame = [position](uint16_t& type, uint32_t&, std::vector<std::byte>& payload) {
             if (type != static_cast<uint16_t>(proto::FrameType::tail_data)) return;
-            const proto::TopicData data{sizeof data, proto::kTailCaughtUp, position, 0, 0};
+            const proto::TopicData data{sizeof data, proto::kTailCaughtUp, Position{position}, {}, 0};
             const ByteView bytes = proto::fixed_bytes(data);
             payload.assign(bytes.begin(), bytes.end());
         };
-        start({.from = StartPosition::lsn, .value = position, .follow = true, .topic_id = 7});
+        start({.from = From::position(position), .follow = true, .scope = Scope(TopicId{7})});
     }
     /// Appends a record through the session, and then waits for 100 ms.
     void append_and_wait() {
@@ -582,7 +582,7 @@ struct LaggingMember : ClientTail {
 TEST_F(LaggingMember, IsLeftByAReaderThatIsAheadOfIt) {
     cluster.log().add_text({"t4", "t5"});
     cluster.log().add_text({"t6"});
-    start({.from = StartPosition::lsn, .value = 6, .follow = true});
+    start({.from = From::position(6), .follow = true});
     ASSERT_TRUE(read(1, seconds(1)));
     expect_records(6, 6);
 }
@@ -620,7 +620,7 @@ TEST_F(LaggingMember, IsLeftByTheReadersThatNeedItsAppliedState) {
 TEST_F(LaggingMember, IsNotLeftWhileItDeliversRecords) {
     start({.follow = true});
     ASSERT_TRUE(read(3));
-    session->open_tail({.from = StartPosition::lsn, .value = 1, .follow = true, .window_bytes = 1});
+    session->open_tail({.from = From::position(1), .follow = true, .window_bytes = 1});
     for (int i = 0; i < 100; ++i) {
         append_and_wait();
         if (i % 3 == 0) lagging.add_text({"old"});
@@ -647,7 +647,7 @@ TEST_F(LaggingMember, IsNotLeftIfItsLagIsShort) {
 
 // No member has the record, and only the leader can be sure of that.
 TEST_F(LaggingMember, ReaderOfAFutureLsnSettlesOnTheLeader) {
-    start({.from = StartPosition::lsn, .value = 1000, .follow = true});
+    start({.from = From::position(1000), .follow = true});
     cluster.run_for(seconds(30));
     EXPECT_EQ(cluster.member(2).streams.size(), 1u);
     EXPECT_LE(opens(), 3u);
@@ -686,7 +686,7 @@ TEST_F(ClientTail, ReadersSpreadOverTheMembers) {
 
 TEST_F(ClientTail, IdleFollowPingsItsMember) {
     fill(1);
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     cluster.run_for(seconds(60));
     EXPECT_GT(cluster.member(1).pings + cluster.member(2).pings + cluster.member(3).pings, 10u);
     EXPECT_EQ(cluster.member(1).tails + cluster.member(2).tails + cluster.member(3).tails, 1u);
@@ -694,13 +694,13 @@ TEST_F(ClientTail, IdleFollowPingsItsMember) {
 
 TEST_F(ClientTail, ReadsOnlyFromNamedMember) {
     fill(3);
-    start({.from = StartPosition::first, .member = "n3"});
+    start({.from = From::first(), .member = "n3"});
     ASSERT_TRUE(read_to_end());
     expect_records(1, 9);
     EXPECT_EQ(cluster.member(3).tails, 1u);
     EXPECT_EQ(cluster.member(1).tails + cluster.member(2).tails, 0u);
 
-    start({.from = StartPosition::first, .member = "n9"});
+    start({.from = From::first(), .member = "n9"});
     ASSERT_TRUE(read_to_end());
     ASSERT_TRUE(tail().failure());
     EXPECT_EQ(tail().failure()->code, Errc::not_found);
@@ -708,7 +708,7 @@ TEST_F(ClientTail, ReadsOnlyFromNamedMember) {
 
 TEST_F(ClientTail, CloseEndsStreamOnMember) {
     fill(3);
-    start({.from = StartPosition::first, .follow = true});
+    start({.from = From::first(), .follow = true});
     ASSERT_TRUE(read(9));
     session->close_tail(id);
     cluster.run_for(milliseconds(10));
@@ -726,13 +726,13 @@ TEST_F(ClientTail, ReportsRecordTrimmedWhileOpening) {
         data.first_lsn = 5;
         std::memcpy(payload.data(), &data, sizeof data);
     };
-    start({.from = StartPosition::lsn, .value = 2});
+    start({.from = From::position(2)});
     ASSERT_TRUE(read_to_end());
     EXPECT_TRUE(texts.empty());
     ASSERT_TRUE(tail().failure().has_value());
     EXPECT_EQ(tail().failure()->code, Errc::not_found);
-    EXPECT_EQ(tail().nearest_lsn(), Lsn{5});
-    start({.from = StartPosition::lsn, .value = 5});
+    EXPECT_EQ(tail().nearest_position(), Position{5});
+    start({.from = From::position(5)});
     ASSERT_TRUE(read_to_end());
     expect_records(5, 12);
 }

@@ -131,7 +131,7 @@ constexpr StateLimits kSmallArchives{.archive = {.bytes = 2000, .marks_max = 32}
 LoggedEntry create_or_delete_topic(TrimmedLog& of) {
     pb::Request request;
     if (const snapshot::TopicRecord* topic = of.state.topics().find("t"))
-        request.mutable_delete_topics()->add_topics()->set_id(topic->id);
+        request.mutable_delete_topics()->add_topics()->set_id(raw(topic->id));
     else
         request.mutable_create_topics()->add_names("t");
     return of.log.add_request(request);
@@ -202,7 +202,7 @@ TEST(OtherEntries, StateBelowLevelThreeIsThatOfTheOlderVersion) {
     for (uint64_t i = 0; i < 1500; ++i) {
         pb::Request create, remove;
         for (const char* prefix : {"a", "b"}) create.mutable_create_topics()->add_names(prefix + std::to_string(i));
-        remove.mutable_delete_topics()->add_topics()->set_id(make_topic_id(small.log.end.index + 1, i % 2));
+        remove.mutable_delete_topics()->add_topics()->set_id(raw(make_topic_id(small.log.end.index + 1, i % 2)));
         small.add(small.log.add_request(create));
         small.add(small.log.add_request(remove));
         small.add(small.log.records(1, 20));

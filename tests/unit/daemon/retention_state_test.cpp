@@ -69,12 +69,12 @@ TEST(RetentionState, CursorSetMovesBothWaysButAdvanceOnlyForward) {
     fixture.append_records(10);
     fixture(fixture.log.set_cursor("a", 5, true, 777));
     fixture(fixture.log.advance_cursor("a", 3));
-    EXPECT_EQ(fixture.state.retention().cursors().at("a").lsn, Lsn{5});
+    EXPECT_EQ(fixture.state.retention().cursors().at("a").position, Position{5});
     fixture(fixture.log.advance_cursor("a", 6));
     const ChangeId id{raw(fixture.log.end.term), UINT64_MAX};
-    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Lsn{6}, true, 777, 1000, id}));
+    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Position{6}, true, 777, 1000, id}));
     fixture(fixture.log.set_cursor("a", 2));
-    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Lsn{2}, false, 0, 1000, id}));
+    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Position{2}, false, 0, 1000, id}));
     fixture(fixture.log.trim(4));
     EXPECT_EQ(fixture(fixture.log.set_cursor("a", 3)).rejection, Refused::trimmed);
     EXPECT_EQ(fixture(fixture.log.advance_cursor("a", 3)).rejection, Refused::trimmed);
@@ -352,9 +352,9 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
             const uint64_t now_first = raw(state.first_lsn());
             ASSERT_LE(now_first, std::max(bound, first)) << "seed " << seed << ", step " << i;
             for (const auto& [cursor_name, cursor] : cursors) {
-                if (!cursor.hold || raw(cursor.lsn) < first) continue;
-                if (cursor.hold_bytes_max == 0 || model.bytes_from(raw(cursor.lsn)) <= cursor.hold_bytes_max) {
-                    ASSERT_LE(now_first, raw(cursor.lsn)) << "seed " << seed << ", cursor " << cursor_name;
+                if (!cursor.hold || raw(cursor.position) < first) continue;
+                if (cursor.hold_bytes_max == 0 || model.bytes_from(raw(cursor.position)) <= cursor.hold_bytes_max) {
+                    ASSERT_LE(now_first, raw(cursor.position)) << "seed " << seed << ", cursor " << cursor_name;
                 }
             }
             late += stale && now_first < raw(trim.before);
@@ -440,8 +440,8 @@ TEST(RetentionState, NeverFreesEntryThatIsStillNeeded) {
             ASSERT_GE(raw(state.first_lsn()), first);
             ASSERT_LE(state.first_lsn(), log.end.lsn_next);
             for (const auto& [cursor_name, cursor] : cursors)
-                if (cursor.hold && raw(cursor.lsn) >= first) {
-                    ASSERT_GE(cursor.lsn, state.first_lsn()) << cursor_name;
+                if (cursor.hold && raw(cursor.position) >= first) {
+                    ASSERT_GE(cursor.held_from(), state.first_lsn()) << cursor_name;
                 }
             model.check(state);
             if (HasFatalFailure()) return;

@@ -130,8 +130,9 @@ std::map<std::string, Slice> example_frames() {
     frames["topic_tail_open"] = make_frame(
         FrameType::tail_open, kStream,
         fixed_bytes(TopicTailOpen{
-            {{sizeof(TopicTailOpen), kTailFollow | kTailTopic, TailFrom::lsn, 0, 3, 0, 8u << 20}, 0}, 2048}));
-    frames["topic_data"] = fixed_frame(FrameType::tail_data, kStream, TopicData{0, kTailCaughtUp, 3, 2, 6});
+            {{sizeof(TopicTailOpen), kTailFollow | kTailTopic, TailFrom::lsn, 0, 3, 0, 8u << 20}, 0}, TopicId{2048}}));
+    frames["topic_data"] =
+        fixed_frame(FrameType::tail_data, kStream, TopicData{0, kTailCaughtUp, Position{3}, Position{2}, 6});
     frames["tail_credit"] = fixed_frame(FrameType::tail_credit, kStream, TailCredit{0, 0, 256u << 10});
     frames["tail_end"] = fixed_frame(FrameType::tail_end, kStream, TailEnd{0, TailCode::beyond_end, 6});
     frames["tail_close"] = fixed_frame(FrameType::tail_close, kStream, TailClose{0, 0});

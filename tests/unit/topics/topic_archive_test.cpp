@@ -14,9 +14,9 @@ struct TopicArchive : Archive {
     /// Returns the entries of archive_topics.hex.
     static ArchiveLog golden_log() {
         ArchiveLog log({Index{16}, Term{3}, 0x1122334455667788, Lsn{9}, 1'700'000'000'000});
-        log.topic = 2049, log.add_batch({"hello"});
-        log.topic = 2048, log.add_batch({"a", "b"});
-        log.topic = 2049, log.add_batch({"again"});
+        log.topic = TopicId{2049}, log.add_batch({"hello"});
+        log.topic = TopicId{2048}, log.add_batch({"a", "b"});
+        log.topic = TopicId{2049}, log.add_batch({"again"});
         return log;
     }
     /// Returns a log of several frames in which the topics 1 to `topics` alternate with batches without a topic.
@@ -24,7 +24,7 @@ struct TopicArchive : Archive {
         ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
         Random random(5);
         for (int i = 0; i < 1500; ++i) {
-            log.topic = random.below(topics + 1);
+            log.topic = TopicId{random.below(topics + 1)};
             log.add_random(random, 1 + random.below(2), 500);
         }
         return log;
@@ -49,7 +49,7 @@ TEST_F(TopicArchive, SearchFindsTheSameBatchAsAFilter) {
     EXPECT_TRUE(reader.verify());
     std::map<TopicId, std::vector<TopicRow>> batches;
     for (EntryCursor cursor(log.view()); const EntryHeader* header = cursor.next();)
-        if (header->topic != 0) batches[header->topic].push_back(TopicRow::of(*header));
+        if (header->topic != kNoTopic) batches[header->topic].push_back(TopicRow::of(*header));
     const auto expect_found = [&](const TopicQuery& query, const TopicRow& batch) {
         const TopicRow row = reader.find_topic_rows(query).value().at(0);
         EXPECT_TRUE(row.topic == batch.topic && row.first <= batch.first && batch.first <= row.last()) << query.topic;
@@ -59,13 +59,13 @@ TEST_F(TopicArchive, SearchFindsTheSameBatchAsAFilter) {
         for (const TopicRow& batch : expected) {
             expect_found({topic, batch.position, {}}, batch);
             expect_found({topic, batch.position + batch.record_count - 1, {}}, batch);
-            expect_found({topic, 1, std::exchange(after, batch.first + 1)}, batch);
-            expect_found({topic, 1, batch.first}, batch);
+            expect_found({topic, Position{1}, std::exchange(after, batch.first + 1)}, batch);
+            expect_found({topic, Position{1}, batch.first}, batch);
         }
-        EXPECT_TRUE(reader.find_topic_rows({topic, log.record_counts.at(topic) + 1, {}}).value().empty());
-        EXPECT_TRUE(reader.find_topic_rows({topic, 1, after}).value().empty());
+        EXPECT_TRUE(reader.find_topic_rows({topic, Position{log.record_counts.at(topic) + 1}, {}}).value().empty());
+        EXPECT_TRUE(reader.find_topic_rows({topic, Position{1}, after}).value().empty());
     }
-    EXPECT_TRUE(reader.find_topic_rows({201, 1, {}}).value().empty());
+    EXPECT_TRUE(reader.find_topic_rows({TopicId{201}, Position{1}, {}}).value().empty());
 }
 
 TEST_F(TopicArchive, ZstdSkipsRowsAndIndex) {
@@ -94,7 +94,7 @@ TEST_F(TopicArchive, HasFormatOneWithoutTopics) {
     const ArchiveHeader header = archive_header_of(golden);
     files.put("/s/golden", golden);
     ArchiveReader reader = ArchiveReader::open(files, "/s/golden").value();
-    EXPECT_TRUE(reader.find_topic_rows({2048, 1, {}}).value().empty());
+    EXPECT_TRUE(reader.find_topic_rows({TopicId{2048}, Position{1}, {}}).value().empty());
     ArchiveWriter writer("/s", header.before, 1);
     ASSERT_TRUE(writer.add(files, reader.read_frame(0).value()));
     const std::string file = files.content(path(writer.finish(files).value()));
@@ -181,7 +181,7 @@ TEST_F(TopicArchive, VerificationRecomputesRows) {
 TEST_F(TopicArchive, SearchRejectsRowOutsideArchive) {
     const std::string file = files.content(path(write(golden_log())));
     files.put("/s/forged", forge_topic_rows(file, [](std::span<TopicRow> rows) { rows[0].entry_count = 3; }));
-    const auto rows = ArchiveReader::open(files, "/s/forged").value().find_topic_rows({2048, 1, {}});
+    const auto rows = ArchiveReader::open(files, "/s/forged").value().find_topic_rows({TopicId{2048}, Position{1}, {}});
     EXPECT_TRUE(!rows && rows.error().code == Errc::damaged);
 }
 

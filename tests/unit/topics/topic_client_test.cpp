@@ -11,7 +11,7 @@ namespace raftd::client {
 namespace {
 
 struct TopicClient : testing::Test {
-    static constexpr TopicId kTopic = 2048;
+    static constexpr TopicId kTopic{2048};
     using Payload = std::vector<std::byte>;
     ArchiveLog log;
 
@@ -24,7 +24,7 @@ struct TopicClient : testing::Test {
     Payload topic_frame(uint64_t position, const std::vector<size_t>& entries, uint32_t extra_chains = 0) const {
         ByteWriter frame;
         const auto size = static_cast<uint32_t>(sizeof(proto::TopicData) + 8 * (entries.size() + extra_chains));
-        frame.put(proto::TopicData{size, proto::kTailCaughtUp, position, 5, 7});
+        frame.put(proto::TopicData{size, proto::kTailCaughtUp, Position{position}, Position{5}, 7});
         for (size_t entry : entries) frame.put(entry == 0 ? log.before.chain : log.points[entry - 1].chain);
         for (uint32_t i = 0; i < extra_chains; ++i) frame.put(uint64_t{0});
         for (size_t entry : entries)
@@ -62,15 +62,14 @@ struct TopicClient : testing::Test {
             if (round != 0) cluster.disconnect(1, fakes::FakeMember::Reachability::up);
             cluster.run_for(seconds(3));
             for (StreamRecord record; tail.next({&record, 1}) != 0;)
-                seen += std::string(record.topic_name) + std::to_string(record.position) +
+                seen += std::string(record.topic_name) + std::to_string(raw(record.position)) +
                         std::string(as_text(record.data)) + std::string(as_text(record.metadata)) + " ";
         }
         if (!tail.failure()) return seen;
         return seen + (tail.failure()->code == Errc::damaged ? "damaged" : tail.failure()->message);
     }
     static TailRequest from(uint64_t position) {
-        return {
-            .from = position == 0 ? StartPosition::first : StartPosition::lsn, .value = position, .topic_id = kTopic};
+        return {.from = position == 0 ? From::first() : From::position(position), .scope = Scope(kTopic)};
     }
 };
 
@@ -135,7 +134,7 @@ TEST_F(TopicClient, MetadataStaysWithItsRecord) {
     EntryHeader header = request.get<proto::AppendRequest>().draft;
     finalize_header(header, LogPoint{}, Term{1}, 1000);
     entry.put(header), entry.put_bytes(request.remaining());
-    EXPECT_EQ(read({.from = StartPosition::lsn, .value = 2}, {log_frame({}, entry.view())}), "0b 0c=third ");
+    EXPECT_EQ(read({.from = From::position(2)}, {log_frame({}, entry.view())}), "0b 0c=third ");
 }
 
 }  // namespace

@@ -15,12 +15,12 @@ struct TopicFixture : RequestFixture, testing::Test {
     TopicId create(const std::string& name) {
         const pb::Response response = rpc("create_topics { names: '" + name + "' }");
         EXPECT_EQ(response.topics().topics_size(), 1) << response.ShortDebugString();
-        return response.topics().topics().empty() ? 0 : response.topics().topics(0).id();
+        return response.topics().topics().empty() ? kNoTopic : TopicId{response.topics().topics(0).id()};
     }
     static std::string deletion_of(TopicId topic) {
         return fmt::format("delete_topics {{ topics {{ id: {} }} }}", topic);
     }
-    /// Commits a batch of `count` records of `bytes` bytes to `topic`, which may be 0.
+    /// Commits a batch of `count` records of `bytes` bytes to `topic`, which may be kNoTopic.
     void add(TopicId topic, size_t count = 1, size_t bytes = 1) {
         const std::vector<std::string> records(count, std::string(bytes, 'x'));
         ASSERT_EQ(harness.append_and_wait(AppendDraft::of(records).with_topic(topic)).code,
@@ -74,7 +74,7 @@ struct TopicFixture : RequestFixture, testing::Test {
     TailResult collect(uint32_t stream, Duration time = milliseconds(100)) {
         harness.run_for(time);
         TailResult result;
-        uint64_t next = 0;
+        Position next{};
         for (const NodeHarness::SentFrame& sent : harness.unhandled) {
             if (sent.header.stream != stream) continue;
             EXPECT_FALSE(result.code) << "a frame after the end";
@@ -86,13 +86,13 @@ struct TopicFixture : RequestFixture, testing::Test {
                 continue;
             }
             const auto data = fixed.get<proto::TopicData>();
-            EXPECT_TRUE(next == 0 || data.position == next) << data.position << " follows " << next;
+            EXPECT_TRUE(next == Position{} || data.position == next) << data.position << " follows " << next;
             next = data.position;
             for (EntryCursor cursor(payload.view().subspan(data.size)); const EntryHeader* header = cursor.next();) {
                 EXPECT_EQ(header->chain, chain_after(fixed.get<uint64_t>(), *header));
                 EXPECT_EQ(header->topic, topic_of_stream_.at(stream));
                 EXPECT_TRUE(header->position <= next && next < header->position + header->record_count) << next;
-                while (next < header->position + header->record_count) result.positions.push_back(next++);
+                for (; next < header->position + header->record_count; ++next) result.positions.push_back(raw(next));
             }
         }
         return result;

@@ -91,7 +91,7 @@ TEST_F(TopicRequests, RefusesInvalidRequestsAndLimitsAtomically) {
     pb::Request creation, deletion, lookup;
     for (uint64_t i = 0; i <= kTopicsPerCommandMax; ++i) {
         creation.mutable_create_topics()->add_names("a");
-        deletion.mutable_delete_topics()->add_topics()->set_id(first);
+        deletion.mutable_delete_topics()->add_topics()->set_id(raw(first));
         lookup.mutable_get_topics()->add_names("a");
     }
     for (const pb::Request& request : {creation, deletion, lookup})
@@ -103,7 +103,7 @@ TEST_F(TopicRequests, RefusesInvalidRequestsAndLimitsAtomically) {
     EXPECT_TRUE(is_error(wait_for_response(exceeds), Errc::conflict, Reason::topic_limit));
     EXPECT_EQ(create("a"), first);
     rpc(deletion_of(first));
-    EXPECT_NE(create("d"), 0u);
+    EXPECT_NE(create("d"), kNoTopic);
 }
 
 // Members of version 0.1.0 may still be in the cluster.
@@ -115,11 +115,11 @@ TEST_F(TopicRequests, WritesNothingAtFeatureLevelOne) {
     EXPECT_TRUE(is_error(refusal, Errc::conflict, Reason::feature_level));
     EXPECT_EQ(refusal.error().hint(), "raftctl feature raise");
     EXPECT_TRUE(is_error(rpc("get_topics { names: 'orders' }"), Errc::conflict, Reason::feature_level));
-    EXPECT_EQ(names_from(deletion_of(1024)), "");
-    EXPECT_TRUE(change_cursor(1024, "lsn: 1").has_error());
+    EXPECT_EQ(names_from(deletion_of(TopicId{1024})), "");
+    EXPECT_TRUE(change_cursor(TopicId{1024}, "lsn: 1").has_error());
     EXPECT_TRUE(
         is_error(rpc("commit_offsets { name: 'kafka/g' cursors { lsn: 1 } }"), Errc::unavailable, "feature level"));
-    EXPECT_EQ(send(batch(1024)), Appended(Code::no_topic, 0, 0));
+    EXPECT_EQ(send(batch(TopicId{1024})), Appended(Code::no_topic, 0, 0));
     AppendDraft with_metadata = AppendDraft::of({"a"});
     with_metadata.body.resize(with_metadata.body.size() + 4);
     with_metadata.header = make_batch_header(1, with_metadata.body);
@@ -169,12 +169,12 @@ TEST_F(TopicRequests, AppendPermissionAllowsLookupButRevealsNoOtherName) {
 TEST_F(TopicRequests, PositionsAndConditionsIncludeUncommittedBatches) {
     start_as_leader();
     const TopicId orders = create("orders"), users = create("users");
-    EXPECT_EQ(send(batch(0, 1)), Appended(Code::bad_batch, 0, 0));
+    EXPECT_EQ(send(batch(kNoTopic, 1)), Appended(Code::bad_batch, 0, 0));
     EXPECT_EQ(send(batch(orders, 1).with_expected_lsn(1)), Appended(Code::bad_batch, 0, 0));
     hold_acks(true);
     std::vector<uint32_t> streams;
     for (const AppendDraft& draft :
-         {batch(0), batch(orders, 1), batch(users), batch(orders, 3), batch(0), batch(orders, 3)})
+         {batch(kNoTopic), batch(orders, 1), batch(users), batch(orders, 3), batch(kNoTopic), batch(orders, 3)})
         streams.push_back(harness.send_append(draft));
     EXPECT_TRUE(stays_unanswered(streams[5])) << "the batch that causes the refusal may still be lost";
     hold_acks(false);
@@ -201,7 +201,7 @@ TEST_F(TopicRequests, UncommittedDeletionRefusesAppends) {
     EXPECT_EQ(result_of(later), Appended(Code::no_topic, 0, 0));
     EXPECT_EQ(wait_for_response(deletion).topics().topics().at(0).next_position(), 3u);
     EXPECT_EQ(send(batch(orders)), Appended(Code::no_topic, 0, 0));
-    EXPECT_EQ(send(batch(UINT64_MAX)), Appended(Code::no_topic, 0, 0));
+    EXPECT_EQ(send(batch(TopicId{UINT64_MAX})), Appended(Code::no_topic, 0, 0));
     EXPECT_EQ(last(), end);
 }
 
@@ -248,7 +248,7 @@ TEST_F(TopicRequests, RetryReturnsOriginalPosition) {
     const Appended repeated(Code::repeated, 7, 5);
     EXPECT_EQ(result_of(early_retry), repeated);
     EXPECT_EQ(std::get<Code>(result_of(early_reuse)), Code::sequence_reused);
-    for (const TopicId other : {users, TopicId{0}})
+    for (const TopicId other : {users, kNoTopic})
         EXPECT_EQ(std::get<Code>(send(numbered(other, 2))), Code::sequence_reused);
     EXPECT_EQ(send(numbered(orders, 2).with_topic(orders, 5)), repeated)
         << "duplicates are detected before the condition";
@@ -264,8 +264,8 @@ TEST_F(TopicRequests, RetryReturnsOriginalPosition) {
 TEST_F(TopicRequests, CursorBelongsToItsTopic) {
     start_as_leader();
     const TopicId orders = create("orders");
-    add(0, 10), add(orders, 3);
-    ASSERT_TRUE(change_cursor(0, "lsn: 9").has_retained());
+    add(kNoTopic, 10), add(orders, 3);
+    ASSERT_TRUE(change_cursor(kNoTopic, "lsn: 9").has_retained());
     EXPECT_EQ(change_cursor(orders, "lsn: 4").retained().cursors().at(0).topic_name(), "orders");
     EXPECT_TRUE(is_error(change_cursor(orders, "lsn: 5"), Errc::not_found, "the last position is 3"));
     EXPECT_TRUE(is_error(change_cursor(orders, "lsn: 0"), Errc::bad_input, "positions start at 1"));
@@ -285,7 +285,7 @@ TEST_F(TopicRequests, CursorReportsLagAndTrimInItsTopic) {
     harness.options.settings.log.buffer_bytes = 64u << 10;
     start_as_leader();
     const TopicId orders = create("orders");
-    add(orders, 2), add(0, 10);
+    add(orders, 2), add(kNoTopic, 10);
     harness.run_for(seconds(5));
     add(orders, 3);  // positions 3 to 5 at LSNs 13 to 15
     append(20, 16u << 10);
@@ -302,7 +302,7 @@ TEST_F(TopicRequests, CursorReportsLagAndTrimInItsTopic) {
     trim(14);
     EXPECT_TRUE(sampled_cursor(orders).is_trimmed());
     EXPECT_FALSE(at(4).is_trimmed());
-    add(0);
+    add(kNoTopic);
     take_snapshot();
     trim(37);
     const pb::CursorInfo gone = at(5), done = at(6);

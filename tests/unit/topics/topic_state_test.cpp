@@ -23,15 +23,16 @@ struct TopicState : testing::Test {
     void remove(TopicId id) {
         pb::Request request;
         pb::TopicInfo& topic = *request.mutable_delete_topics()->add_topics();
-        topic.set_id(id), topic.set_name(std::string(state.topics().name_of(id)));
-        topic.set_next_position(state.topics().find(id)->next_position);
+        topic.set_id(raw(id)), topic.set_name(std::string(state.topics().name_of(id)));
+        topic.set_next_position(raw(state.topics().find(id)->next_position));
         cluster.apply_entry(log.add_request(request));
     }
     /// Appends two empty records.
     void append(TopicId topic, uint64_t producer = 0, uint64_t sequence = 0) {
         const std::vector<std::byte> body(8);
         EntryHeader draft = make_batch_header(2, body);
-        draft.topic = topic, draft.position = topic != 0 ? state.topics().find(topic)->next_position : 0;
+        draft.topic = topic,
+        draft.position = topic != kNoTopic ? state.topics().find(topic)->next_position : Position{};
         draft.producer = producer, draft.producer_epoch = producer != 0, draft.sequence = sequence;
         cluster.apply_entry(log.add(EntryKind::batch, body, draft));
     }
@@ -42,7 +43,7 @@ struct TopicState : testing::Test {
     void set_cursor(TopicId topic, uint64_t position) {
         pb::Request request;
         pb::CursorChange& change = *request.mutable_change_cursor();
-        change.set_name("audit"), change.set_topic(topic), change.set_lsn(position);
+        change.set_name("audit"), change.set_topic(raw(topic)), change.set_lsn(position);
         cluster.apply_entry(log.add_request(request));
     }
     /// Applies a commit of the group `g` with epoch 1, and returns its result unless the commit was ignored.
@@ -53,7 +54,7 @@ struct TopicState : testing::Test {
         offsets.set_name("kafka/g"), offsets.set_producer(producer), offsets.set_epoch(1);
         for (const auto& [topic, position] : positions) {
             pb::CommitOffsets::Cursor& cursor = *offsets.add_cursors();
-            cursor.set_topic(topic), cursor.set_lsn(position);
+            cursor.set_topic(raw(topic)), cursor.set_lsn(position);
         }
         const daemon::ApplyResult result = daemon::apply(state, log.add_request(request));
         return result.retention ? std::optional(result.retention->rejection) : std::nullopt;
@@ -71,7 +72,7 @@ struct TopicState : testing::Test {
     static Positions next_positions(const daemon::State& of) {
         Positions positions;
         for (size_t rank = 0; rank < of.topics().size(); ++rank)
-            positions.emplace(of.topics().at_rank(rank).name, of.topics().at_rank(rank).record.next_position);
+            positions.emplace(of.topics().at_rank(rank).name, raw(of.topics().at_rank(rank).record.next_position));
         return positions;
     }
 };
@@ -79,7 +80,7 @@ struct TopicState : testing::Test {
 // Members of version 0.1.0 reject unknown keys and results of another size.
 TEST_F(TopicState, UsesNoNewKeysWithoutTopics) {
     const uint64_t producer = open_producer();
-    append(0, producer, 1);
+    append(kNoTopic, producer, 1);
     const MemoryStore store = save();
     EXPECT_EQ(kinds_of_keys(store), (std::set{'a', 'c', 'f', 'k', 'm', 'n', 'p', 't', 'u'}));
     EXPECT_EQ(store.keys.at(results_key(producer, 0)).size(), 48u);
@@ -91,18 +92,18 @@ TEST_F(TopicState, AppliesAllOfAGroupsCommitOrNothing) {
     using Rejection = daemon::RetentionResult::Rejection;
     const TopicId orders = create("orders"), users = create("users");
     const uint64_t coordinator = open_producer();
-    EXPECT_EQ(commit(coordinator, {{0, 1'000'000}, {orders, 7}, {users + 1, 1}}), Rejection::none);
+    EXPECT_EQ(commit(coordinator, {{kNoTopic, 1'000'000}, {orders, 7}, {users + 1, 1}}), Rejection::none);
     EXPECT_EQ(daemon::State::load(cluster.limits, save()).value().digest(), state.digest());
     cluster.apply_entry(log.set_cursor("kafka/g", raw(log.end.lsn_next), true));
-    EXPECT_EQ(commit(coordinator, {{0, 1}, {orders, 1}}), Rejection::held);
+    EXPECT_EQ(commit(coordinator, {{kNoTopic, 1}, {orders, 1}}), Rejection::held);
     while (state.retention().cursor_count() < cluster.limits.retention.consumer_cursors_max())
         daemon::apply(state, log.set_cursor(std::to_string(raw(log.end.index)), raw(log.end.lsn_next)));
     EXPECT_EQ(commit(coordinator, {{orders, 1}, {users, 1}}), Rejection::full);
-    EXPECT_EQ(state.retention().find_cursor(orders, "kafka/g")->lsn, Lsn{7});
+    EXPECT_EQ(state.retention().find_cursor(orders, "kafka/g")->position, Position{7});
     EXPECT_EQ(commit(coordinator, {{orders, 2}}), Rejection::none);
     open_producer();  // fences epoch 1
     EXPECT_EQ(commit(coordinator, {{orders, 3}}), std::nullopt);
-    EXPECT_EQ(state.retention().find_cursor(orders, "kafka/g")->lsn, Lsn{2});
+    EXPECT_EQ(state.retention().find_cursor(orders, "kafka/g")->position, Position{2});
 }
 
 // Kafka clients choose new names all the time, which would displace the names that other producers depend on.
@@ -133,8 +134,8 @@ TEST_F(TopicState, SurvivesSavingAndLoading) {
     const uint64_t producer = open_producer();
     // The first block of results has no positions, and the other two blocks have some.
     for (uint64_t sequence = 1; sequence <= 140; ++sequence)
-        append(sequence > 100 && sequence % 2 == 0 ? orders : 0, producer, sequence);
-    set_cursor(0, 3), set_cursor(orders, 41), set_cursor(users, 1);
+        append(sequence > 100 && sequence % 2 == 0 ? orders : kNoTopic, producer, sequence);
+    set_cursor(kNoTopic, 3), set_cursor(orders, 41), set_cursor(users, 1);
     const MemoryStore store = save();
     EXPECT_FALSE(store.keys.contains(results_key(producer, 0, kPositionKeys)));
     const daemon::State loaded = daemon::State::load(cluster.limits, store).value();
@@ -142,9 +143,9 @@ TEST_F(TopicState, SurvivesSavingAndLoading) {
     EXPECT_EQ(next_positions(loaded), (Positions{{"orders", 41}, {"users", 1}}));
     for (uint64_t sequence = 1; sequence <= 140; ++sequence)
         EXPECT_EQ(loaded.find(producer)->result_of(sequence)->position,
-                  sequence > 100 && sequence % 2 == 0 ? sequence - 101 : 0);
-    EXPECT_EQ(loaded.retention().cursors().at("audit").lsn, Lsn{3});
-    EXPECT_EQ(loaded.retention().cursors(orders).at("audit").lsn, Lsn{41});
+                  Position{sequence > 100 && sequence % 2 == 0 ? sequence - 101 : 0});
+    EXPECT_EQ(loaded.retention().cursors().at("audit").position, Position{3});
+    EXPECT_EQ(loaded.retention().cursors(orders).at("audit").position, Position{41});
     EXPECT_EQ(loaded.retention().cursor_count(), state.retention().cursor_count());
 
     remove(orders);
@@ -167,7 +168,7 @@ TEST_F(TopicState, LoadRejectsInconsistentKeys) {
         {cursor, encode_cursor_record({4, 0, 1000, 0, 0})},
         {cursor, encode_cursor_record({3, 0, 1000, 1, 0})},
         {cursor_key("audit", topic + 1), intact.keys.at(cursor)},
-        {state_key(kTopicKeys, topic + 1), intact.keys.at(state_key(kTopicKeys, topic))},
+        {state_key(kTopicKeys, raw(topic + 1)), intact.keys.at(state_key(kTopicKeys, raw(topic)))},
     };
     for (const auto& change : changes) {
         MemoryStore store = intact;
@@ -179,7 +180,7 @@ TEST_F(TopicState, LoadRejectsInconsistentKeys) {
 
 TEST_F(TopicState, BatchWithWrongPositionChangesNothing) {
     EntryHeader draft{};
-    draft.record_count = 1, draft.topic = create("orders"), draft.position = 2;
+    draft.record_count = 1, draft.topic = create("orders"), draft.position = Position{2};
     EXPECT_TRUE(daemon::apply(state, log.add(EntryKind::batch, {}, draft)).has_invalid_position);
     EXPECT_EQ(next_positions(state), (Positions{{"orders", 1}}));
 }
@@ -198,7 +199,7 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachBatch) {
         } else if (random.chance(0.25)) {
             remove(topic->id);
         } else {
-            append(random.chance(0.8) ? topic->id : 0, producer, ++sequence);
+            append(random.chance(0.8) ? topic->id : kNoTopic, producer, ++sequence);
             expected.emplace(raw(log.end.lsn_next) - 1, daemon::State::load(cluster.limits, save()).value());
         }
     }

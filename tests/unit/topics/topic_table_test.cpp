@@ -38,9 +38,9 @@ TEST(TopicNames, ErrorNamesViolatedRule) {
 
 TEST(TopicEntries, OnlyBatchesHaveTopicsAndMetadata) {
     const std::array<std::byte, 4> body{};
-    const auto is_valid = [&](EntryKind kind, uint16_t flags, TopicId topic, uint64_t position) {
+    const auto is_valid = [&](EntryKind kind, uint16_t flags, uint64_t topic, uint64_t position) {
         EntryHeader header = make_batch_header(kind == EntryKind::batch ? 1 : 0, body);
-        header.kind = kind, header.flags = flags, header.topic = topic, header.position = position;
+        header.kind = kind, header.flags = flags, header.topic = TopicId{topic}, header.position = Position{position};
         return check_header_format(header) == EntryError::none;
     };
     EXPECT_TRUE(is_valid(EntryKind::batch, kEntryHasMetadata, 2048, 1));
@@ -104,7 +104,7 @@ TEST(TopicTable, MatchesModelAndSurvivesEncoding) {
             if (is_new) added.push_back({record, topic->first});
         }
         table.add(added);
-        std::vector<TopicId> removed{1};  // an unknown ID is ignored
+        std::vector<TopicId> removed{TopicId{1}};  // an unknown ID is ignored
         for (auto& [name, record] : model) {
             if (random.chance(0.02)) removed.push_back(record.id);
             if (!random.chance(0.05)) continue;
@@ -116,14 +116,14 @@ TEST(TopicTable, MatchesModelAndSurvivesEncoding) {
         table.remove(removed);
         std::erase_if(model, [&](const auto& item) { return std::ranges::binary_search(removed, item.second.id); });
         for (TopicId id : removed)
-            EXPECT_TRUE(!table.find(id) && table.name_of(id).empty() && !table.add_batch(id, 1, 1, index));
+            EXPECT_TRUE(!table.find(id) && table.name_of(id).empty() && !table.add_batch(id, Position{1}, 1, index));
         ASSERT_NO_FATAL_FAILURE(expect_table_matches(table, model));
     }
     TopicTable decoded;
     int blocks = 0;
     table.encode([&](const std::string& key, const std::string& value) {
         ++blocks;
-        EXPECT_TRUE(decoded.decode_block(parse_state_key(key, kTopicKeys).value(), value));
+        EXPECT_TRUE(decoded.decode_block(TopicId{parse_state_key(key, kTopicKeys).value()}, value));
     });
     EXPECT_GE(blocks, 2);
     expect_table_matches(decoded, model);
@@ -140,7 +140,7 @@ TEST(TopicTable, CostOfOneChangeIsLogarithmic) {
     TopicModel model;
     std::vector<std::string> names;
     uint64_t cost = 0;
-    for (TopicId id = 1; id <= kTopics; ++id) {
+    for (TopicId id{1}; raw(id) <= kTopics; ++id) {
         names.push_back(std::to_string(random.next()));
         const NamedTopic topic{model[names.back()] = {id}, names.back()};
         cost += table.add({&topic, 1});
@@ -164,23 +164,26 @@ std::string encode_topic_block(const std::vector<NamedTopic>& topics) {
 }
 
 TEST(TopicTable, RejectsInvalidBlocks) {
-    const NamedTopic first{{2048, 5, Index{7}}, "a"};
+    const NamedTopic first{{TopicId{2048}, Position{5}, Index{7}}, "a"};
     const std::string valid = encode_topic_block({first});
-    EXPECT_TRUE(TopicTable().decode_block(2048, valid));
-    EXPECT_FALSE(TopicTable().decode_block(2049, valid)) << "the key must be the first ID";
-    EXPECT_FALSE(TopicTable().decode_block(2048, valid + "x"));
+    EXPECT_TRUE(TopicTable().decode_block(TopicId{2048}, valid));
+    EXPECT_FALSE(TopicTable().decode_block(TopicId{2049}, valid)) << "the key must be the first ID";
+    EXPECT_FALSE(TopicTable().decode_block(TopicId{2048}, valid + "x"));
     for (size_t size = 0; size < valid.size(); ++size)
-        EXPECT_FALSE(TopicTable().decode_block(2048, valid.substr(0, size))) << size;
-    const NamedTopic invalid[] = {{{2048, 1, Index{}}, "b"},  {{2047, 1, Index{}}, "b"}, {{2049, 0, Index{7}}, "b"},
-                                  {{2049, 1, Index{7}}, "b"}, {{2049, 2, Index{}}, "b"}, {{2049, 1, Index{}}, "b c"}};
+        EXPECT_FALSE(TopicTable().decode_block(TopicId{2048}, valid.substr(0, size))) << size;
+    const NamedTopic invalid[] = {
+        {{TopicId{2048}, Position{1}, Index{}}, "b"},  {{TopicId{2047}, Position{1}, Index{}}, "b"},
+        {{TopicId{2049}, Position{0}, Index{7}}, "b"}, {{TopicId{2049}, Position{1}, Index{7}}, "b"},
+        {{TopicId{2049}, Position{2}, Index{}}, "b"},  {{TopicId{2049}, Position{1}, Index{}}, "b c"}};
     for (const NamedTopic& second : invalid)
-        EXPECT_FALSE(TopicTable().decode_block(2048, encode_topic_block({first, second}))) << &second - invalid;
+        EXPECT_FALSE(TopicTable().decode_block(TopicId{2048}, encode_topic_block({first, second})))
+            << &second - invalid;
     TopicTable table;
-    ASSERT_TRUE(table.decode_block(2048, valid));
+    ASSERT_TRUE(table.decode_block(TopicId{2048}, valid));
     EXPECT_FALSE(table.is_consistent(Index{6}));
-    ASSERT_TRUE(table.decode_block(2049, encode_topic_block({{{2049, 1, Index{}}, "a"}})));
+    ASSERT_TRUE(table.decode_block(TopicId{2049}, encode_topic_block({{{TopicId{2049}, Position{1}, Index{}}, "a"}})));
     EXPECT_FALSE(table.is_consistent(Index{7})) << "two topics have the same name";
-    EXPECT_FALSE(table.decode_block(2048, valid)) << "blocks must be in order";
+    EXPECT_FALSE(table.decode_block(TopicId{2048}, valid)) << "blocks must be in order";
 }
 
 }  // namespace

@@ -8,7 +8,7 @@ namespace {
 
 struct TopicTails : TopicFixture {
     using Code = proto::TailCode;
-    TopicId orders = 0, users = 0;
+    TopicId orders = kNoTopic, users = kNoTopic;
 
     void SetUp() override {
         harness.options.settings.log.buffer_bytes = 64u << 10;
@@ -19,7 +19,7 @@ struct TopicTails : TopicFixture {
     }
     /// Adds `rounds` batches of three records to `orders`. Each is followed by two records that belong elsewhere.
     void add_rounds(int rounds, size_t bytes = 1) {
-        for (int i = 0; i < rounds; ++i) add(orders, 3, bytes), add(users, 1, bytes), add(0, 1, bytes);
+        for (int i = 0; i < rounds; ++i) add(orders, 3, bytes), add(users, 1, bytes), add(kNoTopic, 1, bytes);
     }
     /// Adds the positions 1 to 90 of `orders`, in three archives.
     void fill_archives() {
@@ -34,7 +34,7 @@ struct TopicTails : TopicFixture {
     void hide_rows(size_t number) {
         edit_archive(number, [&](const std::string& file) {
             return snapshot::forge_topic_rows(file, [&](std::span<snapshot::TopicRow> rows) {
-                for (snapshot::TopicRow& row : rows) row.topic -= row.topic == orders;
+                for (snapshot::TopicRow& row : rows) row.topic = row.topic - (row.topic == orders ? 1 : 0);
             });
         });
     }
@@ -64,7 +64,7 @@ TEST_F(TopicTails, ResolvesEveryStartPosition) {
 TEST_F(TopicTails, RejectsInvalidRequests) {
     EXPECT_EQ(read(orders, {Start::index, 1}).code, Code::bad_request);
     EXPECT_EQ(read(orders, {Start::lsn, 0}).code, Code::bad_request);
-    for (const TopicId unknown : {TopicId{0}, orders + 1, UINT64_MAX})
+    for (const TopicId unknown : {kNoTopic, orders + 1, TopicId{UINT64_MAX}})
         for (const uint32_t flags : {0u, proto::kTailFollow, proto::kTailLinearizable})
             EXPECT_EQ(read(unknown, {.flags = flags}).code, Code::no_topic) << unknown << " " << flags;
     EXPECT_EQ(status().tails(), 0u);

@@ -2,8 +2,8 @@ raftd_add_unit_tests(view
     SOURCES
         diagnosis_test.cpp
         events_test.cpp
+        location_test.cpp
         metrics_test.cpp
-        position_test.cpp
         records_test.cpp
         top_test.cpp
     LINK raftd_view raftd_cli)

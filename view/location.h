@@ -1,23 +1,21 @@
-// Parses user-supplied log positions and timestamps.
+// Parses the locations and timestamps that users supply on the command line and in HTTP requests.
 #pragma once
 
 #include <string_view>
 
 #include "base/result.h"
-#include "raftd/instant.h"
+#include "raftd/types.h"
 
 namespace raftd::view {
 
-/// A position in the log: a log sequence number (LSN), the first record, the end, or a point in time.
-struct LogPosition {
-    enum class Kind : uint8_t { lsn, first, end, time } kind = Kind::first;
-    uint64_t value = 0;          // an LSN, or milliseconds since the Unix epoch
+/// The result of parse_location().
+struct ParsedLocation : Location {
     bool is_local_time = false;  // the time had no zone, so its meaning depends on the local time zone
     bool is_relative = false;    // the time was given relative to now
 };
-/// Parses a position such as `17`, `first`, `end`, `@TIME` or `-2h` (two hours before `now_ms`; the minus
-/// sign is optional). Fails with Errc::bad_input and a hint that lists the valid forms.
-Result<LogPosition> parse_position(std::string_view text, int64_t now_ms);
+/// Parses a location such as `17`, `first`, `end`, `@TIME` or `-2h` (two hours before `now_ms`; the minus sign is
+/// optional). A number is a Position. Fails with Errc::bad_input and a hint that lists the valid forms.
+Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms);
 
 /// The result of parse_timestamp().
 struct ParsedTime {

@@ -1,4 +1,4 @@
-#include "view/position.h"
+#include "view/location.h"
 
 #include <gtest/gtest.h>
 
@@ -24,36 +24,31 @@ struct LocalTime : testing::Test {
     std::string original_zone;
 };
 
-TEST(LogPosition, ParsesAllForms) {
-    using Kind = LogPosition::Kind;
-    auto lsn = parse_position("17", 0);
-    ASSERT_TRUE(lsn);
-    EXPECT_EQ(lsn->kind, Kind::lsn);
-    EXPECT_EQ(lsn->value, 17u);
-    EXPECT_EQ(parse_position("first", 0)->kind, Kind::first);
-    EXPECT_EQ(parse_position("end", 0)->kind, Kind::end);
-    auto ago = parse_position("-2h", 10'000'000);
-    ASSERT_TRUE(ago);
-    EXPECT_EQ(ago->kind, Kind::time);
-    EXPECT_EQ(ago->value, 10'000'000u - 7'200'000u);
-    EXPECT_EQ(parse_position("-7d", 1000)->value, 0u);
-    EXPECT_EQ(parse_position("2h", 10'000'000)->value,
-              ago->value);  // the minus sign is optional, as in other tools
-    EXPECT_TRUE(parse_position("2h", 0)->is_relative);
-    EXPECT_EQ(parse_position("@1000", 0)->value, 1'000'000u);
+TEST(Location, ParsesAllForms) {
+    const auto parse = [](const char* text, int64_t now_ms = 0) {
+        return Location(parse_location(text, now_ms).value());
+    };
+    EXPECT_EQ(parse("17"), Location(Position{17}));
+    EXPECT_EQ(parse("first"), Location::first());
+    EXPECT_EQ(parse("end"), Location::end());
+    EXPECT_EQ(parse("-2h", 10'000'000).time_ms(), 10'000'000u - 7'200'000u);
+    EXPECT_EQ(parse("-7d", 1000).time_ms(), 0u);
+    EXPECT_EQ(parse("2h", 10'000'000), parse("-2h", 10'000'000));  // the minus sign is optional, as in other tools
+    EXPECT_TRUE(parse_location("2h", 0)->is_relative);
+    EXPECT_EQ(parse("@1000").time_ms(), 1'000'000u);
     for (const char* bad :
          {"0", "00", "", "-", "-2", "-0", "@", "@x", "@-5", "last", "1e3", "-1", "99999999999999999999"})
-        EXPECT_FALSE(parse_position(bad, 0)) << bad;
+        EXPECT_FALSE(parse_location(bad, 0)) << bad;
 }
 
-TEST(LogPosition, ErrorsExplainTheProblem) {
-    auto error_message = [](const char* text) { return parse_position(text, 0).error().message; };
+TEST(Location, ErrorsExplainTheProblem) {
+    auto error_message = [](const char* text) { return parse_location(text, 0).error().message; };
     EXPECT_NE(error_message("@2026-02-30").find("invalid date 2026-02-30"), std::string::npos);
     EXPECT_NE(error_message("@2026-11-20T10:00 CET").find("invalid time zone \" CET\""), std::string::npos);
     EXPECT_NE(error_message("@1732100000000").find("milliseconds"), std::string::npos);
     EXPECT_NE(error_message("@2026-11-20T9:00").find("time of day"), std::string::npos);
     EXPECT_NE(error_message("-2").find("-2h"), std::string::npos);
-    EXPECT_EQ(parse_position("2026-11-20", 0).error().hint, "prefix a time with @: @2026-11-20");
+    EXPECT_EQ(parse_location("2026-11-20", 0).error().hint, "prefix a time with @: @2026-11-20");
 }
 
 TEST(Time, ParsesTimeWithZone) {

@@ -1,4 +1,4 @@
-#include "view/position.h"
+#include "view/location.h"
 
 #include <algorithm>
 #include <chrono>
@@ -12,7 +12,7 @@
 namespace raftd::view {
 namespace {
 
-constexpr const char* kPositionHint = "use an LSN (1 or greater), first, end, @2026-11-20T10:00, @1732100000, or -2h";
+constexpr const char* kLocationHint = "use a number (1 or greater), first, end, @2026-11-20T10:00, @1732100000, or -2h";
 
 Error invalid_time_error(const std::string& message) { return error(Errc::bad_input, message); }
 
@@ -172,31 +172,30 @@ std::string format_time_ms(int64_t time_ms) {
     return fmt::format("{}.{:03}Z", std::string_view(text, length), time_ms % 1000);
 }
 
-Result<LogPosition> parse_position(std::string_view text, int64_t now_ms) {
-    using Kind = LogPosition::Kind;
-    if (text == "first") return LogPosition{Kind::first, 0};
-    if (text == "end") return LogPosition{Kind::end, 0};
+Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms) {
+    if (text == "first") return ParsedLocation{Location::first()};
+    if (text == "end") return ParsedLocation{Location::end()};
     std::string message = fmt::format("\"{}\" is not a valid log position", text);
     if (text.starts_with("@")) {
         auto time = parse_timestamp(text.substr(1));
         if (!time)
-            return wrap_error(time.error(), Errc::bad_input, message + ": " + time.error().message, kPositionHint);
-        return LogPosition{Kind::time, static_cast<uint64_t>(time->ms), time->is_local_time};
+            return wrap_error(time.error(), Errc::bad_input, message + ": " + time.error().message, kLocationHint);
+        return ParsedLocation{Location::unix_ms(static_cast<uint64_t>(time->ms)), time->is_local_time};
     }
     const bool dash = text.starts_with("-");
     const auto ago = conf::parse_duration(text.substr(dash ? 1 : 0));
     if (dash && (!ago || text == "-0"))
         return error(Errc::bad_input, message + ": a relative time must be in the form -30s, -2h or -7d",
-                     kPositionHint);
+                     kLocationHint);
     if (ago && !is_all_digits(text))
-        return LogPosition{Kind::time, static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ns / 1'000'000, 0)), false,
-                           true};
+        return ParsedLocation{
+            Location::unix_ms(static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ns / 1'000'000, 0))), false, true};
     if (is_all_digits(text) && text.size() < 19 && text.find_first_not_of('0') != std::string_view::npos)
-        return LogPosition{Kind::lsn, std::stoull(std::string(text))};
+        return ParsedLocation{Location::position(std::stoull(std::string(text)))};
     // Users often forget the @ before a time.
     if (!is_all_digits(text) && parse_time_ms(text))
         return error(Errc::bad_input, message, fmt::format("prefix a time with @: @{}", text));
-    return error(Errc::bad_input, message, kPositionHint);
+    return error(Errc::bad_input, message, kLocationHint);
 }
 
 }  // namespace raftd::view

@@ -1,0 +1,39 @@
+#include "client/locator.h"
+
+#include <algorithm>
+
+namespace raftd::client {
+
+Locator::Locator(Session& session, const Scope& scope, const Location& location, const Extent& extent)
+    : session_(session), scope_(scope), extent_(extent) {
+    if (location.number())
+        result_ = *location.number();
+    else if (location == Location::end())
+        result_ = extent.end;
+    else if (location == Location::first() && !scope.is_topic())
+        result_ = extent.first;
+    else
+        tail_ = session.open_tail({.from = location, .window_bytes = kWindowBytes, .scope = scope});
+}
+
+Locator::~Locator() {
+    if (tail_) session_.close_tail(*tail_);
+}
+
+const std::optional<Result<Position>>& Locator::poll() {
+    if (result_) return result_;
+    TailStream& tail = session_.tail(*tail_);
+    if (StreamRecord record; tail.next({&record, 1}) != 0) {
+        // The member has every committed record, but may not have applied the latest trim.
+        result_ = std::max(record.position_in(scope_), extent_.first);
+    } else if (tail.failure()) {
+        result_ = *tail.failure();
+    } else if (tail.has_ended()) {
+        // The tail has searched all records before extent_.end. Its own last position may include newer records that
+        // it has not searched, and a trim up to there would remove them.
+        result_ = std::max(extent_.end, tail.next_position());
+    }
+    return result_;
+}
+
+}  // namespace raftd::client

@@ -1,0 +1,39 @@
+// Converts a Location to a position. Client::locate() and the gateway both use this class, so a location means the same
+// in every interface. client/locate.h has the blocking functions.
+#pragma once
+
+#include "client/session.h"
+
+namespace raftd::client {
+
+/// Finds the position of one Location, by reading at most one record. Single-threaded and sans-I/O.
+class Locator {
+public:
+    /// The flow control window of the read. A member may exceed it by one entry.
+    static constexpr uint64_t kWindowBytes = 64u << 10;
+
+    /// The positions of a scope, as a linearizable request to the leader has reported them.
+    struct Extent {
+        Position first{1};  // 1 for a topic, because the leader does not know which of its positions were trimmed
+        Position end{1};    // after the last record
+    };
+
+    /// `scope` must have an ID if it is a topic. `session` must outlive the locator.
+    Locator(Session& session, const Scope& scope, const Location& location, const Extent& extent);
+    ~Locator();
+    Locator(const Locator&) = delete;
+    Locator& operator=(const Locator&) = delete;
+
+    /// Returns the position or the failure of the read, or std::nullopt if the read is still in progress. Call this
+    /// after each turn of the session. The read times out like any other tail.
+    const std::optional<Result<Position>>& poll();
+
+private:
+    Session& session_;
+    const Scope scope_;
+    const Extent extent_;
+    std::optional<TailId> tail_;  // empty if the location needs no read
+    std::optional<Result<Position>> result_;
+};
+
+}  // namespace raftd::client
