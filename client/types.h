@@ -162,6 +162,11 @@ struct UnresolvedAppends {
     uint64_t first_sequence = 0, last_sequence = 0;
 };
 
+/// Returns where a read of the one record at `location` starts. For such a read, the end means the last record.
+inline Location start_of_single_read(const Location& location) {
+    return location == Location::end() ? Location::last(1) : location;
+}
+
 /// Returns true if a range from `from` to `to` is known to be empty because both are numbers or times in the wrong
 /// order.
 inline bool is_reversed(const Location& from, const Location& to) {

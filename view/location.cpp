@@ -175,7 +175,7 @@ std::string format_time_ms(int64_t time_ms) {
 Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms) {
     if (text == "first") return ParsedLocation{Location::first()};
     if (text == "end") return ParsedLocation{Location::end()};
-    std::string message = fmt::format("\"{}\" is not a valid log position", text);
+    std::string message = fmt::format("\"{}\" is not a valid location", text);
     if (text.starts_with("@")) {
         auto time = parse_timestamp(text.substr(1));
         if (!time)

@@ -18,6 +18,7 @@
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
 #include "cli/framework/flags.h"
+#include "cli/records/location_argument.h"
 #include "cli/records/trim_preview.h"
 #include "snapshot/archive.h"
 
@@ -26,7 +27,7 @@ namespace {
 
 struct CheckpointOptions {
     std::string file{};  // `-` means standard input or output
-    uint64_t upto = 0;
+    std::string upto{};
     bool trim = false;            // put: trim the records that the checkpoint covers
     bool force = false;           // get: overwrite an existing file
     ConfirmOptions confirm = {};  // applies to --trim
@@ -197,36 +198,47 @@ Result<void> download_checkpoint(const Context& context, Client& client, const C
     return file ? file->commit() : Result<void>();
 }
 
+/// Only the application knows which records its state includes. A location that the cluster evaluates could cover more
+/// records, whose effect would be lost when they are trimmed.
+Result<Lsn> parse_upto(const std::string& text) {
+    TRY(location, parse_location_argument(text, "raftctl checkpoint put"));
+    if (location.number()) return as_lsn(*location.number());
+    return error(
+        Errc::bad_input,
+        fmt::format("cannot use `{}` for --upto: only the application knows which records its state includes", text),
+        "pass the LSN of the last record that the application has applied");
+}
+
 Result<ExitCode> checkpoint_put(const Context& context, const CheckpointOptions& options) {
+    TRY(upto, parse_upto(options.upto));
     auto file = HashedFile::open(options.file);
     if (!file && is_interrupted()) return ExitCode::interrupted;
     if (!file) return file.error();
     TRY(connection, connect(context));
     Client& client = connection.client;
     // Get confirmation before uploading anything.
-    auto loss = options.trim ? preview_trim(client, {Lsn{options.upto + 1}, {}, Lsn{options.upto}}) : std::string();
+    auto loss = options.trim ? preview_trim(client, {upto + 1, {}, upto}) : std::string();
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     uint64_t sent = 0;
-    auto result = client.put_checkpoint(Lsn{options.upto}, file->size(), file->sha256(),
-                                        [&](MutableBytes buffer) -> Result<void> {
-                                            if (is_interrupted()) return interrupted_error();
-                                            report_transfer_progress(context, sent, buffer.size(), file->size());
-                                            return file->read(buffer);
-                                        });
+    auto result = client.put_checkpoint(upto, file->size(), file->sha256(), [&](MutableBytes buffer) -> Result<void> {
+        if (is_interrupted()) return interrupted_error();
+        report_transfer_progress(context, sent, buffer.size(), file->size());
+        return file->read(buffer);
+    });
     if (!result && is_interrupted()) return ExitCode::interrupted;
     if (!result) return fail_with_cluster(context, connection, result.error());
     if (options.trim) {
         // The records cannot be brought back, so first read back the bytes that will replace them.
         auto verified = download_verified(context, client, *result, [](ByteView) { return Result<void>(); });
         if (!verified) return fail_with_cluster(context, connection, verified.error(), "nothing was trimmed: ");
-        auto trimmed = client.trim(Lsn{options.upto + 1});
+        auto trimmed = client.trim(upto + 1);
         if (!trimmed) return fail_with_cluster(context, connection, trimmed.error());
-        if (trimmed->first_lsn <= Lsn{options.upto})
+        if (trimmed->first_lsn <= upto)
             print_note(context, fmt::format("warning: cursor {} still holds the records starting at LSN {}",
                                             trimmed->held_by, trimmed->first_lsn));
     }
     if (context.output != Output::text) print_json(checkpoint_to_json(*result));
-    print_note(context, fmt::format("checkpoint for LSN {}: {}", options.upto, format_bytes(file->size())));
+    print_note(context, fmt::format("checkpoint for LSN {}: {}", upto, format_bytes(file->size())));
     return finish_output(ExitCode::success);
 }
 
@@ -305,7 +317,7 @@ void add_checkpoint(Command& raftctl) {
                                                           "raftctl checkpoint put state.bin --upto 1042 --trim --yes"});
     CheckpointOptions& options = put.set_handler(checkpoint_put);
     put.add_string("FILE", options.file, "file containing the state, or `-` for standard input").required();
-    put.add_number("--upto LSN", options.upto, "LSN of the last record included in the state", {1}).required();
+    put.add_string("--upto LSN", options.upto, "LSN of the last record included in the state").required();
     put.add_flag("--trim", options.trim,
                  "after confirmation, verify the stored checkpoint and delete the records up to LSN");
     put.add_confirm_flags(options.confirm);

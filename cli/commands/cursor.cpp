@@ -5,6 +5,7 @@
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/records/cursor_hint.h"
+#include "cli/records/location_argument.h"
 #include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
 #include "client/locate.h"
@@ -20,7 +21,7 @@ struct CursorFlags {
     std::string name;
     std::string topic;
     TopicId topic_id = kNoTopic;       // --topic-id
-    Position next{};                   // the next record to read
+    std::string next;                  // the location of the next record to read
     std::optional<Position> expected;  // --expect-lsn or --expect-position
     bool hold = false;                 // --hold
     std::string hold_max;              // --hold-max SIZE: the hold expires when it retains more than this
@@ -190,16 +191,19 @@ void warn_of_topic_cursor(const Context& context, Client& client, const std::str
 }
 
 Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) {
+    TRY(location, parse_location_argument(options.next, "raftctl cursor set"));
     TRY(cursor, parse_cursor(options));
     TRY(connection, connect(context));
     Client& client = connection.client;
     const auto scope = find_scope(context, client, options.topic, options.topic_id);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
-    cursor.position = options.next;
+    const auto position = resolve_location(context, client, *scope, location, options.next);
+    if (!position) return fail_with_cluster(context, connection, position.error());
+    cursor.position = *position;
     const auto loss = preview_cursor_change(client, cursor);
     const auto previous = client.cursor(cursor.name, *scope);
     if (options.confirm.dry_run) report_skipped(context, options, previous, cursor);
-    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
+    if (auto exit = confirm(context, connection, options.confirm, loss, cursor_to_brief_json(cursor))) return *exit;
     if (const auto stored = store_cursor(client, options, *scope, cursor); !stored)
         return fail_with_cluster(context, connection,
                                  with_nearest_hint(client, options, *scope, cursor.position, stored.error()));
@@ -249,12 +253,14 @@ void add_cursor(Command& raftctl) {
     get.add_string("CURSOR", get_options.name, "name of the cursor").required();
     add_topic_flag(get, get_options.topic, "the cursor's topic; prints a position instead of an LSN");
     Command& set = cursor.add_subcommand({.name = "set",
-                                          .summary = "create a cursor or move it to an LSN",
+                                          .summary = "create a cursor or move it",
                                           .examples = "raftctl cursor set audit 1042\n"
-                                                      "raftctl cursor set audit 1 --hold-max 10GiB"});
+                                                      "raftctl cursor set audit first --hold-max 10GiB"});
     CursorFlags& options = set.set_handler(cursor_set);
     set.add_string("CURSOR", options.name, "name of the cursor").required();
-    set.add_number("LSN", options.next, "LSN of the next record to read, or its position with --topic", {1}).required();
+    set.add_string("LOCATION", options.next,
+                   "next record to read: an LSN (with --topic, a position), first, end, @TIME or -2h")
+        .required();
     Flag topic = add_topic_flag(set, options.topic, "the cursor's topic");
     set.add_number("--expect-lsn LSN", options.expected,
                    "fail unless the cursor is at this LSN; 0 if it must not exist")

@@ -4,9 +4,9 @@
 #include "base/format.h"
 #include "cli/cluster/connect.h"
 #include "cli/framework/flags.h"
+#include "cli/records/location_argument.h"
 #include "cli/records/read_options.h"
 #include "cli/records/topic_scope.h"
-#include "view/location.h"
 
 namespace raftd::cli {
 namespace {
@@ -51,22 +51,16 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     const Scope named = named_scope(options.topic);
     TRY_VOID(check_data_flag(context, options.data,
                              fmt::format("raftctl get{} {}", topic_flag(named), shell_quote(options.location))));
-    auto position = parse_location(options.location, 0);
-    if (!position || !position->number())
-        return error(
-            Errc::bad_input,
-            fmt::format("\"{}\" is not a valid {}: expected a positive integer", options.location, named.unit()),
-            named.is_topic() ? fmt::format("raftctl tail{} --with-position", topic_flag(named))
-                             : "raftctl tail --with-lsn");
+    TRY(location, parse_location_argument(options.location, "raftctl get"));
     TRY(max_lag, parse_max_lag_ms(options.max_lag, options.stale, false));
     TRY(connection, connect(context, {}, options.stale ? Requirement::member : Requirement::leader));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
     const auto scope = find_scope(context, connection.client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
     if (context.output == Output::text) connection.admin.omit_topic_names();
-    TailOptions tail_options{.to = position->number(), .member = client::unless_zero(options.node), .topic = *scope};
+    TailOptions tail_options{.to = location.number(), .member = client::unless_zero(options.node), .topic = *scope};
     if (options.stale) tail_options.max_staleness = to_max_staleness(max_lag);
-    Tail tail = connection.client.tail(*position, tail_options);
+    Tail tail = connection.client.tail(client::start_of_single_read(location), tail_options);
     while (!tail.has_ended()) {
         const auto record = tail.next(std::chrono::milliseconds(100));
         if (record && *record) return print_record(context, options, tail, **record);
@@ -74,21 +68,25 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     }
     const client::TailEnding ending = client::Admin::ending(tail);
     Error failure = ending.cause.value_or(error(Errc::not_found, "there is no such record"));
-    if (failure.code == Errc::not_found && failure.hint.empty())
+    if (ending.cause && failure.code == Errc::not_found && failure.hint.empty())
         failure = with_nearest_hint(connection.client, *scope, ending.nearest, options.stale, std::move(failure));
-    return fail_with_cluster(context, connection, failure, fmt::format("{} {}: ", scope->unit(), options.location));
+    return fail_with_cluster(context, connection, failure,
+                             fmt::format("{} {}: ", location.number() ? scope->unit() : "location", options.location));
 }
 
 }  // namespace
 
 void add_get(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "get",
-                                               .arguments = "LSN",
+                                               .arguments = "LOCATION",
                                                .group = "records",
                                                .summary = "print one record, byte for byte",
                                                .examples = "raftctl get 7\nraftctl get 7 -o json"});
     GetOptions& options = command.set_handler(run_get);
-    command.add_string("LSN", options.location, "LSN of the record, or its position with --topic").required();
+    command
+        .add_string("LOCATION", options.location,
+                    "the record's LSN (with --topic, its position), first, @TIME, -2h, or end for the last record")
+        .required();
     add_topic_flag(command, options.topic, "read from this topic");
     command.add_choice("--data", options.data, encoding_names(), "data encoding in JSON output: auto, text or base64");
     command.add_flag("--stale", options.stale, "read the member's local copy without contacting the leader");

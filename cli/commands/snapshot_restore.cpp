@@ -22,12 +22,12 @@
 #include "cli/files/staging_dir.h"
 #include "cli/local/credentials.h"
 #include "cli/local/local_member.h"
+#include "cli/records/location_argument.h"
 #include "cli/tls/tls_files.h"
 #include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "snapshot/state/leveldb_store.h"
-#include "view/location.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -37,7 +37,7 @@ struct RestoreOptions {
     std::string from{}, dir{};
     uint32_t nodes = 0;      // 0 keeps the original number of voters; unused with `config`
     std::string config{};    // path of the new cluster's cluster.toml
-    std::string to{};        // LSN or @TIME; empty restores everything
+    std::string to{};        // a location; empty restores everything
     uint16_t base_port = 0;  // 0 selects the default
     bool yes = false;
     bool dry_run = false;
@@ -188,11 +188,21 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
 Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& options) {
     if (options.to.empty()) return std::optional<RestoreTarget>();
     constexpr const char* kUsageHint = "raftctl snapshot restore FILE DIR --to 5000, or --to @2026-11-20T10:00";
-    const auto parsed = parse_location(options.to, 0);
+    const auto parsed = parse_location_argument(options.to, "raftctl snapshot restore");
     if (!parsed) return wrap_error(parsed.error(), parsed.error().code, parsed.error().message, kUsageHint);
     const ParsedLocation& position = *parsed;
+    if (position == Location::end()) return std::optional<RestoreTarget>();
     if (position.number()) return std::optional(RestoreTarget{RestoreTarget::By::lsn, raw(*position.number())});
+    if (!position.time_ms())
+        return error(Errc::bad_input,
+                     fmt::format("invalid value `{}` for --to: expected an LSN, `end` or a time", options.to),
+                     kUsageHint);
     // With --config, the restore also runs on other machines, and all of them must stop at the same record.
+    if (position.is_relative && !options.config.empty())
+        return error(
+            Errc::bad_input,
+            fmt::format("--to {} is a relative time, so other machines would stop at other records", options.to),
+            fmt::format("use --to @{} on all machines", format_time_ms(static_cast<int64_t>(*position.time_ms()))));
     if (position.is_local_time && !options.config.empty())
         return error(
             Errc::bad_input,
@@ -200,10 +210,7 @@ Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& o
             fmt::format("use --to @{} to use this machine's time zone, or add a time zone, as in "
                         "@2026-11-20T10:00Z",
                         *position.time_ms() / 1000));
-    if (position.time_ms() && !position.is_relative)
-        return std::optional(RestoreTarget{RestoreTarget::By::time_ms, *position.time_ms()});
-    return error(Errc::bad_input, fmt::format("invalid value `{}` for --to: expected an LSN or @TIME", options.to),
-                 kUsageHint);
+    return std::optional(RestoreTarget{RestoreTarget::By::time_ms, *position.time_ms()});
 }
 
 std::string format_names_with_ids(const conf::ClusterSpec& spec) {
@@ -624,8 +631,9 @@ void add_restore_flags(Command& command, RestoreOptions& options, const std::str
         .add_string("--config FILE", options.config,
                     "cluster.toml for the new cluster; only its data keys may differ between machines")
         .excludes(nodes);
-    command.add_string("--to LSN|@TIME", options.to,
-                       "restore only complete batches up to this point; drops a backup's producers and cursors");
+    command.add_string("--to LOCATION", options.to,
+                       "restore only complete batches up to an LSN, @TIME or -2h, and drop a backup's producers and "
+                       "cursors; end restores everything");
     command.add_number("--base-port N", options.base_port, "first port to try for --nodes", {1});
     command.add_flag("--yes", options.yes, "do not ask for confirmation");
 }

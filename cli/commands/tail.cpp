@@ -444,8 +444,8 @@ void add_tail(Command& raftctl) {
     Flag topic =
         add_topic_flag(command, options.topic,
                        "read only this topic; --from, --to and --cursor then use its positions instead of LSNs");
-    command.add_string("--from P", options.from, "start position: an LSN, first, end, @TIME or -2h");
-    command.add_string("--to P", options.to, "end position, inclusive");
+    command.add_string("--from LOCATION", options.from, "where to start: an LSN, first, end, @TIME or -2h");
+    command.add_string("--to LOCATION", options.to, "where to stop, inclusive: an LSN, end, @TIME or -2h");
     command.add_number("--count N", options.count, "stop after this many records");
     Flag format =
         command.add_choice("--format", options.framing, framing_names(), "record format, as for append; default lines");

@@ -1,14 +1,15 @@
-// `raftctl trim`: deletes the records before a log sequence number (LSN).
+// `raftctl trim`: deletes the records before a location in the log.
 #include "base/format.h"
 #include "cli/framework/flags.h"
 #include "cli/records/cursor_hint.h"
+#include "cli/records/location_argument.h"
 #include "cli/records/trim_preview.h"
 
 namespace raftd::cli {
 namespace {
 
 struct TrimOptions {
-    uint64_t before = 0;  // --before LSN
+    std::string before;
     ConfirmOptions confirm;
 };
 
@@ -21,15 +22,21 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
 }
 
 Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
+    TRY(location, parse_location_argument(options.before, "raftctl trim"));
     TRY(connection, connect(context));
     Client& client = connection.client;
-    const auto effect = predict_trim_before(client, Lsn{options.before});
-    if (auto exit = confirm_trim(context, connection, options.confirm, effect)) return *exit;
-    auto result = client.trim(Lsn{options.before});
+    const auto position = resolve_location(context, client, Scope(), location, options.before);
+    if (!position) return fail_with_cluster(context, connection, position.error());
+    const Lsn before = as_lsn(*position);
+    const auto effect = predict_trim_before(client, before);
+    if (auto exit =
+            confirm_trim(context, connection, options.confirm, effect, Json::object().add("before_lsn", before)))
+        return *exit;
+    auto result = client.trim(before);
     if (!result) return fail_with_cluster(context, connection, result.error());
     if (effect && !effect->overtaken.empty())
         print_note(context, "warning: this trim overtakes " + format_overtaken_cursors(effect->overtaken));
-    if (result->held_at && raw(*result->held_at) < options.before)
+    if (result->held_at && *result->held_at < before)
         return fail_with_cluster(context, connection,
                                  error(Errc::conflict,
                                        fmt::format("trimmed only the records before LSN {}: cursor {} holds the rest",
@@ -40,6 +47,7 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
         write_summary(context, fmt::format("the first record is LSN {}\n", result->first_lsn));
     else
         print_json(Json::object()
+                       .add("before_lsn", before)
                        .add("first_lsn", raw(result->first_lsn))
                        .add("overtaken_cursors", overtaken_cursors_json(effect)));
     return finish_output(ExitCode::success);
@@ -51,11 +59,14 @@ void add_trim(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "trim",
                                                .arguments = "--before LSN",
                                                .group = "retention",
-                                               .summary = "delete the records before an LSN",
-                                               .examples = "raftctl trim --before 1042 --dry-run\n"
+                                               .summary = "delete the records before an LSN or a time",
+                                               .examples = "raftctl trim --before -7d --dry-run\n"
                                                            "raftctl trim --before 1042 --yes"});
     TrimOptions& options = command.set_handler(run_trim);
-    command.add_number("--before LSN", options.before, "LSN of the first record to keep", {1}).required();
+    command
+        .add_string("--before LSN", options.before,
+                    "first record to keep: an LSN, first, @TIME or -2h; end deletes all records")
+        .required();
     command.add_confirm_flags(options.confirm);
 }
 

@@ -110,8 +110,8 @@ std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect) {
 }
 
 std::optional<ExitCode> confirm(const Context& context, const ClusterConnection& connection,
-                                const ConfirmOptions& confirm_options, const Result<std::string>& loss) {
-    if (loss) return confirm(context, connection.cluster, confirm_options, *loss);
+                                const ConfirmOptions& confirm_options, const Result<std::string>& loss, Json details) {
+    if (loss) return confirm(context, connection.cluster, confirm_options, *loss, "y", std::move(details));
     // A client without read permission cannot make the change either. Proceed, because the error from the
     // change itself names the required permission.
     if (loss.error().code == Errc::denied && !confirm_options.dry_run) return std::nullopt;
@@ -119,10 +119,11 @@ std::optional<ExitCode> confirm(const Context& context, const ClusterConnection&
 }
 
 std::optional<ExitCode> confirm_trim(const Context& context, const ClusterConnection& connection,
-                                     const ConfirmOptions& confirm_options, const Result<TrimEffect>& effect) {
+                                     const ConfirmOptions& confirm_options, const Result<TrimEffect>& effect,
+                                     Json details) {
     if (!effect) return confirm(context, connection, confirm_options, effect.error());
     return confirm(context, connection.cluster, confirm_options, effect->loss, "y",
-                   Json::object().add("overtaken_cursors", overtaken_cursors_json(effect)));
+                   details.add("overtaken_cursors", overtaken_cursors_json(effect)));
 }
 
 }  // namespace raftd::cli

@@ -49,12 +49,15 @@ std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect);
 
 /// Asks the user to confirm `loss`, the result of preview_trim(). Returns std::nullopt if the command may
 /// proceed, and otherwise its exit code. If the preview failed, prints the error, except that a `denied`
-/// error outside a dry run is left for the operation itself to report.
+/// error outside a dry run is left for the operation itself to report. The JSON output of --dry-run includes
+/// `details`.
 std::optional<ExitCode> confirm(const Context& context, const ClusterConnection& connection,
-                                const ConfirmOptions& confirm_options, const Result<std::string>& loss);
+                                const ConfirmOptions& confirm_options, const Result<std::string>& loss,
+                                Json details = Json::object());
 /// Asks the user to confirm `effect`, the result of predict_trim(). Returns std::nullopt if the command may proceed,
-/// and otherwise its exit code. The JSON output of --dry-run includes the field `overtaken_cursors`.
+/// and otherwise its exit code. The JSON output of --dry-run includes `details` and the field `overtaken_cursors`.
 std::optional<ExitCode> confirm_trim(const Context& context, const ClusterConnection& connection,
-                                     const ConfirmOptions& confirm_options, const Result<TrimEffect>& effect);
+                                     const ConfirmOptions& confirm_options, const Result<TrimEffect>& effect,
+                                     Json details = Json::object());
 
 }  // namespace raftd::cli

@@ -75,6 +75,8 @@ Json parameter_schema(ParamType type) {
     if (type == ParamType::lsn || type == ParamType::number) return type_json("integer").add("minimum", 1);
     if (type == ParamType::lsn_or_zero || type == ParamType::number_or_zero)
         return type_json("integer").add("minimum", 0);
+    if (type == ParamType::location)
+        return any_of_json({parameter_schema(ParamType::number), parameter_schema(ParamType::opaque)});
     if (type == ParamType::topic_part) return type_json("string");
     if (type == ParamType::flag) return type_json("boolean");
     return type_json("string").add("minLength", 1);

@@ -5,10 +5,12 @@
 #include "conf/units.h"
 #include "gateway/backend/append_queue.h"
 #include "gateway/backend/quotas.h"
+#include "gateway/http/location_lookup.h"
 #include "gateway/http/request_handler.h"
 #include "gateway/http/topic_selector.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
+#include "view/location.h"
 #include "view/records.h"
 
 namespace raftd::gateway {
@@ -134,8 +136,16 @@ public:
             if (const auto http_error = topic_.resolve(now)) return respond_error(*http_error);
             if (!topic_.is_resolved()) return false;
             if (now >= deadline_)
-                return respond_error(error(Errc::unavailable, "the request timed out in the gateway's queue"));
+                return respond_error(error(Errc::unavailable, lookup_
+                                                                  ? "timed out looking up the cursor's location"
+                                                                  : "the request timed out in the gateway's queue"));
             if (!acquire_quota()) return false;
+            const std::optional<Result<Position>> position = locate_cursor();
+            if (!position) return false;
+            lookup_.reset();
+            if (!*position && position->error().reason == Reason::no_topic) return handle_deleted_topic(now);
+            if (!*position) return respond_error(position->error());
+            position_ = **position;
             signer_ = context_.append_queue.signer();
             if (const auto http_error = start()) return respond_error(*http_error);
         }
@@ -189,6 +199,19 @@ private:
         return usage_.held(Resource::queries) != 0 || usage_.acquire(Resource::queries, 1);
     }
 
+    /// Returns where the request moves its cursor, or 0 for any other request. Returns std::nullopt while a lookup is
+    /// in progress.
+    std::optional<Result<Position>> locate_cursor() {
+        if (request_.route->operation != Operation::set_cursor) return Position{};
+        if (!lookup_) {
+            const Scope scope = topic_.scope();
+            const Location location = *view::parse_location(request_.text(scope.key()), context_.clock.wall_ms());
+            if (location.number()) return *location.number();
+            lookup_.emplace(context_.session, usage_, scope, location);
+        }
+        return lookup_->poll();
+    }
+
     /// Sends the first request to the leader, or returns the reason for not sending it.
     std::optional<HttpError> start() {
         switch (request_.route->operation) {
@@ -210,7 +233,6 @@ private:
             default:
                 if (request_.flag("advance") && (request_.flag("hold") || request_.has("hold_max")))
                     return bad_request("`advance` leaves the hold unchanged, so it cannot be combined with a hold");
-                position_ = Position{request_.number(topic_.scope().key())};
                 return start_change(cursor_change_request(request_, topic_.scope(), position_));
         }
         return std::nullopt;
@@ -494,9 +516,10 @@ private:
     const Instant deadline_;
     const Signer* signer_ = nullptr;  // null until the request has left the queue
     std::optional<Signer::Receipt> receipt_;
-    bool has_followed_up_ = false;  // the first of two responses from the leader has been handled
-    uint64_t last_sequence_ = 0;    // from that first response
-    Position position_{};           // where the request moves its cursor
+    bool has_followed_up_ = false;          // the first of two responses from the leader has been handled
+    uint64_t last_sequence_ = 0;            // from that first response
+    std::optional<LocationLookup> lookup_;  // for position_
+    Position position_{};                   // where the request moves its cursor
     bool has_tried_name_ = false;
     bool is_detached_ = false;
     std::optional<Error> out_of_range_;  // the leader's refusal, while the first LSN is being requested

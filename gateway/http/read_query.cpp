@@ -55,18 +55,18 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     }
     if (parsed.has("bytes")) record_format.bytes_max = parsed.number("bytes");
     if (parsed.has("count")) count = parsed.number("count");
-    is_single ? set_single(parsed.path_param) : set_range(parsed, now_ms);
+    is_single ? set_single(parsed.path_param, now_ms) : set_range(parsed, now_ms);
     if (!tail.follow) count = std::min(count, tail.from.count().value_or(kUnbounded));
 }
 
-void ReadQuery::set_single(const std::string& text) {
-    const auto at = view::parse_location(text, 0);
-    if (!at || !at->number()) {
-        parse_error = bad_request(fmt::format("invalid {} `{}`", tail.scope.unit(), text.substr(0, 200)),
-                                  "expected a positive integer");
+void ReadQuery::set_single(const std::string& text, int64_t now_ms) {
+    const auto at = view::parse_location(text, now_ms);
+    if (!at) {
+        parse_error =
+            bad_request(fmt::format("invalid {} `{}`", tail.scope.unit(), text.substr(0, 200)), at.error().hint);
         return;
     }
-    tail.from = *at;
+    tail.from = client::start_of_single_read(*at);
     tail.to = at->number();
     count = 1;
 }

@@ -43,7 +43,7 @@ struct ReadQuery {
     std::optional<HttpError> parse_error;
 
 private:
-    void set_single(const std::string& text);
+    void set_single(const std::string& text, int64_t now_ms);
     void set_range(const ParsedRequest& parsed, int64_t now_ms);
     bool resume_topic(std::string_view text);
 };

@@ -16,16 +16,19 @@ IGNORED_RESULTS = [
     'client.resolve({})', 'client.open_producer()', 'client.tail()', 'tail.next()',
     'client.consume("c", [](const raftd::Record&) {})',
     'client.consume("c", [](const raftd::Record&) { return raftd::Result<void>(); })',
-    'client.cursor("c")', 'client.cursors()', 'client.set_cursor("c", {})', 'client.advance_cursor("c", {})',
-    'client.delete_cursor("c")', 'client.trim({})', 'client.retention()', 'client.set_retention({})',
+    'client.cursor("c")', 'client.cursors()', 'client.set_cursor("c", raftd::Lsn{1})',
+    'client.advance_cursor("c", raftd::Lsn{1})', 'client.delete_cursor("c")', 'client.trim(raftd::Lsn{1})',
+    'client.retention()', 'client.set_retention({})',
     'client.put_checkpoint({}, 0, {}, {})', 'client.checkpoints()', 'client.get_checkpoint({}, {})',
     'client.topic("t")', 'client.topics()', 'client.create_topics({"t"})', 'client.delete_topics({"t"})',
-    'client.set_cursor("c", "t", 1)', 'client.advance_cursor("c", "t", 1)',
+    'client.set_cursor("c", raftd::Position{1}, {.topic = "t"})', 'client.locate(raftd::Location::end())',
 ]
 ERRORS = [
     'raftd::ClientOptions().timeout = 5',  # no unit
     '(void)client.append(nullptr)',
     '(void)client.append(42)',
+    '(void)client.set_cursor("c", 1)',  # neither an LSN nor a position
+    '(void)client.put_checkpoint(raftd::Position{1}, 0, {}, {})',  # needs an LSN
     '(void)client.consume("c", [](const raftd::Record&) { return false; })',  # would be taken for success
 ]
 

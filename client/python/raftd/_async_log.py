@@ -84,7 +84,7 @@ class AsyncLog:
     get_checkpoint = _in_thread(Log.get_checkpoint)
 
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
-             to: int | None = None, timeout: float | None = None,
+             to: int | str | None = None, timeout: float | None = None,
              topic: str | Topic | None = None) -> AsyncGenerator[Record, None]:
         """Yields the records in order, for use with `async for`. Log.tail() describes the arguments and errors.
 

@@ -5,7 +5,7 @@ import contextlib
 import inspect
 import time
 
-from ._topics import topic_query
+from ._topics import position_of, topic_query, unit_of
 from ._types import Error, Refused
 
 _COMMIT_RECORDS, _COMMIT_S = 100, 1.0
@@ -19,7 +19,7 @@ class Consumer:
     def __init__(self, log, name, follow, skip_trimmed, topic):
         self._log, self._name, self._follow, self._skip_trimmed = log, name, follow, skip_trimmed
         self._topic = topic  # A name is replaced with a Topic before the first read.
-        self._unit = "LSN" if topic is None else "position"
+        self._unit = unit_of(topic)
         self._next = 0  # the first unprocessed record
         self._stored = 0  # the last position that was read or written; 0 if the cursor does not exist
         self._unconfirmed = set()  # positions that may have been written since then
@@ -29,7 +29,7 @@ class Consumer:
         """Advances past `record`, for which the handler returned `result`."""
         if inspect.isgenerator(result) or inspect.isasyncgen(result):
             raise TypeError("the handler returned a generator, whose body has not run")
-        self._next = (record.lsn if self._topic is None else record.position) + 1
+        self._next = position_of(record, self._topic) + 1
 
     def finish(self, error):
         """Stores the final position. If the loop ended with `error`, a failure is only added to it as a note."""

@@ -388,6 +388,7 @@ class Gateways:
 
 def stream(gateways, start, last_event_id, get_wait=lambda: math.inf, query=None):
     """Yields pairs of event ID and record from one connection. The record is None for an event that only has an ID.
+    Both are None if the stream has reached a bound in `query`.
     Returns when the caller should reconnect, or when no record has arrived within get_wait() seconds."""
     def get_timeout():
         return max(min(get_wait(), _STREAM_IDLE_S), 0.001)
@@ -409,6 +410,8 @@ def stream(gateways, start, last_event_id, get_wait=lambda: math.inf, query=None
                     name, _, value = line.partition(b":")
                     event[name] = value.strip()
                     continue
+                if event.get(b"") == b"end":
+                    yield None, None
                 # An ID that starts with "any-" belongs to no cluster and only repeats `start`.
                 if b"id" in event and b"event" not in event and not event[b"id"].startswith(b"any-"):
                     gateways.check_cluster(event_id := event[b"id"].decode())

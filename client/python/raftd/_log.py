@@ -19,7 +19,7 @@ from typing import Any, Self, TypeVar
 from ._consumer import Consumer
 from ._http import PAUSE_MAX_S, PAUSE_MIN_S, Gateways, parse_url, read_bytes, refusal_from, stream
 from ._producer import Producer, encode_records, to_bytes
-from ._topics import TopicIds, topic_path, topic_query
+from ._topics import TopicIds, key_of, position_of, topic_path, topic_query, unit_of
 from ._types import Checkpoint, CheckpointData, Committed, Cursor, Data, Error, Record, Refused, Topic, Unknown
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
@@ -29,11 +29,29 @@ _Path = str | os.PathLike[str]
 _DataT = TypeVar("_DataT", bound=Data)
 
 
-def _check_lsn(name, value, minimum=1):
+def _check_number(name, value, minimum=1):
     if isinstance(value, bool) or not isinstance(value, int):
         raise TypeError(f"{name} must be an integer, got {type(value).__name__}")
     if not minimum <= value < 1 << 64:
         raise ValueError(f"{name} must be between {minimum} and 2**64 - 1, got {value}")
+
+
+def _check_location(name, value):
+    """Checks the type of a location. The gateway parses a string."""
+    (_check_text if isinstance(value, str) else _check_number)(name, value)
+
+
+def _choose_location(at, lsn, topic):
+    """Returns the location that was passed as `at` or, for the entire log, as `lsn`."""
+    if lsn is None:
+        _check_location("at", at)
+        return at
+    if at is not None:
+        raise TypeError("pass only one of at and lsn")
+    if topic is not None:
+        raise ValueError("a topic numbers its records by position; pass at instead of lsn")
+    _check_number("lsn", lsn)
+    return lsn
 
 
 def _check_seconds(name, value):
@@ -68,7 +86,7 @@ def _condition_query(topic, expect_lsn, expect_position):
         raise ValueError("expect_lsn and expect_position cannot be combined; pass only one of them")
     for name, value in (("expect_lsn", expect_lsn), ("expect_position", expect_position)):
         if value is not None:
-            _check_lsn(name, value, minimum=0)
+            _check_number(name, value, minimum=0)
             query[name] = value
     return query
 
@@ -104,6 +122,9 @@ class Log:
 
     Every method raises TypeError or ValueError for an invalid argument before it sends a request, and Refused with the
     code `unavailable` if the cluster does not respond within `timeout`.
+
+    A location is a record's number, `first` (the oldest available record), `end`, `@TIME` or a relative time such as
+    `-2h`. A time selects the oldest available record that was appended at or after that time.
 
     A `topic` argument is a name or a Topic. With a topic, records are addressed by their positions in the topic instead
     of by LSN. If the topic does not exist or was deleted, a method raises Refused with the code `no_topic` unless it is
@@ -304,21 +325,20 @@ class Log:
 
     # Reading
 
-    def get(self, lsn: int, *, topic: str | Topic | None = None) -> Record:
-        """Returns the record with the given LSN or, if `topic` is set, with the given position in that topic.
+    def get(self, at: int | str | None = None, *, topic: str | Topic | None = None, lsn: int | None = None) -> Record:
+        """Returns the record at the location `at`, or the last one for `end`. Without a topic, `lsn` can replace `at`.
 
         Raises:
             Refused: With the code `trimmed` if the record was trimmed, or `beyond_end` if it does not exist yet.
         """
-        _check_lsn("lsn", lsn)
-        query = topic_query(topic)
-        found = self._get(f"/v1/records/{lsn}", query, read=read_bytes)
+        at, query = _choose_location(at, lsn, topic), topic_query(topic)
+        found = self._get("/v1/records/" + urllib.parse.quote(str(at), safe=""), query, read=read_bytes)
         headers, name = found["headers"], query.get("topic")
         position = int(headers["Raftd-Position"]) if "Raftd-Position" in headers else None
         if name:
             self._topic_ids.remember(name, int(headers["Raftd-Topic-Id"]))
         elif position:  # The headers do not include the topic's name.
-            name = self._get("/v1/records", {"from": lsn, "count": 1, "bytes": 1})["topic"]
+            name = self._get("/v1/records", {"from": headers["Raftd-Lsn"], "count": 1, "bytes": 1})["topic"]
         return Record(int(headers["Raftd-Lsn"]), int(headers["Raftd-Timestamp-Ms"]), found["data"], name, position)
 
     def status(self) -> dict[str, Any]:
@@ -329,7 +349,7 @@ class Log:
         return self._get("/v1/status")
 
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
-             to: int | None = None, timeout: float | None = None,
+             to: int | str | None = None, timeout: float | None = None,
              topic: str | Topic | None = None) -> Generator[Record, None, None]:
         """Returns an iterator over the records in order, without gaps or duplicates.
 
@@ -338,15 +358,15 @@ class Log:
         failure. A RuntimeWarning reports that a time or `last` reaches back to records that were trimmed.
 
         Args:
-            start: An LSN, `first` (the oldest available record), `end`, `@TIME` or a relative time such as `-2h`. The
-                default is `first` without a topic. With a topic, the default is position 1, so the tail returns the
-                complete history or fails.
+            start: The location of the first record. The default is `first` without a topic. With a topic, the default
+                is position 1, so the tail returns the complete history or fails.
             follow: Whether to wait for new records, and through outages, until close() is called. Such a tail also
                 waits for a topic that does not exist yet, and `end` and `last` then start at its first record. If
                 False, the tail ends with the record that was last when the tail started.
             last: If set, the tail starts with the last `last` records, or with the first record if the log has
                 fewer. Cannot be combined with `start`.
-            to: If set, the tail ends after the record with this LSN at the latest.
+            to: If set, the tail ends after the record with this number at the latest, or before the first record that
+                is newer than this time. `end` is the default, and cannot be combined with `follow`.
             timeout: The longest wait for each record in seconds. The default is the Log's timeout, or no limit if
                 `follow` is True.
             topic: If set, the tail returns only this topic's records, and `start` and `to` are positions. The tail
@@ -360,18 +380,22 @@ class Log:
         """
         if start is ...:
             start = 1 if topic is not None and last is None else "first"
-        (_check_text if isinstance(start, str) else _check_lsn)("start", start)
+        _check_location("start", start)
         if last is not None:
-            _check_lsn("last", last, minimum=0)
+            _check_number("last", last, minimum=0)
             if start != "first":
                 raise ValueError("start and last cannot be combined; pass only one of them")
         if to is not None:
-            _check_lsn("to", to)
+            _check_location("to", to)
+        if to == "first":
+            raise ValueError("to must be a number, end or a time")
+        if to == "end" and follow:
+            raise ValueError("to='end' cannot be combined with follow=True")
         if timeout is None:
             timeout = math.inf if follow else self._timeout
         _check_seconds("timeout", timeout)
         topic_query(topic)  # checks the argument before the first record is requested
-        records = self._until_closed(self._tail(start, follow, to or math.inf, timeout, last, topic), follow)
+        records = self._until_closed(self._tail(start, follow, to, timeout, last, topic), follow)
         next(records, None)
         return records
 
@@ -403,7 +427,9 @@ class Log:
             topic = self._wait_for_topic(topic, time.monotonic() + timeout)
         topic, number, newest = located or locate()
         if follow or number is not None:
-            yield from self._read(start, number, to if follow else min(to, newest), timeout, topic)
+            stop = min(to if isinstance(to, int) else math.inf, math.inf if follow else newest)
+            query = {"to": to} if isinstance(to, str) and to != "end" else {}
+            yield from self._read(start, number, stop, timeout, topic, query)
 
     def _locate(self, start, follow, last, topic):
         """Returns the Topic, the LSN or position at which a tail starts, and the last LSN or position if it is needed.
@@ -411,11 +437,11 @@ class Log:
         if follow and isinstance(start, int):
             return topic, start, None
         topic, newest = self._find_last(topic)
-        unit, whole = ("LSN", "the log") if topic is None else ("position", f"topic {topic.name}")
+        unit, whole = unit_of(topic), "the log" if topic is None else f"topic {topic.name}"
         if isinstance(start, int):
             if start > newest + 1:
                 raise Refused("beyond_end", f"{unit} {start} is beyond the end of {whole}; the last {unit} is {newest}",
-                              details={f"last_{unit.lower()}": newest})
+                              details={f"last_{key_of(topic)}": newest})
             return topic, start, newest
         if last is not None:
             first = self._find_first(topic)
@@ -454,11 +480,11 @@ class Log:
                     raise TimeoutError(f"the cluster did not respond in time: {error}") from error
             self._get_producer().gateways.sleep(PAUSE_MAX_S)  # raises ValueError once the Log is closed
 
-    def _read(self, start, number, to, timeout, topic):
-        """Yields the records from `number` through `to`. Starts at the time `start` if `number` is None."""
+    def _read(self, start, number, to, timeout, topic, query):
+        """Yields the records from `number` through `to`, or until the gateway reaches a bound in `query`. Starts at the
+        time `start` if `number` is None."""
         event_id, pause, end = None, PAUSE_MIN_S, time.monotonic() + timeout
-        query = topic_query(topic)
-
+        query = {**query, **topic_query(topic)}
         # A gateway that hangs must leave time to try the others.
         attempt_s = timeout / min(len(self._targets), 3)
 
@@ -471,9 +497,11 @@ class Log:
                 raise TimeoutError(f"no record arrived within {timeout} s")
             with contextlib.closing(stream(gateways, number or start, event_id, get_wait, query)) as events:
                 for event_id, record in events:
+                    if event_id is None:
+                        return
                     if record is None:
                         continue
-                    number, pause = (record.lsn if topic is None else record.position) + 1, PAUSE_MIN_S
+                    number, pause = position_of(record, topic) + 1, PAUSE_MIN_S
                     if number - 1 <= to:
                         yield record
                     end = time.monotonic() + timeout
@@ -507,7 +535,7 @@ class Log:
         if start == "end":
             return newest + 1
         found = self._get("/v1/records", {"from": start, "count": 1, "bytes": 1, **topic_query(topic)})
-        return found.get("lsn" if topic is None else "position", None if start.startswith("@") else newest + 1)
+        return found.get(key_of(topic), None if start.startswith("@") else newest + 1)
 
     def _get(self, path, query=None, **options):
         return self._get_producer().gateways.get(path, query, time.monotonic() + self._timeout, **options)
@@ -621,14 +649,14 @@ class Log:
 
         In the name of a cursor, a byte that is not UTF-8 is a surrogate, as with the error handler `surrogateescape`.
         """
-        key = "lsn" if topic is None else "position"
+        key = key_of(topic)
         found = self._get("/v1/cursors", topic_query(topic))["cursors"]
         return {_cursor_name(cursor): cursor[key] for cursor in found if cursor.get(key) is not None}
 
     def cursor(self, name: str, *, topic: str | Topic | None = None) -> int | None:
         """Returns the LSN or position of the consumer's next record, or None if there is no such cursor."""
         info = self.cursor_info(name, topic=topic)
-        return (info.lsn if topic is None else info.position) if info else None
+        return position_of(info, topic) if info else None
 
     def cursor_info(self, name: str, *, topic: str | Topic | None = None) -> Cursor | None:
         """Returns the position and lag of a cursor, or None if there is no such cursor."""
@@ -642,34 +670,41 @@ class Log:
         return Cursor(name, *map(found.get, ("lsn", "hold", "lag_records", "lag_seconds", "trimmed", "topic",
                                              "position")))
 
-    def set_cursor(self, name: str, lsn: int, advance: bool = False, hold: bool = False, *,
+    def set_cursor(self, name: str, at: int | str | None = None, advance: bool = False, hold: bool = False, *,
                    expect_lsn: int | None = None, topic: str | Topic | None = None,
-                   expect_position: int | None = None) -> None:
-        """Creates the cursor `name` or moves it to `lsn`, the next record to read.
+                   expect_position: int | None = None, lsn: int | None = None) -> None:
+        """Creates the cursor `name` or moves it to the location `at`, the next record to read.
+
+        With `end`, or with a time that no record has reached, the consumer reads only the records appended later.
 
         Args:
             advance: If True, the cursor never moves back and keeps its current hold.
-            hold: If True, the cluster keeps all records from `lsn` on. Otherwise an existing hold is removed.
+            hold: If True, the cluster keeps all records from `at` on. Otherwise an existing hold is removed.
             expect_lsn: If set, the change succeeds only if the cursor is at this LSN (compare-and-set). With 0, the
                 change succeeds only if the cursor does not exist.
-            topic: If set, the cursor belongs to this topic and `lsn` is a position. Such a cursor cannot have a hold.
-                A trimmed position is accepted, and reading from it then fails.
+            topic: If set, the cursor belongs to this topic, and cannot have a hold. A trimmed position is accepted,
+                and reading from it then fails.
             expect_position: Replaces `expect_lsn` for the cursor of a topic.
+            lsn: Can replace `at` if there is no topic.
 
         Raises:
             Refused: The cursor was not changed. The code is `condition_failed` if the cursor was not where expected.
             Error: With the code `unknown_outcome` if the change may have taken effect.
         """
-        _check_lsn("lsn", lsn)
+        at = _choose_location(at, lsn, topic)
         if advance and hold:
             raise ValueError("advance=True leaves the hold unchanged, so it cannot be combined with hold=True")
         if topic is not None and hold:
             raise ValueError("the cursor of a topic cannot have a hold, because retention applies to the entire log")
         if topic is not None and expect_lsn is not None:
             raise ValueError("the cursor of a topic stores a position; pass expect_position instead of expect_lsn")
-        query = {"lsn" if topic is None else "position": lsn, **_condition_query(topic, expect_lsn, expect_position),
+        query = {**_condition_query(topic, expect_lsn, expect_position),
                  **{flag: "true" for flag, is_set in (("advance", advance), ("hold", hold)) if is_set}}
-        self._change_cursor(self._get_producer().gateways, "PUT", name, query)
+        if isinstance(at, str):  # All attempts must set the same position in the same topic.
+            topic, newest = self._find_last(topic)
+            at = self._find_start(at, topic, newest) or newest + 1
+        self._change_cursor(self._get_producer().gateways, "PUT", name,
+                            {key_of(topic): at, **query, **topic_query(topic)})
 
     def delete_cursor(self, name: str, *, topic: str | Topic | None = None) -> None:
         """Deletes a cursor.
@@ -700,7 +735,8 @@ class Log:
         series of checkpoints, which all applications and topics share, so only one application can use checkpoints.
 
         Args:
-            upto: The LSN of the last record that the state includes.
+            upto: The LSN of the last record that the state includes. Only a number is accepted, because the cluster
+                cannot know which records the application has processed.
             data: The serialized state. Text is encoded as UTF-8.
 
         Raises:
@@ -709,7 +745,7 @@ class Log:
             Error: With the code `unknown_outcome` if the checkpoint may have been stored, or `damaged` if the stored
                 data has a different SHA-256 hash.
         """
-        _check_lsn("upto", upto)
+        _check_number("upto", upto)
         data = to_bytes(data)
         status, document, lost = self._get_producer().gateways.call(
             "PUT", f"/v1/checkpoints/{upto}", None, time.monotonic() + self._timeout, data)
@@ -718,7 +754,7 @@ class Log:
         _verify_checkpoint(upto, data, document["sha256"])
         return _checkpoint(document)
 
-    def get_checkpoint(self, upto: int | None = None) -> CheckpointData | None:
+    def get_checkpoint(self, upto: int | str | None = None) -> CheckpointData | None:
         """Downloads the checkpoint for the LSN `upto`, or by default the latest one. Returns None if there is none.
 
         A cluster has one series of checkpoints, so the result may have been stored by any application.
@@ -727,7 +763,7 @@ class Log:
             Error: With the code `damaged` if the data does not match its SHA-256 hash.
         """
         if upto is not None:
-            _check_lsn("upto", upto)
+            _check_number("upto", upto)
         try:
             found = self._get(f"/v1/checkpoints/{upto or 'latest'}", read=read_bytes)
         except Refused as refusal:

@@ -21,6 +21,21 @@ def topic_query(topic):
     return {"topic": topic}
 
 
+def unit_of(topic):
+    """Returns the word for a record's number in `topic`, or in the entire log if `topic` is None."""
+    return "LSN" if topic is None else "position"
+
+
+def key_of(topic):
+    """Returns unit_of(topic) as it is spelled in parameters and JSON keys."""
+    return unit_of(topic).lower()
+
+
+def position_of(item, topic):
+    """Returns the number of a Record or Cursor in `topic`, or in the entire log if `topic` is None."""
+    return getattr(item, key_of(topic))
+
+
 def topic_path(name):
     return "/v1/topics/" + urllib.parse.quote(name, safe="")
 

@@ -182,7 +182,7 @@ class Errors(unittest.TestCase):
 
     def test_lsn_0_is_rejected(self):
         done = self.cluster.run("get", "0", check=2)
-        self.assertRegex(done.stderr, "^raftctl: .*is not a valid LSN: expected a positive integer")
+        self.assertRegex(done.stderr, "^raftctl: .*is not a valid location")
 
     def test_lsn_past_the_end_is_not_found(self):
         self.refused("get", "999999", code=6, message="999999")

@@ -75,7 +75,7 @@ class Usage(unittest.TestCase):
                 self.assertNotIn(noise, text, command)
 
     def test_invalid_values_give_short_errors(self):
-        for line, message in ((["trim", "--before", "x"], "`x` is not a number greater than or equal to 1"),
+        for line, message in ((["trim", "--before", "x"], '"x" is not a valid location; use a number'),
                               (["init", "x", "--max-members", "99"], "`99` is not a number between 1 and 16"),
                               (["init", "x", "--nodes", "x"], "--nodes: `x` is not a number"),
                               (["tail", "--count", "-1"], "`-1` is not a number"),

@@ -104,7 +104,7 @@ class TailByTime(unittest.TestCase):
 
     def test_invalid_times_are_rejected(self):
         for form, reason in (("@2026-02-30", "invalid date"), ("@1732100000000", "milliseconds"), ("-2", "-2h"),
-                             ("@yesterday", "invalid time"), ("2026-11-20", "not a valid log position")):
+                             ("@yesterday", "invalid time"), ("2026-11-20", "not a valid location")):
             done = self.cluster.run("tail", "--from", form, check=2)
             self.assertIn(reason, done.stderr)
             self.assertIn("hint:", done.stderr)

@@ -320,7 +320,13 @@ class Backup(unittest.TestCase):
             cluster.run("stop")
             restore(cluster, file, cluster.work / "beyond", "--to", 31, check=6)
             restore(cluster, file, cluster.work / "early", "--to", "@2001-01-01", check=6)
-            restore(cluster, file, cluster.work / "what", "--to", "end", check=2)
+            restore(cluster, file, cluster.work / "what", "--to", "first", check=2)
+            restore(cluster, file, cluster.work / "early", "--to", "-1h", check=6)
+            for number, location in enumerate(("end", "-0s")):
+                whole = cluster.work / f"whole{number}"
+                restore(cluster, file, whole, "--to", location, "--base-port", PORTS)
+                with Restored(cluster.work, whole, ["n1"]) as restored:
+                    self.assertEqual(len(restored.records("n1")), 30)
             cut = cluster.work / "cut"
             restore(cluster, file, cut, "--to", 17, "--base-port", PORTS)
             with Restored(cluster.work, cut, ["n1"]) as short:

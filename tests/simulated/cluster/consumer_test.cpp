@@ -252,6 +252,33 @@ TEST_F(PublicConsumer, TrimmedStartIsReported) {
     EXPECT_EQ(api->tail().next().value().value().data, "b");
 }
 
+TEST_F(PublicConsumer, EveryFormOfLocationWorksForCursorsTrimsAndTheEndOfATail) {
+    std::vector<Location> times;  // of the positions 1 to 3, which have every second LSN after kRecords
+    for (const char* record : {"a", "b", "c"}) {
+        EXPECT_FALSE(api->tail(From::end(), {.follow = true}).next(std::chrono::milliseconds(10)).value());
+        ASSERT_TRUE(api->append(record, {.topic = "t"}));
+        times.push_back(Location::time(api->tail(From::last(1)).begin()->time));
+        ASSERT_TRUE(api->append("other"));
+    }
+    EXPECT_EQ(api->trim(times[1]).value().first_lsn, Lsn{kRecords + 3});
+    const std::tuple<Location, uint64_t, uint64_t> cases[] = {
+        {Location::first(), 3, 2}, {times[0], 3, 2},        {times[2], 5, 3},
+        {Location::last(1), 6, 3}, {Location::end(), 7, 4}, {Location::unix_ms(INT64_MAX), 7, 4}};
+    for (const auto& [location, in_log, in_topic] : cases) {
+        ASSERT_TRUE(api->set_cursor("c", location));
+        EXPECT_EQ(position(), kRecords + in_log);
+        ASSERT_TRUE(api->advance_cursor("c", location, {}, "t"));
+        EXPECT_EQ(api->cursor("c", "t").value().position, Position{in_topic});
+    }
+    Tail range = api->tail(From::first(), {.to = times[1], .topic = "t"});
+    EXPECT_EQ(range.next().value().value().data, "b");
+    EXPECT_FALSE(range.next().value());
+    EXPECT_EQ(api->tail({.to = Location::first()}).next().error().code, Errc::bad_input);
+    EXPECT_EQ(api->set_cursor("c", Lsn{1}, {.expected = Location::end()}).error().code, Errc::bad_input);
+    EXPECT_EQ(api->trim(Location::end()).value().first_lsn, Lsn{kRecords + 7});
+    EXPECT_EQ(api->locate(Location::first(), "t").value(), Position{4});
+}
+
 TEST_F(PublicConsumer, ConsumerThatOmitsItsTopicIsRefused) {
     ASSERT_TRUE(api->append("a", {.topic = "t"}));
     ASSERT_TRUE(api->set_cursor("c", Position{1}, {.topic = "t"}));

@@ -1,0 +1,32 @@
+// Arguments that are a location in the log or in a topic. All commands accept the same forms ("Location" in
+// docs/guides/concepts.md).
+#pragma once
+
+#include <string>
+
+#include "base/format.h"
+#include "cli/framework/command.h"
+#include "client/asio_runner.h"
+#include "raftd/client.h"
+#include "view/location.h"
+
+namespace raftd::cli {
+
+/// Parses `text`, an argument of `command`, with view::parse_location(). A relative time counts back from this
+/// machine's clock. The hint of an error is the command that prints the help.
+inline Result<ParsedLocation> parse_location_argument(const std::string& text, const std::string& command) {
+    auto location = parse_location(text, client::make_asio_runner({})->clock().wall_ms());
+    if (location) return location;
+    return error(Errc::bad_input, location.error().message + "; " + location.error().hint, command + " --help");
+}
+
+/// Returns Client::locate() of `location`, which the user wrote as `text`, and prints the result unless `text` is a
+/// number. A command must call this only once, so that it changes exactly what the user has confirmed.
+inline Result<Position> resolve_location(const Context& context, Client& client, const Scope& scope,
+                                         const Location& location, const std::string& text) {
+    TRY(position, client.locate(location, scope));
+    if (!location.number()) print_note(context, fmt::format("{} is {} {}", text, scope.unit(), position));
+    return position;
+}
+
+}  // namespace raftd::cli

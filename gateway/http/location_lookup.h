@@ -1,0 +1,71 @@
+// Converts the location in a request to a position, as Client::locate() does for a blocking caller. Single-threaded.
+#pragma once
+
+#include <algorithm>
+
+#include "client/locator.h"
+#include "gateway/backend/quotas.h"
+#include "proto/control.pb.h"
+
+namespace raftd::gateway {
+
+/// Requests the extent of a scope from the leader, and passes it to a client::Locator. Has no timeout of its own.
+class LocationLookup {
+public:
+    /// A topic in `scope` must have its name and its ID. The memory for a read is charged to `usage`.
+    LocationLookup(client::Session& session, Quotas::Usage& usage, const Scope& scope, const Location& location)
+        : session_(session), usage_(usage), scope_(scope), location_(location), call_(session.open_leader_call()) {
+        pb::Request request;
+        if (scope.is_topic())
+            request.mutable_get_topics()->add_names(scope.name());
+        else
+            request.mutable_retention();
+        call_.start(request.SerializeAsString());
+    }
+    ~LocationLookup() {
+        session_.close(call_);
+        usage_.set(Resource::download_bytes, 0);
+    }
+    LocationLookup(const LocationLookup&) = delete;
+    LocationLookup& operator=(const LocationLookup&) = delete;
+
+    /// Returns the position, or std::nullopt if the lookup is still in progress. Fails with Reason::no_topic if the
+    /// topic was deleted.
+    std::optional<Result<Position>> poll() {
+        if (const auto response = call_.take_response()) extent_ = parse_extent(*response);
+        if (!extent_) return std::nullopt;
+        if (!*extent_) return extent_->error();
+        if (!locator_) {
+            const client::Limits& limits = session_.pool().limits();
+            const uint64_t entry_bytes = std::max(limits.record_bytes_max, limits.batch_bytes_max);
+            if (!usage_.acquire(Resource::download_bytes, client::Locator::kWindowBytes + entry_bytes))
+                return std::nullopt;
+            locator_.emplace(session_, scope_, location_, **extent_);
+        }
+        return locator_->poll();
+    }
+
+private:
+    using Extent = client::Locator::Extent;
+
+    Result<Extent> parse_extent(const client::LeaderResponse& response) const {
+        if (response.error) return *response.error;
+        if (!scope_.is_topic()) {
+            const pb::RetentionInfo& log = response.message->retained();
+            return Extent{Position{log.first_lsn()}, Position{log.last_lsn()} + 1};
+        }
+        const auto& topics = response.message->topics().topics();
+        if (topics.empty() || TopicId{topics[0].id()} != scope_.id()) return deleted_topic_error(scope_.name());
+        return Extent{.end = Position{topics[0].next_position()}};
+    }
+
+    client::Session& session_;
+    Quotas::Usage& usage_;
+    const Scope scope_;
+    const Location location_;
+    client::LeaderCall& call_;
+    std::optional<Result<Extent>> extent_;
+    std::optional<client::Locator> locator_;
+};
+
+}  // namespace raftd::gateway
