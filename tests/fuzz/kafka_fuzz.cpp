@@ -56,7 +56,9 @@ void check_batch(std::string encoded) {
     require(copy.failure.code == ErrorCode::none && encode_for_consumer(copy.batch) == fetched);
 }
 
-void run_request(const RequestHeader& header, std::string_view body, Group& group, Instant now) {
+std::unique_ptr<Quotas::Usage> make_usage(Quotas& quotas) { return std::make_unique<Quotas::Usage>(quotas, "caller"); }
+
+void run_request(const RequestHeader& header, std::string_view body, Group& group, Quotas& quotas, Instant now) {
     const int16_t version = header.version;
     switch (header.api_key) {
         case 0:
@@ -71,7 +73,7 @@ void run_request(const RequestHeader& header, std::string_view body, Group& grou
         case 10: decode_checked<FindCoordinatorRequest>(body, version); break;
         case 11:  // A new member's ID is the client ID, which is easier to guess than a random number.
             group.join(decode_checked<JoinGroupRequest>(body, version),
-                       {header.client_id, version >= 4, {}, {}, 100, {}}, now);
+                       {header.client_id, version >= 4, {}, {}, 100, make_usage(quotas)}, now);
             break;
         case 12: group.heartbeat(decode_checked<HeartbeatRequest>(body, version).sender, now); break;
         case 13:
@@ -95,7 +97,8 @@ void run_request(const RequestHeader& header, std::string_view body, Group& grou
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     using namespace raftd::gateway::kafka;
-    Group group;
+    raftd::gateway::Quotas quotas(raftd::conf::GatewaySettings{});
+    Group group(make_usage(quotas));
     raftd::Instant now{};
     for (Codec stream = Codec::decoder({reinterpret_cast<const char*>(data), size}); !stream.remaining().empty();) {
         BytesView request;
@@ -106,7 +109,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         if (!codec.is_valid() || header.version < 0) return 0;            // Connection rejects such requests
         now = now + raftd::milliseconds(header.correlation_id & 0xffff);  // lets the input cause timeouts
         group.expire(now);
-        run_request(header, codec.remaining(), group, now);
+        run_request(header, codec.remaining(), group, quotas, now);
         DescribeGroupsResponse::Item description;
         group.describe(description);
     }
