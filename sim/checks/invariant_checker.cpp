@@ -76,7 +76,9 @@ void InvariantChecker::check_promises(uint32_t number, const HardState& hard, co
         fail(number, "would restart with a log that ends at entry {} after acknowledging entry {}", last.index,
              member.acked_index);
     std::optional<uint64_t> chain = chain_at(member.acked_index, last);
-    if (!chain || *chain != member.acked_chain)
+    // A snapshot replaces an entry that was never committed, and the member may crash before that turn ends.
+    const bool is_committed = member.acked_index <= committed() && chain == committed_[member.acked_index];
+    if (chain != member.acked_chain && !is_committed)
         fail(number, "would restart with a different entry at index {} than it acknowledged", member.acked_index);
 }
 
