@@ -28,7 +28,7 @@ namespace raftd::client {
 /// The window holds the batches whose outcome the caller has not collected, in the order of their tickets. Each batch
 /// is in one of four states:
 ///
-///     queued --> sent --> deferred --> queued ...        any state --> done
+///     queued --> sent --> deferred --> queued ...        any other state --> done
 ///
 /// - `queued`: The batch waits for its first attempt or for another one.
 /// - `sent`: An attempt is in flight in the current run.
@@ -39,6 +39,14 @@ namespace raftd::client {
 /// as well (proto::kAppendResume). A run is either sending or draining. It starts to drain at the first attempt that
 /// must be repeated, and then sends nothing. When nothing is in flight anymore, rewind() queues the deferred batches
 /// again and starts the next run.
+///
+/// A batch is in doubt while an earlier attempt may be in a log. This is independent of its state, and prevents the
+/// batch from being canceled or refused at a timeout. With a producer, a batch gets its sequence number when it is
+/// first sent. It gets a new one only if no attempt under the old number can be committed anymore.
+///
+/// Two conditions keep queued batches from being sent. After a failure with SessionOptions::stop_on_failure, the
+/// appender refuses every queued batch that is not in doubt. While the producer is fenced, the batches in doubt stay
+/// queued, and the appender queries their outcomes instead.
 ///
 /// Invariants, which check_invariants() asserts:
 /// - The batches before `reportable_` are done, and the one at `reportable_` is not.
@@ -60,7 +68,7 @@ public:
           query_(network, pool, options, last_stream) {}
 
     /// Queues `batch` for the next turn and returns its ticket. Returns 0 and queues nothing if the window is
-    /// full.
+    /// full (SessionOptions::window_batches and window_bytes). A malformed batch gets a ticket and is refused.
     uint64_t submit(EncodedBatch&& batch, Instant now);
     /// Moves the outcome of the oldest batch to `into`. Returns false if that batch has no outcome yet.
     bool take_result(AppendReceipt& into);

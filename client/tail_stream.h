@@ -26,14 +26,15 @@ namespace raftd::client {
 /// A tail requests its entries in one or more streams, one at a time, each on one connection. It is in one of four
 /// states:
 ///
-///     resolving --> connecting <--> streaming        any state --> finished
+///     resolving <--> connecting <--> streaming        any other state --> finished
 ///
 /// - `resolving`: The tail has the name of its topic, but not the ID. Other tails start in the next state.
 /// - `connecting`: No stream is open. The tail waits for its backoff to end and for a suitable member.
 /// - `streaming`: A member has the request and sends entries as long as the stream has credit. If the stream fails,
 ///   the tail returns to `connecting`, and the next stream continues after the last received entry. If a cached topic
 ///   ID turns out to be stale, the tail returns to `resolving`.
-/// - `finished`: No more entries will arrive. This state is final.
+/// - `finished`: No more entries will arrive, because the requested range has ended or because of failure(). This state
+///   is final. has_ended() also requires that the received records were consumed.
 ///
 /// next() works in every state, and returns the records that were received earlier.
 ///
@@ -83,7 +84,8 @@ public:
     void on_frame(io::ConnId conn, io::Frame& frame, Instant now);
     /// Handles timeouts, opens or reopens the stream and grants flow control credit. Call once per turn.
     void run(Instant now);
-    /// Closes the open stream, if any, and tells its member to stop sending.
+    /// Closes the open stream, if any, and tells its member to stop sending. Does not finish the tail, so run() would
+    /// open another stream.
     void close();
     uint64_t queued_bytes() const { return buffer_.bytes; }
     void add_demand(ConnectionDemand& demand) const;

@@ -146,7 +146,8 @@ struct Origin {
 ///              response. The connection sends it when all earlier requests are finished.
 ///
 /// An invalid request skips ahead to `finished` through disconnect(). Four marks are each set at most once and never
-/// cleared: is_oldest(), is_pipelined(), outlives_client() and closes_connection().
+/// cleared: is_oldest(), is_pipelined(), outlives_client() and closes_connection(). The connection may destroy an
+/// exchange in any state, which drops its step and releases its charges.
 ///
 /// Further invariants, which check_invariants() verifies after each call to run():
 /// - Only the oldest request of a connection can be in a long poll, and only if it is neither pipelined nor outlives
