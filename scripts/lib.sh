@@ -39,4 +39,4 @@ step() {
 }
 
 # Prints the build directory of a preset.
-folder_of() { echo "$root/build-$1"; }
+build_dir_of() { echo "$root/build-$1"; }
