@@ -177,7 +177,6 @@ private:
 
     // Responses
     void on_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now);
-    void on_unsequenced_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now);
     void on_refusal(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void on_no_topic(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now);

@@ -1,5 +1,5 @@
 // Converts a Location to a position. Client::locate() and the gateway both use this class, so a location means the same
-// in every interface. client/locate.h has the blocking functions.
+// in every interface. client/locate.h has the blocking functions, and view/location.h parses locations.
 #pragma once
 
 #include "client/session.h"

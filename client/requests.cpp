@@ -12,6 +12,10 @@ namespace {
 
 using client::LeaderResponse;
 
+Error unexpected_response_error() {
+    return error(Errc::failed, "a member sent an unexpected response", "compare the versions: raftctl version");
+}
+
 Cursor decode_cursor(const pb::CursorInfo& source) {
     return {source.name(),        Position{source.lsn()},
             source.hold(),        source.hold_bytes_max() == 0 ? std::nullopt : std::optional(source.hold_bytes_max()),
@@ -87,8 +91,7 @@ Result<std::vector<TopicInfo>> find_topics(Client::Impl& impl, std::span<const s
 
 /// Returns the single checkpoint in the response to an upload request.
 Result<Checkpoint> extract_checkpoint(const LeaderResponse& response) {
-    if (!response.retention || response.retention->checkpoints_size() != 1)
-        return error(Errc::failed, "a member sent an unexpected response", "compare the versions: raftctl version");
+    if (!response.retention || response.retention->checkpoints_size() != 1) return unexpected_response_error();
     return client::decode_checkpoint(response.retention->checkpoints(0));
 }
 
@@ -153,7 +156,7 @@ Result<LeaderResponse> Client::Impl::call_leader(std::string request, bool accep
 Result<std::shared_ptr<const pb::RetentionInfo>> Client::Impl::call_retention(const pb::Request& request) {
     TRY(response, call_leader(proto::serialize(request)));
     if (response.retention) return response.retention;
-    return error(Errc::failed, "a member sent an unexpected response", "compare the versions: raftctl version");
+    return unexpected_response_error();
 }
 
 // Cursors.

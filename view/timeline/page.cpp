@@ -1,6 +1,5 @@
 #include "view/timeline/page.h"
 
-#include <algorithm>
 #include <array>
 #include <map>
 #include <utility>
