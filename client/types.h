@@ -19,14 +19,6 @@
 
 namespace raftd::client {
 
-// These types are shared with the public API.
-using raftd::Checkpoint;
-using raftd::Cursor;
-using raftd::Outcome;
-using raftd::ProducerInfo;
-using raftd::TopicInfo;
-using raftd::TrimResult;
-
 /// Returns `value`, or std::nullopt if it is 0.
 template <class T>
 std::optional<T> unless_zero(T value) {

@@ -210,8 +210,8 @@ void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::Append
     const uint64_t last_ticket = conditions_.extract(subject).mapped().last_ticket;
     const Scope scope(subject);
     const Position first = result.position_in(scope);
-    const bool is_committed = result.outcome == client::Outcome::committed && first != Position{};
-    const bool has_failed = result.outcome == client::Outcome::refused && result.refusal == client::Refusal::condition;
+    const bool is_committed = result.outcome == Outcome::committed && first != Position{};
+    const bool has_failed = result.outcome == Outcome::refused && result.refusal == client::Refusal::condition;
     if (!is_committed && !has_failed) return;
     const Position actual = is_committed ? first + result.count : result.next_position;
     Queue& queue = conditional_.queue;
@@ -244,7 +244,7 @@ bool AppendQueue::collect_results(Lane& lane, LaneSession& sender) {
     bool has_unknown = false;
     client::AppendReceipt result;
     while (sender.session->take_result(result)) {
-        has_unknown |= result.outcome == client::Outcome::unknown;
+        has_unknown |= result.outcome == Outcome::unknown;
         if (&lane == &conditional_) refuse_failed_conditions(sender.tickets.at(result.ticket), result);
         store_result(sender.tickets, std::move(result));
     }

@@ -15,7 +15,6 @@ namespace raftd::gateway {
 namespace {
 
 using client::AppendReceipt;
-using client::Outcome;
 using client::Refusal;
 using client::SequencedAppender;
 using view::Framing;

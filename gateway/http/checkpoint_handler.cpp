@@ -14,8 +14,6 @@
 namespace raftd::gateway {
 namespace {
 
-using client::Checkpoint;
-
 constexpr uint64_t kCheckpointWindowBytes = 512u << 10;
 /// Covers the copies of the part that is in flight: the request, its frame and the connection's send buffer.
 constexpr uint64_t kPartCopiesBytes = 768u << 10;

@@ -39,7 +39,7 @@ view::Json to_json(const pb::TopicInfo& topic) {
     return view::topic_to_json(topic.name(), TopicId{topic.id()}, Position{topic.next_position()});
 }
 
-view::Json to_json(const client::ProducerInfo& info) {
+view::Json to_json(const ProducerInfo& info) {
     return view::Json::object()
         .add("id", info.id)
         .add("name", view::null_if_empty(info.name))
@@ -369,7 +369,7 @@ private:
 
     /// Reports that the producer was fenced. If a lost attempt of this same request may have raised the
     /// epoch, reports an unknown outcome instead, as if the response to the client had been lost.
-    bool respond_fenced(const client::ProducerInfo& info) {
+    bool respond_fenced(const ProducerInfo& info) {
         HttpError http_error = to_http_error(
             error(Errc::conflict, fmt::format("producer {} was reopened and now has epoch {}", info.id, info.epoch)));
         if (is_in_doubt()) return respond_unknown(http_error.error);
@@ -480,7 +480,7 @@ private:
 
     bool respond_producer(const LeaderResponse& response) {
         const uint64_t sequence = request_.number("sequence");
-        const client::ProducerInfo& info = response.producer;
+        const ProducerInfo& info = response.producer;
         if (info.id == 0 && parse_id(request_.path_param) != 0 && !std::exchange(has_tried_name_, true)) {
             leader_call_.start(client::query_producer_request(request_.path_param, 0, 0));
             return false;

@@ -35,7 +35,7 @@ Failure query_failure(const Error& cause) {
 /// Returns the error for a batch that was not committed.
 Failure append_failure(const client::AppendReceipt& result) {
     const std::string& message = result.error->message;
-    if (result.outcome == client::Outcome::unknown) return {ErrorCode::request_timed_out, message};
+    if (result.outcome == Outcome::unknown) return {ErrorCode::request_timed_out, message};
     if (result.refusal == client::Refusal::disk_full) return {ErrorCode::kafka_storage_error, message};
     if (result.refusal == client::Refusal::too_large) return {ErrorCode::message_too_large, message};
     if (result.refusal == client::Refusal::no_topic) return {ErrorCode::unknown_topic_or_partition, message};
@@ -447,7 +447,7 @@ private:
                 exchange_.backend.session.topics().forget(item.partition(), item.topic);
                 client_.has_stale_topic |= item.batch.series != nullptr;
             }
-            if (client_.has_stale_topic && item.batch.series && result->outcome == client::Outcome::refused) {
+            if (client_.has_stale_topic && item.batch.series && result->outcome == Outcome::refused) {
                 if (item.topic != kNoTopic) start_lookup(item, now);
                 refused_.push_back(&item);
                 continue;
@@ -461,7 +461,7 @@ private:
             item.decoded = nullptr;
             in_flight_bytes_ -= item.bytes;
             update_usage();
-            if (result->outcome == client::Outcome::committed)
+            if (result->outcome == Outcome::committed)
                 item.result.base_offset = to_offset(result->position_in(Scope(item.topic)));
             else
                 on_failure(item, *result);
@@ -473,13 +473,13 @@ private:
         const auto state = client_.producers.find(item.producer);
         if (state != client_.producers.end() && state->second.last.producer == result.producer &&
             state->second.last.epoch == item.epoch) {
-            if (result.outcome == client::Outcome::committed)
+            if (result.outcome == Outcome::committed)
                 state->second.committed = std::max(state->second.committed, result.sequence);
             else
                 client_.producers.erase(state);
         }
         // A batch is out of order if its predecessor was refused.
-        return result.outcome == client::Outcome::refused &&
+        return result.outcome == Outcome::refused &&
                (result.refusal == client::Refusal::no_topic || result.refusal == client::Refusal::expired ||
                 result.refusal == client::Refusal::out_of_order);
     }
@@ -487,7 +487,7 @@ private:
     void on_failure(Item& item, const client::AppendReceipt& result) {
         item.fail(append_failure(result));
         if (item.producer.empty()) return;
-        if (result.outcome == client::Outcome::unknown || result.refusal == client::Refusal::fenced)
+        if (result.outcome == Outcome::unknown || result.refusal == client::Refusal::fenced)
             exchange_.disconnect("kafka_produce", result.error->message);
     }
 

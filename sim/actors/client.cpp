@@ -181,15 +181,15 @@ void SimClient::collect_outcomes() {
         CHECK_EQ(result.count, append.count);
         if (load_.topics != 0) oracle_.check_topic_result(append.first, result);
         switch (result.outcome) {
-            case client::Outcome::committed:
+            case Outcome::committed:
                 record_outcome(History::Outcome::committed, result.first_lsn);
                 on_committed(append, result);
                 break;
-            case client::Outcome::refused:
+            case Outcome::refused:
                 record_outcome(History::Outcome::refused);
                 oracle_.on_refused(append.first, append.count);
                 break;
-            case client::Outcome::unknown:
+            case Outcome::unknown:
                 record_outcome(History::Outcome::unknown);
                 oracle_.on_unknown(append.first, append.count);
                 break;
@@ -238,7 +238,7 @@ void SimClient::check_producer() {
 
 /// Checks the producer's record count, on which `append --resume` relies. A count that is too low would
 /// duplicate records, and a count that is too high would skip records.
-void SimClient::check_record_count(const client::ProducerInfo& info) {
+void SimClient::check_record_count(const ProducerInfo& info) {
     const bool is_new_id = std::exchange(named_id_, info.id) != info.id && named_acked_ != 0;
     if (info.is_uncertain) {  // the cluster's count restarts here
         coverage_.hit(CoveragePoint::producer_unsure, is_new_id);

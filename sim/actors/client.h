@@ -108,7 +108,7 @@ private:
     void record_outcome(History::Outcome outcome, Lsn first = {});
     void on_committed(const PendingAppend& append, const client::AppendReceipt& result);
     void check_producer();
-    void check_record_count(const client::ProducerInfo& info);
+    void check_record_count(const ProducerInfo& info);
     void run_tail(Instant now);
     void run_read(Instant now);
     bool open_topic_read(Instant now);

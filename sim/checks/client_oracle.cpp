@@ -95,7 +95,7 @@ void ClientOracle::on_submitted(RecordId first, const client::EncodedBatch& batc
 
 void ClientOracle::check_topic_result(RecordId first, const client::AppendReceipt& result) {
     const Submission& sent = submissions_[state_of(first).submission];
-    if (result.outcome == client::Outcome::committed && result.first_lsn != Lsn{}) {
+    if (result.outcome == Outcome::committed && result.first_lsn != Lsn{}) {
         const auto [topic, position] = topics().locate(result.first_lsn);
         const bool is_forgotten = result.is_duplicate && result.first_position == Position{};
         if (result.topic != topic || (result.first_position != position && !is_forgotten))
@@ -103,7 +103,7 @@ void ClientOracle::check_topic_result(RecordId first, const client::AppendReceip
                      describe(first), result.first_position, result.topic, position, topic);
         coverage_.hit(CoveragePoint::topic_append_repeated, result.is_duplicate && result.first_position != Position{});
     }
-    if (result.outcome != client::Outcome::refused) return;
+    if (result.outcome != Outcome::refused) return;
     coverage_.hit(CoveragePoint::topic_limit, result.error->reason == Reason::topic_limit);
     if (result.error->reason == Reason::no_topic) {
         topics().check_missing(sent.topic, result.topic, sent.sent_at);

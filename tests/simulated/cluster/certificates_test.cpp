@@ -78,10 +78,10 @@ TEST_F(SimCertificateTest, EnforcesClientPermissions) {
             client::AppendReceipt result;
             run_until([&] { return result.ticket != 0 || app.take_result(result); });
             if (permissions.append) {
-                ASSERT_EQ(result.outcome, client::Outcome::committed) << result.error->message;
+                ASSERT_EQ(result.outcome, Outcome::committed) << result.error->message;
                 ++records;
             } else {
-                ASSERT_EQ(result.outcome, client::Outcome::refused);
+                ASSERT_EQ(result.outcome, Outcome::refused);
                 EXPECT_EQ(result.error->code, Errc::denied) << result.error->message;
             }
             app.read_all();

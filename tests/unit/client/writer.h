@@ -14,7 +14,6 @@ namespace raftd::fakes {
 
 using client::AppendReceipt;
 using client::EncodedBatch;
-using client::Outcome;
 using client::Session;
 using client::SessionOptions;
 
