@@ -531,7 +531,8 @@ class ConsumerOutage(unittest.TestCase):
 
     @long_tier
     def test_consumer_that_does_not_follow_fails(self):
-        self.assertRaises(raftd.Error, self.consume, lambda: None, follow=False)
+        self.assertRaises(raftd.Error, self.consume, self.log.close, follow=False)
+        self.assertEqual(self.failed_saves, 2)  # including the final attempt
 
 
 class Restores(unittest.TestCase):

@@ -112,7 +112,11 @@ TEST_F(ConsumerOutage, WaitingConsumerCanBeStopped) {
 }
 
 TEST_F(ConsumerOutage, ConsumerThatDoesNotFollowFails) {
-    EXPECT_EQ(consume_into_outage({.follow = false}).error().code, Errc::unknown);
+    const Result<void> result = consume_into_outage({.follow = false,
+                                                     .should_stop = [&] { return warnings > 0; },
+                                                     .on_warning = [&](const Error&) { ++warnings; }});
+    EXPECT_EQ(result.error().code, Errc::unknown);
+    EXPECT_EQ(warnings, 0);
 }
 
 TEST_F(PublicConsumer, StopsIfCursorWasMoved) {
