@@ -59,7 +59,7 @@ void apply_options(const AppendOptions& options, client::EncodedBatch& batch) {
         return;
     }
     const Position expected = *number == Position{} ? Position{UINT64_MAX} : *number;
-    if (options.topic.is_topic() && options.expected->kind() == Location::Kind::position)
+    if (options.expected->kind() == Location::Kind::position)
         batch.expected_position = expected;
     else
         batch.expected_lsn = as_lsn(expected);

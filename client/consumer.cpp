@@ -76,7 +76,7 @@ private:
     }
 
     Result<void> process_records() {
-        Tail tail = client_.tail(next_, {.follow = options_.follow, .topic = scope_});
+        Tail tail = client_.tail(client::in_scope(next_, scope_), {.follow = options_.follow, .topic = scope_});
         Position attempted = next_;  // the position that the last save tried to store
         while (!tail.has_ended() && !should_stop()) {
             TRY(record, tail.next(kStopPollInterval));

@@ -36,7 +36,8 @@ Result<TopicInfo> find_topic(Client& client, const Scope& scope) {
 }
 
 Result<FoundRecord> find_record(Client& client, const Scope& scope, Position position) {
-    Tail tail = client.tail(position, {.to = position, .topic = scope});
+    const Location location = in_scope(position, scope);
+    Tail tail = client.tail(location, {.to = location, .topic = scope});
     const auto record = tail.next();
     if (record) return FoundRecord{position, *record ? (*record)->lsn : Lsn{}};
     if (record.error().reason == Reason::beyond_end) return FoundRecord{position};

@@ -24,6 +24,9 @@ Result<void> client::check_location(const Location& location, const Scope& scope
     if (scope.is_topic() && location.kind() == Location::Kind::lsn)
         return error(Errc::bad_input, "an LSN cannot refer to a record of topic " + scope.name(),
                      "pass a Position, such as Record::position");
+    if (!scope.is_topic() && location.kind() == Location::Kind::position)
+        return error(Errc::bad_input, "a position requires a topic",
+                     "pass the topic as well, or convert a position in the entire log with as_lsn()");
     if (location.number() == Position{}) return error(Errc::bad_input, std::string(scope.unit()) + "s start at 1");
     return {};
 }

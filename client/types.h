@@ -154,6 +154,11 @@ struct UnresolvedAppends {
     uint64_t first_sequence = 0, last_sequence = 0;
 };
 
+/// Returns `location` in the form that Client accepts for `scope`: a position in the entire log becomes an LSN.
+inline Location in_scope(const Location& location, const Scope& scope) {
+    return location.number() && !scope.is_topic() ? Location(as_lsn(*location.number())) : location;
+}
+
 /// Returns where a read of the one record at `location` starts. For such a read, the end means the last record.
 inline Location start_of_single_read(const Location& location) {
     return location == Location::end() ? Location::last(1) : location;

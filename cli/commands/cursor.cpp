@@ -162,12 +162,12 @@ Result<void> store_cursor(Client& client, const CursorFlags& options, const Scop
                          fmt::format("the requested position was trimmed; the oldest available position is {}",
                                      found.available));
     }
-    return client.set_cursor(cursor.name, cursor.position,
-                             {.hold = cursor.hold,
-                              .hold_bytes_max = cursor.hold_bytes_max,
-                              .expected = client::unless_zero(options.expected.value_or(Position{})),
-                              .must_not_exist = options.expected == Position{},
-                              .topic = scope});
+    CursorOptions change{.hold = cursor.hold,
+                         .hold_bytes_max = cursor.hold_bytes_max,
+                         .must_not_exist = options.expected == Position{},
+                         .topic = scope};
+    if (options.expected > Position{}) change.expected = client::in_scope(*options.expected, scope);
+    return client.set_cursor(cursor.name, client::in_scope(cursor.position, scope), change);
 }
 
 /// If `failure` is about a position outside `scope`, adds a hint with the nearest position that is inside.
@@ -177,7 +177,8 @@ Error with_nearest_hint(Client& client, const CursorFlags& options, const Scope&
     auto nearest = client.locate(Location::end(), scope);
     if (nearest && requested < *nearest) nearest = client.locate(Location::first(), scope);
     if (!nearest) return failure;
-    const std::string flags = topic_flag(scope) + hold_flag(options.hold, options.hold_max);
+    std::string flags = topic_flag(scope) + hold_flag(options.hold, options.hold_max);
+    if (options.expected) flags += fmt::format(" --expect-{} {}", scope.key(), *options.expected);
     failure.hint = cursor_set_command(options.name, std::to_string(raw(*nearest)), flags);
     return failure;
 }
@@ -203,7 +204,9 @@ Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) 
     const auto loss = preview_cursor_change(client, cursor);
     const auto previous = client.cursor(cursor.name, *scope);
     if (options.confirm.dry_run) report_skipped(context, options, previous, cursor);
-    if (auto exit = confirm(context, connection, options.confirm, loss, cursor_to_brief_json(cursor))) return *exit;
+    if (auto exit = confirm(with_resolved_location(context, options.next, *position), connection, options.confirm, loss,
+                            cursor_to_brief_json(cursor)))
+        return *exit;
     if (const auto stored = store_cursor(client, options, *scope, cursor); !stored)
         return fail_with_cluster(context, connection,
                                  with_nearest_hint(client, options, *scope, cursor.position, stored.error()));

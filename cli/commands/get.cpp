@@ -58,9 +58,11 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     const auto scope = find_scope(context, connection.client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
     if (context.output == Output::text) connection.admin.omit_topic_names();
-    TailOptions tail_options{.to = location.number(), .member = client::unless_zero(options.node), .topic = *scope};
+    const Location from = client::in_scope(client::start_of_single_read(location), *scope);
+    TailOptions tail_options{.member = client::unless_zero(options.node), .topic = *scope};
+    if (from.number()) tail_options.to = from;
     if (options.stale) tail_options.max_staleness = to_max_staleness(max_lag);
-    Tail tail = connection.client.tail(client::start_of_single_read(location), tail_options);
+    Tail tail = connection.client.tail(from, tail_options);
     while (!tail.has_ended()) {
         const auto record = tail.next(std::chrono::milliseconds(100));
         if (record && *record) return print_record(context, options, tail, **record);

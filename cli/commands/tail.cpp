@@ -131,7 +131,8 @@ Result<std::optional<Position>> first_position_after(Client& client, const TailR
     options.follow = false;
     if (stale && !options.max_staleness) options.max_staleness = to_max_staleness(0);
     options.topic = range.scope;
-    Tail tail = client.tail(range.to ? From(*range.to + 1) : From::unix_ms(range.to_ms + 1), options);
+    const Location after = range.to ? From(*range.to + 1) : From::unix_ms(range.to_ms + 1);
+    Tail tail = client.tail(client::in_scope(after, range.scope), options);
     while (!tail.has_ended()) {
         const auto record = tail.next(std::chrono::milliseconds(100));
         if (record && *record) return std::optional((*record)->position_in(range.scope));
@@ -237,9 +238,9 @@ public:
 private:
     Tail open_tail() {
         TailOptions options = range_.options;
-        options.to = range_.to;
+        if (range_.to) options.to = client::in_scope(*range_.to, range_.scope);
         options.topic = range_.scope;
-        return client_.tail(range_.from, options);
+        return client_.tail(client::in_scope(range_.from, range_.scope), options);
     }
     bool has_cursor() const { return !options_.cursor.empty(); }
 

@@ -29,8 +29,8 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     if (!position) return fail_with_cluster(context, connection, position.error());
     const Lsn before = as_lsn(*position);
     const auto effect = predict_trim_before(client, before);
-    if (auto exit =
-            confirm_trim(context, connection, options.confirm, effect, Json::object().add("before_lsn", before)))
+    if (auto exit = confirm_trim(with_resolved_location(context, options.before, *position), connection,
+                                 options.confirm, effect, Json::object().add("before_lsn", before)))
         return *exit;
     auto result = client.trim(before);
     if (!result) return fail_with_cluster(context, connection, result.error());
@@ -39,7 +39,7 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     if (result->held_at && *result->held_at < before)
         return fail_with_cluster(context, connection,
                                  error(Errc::conflict,
-                                       fmt::format("trimmed only the records before LSN {}: cursor {} holds the rest",
+                                       fmt::format("cannot trim LSN {} or later records: cursor {} holds them",
                                                    result->first_lsn, result->held_by),
                                        fmt::format("move the cursor with {}; omit --hold to release its hold",
                                                    cursor_set_command(result->held_by, "LSN"))));
@@ -57,14 +57,14 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
 
 void add_trim(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "trim",
-                                               .arguments = "--before LSN",
+                                               .arguments = "--before LOCATION",
                                                .group = "retention",
                                                .summary = "delete the records before an LSN or a time",
                                                .examples = "raftctl trim --before -7d --dry-run\n"
                                                            "raftctl trim --before 1042 --yes"});
     TrimOptions& options = command.set_handler(run_trim);
     command
-        .add_string("--before LSN", options.before,
+        .add_string("--before LOCATION", options.before,
                     "first record to keep: an LSN, first, @TIME or -2h; end deletes all records")
         .required();
     command.add_confirm_flags(options.confirm);

@@ -47,7 +47,8 @@ private:
         if (!cursor) return announce_new_cursor();
         cursor_ = *cursor;
         next_ = cursor->position;
-        const Result<void> written = client_.advance_cursor(options_.cursor, next_, next_, scope_);
+        const Location next = client::in_scope(next_, scope_);
+        const Result<void> written = client_.advance_cursor(options_.cursor, next, next, scope_);
         return written || written.error().reason == Reason::trimmed ? Result<void>() : written;
     }
 
@@ -55,7 +56,7 @@ private:
     /// that was deleted or lost in a restore causes all records to be delivered again.
     Result<void> announce_new_cursor() {
         const std::string hint =
-            "add --topic; to consume the entire log, first run " + cursor_set_command(options_.cursor, "1");
+            "add --topic; to consume the entire log, first run " + cursor_set_command(options_.cursor, "first");
         TRY(first, scope_.is_topic() ? client_.locate(Location::first(), scope_)
                                      : client::find_new_cursor_start(client_, scope_, options_.cursor, hint));
         next_ = first;

@@ -7,6 +7,7 @@
 #include "base/format.h"
 #include "cli/framework/command.h"
 #include "client/asio_runner.h"
+#include "client/types.h"
 #include "raftd/client.h"
 #include "view/location.h"
 
@@ -24,9 +25,22 @@ inline Result<ParsedLocation> parse_location_argument(const std::string& text, c
 /// number. A command must call this only once, so that it changes exactly what the user has confirmed.
 inline Result<Position> resolve_location(const Context& context, Client& client, const Scope& scope,
                                          const Location& location, const std::string& text) {
-    TRY(position, client.locate(location, scope));
+    TRY(position, client.locate(client::in_scope(location, scope), scope));
     if (!location.number()) print_note(context, fmt::format("{} is {} {}", text, scope.unit(), position));
     return position;
+}
+
+/// Returns `context` with `position` in place of the location `text` in its command line. A hint that repeats the
+/// command then affects exactly the records that the user was shown, even if `text` has moved on.
+inline Context with_resolved_location(Context context, const std::string& text, Position position) {
+    std::string& line = context.command_line += ' ';
+    for (const std::string flag : {"--before=", ""}) {
+        const std::string word = ' ' + shell_quote(flag + text) + ' ';
+        if (const size_t at = line.rfind(word); at != line.npos)
+            line.replace(at, word.size(), fmt::format(" {}{} ", flag, position));
+    }
+    line.pop_back();
+    return context;
 }
 
 }  // namespace raftd::cli

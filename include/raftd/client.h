@@ -502,6 +502,13 @@ public:
     /// to an epoll set. Returns -1 if the process is out of file descriptors.
     [[nodiscard]] int wait_fd();
 
+    /// Without a topic, these functions need an LSN. If a position counts in the entire log, convert it with as_lsn().
+    void tail(Position) = delete;
+    void locate(Position) = delete;
+    void set_cursor(std::string_view, Position) = delete;
+    void advance_cursor(std::string_view, Position) = delete;
+    void trim(Position) = delete;
+
     /// The internal state, whose definition is not installed.
     struct Impl;
     /// Creates a client from its internal state. raftd's tests use this constructor to run in the simulator.

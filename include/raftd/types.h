@@ -108,7 +108,7 @@ private:
 };
 
 /// Says where in the log or in a topic an operation applies. An Lsn and a Position convert to a Location implicitly.
-/// An Lsn always refers to the entire log, so a function that expects a location in a topic rejects it with
+/// An Lsn is accepted only for the entire log, and a Position only for a topic. Otherwise the operation fails with
 /// `bad_input`. No record has the number 0.
 class Location {
 public:
@@ -117,13 +117,13 @@ public:
 
     /// Refers to the record with this LSN.
     Location(Lsn number) : Location(Kind::lsn, raw(number)) {}
-    /// Refers to the record with this position in the scope of the operation.
+    /// Refers to the record with this position in the topic of the operation.
     Location(Position number) : Location(Kind::position, raw(number)) {}
     /// Refers to the record with this LSN.
     static Location lsn(Lsn number) { return number; }
     /// Refers to the record whose LSN is `number`.
     static Location lsn(uint64_t number) { return Lsn{number}; }
-    /// Refers to the record whose position in the scope of the operation is `number`.
+    /// Refers to the record whose position in the topic of the operation is `number`.
     static Location position(uint64_t number) { return Position{number}; }
     /// Refers to the oldest record that has not been trimmed, or to the end if there is no such record.
     static Location first() { return {Kind::first, 0}; }

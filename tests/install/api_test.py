@@ -29,6 +29,7 @@ ERRORS = [
     '(void)client.append(42)',
     '(void)client.set_cursor("c", 1)',  # neither an LSN nor a position
     '(void)client.put_checkpoint(raftd::Position{1}, 0, {}, {})',  # needs an LSN
+    'client.trim(raftd::Position{1})', 'client.tail(raftd::Position{1})', 'client.set_cursor("c", raftd::Position{1})',
     '(void)client.consume("c", [](const raftd::Record&) { return false; })',  # would be taken for success
 ]
 

@@ -38,6 +38,8 @@ def _check_number(name, value, minimum=1):
 
 def _check_location(name, value):
     """Checks the type of a location. The gateway parses a string."""
+    if not isinstance(value, (str, int)):
+        raise TypeError(f'{name} must be a number, "first", "end", "@TIME" or "-2h", got {type(value).__name__}')
     (_check_text if isinstance(value, str) else _check_number)(name, value)
 
 

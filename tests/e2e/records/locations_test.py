@@ -83,6 +83,12 @@ class Locations(unittest.TestCase):
             self.check(location, 7, None)
             self.check(location, 4, None, "t")
 
+    def test_hint_repeats_the_trim_that_was_shown(self):
+        self.fill()
+        for flag in (["--before", "end"], ["--before=end"]):
+            hint = self.cluster.run("trim", *flag, check=2).stderr.split("hint: ")[1]
+            self.assertRegex(hint, r" --before[ =]7 .*--yes\n")
+
     def test_dry_run_and_confirmation_show_the_lsn_and_change_nothing(self):
         times = self.fill()
         for location, lsn in (("first", 1), ("-2h", 1), (at(times[5]), 5), ("end", 7), (FUTURE, 7)):

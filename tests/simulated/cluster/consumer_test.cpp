@@ -200,7 +200,10 @@ TEST_F(PublicConsumer, AppendsToTopicsAndReadsByPosition) {
     EXPECT_EQ(api->tail({.to = Lsn{1}, .topic = "t"}).next().error().code, Errc::bad_input);
     EXPECT_EQ(api->set_cursor("c", Lsn{1}, {.topic = "t"}).error().code, Errc::bad_input);
     EXPECT_EQ(api->advance_cursor("c", Position{2}, Lsn{1}, "t").error().code, Errc::bad_input);
-    EXPECT_EQ(api->tail(Position{7}).next().value().value().lsn, Lsn{7});
+    EXPECT_EQ(api->tail(From::position(7)).next().error().code, Errc::bad_input);
+    EXPECT_EQ(api->set_cursor("c", Position{2}, {.hold = true}).error().code, Errc::bad_input);
+    EXPECT_EQ(api->trim(Location::position(2)).error().code, Errc::bad_input);
+    EXPECT_EQ(api->append("x", {.expected = Position{1}}).error.value().code, Errc::bad_input);
     EXPECT_TRUE(api->create_topics({"t", "u"}).value().at(1).is_new);
     EXPECT_EQ(api->topics().value().size(), 2u);
     EXPECT_EQ(api->topic("t").value().next_position, Position{4});
