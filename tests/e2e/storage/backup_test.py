@@ -567,7 +567,7 @@ class Incremental(unittest.TestCase):
             (directory / "CURRENT").write_text("corrupt\n")
             self.assert_refused(cluster, directory, "and save again", code=8)
             (directory / "CURRENT").unlink()
-            cluster.run("snapshot", "verify", directory, check=2)
+            cluster.run("snapshot", "verify", directory, check=6)
             self.assertEqual(save_into(cluster, directory)["fetched_archives"], 0)
             cluster.run("trim", "--before", 3, "--yes")
             until(lambda: not (cluster.dir / "n1/data/snapshot" / archive.name).exists(), "the trim")
