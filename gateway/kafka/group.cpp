@@ -14,6 +14,10 @@ namespace {
 constexpr Duration kInitialRebalanceDelay = milliseconds(200);
 /// A rebalance waits this long for a client that was told its member ID and has not joined with that ID yet.
 constexpr Duration kPendingMemberTimeout = seconds(5);
+/// A restored member learns of the rebalance only this long after its first request. librdkafka repeats a commit that
+/// the old coordinator has failed after 100 ms, even if it has meanwhile made its final commit for the rebalance. The
+/// old offset would then overwrite the new one, and the records in between would be delivered again.
+constexpr Duration kCommitRetryGrace = milliseconds(500);
 
 template <class Response>
 Reply<Response> make_reply(std::optional<Response> response) {
@@ -120,6 +124,8 @@ ErrorCode Group::check_member(const MemberIdentity& sender, Instant now, Member*
     if (sender.generation < generation_.number || (sender.generation > generation_.number && phase_ != Phase::restored))
         return ErrorCode::illegal_generation;
     member->expires_at = std::max(member->expires_at, now + member->session_timeout);
+    if (member->state == Member::State::restored)
+        member->grace_ends_at = std::min(member->grace_ends_at, now + kCommitRetryGrace);
     return ErrorCode::none;
 }
 
@@ -289,7 +295,12 @@ Reply<SyncGroupResponse> Group::sync(SyncGroupRequest request, std::unique_ptr<Q
 ErrorCode Group::heartbeat(const MemberIdentity& sender, Instant now) {
     Member* member = nullptr;
     const ErrorCode error = check_member(sender, now, member);
-    return error == ErrorCode::none && is_joining() ? ErrorCode::rebalance_in_progress : error;
+    if (error != ErrorCode::none || !is_joining()) return error;
+    if (member->state != Member::State::restored || now >= member->grace_ends_at)
+        return ErrorCode::rebalance_in_progress;
+    // After this response, the member may assume that it has its entire rebalance timeout to join.
+    phase_deadline_ = std::max(phase_deadline_, now + member->rebalance_timeout);
+    return ErrorCode::none;
 }
 
 ErrorCode Group::check_commit(const MemberIdentity& sender, Instant now) {

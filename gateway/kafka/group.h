@@ -108,6 +108,7 @@ private:
         Bytes assignment = {};
         Duration session_timeout{}, rebalance_timeout{};
         Instant expires_at{};
+        Instant grace_ends_at = kNever;  // for a restored member, when heartbeats start to report the rebalance
         Reply<JoinGroupResponse> join_reply = {};  // set while the member waits for the response
         Reply<SyncGroupResponse> sync_reply = {};
         std::unique_ptr<Quotas::Usage> memory = {};

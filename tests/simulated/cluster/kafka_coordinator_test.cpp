@@ -98,6 +98,9 @@ TEST_F(SimCoordinator, NewCoordinatorWaitsForABusyMemberAndAcceptsItsCommit) {
     wait_for_coordinator(1);
     TestClient worker = connect(1), newcomer = connect(1);
     newcomer.send(kJoinGroup, join_request("g"));
+    run_for(seconds(1));
+    // A commit that the old coordinator has failed must be repeated before the final one.
+    EXPECT_EQ(worker.heartbeat(busy), none);
     for (int count = 0; count < 15; ++count) {
         run_for(seconds(1));
         EXPECT_EQ(worker.heartbeat(busy), rebalance_in_progress);
@@ -159,6 +162,8 @@ TEST_F(SimCoordinator, NewCoordinatorKnowsARestartedStaticMemberBeforeItsSync) {
     gateways[0].reset();
     wait_for_coordinator(1);
     EXPECT_EQ(connect(1).heartbeat(old), fenced_instance_id);
+    EXPECT_EQ(connect(1).heartbeat(restarted), none);
+    run_for(seconds(1));
     EXPECT_EQ(connect(1).heartbeat(restarted), rebalance_in_progress);
 }
 
