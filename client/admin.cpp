@@ -137,6 +137,8 @@ Result<SequenceStatus> Admin::resolve(std::string_view producer, uint64_t sequen
 
 void Admin::omit_topic_names() { impl_->with_topic_names = false; }
 
+void Admin::start_tails_lazily() { impl_->awaits_tail_start = false; }
+
 const StreamRecord& Admin::last_record(const Tail& tail) {
     const auto& state = Internals::of(tail);
     CHECK(state.index > 0);

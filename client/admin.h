@@ -133,6 +133,9 @@ public:
 
     /// Makes later tails of the entire log leave Record::topic empty, which saves the member from sending the names.
     void omit_topic_names();
+    /// Makes Client::tail() return without waiting for a member to report the end. A tail that follows from the end
+    /// then waits through an outage, but may miss the appends before its first read.
+    void start_tails_lazily();
     /// Returns the details of the record that `tail` has just returned. They are valid as long as that record.
     static const StreamRecord& last_record(const Tail& tail);
     /// Returns why `tail` has ended. Requires Tail::has_ended().

@@ -102,6 +102,7 @@ struct Client::Impl {
     std::vector<client::AppendReceipt> finished_appends;  // collected by append() and kept for poll()
     std::vector<client::AppendReceipt> reported_appends;  // by the latest call to poll()
     bool with_topic_names = true;                         // for new tails of the entire log
+    bool awaits_tail_start = true;                        // see client::Admin::start_tails_lazily()
 };
 
 struct Tail::Impl {

@@ -54,7 +54,7 @@ Tail Client::tail(Location from, const TailOptions& options) {
         return invalid;
     }
     Tail tail = client::Internals::open_tail(*this, std::move(request));
-    if (!options.follow || !from.depends_on_end()) return tail;
+    if (!options.follow || !from.depends_on_end() || !impl_->awaits_tail_start) return tail;
 
     const client::TailStream& stream = *tail.impl_->stream;
     const auto has_start = [&stream] { return stream.next_position() != Position{} || stream.has_ended(); };

@@ -199,6 +199,7 @@ public:
 
     ExitCode run() {
         if (context_.output == Output::text) connection_.admin.omit_topic_names();
+        connection_.admin.start_tails_lazily();
         if (context_.output == Output::json) output_ = "{\"schema\":1,\"records\":[";
         Tail tail = open_tail();
         is_done_ = range_.count == 0;

@@ -1,10 +1,11 @@
 """Tests tails that read from disk during appends or start in the future, and the commit LSN of an idle cluster."""
 
 import re
+import select
 import subprocess
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, until
 
 
 class Tail(unittest.TestCase):
@@ -47,6 +48,25 @@ class Tail(unittest.TestCase):
             until(lambda: read_metric("tails") == 2, "both tails again")
             cluster.run("append", "a", "b", "wanted", "d")
             self.assertEqual(by_lsn.communicate(timeout=TIMEOUT)[0], "103\twanted\n")
+
+    @long_tier
+    def test_a_tail_from_the_end_waits_until_a_member_knows_the_end(self):
+        with Cluster(3, gateways=0) as cluster:
+            for record in "abc":
+                cluster.run("append", record)
+            # After a crash, a member cannot report the end until there is a leader.
+            cluster.kill(*cluster.names)
+            cluster.run("start", "n1", "--timeout", "1s", check=False)
+            until(lambda: cluster.run("tail", "--stale", check=False).returncode == 0, "n1 responds")
+            reader = subprocess.Popen(["raftctl", "tail", "-f", "-n", "0", "--timeout", "2s"], cwd=cluster.dir,
+                                      env=ENVIRONMENT, text=True, stdout=subprocess.PIPE)
+            self.enterContext(reader)
+            self.addCleanup(reader.kill)
+            with self.assertRaises(subprocess.TimeoutExpired):
+                reader.wait(5)
+            cluster.run("start")
+            until(lambda: cluster.run("append", "new") and select.select([reader.stdout], [], [], 0)[0], "a record")
+            self.assertIn("new\n", reader.stdout)
 
     def test_idle_members_report_same_commit_lsn(self):
         with Cluster(3) as cluster:
