@@ -90,11 +90,11 @@ private:
     }
 
     void on_warning(const Error& problem) {
-        if (state_ != State::running) {
+        const bool is_skip = problem.reason == Reason::trimmed && options_.skip_trimmed;
+        if (state_ != State::running && !is_skip) {
             save_failure_ = problem;
             return;
         }
-        const bool is_skip = problem.reason == Reason::trimmed;
         print_note(context_,
                    "warning: " + problem.message + (is_skip ? "; skipping the trimmed records" : "; retrying"));
         if (!is_skip) return;

@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import subprocess
+import time
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
@@ -158,6 +159,17 @@ class Consumer(unittest.TestCase):
         self.ctl("append", "a")
         trim = "raftctl append b c >&2 && raftctl trim --before 3 --yes >&2"
         self.assertIn("oldest available LSN is 3", self.ctl("tail", "--cursor", "c", "--exec", trim, check=6).stderr)
+
+    def test_skip_trimmed_also_covers_the_final_position(self):
+        trim = "raftctl trim --before end --yes"
+        self.ctl("append", "a", "b")
+        self.assertIn("skipping", self.consume(f'{trim}; test "$(cat)" = a', "--skip-trimmed", check=1).stderr)
+        self.ctl("append", "c")
+        ms = json.loads(self.ctl("get", "end", "-o", "json").stdout)["timestamp_ms"]
+        until(lambda: time.time() * 1000 > ms + 2, "a later timestamp")
+        self.ctl("append", "d")
+        done = self.consume(f"cat; {trim} >&2", "--skip-trimmed", "--to", f"@{ms // 1000}.{ms % 1000:03}")
+        self.assertEqual(done.stdout, "c")
 
     def test_trim_and_retention_name_the_cursors_that_they_overtake(self):
         self.ctl("append", stdin=numbers(1, 20))
