@@ -35,12 +35,23 @@ class Consumer:
         """Stores the final position. If the loop ended with `error`, a failure is only added to it as a note."""
         self.records.close()
         try:
-            self._commit()
+            self._commit_last(error is None and self._skip_trimmed)
         except Error as failure:
             if error is None:
                 raise
             if str(failure) != str(error):
                 error.add_note(f"cursor {self._name} was not advanced to {self._unit} {self._next}: {failure}")
+
+    def _commit_last(self, may_skip):
+        """Stores the final position. If that was trimmed, `may_skip` allows the oldest available one instead."""
+        while True:
+            try:
+                return self._commit()
+            except Refused as refusal:
+                first = refusal.details.get("first_lsn", 0)  # The cursor of a topic accepts a trimmed position.
+                if refusal.code != "trimmed" or not may_skip or first <= self._next:
+                    raise
+                self._next = first
 
     def _read(self):
         if self._follow and isinstance(self._topic, str):

@@ -142,6 +142,16 @@ class Api(OneMember):
         log.consume("new", seen.append, follow=False)
         self.assertEqual([record.lsn for record in seen], [first + 2] * 2)
 
+    def test_a_consumer_skips_trimmed_records_when_it_is_closed(self):
+        log, first = self.prepare("closing", 3)
+
+        def handle(_):
+            self.cluster.run("trim", "--before", first + 2, "--yes")
+            log.close()
+
+        log.consume("closing", handle, skip_trimmed=True)
+        self.assertEqual(self.log().cursor("closing"), first + 2)
+
     def test_received_records_survive_a_trim(self):
         (log, first), seen = self.prepare("racing", 150), []
 
