@@ -191,6 +191,13 @@ void warn_of_topic_cursor(const Context& context, Client& client, const std::str
                                         escape_unprintable(name), *topic));
 }
 
+/// Warns if a time that has resolved to `position` may reach back to trimmed records, as a read from that time does.
+void warn_of_trimmed_time(const Context& context, Client& client, const Scope& scope, Position position) {
+    if (position == Position{1}) return;
+    if (const auto first = client.locate(Location::first(), scope); first && position <= *first)
+        print_note(context, fmt::format("warning: the records before {} {} were trimmed", scope.unit(), *first));
+}
+
 Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) {
     TRY(location, parse_location_argument(options.next, "raftctl cursor set"));
     TRY(cursor, parse_cursor(options));
@@ -200,6 +207,7 @@ Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) 
     if (!scope) return fail_with_cluster(context, connection, scope.error());
     const auto position = resolve_location(context, client, *scope, location, options.next);
     if (!position) return fail_with_cluster(context, connection, position.error());
+    if (location.time_ms()) warn_of_trimmed_time(context, client, *scope, *position);
     cursor.position = *position;
     const auto loss = preview_cursor_change(client, cursor);
     const auto previous = client.cursor(cursor.name, *scope);

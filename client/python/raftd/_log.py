@@ -677,7 +677,8 @@ class Log:
                    expect_position: int | None = None, lsn: int | None = None) -> None:
         """Creates the cursor `name` or moves it to the location `at`, the next record to read.
 
-        With `end`, or with a time that no record has reached, the consumer reads only the records appended later.
+        With `end`, or with a time that no record has reached, the consumer reads only the records appended later. A
+        RuntimeWarning reports that a time reaches back to records that were trimmed.
 
         Args:
             advance: If True, the cursor never moves back and keeps its current hold.
@@ -703,8 +704,8 @@ class Log:
         query = {**_condition_query(topic, expect_lsn, expect_position),
                  **{flag: "true" for flag, is_set in (("advance", advance), ("hold", hold)) if is_set}}
         if isinstance(at, str):  # All attempts must set the same position in the same topic.
-            topic, newest = self._find_last(topic)
-            at = self._find_start(at, topic, newest) or newest + 1
+            topic, number, newest = self._locate(at, False, None, topic)
+            at = number or newest + 1
         self._change_cursor(self._get_producer().gateways, "PUT", name,
                             {key_of(topic): at, **query, **topic_query(topic)})
 

@@ -6,6 +6,7 @@ import time
 import unittest
 import urllib.error
 import urllib.request
+import warnings
 
 from client.python import raftd
 from tests.harness.cluster import Cluster, main
@@ -48,7 +49,8 @@ class Locations(unittest.TestCase):
         with self.subTest(location=location, topic=topic):
             self.cluster.run("cursor", "set", "cli", location, *flags)
             self.assertEqual(self.http("PUT", f"/v1/cursors/http?{query}={location}"), (204, ""))
-            self.log.set_cursor("python", location, topic=topic)
+            with warnings.catch_warnings(action="ignore"):
+                self.log.set_cursor("python", location, topic=topic)
             self.assertEqual(self.log.cursors(topic=topic), dict.fromkeys(("cli", "http", "python"), position))
             for name in ("cli", "http", "python"):
                 self.log.delete_cursor(name, topic=topic)
@@ -101,6 +103,17 @@ class Locations(unittest.TestCase):
         done = self.cluster.run("cursor", "set", "c", "end", "--topic", "t", "--dry-run")
         self.assertIn("end is position 4\n", done.stderr)
         self.assertEqual((self.log.get("first").lsn, self.log.cursors(topic="t")), (1, {}))
+
+    def test_a_cursor_at_a_trimmed_time_causes_a_warning(self):
+        times = self.fill()
+        self.trim(3, "--yes")
+        for topic, first in ((None, "LSN 3"), ("t", "position 2")):
+            flags = ["--topic", topic] if topic else []
+            with self.assertWarnsRegex(RuntimeWarning, f"before {first} were trimmed"):
+                self.log.set_cursor("c", "-2h", topic=topic)
+            self.assertIn(f"before {first} were trimmed", self.cluster.run("cursor", "set", "c", "-2h", *flags).stderr)
+            for location in ("first", at(times[5])):
+                self.assertNotIn("warning", self.cluster.run("cursor", "set", "c", location, *flags).stderr)
 
     def test_python_tail_ends_at_a_location(self):
         times = self.fill()
