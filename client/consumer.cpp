@@ -149,7 +149,8 @@ private:
     /// Returns true if the consumer waits and tries again after `failure`.
     bool can_wait_for(const Error& failure) const {
         if (!options_.follow || failure.reason == Reason::cursor_moved) return false;
-        if (failure.reason == Reason::no_topic) return is_topic_missing();
+        // A topic that is created later gets a new ID.
+        if (failure.reason == Reason::no_topic) return is_topic_missing() && options_.topic.id() == kNoTopic;
         // Creating the cursor is not retried, because waiting does not help if all cursor slots are in use.
         if (next_ != Position{} && saved_ == Position{}) return false;
         return failure.code == Errc::unavailable || failure.code == Errc::unreachable || failure.code == Errc::unknown;

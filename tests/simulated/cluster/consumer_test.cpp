@@ -322,6 +322,22 @@ TEST_F(PublicConsumer, FollowingConsumerWaitsForItsTopic) {
     EXPECT_EQ(api->consume("c", handler, {.follow = false, .topic = "u"}).error().reason, Reason::no_topic);
 }
 
+TEST_F(PublicConsumer, FollowingConsumerDoesNotWaitForADeletedTopic) {
+    const Scope deleted = api->create_topics({"t"}).value().front().scope();
+    ASSERT_TRUE(api->delete_topics({"t"}));
+    int polls = 0;
+    const ConsumeOptions options{.should_stop = [&] { return ++polls > 100; }, .topic = deleted};
+    const auto ignore = [](const Record&) {};
+    for (const bool is_recreated : {false, true}) {
+        if (is_recreated) {
+            ASSERT_TRUE(api->append("new", {.topic = "t"}));
+        }
+        const Result<void> result = api->consume("c", ignore, options);
+        ASSERT_FALSE(result);
+        EXPECT_EQ(result.error().reason, Reason::no_topic);
+    }
+}
+
 TEST_F(PublicConsumer, FollowingTailIncludesEveryLaterAppend) {
     Client other = client::make_client(std::make_unique<sim::SimRunner>(*this, 171),
                                        {.endpoints = {cluster.names().front() + ":7002"}});
