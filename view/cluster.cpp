@@ -365,7 +365,7 @@ std::string format_summary_details(const ClusterView& view) {
                 find_member_alarm(member, [](const AlarmInfo& entry) { return entry.degrades_cluster; }))
             problems += "; " + member.name + " " + alarm->description;
     for (const GatewayView* gateway : failed_gateways(view))
-        problems += fmt::format("; {}'s gateway is down", gateway->member);
+        problems += fmt::format("; {} is down", gateway->subject());
     if (view.kafka && std::ranges::any_of(view.kafka->problems, &KafkaProblem::degrades_cluster))
         problems += "; Kafka groups do not work";
     for (const LimitProblem& limit : find_limit_problems(view)) problems += "; " + limit.message;

@@ -63,6 +63,10 @@ private:
             if (!gateway->health) hint += std::string("; if the gateway is running, ") + check;
             if (gateway->health && gateway->health->failure.empty())
                 hint = std::string("the gateway is running; ") + check;
+            if (gateway->row.is_standalone())
+                hint =
+                    "start it or another Kafka broker; if the gateway is running, "
+                    "read its log, and check its network connection to the members";
             add({"gateway_down", gateway->member,
                  fmt::format("{} at {} is down: {}", gateway->subject(), gateway->url, gateway->failure), hint});
         }

@@ -245,7 +245,7 @@ std::vector<const GatewayView*> failed_gateways(const ClusterView& view) {
     std::vector<const GatewayView*> failed;
     for (const GatewayView& gateway : view.gateways)
         if (const MemberView* member = view.find(gateway.member);
-            gateway.state == State::down && member != nullptr && member->status)
+            gateway.state == State::down && (gateway.row.is_standalone() || (member != nullptr && member->status)))
             failed.push_back(&gateway);
     return failed;
 }

@@ -98,7 +98,7 @@ std::string format_address(const pb::KafkaListener& listener);
 /// Returns the addresses of the live brokers by the name of the listener.
 std::map<std::string, std::vector<std::string>> list_brokers(const ClusterView& view);
 
-/// Returns the gateways that are down although their members are up.
+/// Returns the gateways that are down, except for those whose members are down too.
 std::vector<const GatewayView*> failed_gateways(const ClusterView& view);
 
 /// Returns the gateways as they appear in `raftctl status -o json`.

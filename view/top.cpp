@@ -149,7 +149,8 @@ std::string format_other_processes(const ClusterView& view, bool color) {
     for (const GatewayView& gateway : view.gateways) {
         if (gateway.is_coordinator) coordinator = "Kafka coordinator: " + escape_unprintable(gateway.subject()) + "\n";
         const MemberView* member = view.find(gateway.member);
-        if (gateway.state != GatewayView::State::up && (member == nullptr || !member->status)) continue;
+        const bool is_expected = gateway.row.is_standalone() || (member != nullptr && member->status);
+        if (gateway.state != GatewayView::State::up && !is_expected) continue;
         const std::string subject = escape_unprintable(fmt::format("{} at {}", gateway.subject(), gateway.url));
         if (gateway.state == GatewayView::State::up)
             up += " " + escape_unprintable(gateway.url);

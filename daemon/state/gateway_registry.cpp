@@ -82,6 +82,23 @@ uint64_t serving_coordinator(const pb::GatewayTable& table) {
     return gateway != nullptr && proto::is_live_broker(*gateway) && gateway->can_append() ? gateway->incarnation() : 0;
 }
 
+/// Returns the changes that store `row`. A standalone gateway is forgotten when its lease ends, unless it was the last
+/// broker and has failed. Its row is then the only sign of the outage, and stays until a broker registers or the table
+/// needs the space.
+RowChanges<pb::GatewayInfo> changes_for(const pb::GatewayTable& table, const pb::GatewayInfo& row) {
+    const bool is_live = row.state() == pb::GatewayInfo::LIVE;
+    const bool has_other_broker = std::ranges::any_of(table.gateways(), [&row](const pb::GatewayInfo& other) {
+        return other.id() != row.id() && proto::is_live_broker(other);
+    });
+    const bool is_outage = proto::is_broker(row) && row.state() != pb::GatewayInfo::STOPPED && !has_other_broker;
+    RowChanges<pb::GatewayInfo> changes;
+    if (proto::is_live_broker(row) || (is_live && proto::count_standalone(table) == proto::kStandaloneGatewaysMax))
+        for (const pb::GatewayInfo& other : table.gateways())
+            if (other.is_standalone() && other.state() != pb::GatewayInfo::LIVE) changes[other.id()] = nullptr;
+    changes[row.id()] = !row.is_standalone() || is_live || is_outage ? &row : nullptr;
+    return changes;
+}
+
 void change_gateways(pb::GatewayState& state, Index index, const RowChanges<pb::GatewayInfo>& changes) {
     pb::GatewayTable& table = *state.mutable_table();
     if (sum_after(table.gateways(), changes, std::mem_fn(&pb::GatewayInfo::is_standalone)) >
@@ -160,8 +177,7 @@ uint64_t GatewayRegistry::apply(Index index, const pb::Command& command) {
     int work = 0;
     if (request.has_change_gateway()) {
         const pb::GatewayInfo& gateway = request.change_gateway();
-        const bool is_gone = gateway.is_standalone() && gateway.state() != pb::GatewayInfo::LIVE;
-        if (gateway.id() != 0) change_gateways(*state_, index, {{gateway.id(), is_gone ? nullptr : &gateway}});
+        if (gateway.id() != 0) change_gateways(*state_, index, changes_for(state_->table(), gateway));
         work = state_->table().gateways_size() * kGatewayRowWork;
     } else if (request.has_store_groups() && is_current_epoch(request.store_groups().epoch())) {
         store_groups(*state_, request.store_groups());

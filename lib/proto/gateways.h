@@ -33,9 +33,14 @@ inline uint64_t count_standalone(const pb::GatewayTable& table) {
     return static_cast<uint64_t>(std::ranges::count_if(table.gateways(), &pb::GatewayInfo::is_standalone));
 }
 
+/// Returns true if `gateway` has a Kafka listener and a broker ID.
+inline bool is_broker(const pb::GatewayInfo& gateway) {
+    return !gateway.listeners().empty() && gateway.id() <= INT32_MAX;
+}
+
 /// Returns true if Kafka clients should be sent to `gateway`.
 inline bool is_live_broker(const pb::GatewayInfo& gateway) {
-    return gateway.state() == pb::GatewayInfo::LIVE && !gateway.listeners().empty() && gateway.id() <= INT32_MAX;
+    return gateway.state() == pb::GatewayInfo::LIVE && is_broker(gateway);
 }
 
 }  // namespace raftd::proto

@@ -214,6 +214,22 @@ class Operations(unittest.TestCase):
             until(lambda: cluster.status().get("gateways_stale"), "the table is marked as stale")
             self.assertIn("may be stale", cluster.run("status", check=False).stdout)
 
+    def test_the_last_broker_is_reported_even_if_it_is_standalone(self):
+        with Cluster(1) as cluster:
+            flags = ["--listen", FIRST, "--kafka", SECOND, "--broker-id", "1000000"]
+            broker, _ = start_standalone(self, cluster, *flags)
+            until(lambda: is_listening(SECOND), "the Kafka port opens")
+            broker.kill()
+            until(lambda: SECOND not in cluster.run("status", check=False).stdout, "the lease ends")
+            self.assertIn("down, it lost its connection", cluster.run("status", "--check", check=10).stdout)
+            self.assertIn("gateway_down: the standalone gateway", cluster.run("why", check=10).stdout)
+            self.assertIn('raftd_kafka_coordinator_up{cluster="demo"} 0\n', cluster.run("debug", "metrics").stdout)
+            broker, _ = start_standalone(self, cluster, *flags)
+            until(lambda: is_listening(SECOND), "the Kafka port opens again")
+            broker.terminate()
+            until(lambda: len(cluster.status()["gateways"]) == 1, "the stopped broker is forgotten")
+            cluster.run("status", "--check")
+
     def test_a_coordinator_that_lacks_a_listener_is_reported(self):
         with KafkaCluster(2) as cluster:
             other = next(gateway["member"] for gateway in cluster.status()["gateways"]

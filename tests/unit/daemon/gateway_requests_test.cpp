@@ -57,6 +57,26 @@ TEST_F(GatewayState, CoordinatorChangesOnlyWhenItCannotServe) {
     EXPECT_EQ(coordinator(), 2u);
 }
 
+TEST_F(GatewayState, StandaloneGatewayIsRememberedOnlyIfItFailsAsTheLastBroker) {
+    const auto rows = [this]() -> const auto& { return contents().table().gateways(); };
+    change(1, "is_standalone: true");
+    change(2, "is_standalone: true");
+    change(1, "is_standalone: true state: SILENT");
+    change(2, "is_standalone: true state: DISCONNECTED");
+    ASSERT_EQ(rows().size(), 1);
+    EXPECT_EQ(rows().Get(0).id(), 2u);
+    change(3, "is_standalone: true");
+    change(3, "is_standalone: true state: STOPPED");
+    EXPECT_EQ(rows().size(), 0);
+
+    change(1, "is_standalone: true");
+    change(1, "is_standalone: true state: SILENT");
+    for (uint64_t count = 1; count <= proto::kStandaloneGatewaysMax; ++count)
+        apply(fmt::format("change_gateway {{ id: {} is_standalone: true }}", 1 + count));
+    EXPECT_EQ(proto::count_standalone(contents().table()), proto::kStandaloneGatewaysMax);
+    EXPECT_EQ(proto::find_gateway(contents().table(), 1), nullptr) << "a live gateway needs the row";
+}
+
 TEST_F(GatewayState, DelayedOrFencedStoreHasNoEffect) {
     change(1);
     store(epoch(), 2, "members {} members {}");
