@@ -109,6 +109,7 @@ void Group::on_members_changed() {
 
 /// Finds a member by its instance ID if one is given, so the member ID of the result may differ from `member_id`.
 Group::Member* Group::find(const std::string& member_id, const std::optional<std::string>& instance_id) {
+    if (member_id.empty() && !instance_id) return nullptr;  // a stored member can have any hash
     const auto found = instance_id ? std::ranges::find(members_, hash_of(*instance_id), &Member::instance_hash)
                                    : std::ranges::find(members_, hash_of(member_id), &Member::id_hash);
     return found == members_.end() ? nullptr : &*found;
@@ -161,7 +162,9 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
     const bool has_id = !request.member_id.empty();
     Member* member = find(request.member_id, request.instance_id);
     if (has_id && member == nullptr) return join_error(ErrorCode::unknown_member_id, request.member_id);
-    if (has_id && member->id_hash != hash_of(request.member_id))
+    // A client can construct another ID with the same hash, which must not rename the member.
+    if (has_id &&
+        (member->id.empty() ? member->id_hash != hash_of(request.member_id) : member->id != request.member_id))
         return join_error(ErrorCode::fenced_instance_id, request.member_id);
     if (!is_compatible(request, member)) return join_error(ErrorCode::inconsistent_group_protocol, request.member_id);
     if (member == nullptr && members_.size() >= joiner.group_size_max)
@@ -241,8 +244,8 @@ void Group::try_start_generation(Instant now) {
     if (members_.remove_if(is_overdue) != 0) on_members_changed();
     const auto first = std::ranges::find_if(members_, is_waiting);
     if (first == members_.end()) return;
-    if (const Member* leader = find(generation_.leader_id, {}); leader == nullptr || !is_waiting(*leader))
-        generation_.leader_id = first->id;
+    const Member* leader = find(generation_.leader_id, {});
+    generation_.leader_id = leader != nullptr && is_waiting(*leader) ? leader->id : first->id;
     CHECK(std::ranges::all_of(members_, &Member::has_joined));
     ++generation_.number;
     choose_protocol();

@@ -9,7 +9,7 @@ from tests.harness.cluster import main, until
 from tests.harness.kafka import KafkaCluster
 
 OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LIST_GROUPS = 8, 11, 12, 16
-UNKNOWN_TOPIC, COORDINATOR_ERRORS, INVALID_GROUP_ID = 3, (14, 15, 16), 24
+UNKNOWN_TOPIC, COORDINATOR_ERRORS, INVALID_GROUP_ID, FENCED_INSTANCE_ID = 3, (14, 15, 16), 24, 82
 
 
 def string(data):
@@ -23,6 +23,14 @@ def produce(topic, value, producer=-1, sequence=-1):
     batch = bytes(8) + with_length(">i", struct.pack(">ibI", -1, 2, crc32c(covered)) + covered)
     return request(PRODUCE, 7, struct.pack(">hhii", -1, -1, 30000, 1) + string(topic.encode())
                    + struct.pack(">ii", 1, 0) + with_length(">i", batch))
+
+
+def with_same_hash(data):
+    """Returns 32 bytes that have the same XXH3-64 as `data`, which must have 17 to 32 bytes."""
+    secret = struct.unpack("<4Q", bytes.fromhex("b8fe6c3923a44bbe7c01812cf721ad1cded46de9839097db7240a4a4b7b3671f"))
+    words = [word ^ key for word, key in zip(struct.unpack("<4Q", data[:16] + data[-16:]), secret)]
+    total = (len(data) - 32) * 0x9E3779B185EBCA87 + sum(p ^ p >> 64 for p in (words[0] * words[1], words[2] * words[3]))
+    return struct.pack("<4Q", *(word ^ key for word, key in zip((0, 0, 1, total % 2**64), secret)))
 
 
 class Requests(GatewayCase):
@@ -82,6 +90,18 @@ class Requests(GatewayCase):
         member_id = leader[2:2 + int.from_bytes(leader[:2], "big")].decode()
         heartbeat = request(HEARTBEAT, 1, string(b"g") + response[6:10] + string(member_id.encode()))
         self.assertEqual(self.call(connection, heartbeat)[4:], bytes(2))
+
+    def test_an_id_with_the_same_hash_does_not_rename_a_member(self):
+        def join(member_id, subscription):
+            return request(JOIN_GROUP, 0, string(b"twins") + struct.pack(">i", 60_000) + string(member_id)
+                           + string(b"consumer") + struct.pack(">i", 1) + string(b"p")
+                           + with_length(">i", subscription))
+
+        connection = self.connect()
+        leader = self.call_coordinator(connection, join(b"", b"old"), 0)[6 + len(string(b"p")):]
+        member_id = leader[2:2 + int.from_bytes(leader[:2], "big")]
+        response = self.call(connection, join(with_same_hash(member_id), b"new"))
+        self.assertEqual(int.from_bytes(response[:2], "big"), FENCED_INSTANCE_ID)
 
     def test_listed_groups_are_utf8(self):
         self.cluster.run("cursor", "set", os.fsdecode(b"kafka/caf\xe9"), 1)
