@@ -307,8 +307,10 @@ private:
                 to_offset(std::max(item.reader.end, item.reader.next));
             item.result.log_start_offset = item.reader.log_start_offset;
             item.result.records.data = item.batch.finish();
+            // A failed reader has forgotten its topic, but the client continues after the records that it gets.
+            const bool has_failed = item.state == Item::State::failed;
             if (const auto last = client_.read_topics.find(checksum(as_bytes(item.partition)));
-                last != client_.read_topics.end() && last->second.topic == item.reader.topic)
+                last != client_.read_topics.end() && (has_failed || last->second.topic == item.reader.topic))
                 last->second = {last->second.topic, item.first, item.reader.next};
         }
         exchange_.respond(std::move(response_), bytes_ + items_.size() * 64 + 1024);

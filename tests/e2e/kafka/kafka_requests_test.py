@@ -4,12 +4,13 @@ client would hide some of these errors by retrying."""
 import os
 import struct
 
-from tests.e2e.kafka.kafka_limits_test import PRODUCE, GatewayCase, crc32c, request, with_length
+from tests.e2e.kafka.kafka_limits_test import FETCH, PRODUCE, GatewayCase, crc32c, request, with_length
 from tests.harness.cluster import main, until
 from tests.harness.kafka import KafkaCluster
 
-OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LIST_GROUPS = 8, 11, 12, 16
-UNKNOWN_TOPIC, COORDINATOR_ERRORS, INVALID_GROUP_ID, FENCED_INSTANCE_ID = 3, (14, 15, 16), 24, 82
+OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LIST_GROUPS, DELETE_TOPICS = 8, 11, 12, 16, 20
+OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC, COORDINATOR_ERRORS = 1, 3, (14, 15, 16)
+INVALID_GROUP_ID, FENCED_INSTANCE_ID = 24, 82
 
 
 def string(data):
@@ -79,6 +80,23 @@ class Requests(GatewayCase):
             requests = [produce("numbered", str(sequence), producer, sequence) for sequence in range(3)]
             self.assertEqual(self.produce_errors(self.connect(), *requests), [0] * 3)
             self.assertEqual(self.read("numbered"), ["0", "1", "2"])
+
+    def test_a_backlog_that_ends_with_a_deletion_does_not_continue_in_a_recreated_topic(self):
+        def fetch(offset, bytes_max):
+            """Returns the error code and the next offset."""
+            body = struct.pack(">iiiibih1siiqi", -1, 0, 1, bytes_max, 0, 1, 1, b"f", 1, 0, offset, bytes_max)
+            response = self.call(connection, request(FETCH, 4, body))
+            error, size = struct.unpack_from(">h20xi", response, 19)
+            return error, offset + (struct.unpack_from(">i", response, 45 + 57)[0] if size > 0 else 0)
+
+        self.cluster.run("append", "-q", "--topic", "f", stdin=("x" * 100 + "\n") * 40_000)
+        connection = self.connect()
+        error, offset = fetch(0, 1000)
+        self.call(connection, request(DELETE_TOPICS, 1, struct.pack(">ih1si", 1, 1, b"f", 30000)))
+        while error == 0:
+            error, offset = fetch(offset, 1 << 20)
+        self.cluster.run("append", "-q", "--topic", "f", stdin="new\n" * 40_000)
+        self.assertEqual(fetch(offset, 1000), (OFFSET_OUT_OF_RANGE, offset))
 
     def test_a_truncated_client_id_gives_a_usable_member_id(self):
         connection, client_id = self.connect(), ("x" + "é" * 60).encode()
