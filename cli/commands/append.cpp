@@ -368,7 +368,7 @@ private:
         if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
             const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
-            if (observed_ != Position{}) failure_->hint = command_to_show_conflict();
+            if (observed_ != Position{} && options_.expected()) failure_->hint = command_to_show_conflict();
             return fail_with_cluster(context_, connection_, *failure_, describe_committed() + rest);
         }
         if (is_interrupted()) {
