@@ -223,7 +223,8 @@ private:
     /// the request may use a new topic in place of a deleted one. Otherwise fails the request.
     void retry_or_fail(Instant now) {
         const Failure failure = *std::exchange(failure_, std::nullopt);
-        const bool is_deleted = failure.first.refusal == Refusal::no_topic;
+        // A batch without a topic was not kept, so a faulty member must not cause it to be submitted again.
+        const bool is_deleted = failure.first.refusal == Refusal::no_topic && topic_.id() != kNoTopic;
         const bool has_no_effect = record_count_ == 0 && receipt_.unknown.empty();
         const bool may_be_stale = has_no_effect && topic_.is_unconfirmed() && may_depend_on_topic_id(failure.first);
         const bool can_retry = is_deleted || may_be_stale ? topic_.invalidate() && has_no_effect &&

@@ -318,6 +318,14 @@ TEST_F(GatewayTest, AFullDiskHasItsOwnStatus) {
     EXPECT_EQ(post(numbered, "a").status, 507);
 }
 
+TEST_F(GatewayTest, BatchWithoutTopicIsNotRetriedForADeletedTopic) {
+    const auto& opened = post("/v1/producers?name=job", "");
+    const std::string id = opened.value("id") + "&key=" + opened.value("key");
+    cluster.member(1).scripted_codes = {AppendCode::no_topic};
+    EXPECT_EQ(post("/v1/records?epoch=1&sequence=1&producer=" + id, "a").status, 404);
+    EXPECT_TRUE(cluster.log().records().empty());
+}
+
 // The sequence number in the response must identify only this batch, even after later appends.
 TEST_F(GatewayTest, AnUnknownOutcomeCanBeResolved) {
     ASSERT_EQ(post("/v1/records", "first").status, 200);
