@@ -2,7 +2,7 @@
 //
 // A sequenced batch has a producer and a sequence number from the HTTP caller. Any other batch goes through a
 // client session, which assigns the sequence number and combines small batches. A session that reports an unknown
-// outcome is retired, so the sequence number in the caller's receipt never refers to another batch. A failed condition
+// outcome is retired, so that later batches do not displace the result that the caller may resolve. A failed condition
 // stalls a session for a round trip, so conditional batches have their own session. Batches address topics by
 // ID, so no session waits for a lookup.
 #pragma once

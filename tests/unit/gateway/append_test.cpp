@@ -338,6 +338,8 @@ TEST_F(GatewayTest, AnUnknownOutcomeCanBeResolved) {
     cluster.member(1).responses_left = UINT32_MAX;
     for (uint64_t id : {1, 2, 3}) cluster.member(id).drops_responses = false;
     ASSERT_EQ(post("/v1/records", "later").status, 200);
+    // Members keep only a producer's latest results, so later batches must not displace the one that is in doubt.
+    EXPECT_EQ(cluster.log().producers.size(), 2u);
     const auto& resolved = resolve(unknown);
     EXPECT_TRUE(body_has(resolved, "\"outcome\":\"committed\",\"committed\":1,\"last_lsn\":2")) << resolved.body;
 }
