@@ -346,15 +346,10 @@ void Simulation::check_stable_leader() {
 }
 
 /// L8: returns a description of the member's overdue snapshots or unreferenced files, or an empty string if
-/// there are none. A larger snapshot backlog is tolerated, because a restarted member may skip many completed
-/// archives until the next archive ends.
+/// there are none.
 std::string Simulation::pending_cleanup(uint32_t member) const {
-    constexpr auto kOwedMax = 2;
-    const daemon::Node& node = *cluster_->node(member);
-    const auto& marks = node.state().archives().marks();
-    const Index snapshot_index = node.snapshot() != nullptr ? node.snapshot()->at.index : marks.front().first - 1;
-    const auto owed = std::ranges::count_if(marks, [&](const auto& mark) { return mark.first > snapshot_index + 1; });
-    if (owed > 0 && owed <= kOwedMax) return fmt::format("has {} overdue snapshots", owed);
+    if (const uint64_t overdue = cluster_->count_overdue_snapshots(member))
+        return fmt::format("has {} overdue snapshots", overdue);
     SimStorage image = cluster_->storage(member);
     SimFiles files(image);
     const std::string dir = std::string(Cluster::kDataDir) + "/snapshot";

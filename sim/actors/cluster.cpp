@@ -222,6 +222,20 @@ const daemon::Node* Cluster::node(uint32_t member) const {
     return members_[member]->process == nullptr ? nullptr : members_[member]->process->node.get();
 }
 
+uint64_t Cluster::count_due_snapshots(uint32_t member) const {
+    const daemon::Node& running = *node(member);
+    const auto& marks = running.state().archives().marks();
+    const Index newest = running.snapshot() != nullptr ? running.snapshot()->at.index : marks.front().first - 1;
+    return static_cast<uint64_t>(
+        std::ranges::count_if(marks, [&](const auto& mark) { return mark.first > newest + 1; }));
+}
+
+uint64_t Cluster::count_overdue_snapshots(uint32_t member) const {
+    const uint64_t due = count_due_snapshots(member);
+    const Index open_archive = node(member)->state().archives().marks().back().first;
+    return due > kReplayedSnapshotsMax || open_archive <= members_[member]->skipped_snapshots_upto + 1 ? 0 : due;
+}
+
 bool Cluster::is_serving(uint32_t member) const {
     return is_up(member) && members_[member]->process->machine.after_turn != nullptr;
 }
@@ -349,6 +363,8 @@ void Cluster::start_node(uint32_t number, Process& process) {
         if (member.stopping && process.node->is_stopped())
             throw ProcessExit(ProcessExit::fatal, ExitCode::ok, "stopped");
     };
+    member.skipped_snapshots_upto =
+        count_due_snapshots(number) > kReplayedSnapshotsMax ? process.node->state().applied() : Index{};
     if (history_ != nullptr) history_->on_started(kernel_.now(), number, process.node->core());
     trace(number, fmt::format("started, term {}, log to {}", process.node->core().term(), process.node->core().last()));
     if (process.early_events.empty()) return;
@@ -420,6 +436,11 @@ void Cluster::retire(uint32_t number) {
 
 namespace {
 
+/// A full disk may prevent a start only if the log needs a new first segment after a snapshot.
+bool is_start_refusal_expected(const SimStorage& storage, const Error& cause) {
+    return storage.has_capacity_limit() && cause.reason == Reason::segment_create_failed;
+}
+
 /// Maps a startup error to an exit code, as raftd's main() does.
 ExitCode exit_code_of(const Error& start_error) {
     switch (start_error.code) {
@@ -435,9 +456,8 @@ bool Cluster::is_exit_expected(const Member& member, const ProcessExit& status,
                                const std::optional<Error>& start_error) const {
     if (status.code == ExitCode::ok) return true;
     if (status.code == ExitCode::sync_failed) return member.sync_failure_expected || member.corruption_expected;
-    // A full disk may prevent a start only if the log needs a new first segment after a snapshot.
     if (start_error && start_error->code == Errc::io && member.storage.has_capacity_limit())
-        return start_error->reason == Reason::segment_create_failed;
+        return is_start_refusal_expected(member.storage, *start_error);
     if (member.stale && status.code == ExitCode::directory_in_use) return true;
     return member.corruption_expected &&
            (status.code == ExitCode::damaged || status.code == ExitCode::directory_in_use ||
@@ -633,6 +653,7 @@ void Cluster::check_recovery(uint32_t number) {
         options.was_installing = snapshot::is_installing(files, dir->path);
         if (dir->current.snapshot) check_snapshot(number, files);
         auto recovered = wal::open(world.io(), options);
+        if (!recovered && is_start_refusal_expected(image, recovered.error())) return;
         if (!recovered) fail_run("n{} would not start after a power loss: {}", number, recovered.error().message);
         if (recovered->stats.segments > 1) coverage_.hit(CoveragePoint::segment_rolled);
         checker_.check_promises(number, recovered->hard_state, recovered->last);

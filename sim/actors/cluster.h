@@ -123,6 +123,10 @@ public:
     bool is_retired(uint32_t member) const { return members_[member]->retired; }
     /// Returns the member's node, or null if the member is down.
     const daemon::Node* node(uint32_t member) const;
+    /// Returns the number of archives that have ended since the snapshot of a running member. Returns 0 if the member
+    /// may wait for the next archive instead, as it does after starting with a long backlog, even if that is later
+    /// trimmed.
+    uint64_t count_overdue_snapshots(uint32_t member) const;
     /// Returns true if the member has completed startup and may have sent messages.
     bool is_serving(uint32_t member) const;
     /// Returns the options that the member is started with, without the store factory.
@@ -182,6 +186,7 @@ private:
         std::string last_exit_message{};
         Incarnation incarnation;
         uint64_t start_count = 0;
+        Index skipped_snapshots_upto{};  // the applied index at the latest start, if the backlog was too long to replay
         daemon::Node::RepairCounts repaired;       // by the current process
         daemon::TopicSearchCounts topic_searches;  // by the current process
         bool retired = false, sync_failure_expected = false, corruption_expected = false, stopping = false;
@@ -199,6 +204,8 @@ private:
     void add_machine(const std::string& member_name, Incarnation incarnation);
     void issue_client_certificates();
     wal::Options wal_options(uint32_t member) const;
+    static constexpr uint64_t kReplayedSnapshotsMax = 2;
+    uint64_t count_due_snapshots(uint32_t member) const;
     void open_node(uint32_t number, Process& process);
     void start_node(uint32_t number, Process& process);
     bool can_listen(uint32_t number, Process& process);
