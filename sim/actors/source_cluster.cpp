@@ -83,7 +83,8 @@ void SourceCluster::set_policy(bool with_hold) {
 bool SourceCluster::run_until_backup(bool take_second) {
     Index snapshot_index{};
     const Instant until = kernel_.now() + kSourceLifetime;
-    while (kernel_.now() < until) {
+    // On a lossy network, the first archive can take longer than that.
+    while (kernel_.now() < (backup_.empty() ? until + kSourceLifetime * 4 : until)) {
         if (topic_operator_) {
             Schedule::Event event{{}, Schedule::Group::topic, static_cast<uint32_t>(kernel_.random.next())};
             topic_operator_->start_operation(event);
