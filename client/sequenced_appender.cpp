@@ -226,6 +226,9 @@ Instant SequencedAppender::run(Instant now) {
             if (!pending.sent && pending.retry_at > now) earliest = std::min(earliest, pending.retry_at);
         }
     }
+    // Keep watching for the responses to canceled batches. Otherwise callers that give up sooner than the silence
+    // timeout would never get past a paused leader.
+    if (ConnectionPool::Link* link = pool_.find_ready(conn_); link != nullptr && !attempts_.empty()) pool_.watch(*link);
     pool_.dial(now, demand);
     return std::min(earliest, pool_.deadline());
 }

@@ -54,6 +54,24 @@ TEST_F(SequencedAppend, CommitsInOrderExactlyOnce) {
     EXPECT_EQ(cluster.log().records().size(), 20u);
 }
 
+// A gateway cancels a batch when its client disconnects, which can be sooner than the silence timeout.
+TEST_F(SequencedAppend, LeavesPausedLeaderEvenIfEachBatchIsCanceled) {
+    cluster.election_timeout_ms = 1000;
+    submit(1, "1");
+    ASSERT_EQ(wait_for_result(1).outcome, Outcome::committed);
+    cluster.member(1).mute = true;
+    cluster.set_leader(2);
+    for (int attempt = 0; attempt < 20 && !results.contains(2); ++attempt) {
+        const uint64_t ticket = appender->submit(EncodedBatch::encode(as_bytes("2")), {producer, 1, 2}, cluster.now());
+        end_turn(cluster.now());
+        cluster.run_for(milliseconds(700));
+        if (!results.contains(2)) appender->cancel(ticket);
+        end_turn(cluster.now());
+        cluster.run_for(milliseconds(100));
+    }
+    EXPECT_EQ(cluster.log().records(), (Strings{"1", "2"}));
+}
+
 // A repeated rejection of the first attempt must not refuse the batch that the second attempt commits.
 TEST_F(SequencedAppend, ResponseToAnEarlierAttemptIsIgnored) {
     cluster.member(1).repeats_responses = true;
