@@ -18,6 +18,18 @@ Result<void> check_tail_arguments(const Location& from, const TailOptions& optio
     return {};
 }
 
+/// Fills in the result in place. Copying a Record through temporaries takes longer than decoding the record.
+Result<std::optional<Record>> to_result(const client::StreamRecord& source) {
+    Result<std::optional<Record>> result(boost::system::in_place_value, std::in_place,
+                                         Record{.lsn = source.lsn, .data = {}});
+    Record& record = **result;
+    record.data = as_text(source.data);
+    record.time = Timestamp(std::chrono::milliseconds(static_cast<int64_t>(source.timestamp_ms)));
+    record.topic = source.topic_name;
+    if (source.topic != kNoTopic) record.position = source.position;
+    return result;
+}
+
 }  // namespace
 
 Result<void> client::check_location(const Location& location, const Scope& scope) {
@@ -136,10 +148,7 @@ Result<std::optional<Record>> Tail::next(std::optional<std::chrono::milliseconds
         state.has_reported_failure = true;
         return *state.failure;
     }
-    const client::StreamRecord& record = state.buffer[state.index++];
-    const Timestamp time{std::chrono::milliseconds(static_cast<int64_t>(record.timestamp_ms))};
-    const auto position = record.topic != kNoTopic ? std::optional(record.position) : std::nullopt;
-    return std::optional(Record{record.lsn, as_text(record.data), time, record.topic_name, position});
+    return to_result(state.buffer[state.index++]);
 }
 
 bool Tail::has_ended() const {
