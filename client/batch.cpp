@@ -7,6 +7,9 @@
 namespace raftd::client {
 namespace {
 
+/// Copies `bytes` to `out` and returns the end of the copy. GCC 12 makes std::ranges::copy() copy one byte at a time.
+std::byte* copy_bytes(ByteView bytes, std::byte* out) { return std::copy_n(bytes.data(), bytes.size(), out); }
+
 /// Writes the request header of a batch whose body is complete.
 void write_draft(EncodedBatch& batch) {
     proto::AppendRequest append{};
@@ -33,7 +36,7 @@ EncodedBatch EncodedBatch::encode(std::span<const ByteView> records, std::span<c
     batch.count = static_cast<uint32_t>(records.size());
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
     encode_body(records, batch.frame.writable().first(records_end).subspan(kHeaderBytes));
-    std::ranges::copy(as_bytes(block), batch.frame.data() + records_end);
+    copy_bytes(as_bytes(block), batch.frame.data() + records_end);
     batch.has_metadata = !metadata.empty();
     write_draft(batch);
     return batch;
@@ -47,8 +50,7 @@ EncodedBatch EncodedBatch::encode_packed(std::span<const uint32_t> lengths, Byte
     batch.record_bytes_max = std::ranges::max(lengths);
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
     std::byte* body = batch.frame.data() + kHeaderBytes;
-    std::memcpy(body, lengths.data(), lengths.size_bytes());
-    std::ranges::copy(payload, body + lengths.size_bytes());
+    copy_bytes(payload, copy_bytes(std::as_bytes(lengths), body));
     write_draft(batch);
     return batch;
 }
@@ -69,8 +71,8 @@ EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
     for (const EncodedBatch& part : parts) {
         const ByteView body = part.frame.view().subspan(kHeaderBytes);
         const size_t lengths_bytes = body_bytes_for(part.count, 0);
-        lengths = std::ranges::copy(body.first(lengths_bytes), lengths).out;
-        payload = std::ranges::copy(body.subspan(lengths_bytes), payload).out;
+        lengths = copy_bytes(body.first(lengths_bytes), lengths);
+        payload = copy_bytes(body.subspan(lengths_bytes), payload);
     }
     write_draft(batch);
     return batch;
