@@ -52,6 +52,8 @@ struct LoggingSettings {
 /// The `[tls]` section of raftd.toml.
 struct TlsSettings {
     std::string dir;  // certificate directory, absolute after loading; empty disables TLS
+    /// With certificates from another certificate authority: who is trusted, as comma-separated host names.
+    std::string members, gateways, clients;
 };
 /// The `[debug]` section of raftd.toml.
 struct DebugSettings {

@@ -10,6 +10,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         clients/fault_requests.cpp
         clients/feature_requests.cpp
         clients/gateway_service.cpp
+        clients/join_service.cpp
         clients/limit_monitor.cpp
         clients/member_requests.cpp
         clients/membership_plan.cpp
@@ -65,5 +66,9 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         storage/scrubber.cpp
         storage/snapshot_installer.cpp
     LINK raftd_raft raftd_wal raftd_snapshot raftd_proto raftd_conf raftd_io fmt::fmt)
+
+# raftctl links this library without the rest of the daemon.
+raftd_add_library(raftd_bootstrap PCH raftd_fmt_pch SOURCES bootstrap/bootstrap.cpp
+    LINK raftd_wal raftd_snapshot raftd_proto raftd_conf raftd_io fmt::fmt)
 
 raftd_add_program(raftd LINK raftd_daemon raftd_asio raftd_argument_parser)

@@ -36,6 +36,7 @@ constexpr uint32_t kOverflowConnections = 64;
 
 struct Arguments {
     std::string config, log_file, log_format, peer, client;
+    bool accepts_joins = false;
 };
 
 /// Global state for the check and fatal hooks, which take no context argument.
@@ -66,6 +67,8 @@ Result<bool> parse_arguments(int argc, char** argv, Arguments& arguments) {
                       "peer address to listen on until the member joins the cluster (`raftctl member replace`)");
     parser.add_string("--client HOST:PORT", arguments.client,
                       "client address to listen on until the member joins the cluster");
+    parser.add_flag("--accept-joins", arguments.accepts_joins,
+                    "let members with blank volumes join or replace others (`raftctl run`)");
     TRY(should_run, parser.parse(argc, argv));
     if (!should_run) return false;
     if (arguments.config.empty())
@@ -366,6 +369,7 @@ int run(const Arguments& arguments) {
     node_options.settings = *settings;
     if (auto read = read_cluster_file(arguments, node_options); !read)
         return report_failure(log, "start_failed", read.error());
+    node_options.accepts_joins = arguments.accepts_joins;
     node_options.version = RAFTD_VERSION;
     node_options.store_factory = &store;
     node_options.pid = static_cast<uint64_t>(::getpid());

@@ -27,6 +27,7 @@ struct NodeOptions {
     std::string peer, client;  // addresses to use until a configuration includes this member
     std::string version;       // the program version reported in the status
     uint64_t pid = 0;
+    bool accepts_joins = false;                // as leader, admit blank volumes without an operator
     std::optional<Principal> principal{};      // the identity in this member's certificate; unset without TLS
     int64_t certificates_expiry_s = 0;         // the earliest certificate expiry, in Unix time
     std::vector<std::string> reload_errors{};  // see Node::set_reload_errors()

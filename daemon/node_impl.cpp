@@ -10,7 +10,11 @@ void Node::Impl::on(io::Frame& frame) {
     if (clients.owns(frame.conn)) return dispatcher.on_frame(frame);
     if (!peers.owns(frame.conn)) return;  // closed earlier in this turn
     if (auto peer = peers.bulk_peer(frame.conn)) return on_bulk_frame(*peer, frame);
-    std::optional<Peers::Incoming> incoming = peers.on_frame(frame);
+    std::optional<Peers::Incoming> incoming;
+    if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::join_request)
+        joins.on_frame(frame);
+    else
+        incoming = peers.on_frame(frame);
     drain_link_changes();
     if (incoming) deliver(*incoming);
 }

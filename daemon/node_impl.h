@@ -2,6 +2,7 @@
 #pragma once
 
 #include "daemon/clients/client_dispatcher.h"
+#include "daemon/clients/join_service.h"
 #include "daemon/health.h"
 #include "daemon/log/end_recorder.h"
 #include "daemon/node.h"
@@ -44,6 +45,7 @@ struct Node::Impl {
     FollowerLatencies follower_latencies;
     Pump pump{context, replica, *wal, reader, applier, peers, divergence, appends, tails, health, follower_latencies};
     MemberRequests member_requests{context, replica, peers, clients, disk};
+    JoinService joins{context, replica, applier.state(), peers, member_requests};
     SnapshotInstaller installer{context, replica, *wal, peers, applier, compaction, divergence};
     Repair repair{context, replica, *wal, reader, peers, compaction};
     FileServer file_server{context, replica, peers, transfer_pin, reader, compaction, repair};

@@ -58,6 +58,10 @@ constexpr AlarmInfo kAlarms[] = {
      "raftctl verify shows which member diverged and at which entry; do not delete any data", nullptr, true},
     {AlarmKind::state_mismatch, "has replicated state that differs from another member's",
      "raftctl verify --deep shows which members differ; trimming is paused until this is resolved", nullptr, true},
+    {AlarmKind::quorum_lost, "cannot form a quorum, because a majority of the voters have lost their volumes",
+     "put the original volumes back, or accept the loss of recent records and restart with "
+     "RAFTD_RECOVER=NAME:CLUSTER_ID",
+     nullptr, true},
     {AlarmKind::retention_held, "is keeping records beyond the retention policy because a cursor has a hold on them",
      "raftctl cursor list shows the cursor's position; raftctl cursor delete CURSOR releases the records"},
     {AlarmKind::producers_full,

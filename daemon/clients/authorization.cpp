@@ -19,6 +19,8 @@ Permission required_permission(proto::FrameType type) {
         case FrameType::hello:
         case FrameType::hello_accept:
         case FrameType::hello_reject:
+        case FrameType::join_request:
+        case FrameType::join_response:
         case FrameType::append_entries:
         case FrameType::append_ack:
         case FrameType::append_reject:

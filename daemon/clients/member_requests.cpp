@@ -7,6 +7,7 @@
 #include "conf/member_address.h"
 #include "conf/units.h"
 #include "proto/control.pb.h"
+#include "proto/serialize.h"
 #include "raft/quorum.h"
 
 namespace raftd::daemon {
@@ -66,8 +67,7 @@ void encode_member(const MemberInfo& info, const Member& member, pb::MemberInfo&
     to.set_voter(!member.learner);
     to.set_promote(member.promote);
     to.set_priority(member.priority);
-    to.mutable_incarnation()->set_high(info.incarnation.high);
-    to.mutable_incarnation()->set_low(info.incarnation.low);
+    proto::set_id(*to.mutable_incarnation(), info.incarnation);
 }
 
 /// Validates the id, name and addresses of one requested member. An address of a `current` member remains valid.
@@ -145,6 +145,16 @@ void MemberRequests::handle_change(const Requester& from, const pb::Request& req
     if (unknown.empty()) return pending.dry_run ? send_plan(pending) : try_to_begin(std::move(pending));
     for (const auto& [id, address] : unknown) pending.probes.insert(peers_.probe(id, address));
     pending_ = std::move(pending);
+}
+
+Result<void> MemberRequests::begin_change(const pb::ChangeMembers& params) {
+    if (pending_) return error(Errc::unavailable, "another membership change is in progress");
+    PendingChange pending;
+    pending.expected_index = Index{params.expected_config_index()};
+    if (auto err = parse_target(params, pending)) return *err;
+    if (auto blocker = find_blocker(pending)) return blocker->cause;
+    begin(std::move(pending));
+    return {};
 }
 
 /// Parses the target membership into `pending`. Existing members must keep their incarnations, and names and

@@ -34,6 +34,11 @@ public:
     /// Validates and starts a membership change, or responds with its plan if the request is a dry run. Only
     /// one change can be pending at a time.
     void handle_change(const Requester& from, const pb::Request& request);
+    /// Starts a membership change that no client waits for. `params` must have the incarnation of each new member.
+    /// Fails without an effect if the change is invalid or blocked. The core may still drop the change.
+    Result<void> begin_change(const pb::ChangeMembers& params);
+    /// Describes the active membership in `list`.
+    void fill(pb::MemberList& list) const;
     /// Starts a leadership transfer to the requested voter and responds without waiting for the result.
     /// Succeeds without a transfer if the target is this member. Responds with Errc::bad_input if the target
     /// is not a voter.
@@ -47,7 +52,7 @@ public:
 
 private:
     struct PendingChange {
-        Requester from;
+        Requester from{};  // has no connection after begin_change()
         Index expected_index{};
         Configuration target;
         MemberInfos infos;
@@ -85,7 +90,6 @@ private:
     void begin(PendingChange pending);
     void send_plan(const PendingChange& pending);
     NodeId next_id() const;
-    void fill(pb::MemberList& list) const;
     void refuse(const Requester& from, const Error& err);
 
     Replica& replica_;

@@ -13,23 +13,6 @@
 namespace raftd::daemon {
 namespace {
 
-void set_id(pb::Id128* to, Uuid id) {
-    to->set_high(id.high);
-    to->set_low(id.low);
-}
-Uuid get_id(const pb::Id128& id) { return {id.high(), id.low()}; }
-
-template <class Message>
-bool parse(ByteView payload, Message& message) {
-    ByteView bytes = proto::extract_message(payload);
-    return message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
-}
-
-Slice frame_of(proto::FrameType type, const google::protobuf::Message& message) {
-    std::string bytes = proto::serialize(message);
-    return proto::make_message_frame(type, 0, as_bytes(bytes));
-}
-
 /// Versions that predate feature levels advertise 0, which means level 1.
 uint32_t feature_level_of(uint64_t advertised) {
     return static_cast<uint32_t>(std::clamp<uint64_t>(advertised, 1, UINT32_MAX));
@@ -38,10 +21,10 @@ uint32_t feature_level_of(uint64_t advertised) {
 /// Sets the fields that identify this member in a Hello or HelloAccept message.
 template <class Message>
 void encode_identity(const Context& context, bool to_member, Message& hello) {
-    set_id(hello.mutable_cluster_id(), context.dir.identity.cluster_id);
+    proto::set_id(*hello.mutable_cluster_id(), context.dir.identity.cluster_id);
     hello.set_genesis(context.genesis);
     hello.set_node_id(raw(context.dir.identity.id));
-    set_id(hello.mutable_incarnation(), context.dir.identity.incarnation);
+    proto::set_id(*hello.mutable_incarnation(), context.dir.identity.incarnation);
     hello.set_boot(context.dir.boots.own.number);
     hello.set_features(feature_level_max());
     if (to_member) {  // without TLS, anyone who knows the nonces can impersonate this member
@@ -56,7 +39,7 @@ HelloInfo decode_identity(const Message& hello) {
     HelloInfo remote;
     remote.genesis = hello.genesis();
     remote.id = NodeId{hello.node_id()};
-    remote.incarnation = get_id(hello.incarnation());
+    remote.incarnation = proto::get_id(hello.incarnation());
     remote.boot = {hello.boot(), hello.boot_nonce()};
     remote.feature_level = feature_level_of(hello.features());
     remote.previous_boots = {hello.boots_before().begin(), hello.boots_before().end()};
@@ -72,11 +55,11 @@ std::string name_of(const Context& context, NodeId id) {
 
 std::optional<HelloInfo> decode_hello(ByteView payload) {
     pb::Hello hello;
-    if (!parse(payload, hello) || hello.magic() != kHelloMagic) return std::nullopt;
+    if (!proto::decode_payload(payload, hello) || hello.magic() != kHelloMagic) return std::nullopt;
     HelloInfo remote = decode_identity(hello);
     remote.version_min = hello.version_min();
     remote.version_max = hello.version_max();
-    if (hello.has_cluster_id()) remote.cluster_id = get_id(hello.cluster_id());
+    if (hello.has_cluster_id()) remote.cluster_id = proto::get_id(hello.cluster_id());
     remote.expected_id = NodeId{hello.expect_node_id()};
     remote.probe = hello.probe();
     remote.bulk = hello.bulk();
@@ -86,16 +69,16 @@ std::optional<HelloInfo> decode_hello(ByteView payload) {
 
 std::optional<HelloInfo> decode_hello_accept(ByteView payload) {
     pb::HelloAccept hello;
-    if (!parse(payload, hello)) return std::nullopt;
+    if (!proto::decode_payload(payload, hello)) return std::nullopt;
     HelloInfo remote = decode_identity(hello);
     remote.version_min = remote.version_max = hello.version();
-    remote.cluster_id = get_id(hello.cluster_id());
+    remote.cluster_id = proto::get_id(hello.cluster_id());
     return remote;
 }
 
 std::optional<HandshakeError> decode_hello_reject(ByteView payload) {
     pb::HelloReject reject;
-    if (!parse(payload, reject)) return std::nullopt;
+    if (!proto::decode_payload(payload, reject)) return std::nullopt;
     auto code = reject.code() <= 7 ? static_cast<HandshakeError::Code>(reject.code()) : HandshakeError::Code::other;
     return HandshakeError{code, reject.message(), reject.hint(), reject.boot_nonce()};
 }
@@ -112,7 +95,7 @@ Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose)
     // Advertise this member's address, because the peer's configuration may be too old to include it.
     auto self = context.members.find(context.dir.identity.id);
     hello.set_peer(self != context.members.end() ? self->second.peer : context.self_info.peer);
-    return frame_of(proto::FrameType::hello, hello);
+    return proto::encode_frame(proto::FrameType::hello, hello);
 }
 
 Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member, uint32_t version) {
@@ -137,7 +120,7 @@ Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member,
     hello.set_record_bytes_max(context.options.settings.log.record_bytes_max);
     hello.set_batch_bytes_max(std::min(context.options.settings.raft.batch_bytes_max,
                                        context.options.settings.limits.append_queue_bytes_max));
-    return frame_of(proto::FrameType::hello_accept, hello);
+    return proto::encode_frame(proto::FrameType::hello_accept, hello);
 }
 
 Slice encode_hello_reject(const Context& context, const HandshakeError& refusal) {
@@ -145,23 +128,23 @@ Slice encode_hello_reject(const Context& context, const HandshakeError& refusal)
     reject.set_code(static_cast<pb::HelloReject::Code>(refusal.code));
     reject.set_message(refusal.message);
     reject.set_hint(refusal.hint);
-    set_id(reject.mutable_cluster_id(), context.dir.identity.cluster_id);
+    proto::set_id(*reject.mutable_cluster_id(), context.dir.identity.cluster_id);
     if (refusal.rejects_directory()) reject.set_boot_nonce(context.dir.boots.own.nonce);
-    return frame_of(proto::FrameType::hello_reject, reject);
+    return proto::encode_frame(proto::FrameType::hello_reject, reject);
 }
 
 Slice encode_tls_mismatch(bool has_certificate) {
     pb::HelloReject reject;
     if (!has_certificate) {
         reject.set_message("has no certificate and does not accept TLS connections");
-        return frame_of(proto::FrameType::hello_reject, reject);
+        return proto::encode_frame(proto::FrameType::hello_reject, reject);
     }
     reject.set_code(pb::HelloReject::TLS_REQUIRED);
     reject.set_message("requires TLS with a client certificate");
     reject.set_hint(
         "create a certificate with raftctl tls client NAME --permissions append+read, and pass it with "
         "--credentials DIR");
-    return frame_of(proto::FrameType::hello_reject, reject);
+    return proto::encode_frame(proto::FrameType::hello_reject, reject);
 }
 
 namespace {

@@ -129,6 +129,11 @@ void Peers::on_closed(const io::Closed& closed) {
     remove_conn(closed.conn);
 }
 
+void Peers::respond_and_close(io::ConnId conn, const Slice& frame) {
+    send_frame(conn, frame);
+    drop(conn);
+}
+
 void Peers::drop(io::ConnId conn) {
     context_.world.network.close(conn);
     remove_conn(conn);

@@ -43,6 +43,10 @@ public:
     /// Handles a frame from a peer connection. Returns the decoded Raft message, or std::nullopt if the frame
     /// was part of the handshake, was malformed, or was intercepted by an injected fault.
     std::optional<Incoming> on_frame(const io::Frame& frame);
+    /// Returns the identity in the remote certificate of `conn`, or std::nullopt without TLS. Requires: owns(conn).
+    const std::optional<Principal>& principal_of(io::ConnId conn) const { return conns_.at(conn).principal; }
+    /// Sends `frame` on `conn` and closes the connection. Requires: owns(conn).
+    void respond_and_close(io::ConnId conn, const Slice& frame);
     /// Returns the next incoming message whose injected delay has elapsed, or std::nullopt if there is none.
     std::optional<Incoming> take_delayed();
     /// Finishes the handshakes that were waiting for `version` of the `boots` file to be written. Closes

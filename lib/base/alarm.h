@@ -26,6 +26,7 @@ enum class AlarmKind : uint8_t {
     log_time_ahead,
     chain_mismatch,
     state_mismatch,
+    quorum_lost,
     retention_held,
     producers_full,
     limit_near,
@@ -56,6 +57,7 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
         case AlarmKind::log_time_ahead: return "log_time_ahead";
         case AlarmKind::chain_mismatch: return "chain_mismatch";
         case AlarmKind::state_mismatch: return "state_mismatch";
+        case AlarmKind::quorum_lost: return "quorum_lost";
         case AlarmKind::retention_held: return "retention_held";
         case AlarmKind::producers_full: return "producers_full";
         case AlarmKind::limit_near: return "limit_near";

@@ -76,6 +76,21 @@ Error permission_error(const Principal& principal, Permission required, std::str
                  std::move(hint));
 }
 
+bool matches_host(std::string_view pattern, std::string_view host) {
+    if (pattern.starts_with("*.")) {
+        const size_t dot = host.find('.');
+        if (dot == 0 || dot == std::string_view::npos) return false;
+        pattern.remove_prefix(1);
+        host.remove_prefix(dot);
+    }
+    const auto lowercase = [](char c) { return c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c; };
+    return !host.empty() && std::ranges::equal(pattern, host, {}, lowercase, lowercase);
+}
+
+bool is_issued_for(const Principal& principal, std::string_view host) {
+    return std::ranges::any_of(principal.hosts, [&](const std::string& name) { return matches_host(name, host); });
+}
+
 std::string uri_of(const Principal& principal) {
     const std::string cluster = std::string(kUriScheme) + to_hex(principal.cluster);
     if (principal.member != NodeId{}) return cluster + "/member/" + std::to_string(raw(principal.member));

@@ -7,6 +7,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/result.h"
 #include "raftd/types.h"
@@ -48,8 +49,15 @@ struct Principal {
     std::string name{};         // clients only; up to 64 letters, digits and `-_.`
     /// True for a peer whose client certificate also names hosts, which only `raftctl tls gateway` issues.
     bool is_gateway = false;
+    /// The DNS names and IP addresses in a certificate from another certificate authority. Such a certificate states
+    /// neither `cluster` nor `member`. Empty for the certificates that raftctl issues.
+    std::vector<std::string> hosts{};
     bool operator==(const Principal&) const = default;
 };
+/// Returns true if `pattern` is `host`, ignoring case, or if it is `*.` followed by `host` without its first label.
+bool matches_host(std::string_view pattern, std::string_view host);
+/// Returns true if one of `principal.hosts` matches `host`.
+bool is_issued_for(const Principal& principal, std::string_view host);
 /// Returns an Errc::denied error stating that the client `principal` lacks the permission `required`.
 Error permission_error(const Principal& principal, Permission required, std::string hint);
 

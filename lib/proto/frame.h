@@ -16,6 +16,9 @@ enum class FrameType : uint16_t {
     hello = 1,
     hello_accept = 2,
     hello_reject = 3,
+    // From a volume without a data directory to a peer address, instead of a handshake
+    join_request = 4,
+    join_response = 5,
     // Between members
     append_entries = 16,
     append_ack = 17,

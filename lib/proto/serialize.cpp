@@ -7,6 +7,7 @@
 #include <memory>
 
 #include "base/text.h"
+#include "proto/control.pb.h"
 
 namespace raftd::proto {
 namespace {
@@ -85,5 +86,21 @@ std::string serialize(const Message& message) {
     coded.Trim();
     return bytes;
 }
+
+Slice encode_frame(FrameType type, const Message& message) {
+    return make_message_frame(type, 0, as_bytes(serialize(message)));
+}
+
+bool decode_payload(ByteView payload, Message& message) {
+    const ByteView bytes = extract_message(payload);
+    return message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
+}
+
+void set_id(pb::Id128& to, Uuid id) {
+    to.set_high(id.high);
+    to.set_low(id.low);
+}
+
+Uuid get_id(const pb::Id128& id) { return {id.high(), id.low()}; }
 
 }  // namespace raftd::proto

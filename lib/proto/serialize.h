@@ -6,8 +6,14 @@
 
 #include <string>
 
+#include "proto/frame.h"
+#include "raftd/types.h"
+
 namespace google::protobuf {
 class Message;
+}
+namespace raftd::pb {
+class Id128;
 }
 
 namespace raftd::proto {
@@ -16,5 +22,12 @@ namespace raftd::proto {
 /// valid UTF-8 becomes \xNN. `bytes` fields are unchanged. Map fields are written in a fixed order, so that simulator
 /// runs are reproducible.
 std::string serialize(const google::protobuf::Message& message);
+/// Returns a frame on stream 0 that carries the result of serialize().
+Slice encode_frame(FrameType type, const google::protobuf::Message& message);
+/// Parses the payload of a frame from encode_frame(). Returns false if the message is malformed.
+bool decode_payload(ByteView payload, google::protobuf::Message& message);
+
+void set_id(pb::Id128& to, Uuid id);
+Uuid get_id(const pb::Id128& id);
 
 }  // namespace raftd::proto

@@ -95,6 +95,8 @@ std::string describe_frame(const proto::FrameHeader& header, ByteView payload) {
         case FrameType::hello: return "hello";
         case FrameType::hello_accept: return "hello-ok";
         case FrameType::hello_reject: return "hello-no";
+        case FrameType::join_request: return "join";
+        case FrameType::join_response: return "join-response";
         case FrameType::append: return append_text(header, payload);
         case FrameType::append_response: return append_done_text(payload);
         case FrameType::tail_open: return "tail-open";

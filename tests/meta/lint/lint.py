@@ -30,17 +30,19 @@ LAYERS = {
     "snapshot": ["io", "proto", "base"],
     "proto": ["base"], "conf": ["base"],
     "daemon": ["raft", "wal", "snapshot", "proto", "conf", "io", "base"],
+    "daemon/bootstrap": ["wal", "snapshot", "proto", "conf", "io", "base"],
     "client": ["proto", "io", "base"],
     "io/asio": ["io", "proto", "base"],
-    "sim": ["daemon", "gateway", "client", "view", "io", "raft", "wal", "snapshot", "proto", "conf", "base"],
+    "sim": ["daemon", "daemon/bootstrap", "gateway", "client", "view", "io", "raft", "wal", "snapshot", "proto", "conf",
+            "base"],
     "view": ["conf", "proto", "base"],
     "gateway": ["view", "client", "conf", "proto", "io", "base"],
-    "cli": ["view", "client", "proto", "io", "io/asio", "conf", "snapshot", "wal", "raft", "base"],
+    "cli": ["daemon/bootstrap", "view", "client", "proto", "io", "io/asio", "conf", "snapshot", "wal", "raft", "base"],
 }
 # For each large layer: its subdirectories from lowest to highest, and the top-level headers that they may include.
 SUBDIRECTORIES = {
     "cli": ("framework files tls backup fsck local cluster records membership commands", ""),
-    "daemon": ("state peers log storage clients", "component context event_log log_clock"),
+    "daemon": ("bootstrap state peers log storage clients", "component context event_log log_clock"),
     "gateway": ("api backend http kafka", ""),
     "sim": ("history world checks actors gateways", ""),
     "snapshot": ("state datadir backup", "*"),
@@ -84,7 +86,8 @@ def layer_of(path):
     if public := re.match(r"(?:include/)?raftd/(raft|client|)", path):
         return public[1] or "base"  # a public header belongs to the layer that implements it
     path = path.removeprefix("lib/")
-    return "io/asio" if path.startswith("io/asio/") else path.split("/")[0]
+    nested = "/".join(path.split("/")[:2])
+    return nested if nested in LAYERS else path.split("/")[0]
 
 
 def includes_upward(path, included):

@@ -1,0 +1,119 @@
+// Gives a blank volume a data directory, by forming a cluster with the other initial members or by joining theirs.
+// `raftctl run` and the simulator run this protocol before they start a member. Loop thread only.
+//
+// Guarantee: unless every initial member has lost its volume, at most one cluster ever starts. A cluster starts only
+// after a volume of each initial member has pledged itself to that cluster, and a volume changes its pledge only in
+// favor of a cluster that has already started. See docs/decisions/0044-bootstrap.md, and daemon/clients/join_service.h
+// for the side of the running members.
+#pragma once
+
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/random.h"
+#include "base/result.h"
+#include "conf/settings.h"
+#include "io/world.h"
+#include "proto/control.pb.h"
+#include "snapshot/genesis.h"
+
+namespace raftd::daemon {
+
+/// The inputs of a Bootstrap. Of each MemberSpec, only `name`, `peer` and `client` are used.
+struct BootstrapOptions {
+    std::string member_dir;    // an existing directory, in which `data` is created
+    std::string cluster_name;  // used if this volume creates the cluster
+    conf::MemberSpec self;
+    /// The initial members, in the same order everywhere. Only the first may create a cluster. Must not be empty.
+    /// Names and addresses must be unique, and an element with the name of `self` must have its addresses.
+    std::vector<conf::MemberSpec> initial_members;
+    std::string listen_address;           // the address to bind instead of `self.peer`, if any
+    std::optional<ClusterId> cluster_id;  // if set, no cluster is created and no other cluster is joined
+    uint64_t first_segment_bytes = 2u << 20;
+};
+
+/// Returns true if `member_dir` has no data directory or an empty one, so that a Bootstrap must run. Otherwise removes
+/// the remains of a finished Bootstrap. Call this before each start of the member. Blocks. Errors: io.
+Result<bool> is_blank_volume(io::Files& files, const std::string& member_dir);
+
+/// The protocol of one blank volume. The volume asks the initial members for their stage in rounds, and responds to the
+/// same question on its peer address.
+///
+///     blank ----> pledged ----> finished
+///
+/// A *blank* volume has only a random incarnation. A *pledged* volume has also stored the genesis of a cluster. A
+/// *finished* volume has a data directory, either as a member of that genesis or with an ID from the cluster's leader.
+/// Each stage is durable before it is reported. File operations block the loop, which has no other work.
+class Bootstrap final : public io::Handler {
+public:
+    /// Requires: is_blank_volume() has returned true.
+    Bootstrap(io::World& world, BootstrapOptions options);
+
+    /// Loads or creates the volume's incarnation, starts listening and begins the first round. Errors: conflict if
+    /// the volume was first used with another member name; bad_input if the address cannot be used; damaged; io.
+    Result<void> start();
+    void handle(io::Event& event) override;
+    void end_turn(Instant now) override;
+
+    /// Returns a success once the data directory is complete, an io error if it cannot be written, and std::nullopt
+    /// until then. The caller must then close the listener, call is_blank_volume() and start the member.
+    const std::optional<Result<void>>& result() const { return result_; }
+    /// Returns why the last round did not finish the bootstrap, with a hint if an operator may have to act. Each
+    /// change is logged as `join_waiting`.
+    const Error& waiting_reason() const { return waiting_reason_; }
+
+private:
+    /// The request of the current round to one address.
+    struct Query {
+        std::string name;  // empty for a leader that is not an initial member
+        std::string address;
+        io::ConnId conn = io::kNoConn;  // kNoConn once `response` or `failure` is set
+        std::optional<pb::JoinResponse> response{};
+        std::string failure{};
+    };
+
+    Result<void> load_volume();
+    Result<void> store_volume(const std::string& genesis);
+    Result<void> create_data_dir(const snapshot::Genesis& genesis, NodeId id);
+
+    void on_opened(const io::Opened& opened);
+    void on_frame(const io::Frame& frame);
+    void respond(io::ConnId conn);
+    Query* find_query(io::ConnId conn);
+    void fail_query(Query& query, std::string failure);
+
+    void begin_round();
+    Result<void> evaluate_round();
+    Result<void> join_started(const std::string& genesis_text);
+    Result<void> form_cluster();
+    Result<void> create_genesis();
+    Result<snapshot::Genesis> pledge(const std::string& genesis_text);
+    std::map<std::string, std::string> find_clusters(pb::JoinResponse::Stage stage) const;
+    Error describe_unreachable() const;
+
+    io::World& world_;
+    const BootstrapOptions options_;
+    const std::string member_list_;  // the initial members as text, which all of them must agree on
+    Random random_;
+
+    // Durable in the file `joining`.
+    Incarnation incarnation_;
+    std::string genesis_;  // the encoded genesis to which the volume is pledged; empty while it is blank
+
+    /// The incarnation of the first initial member, as of the last round that reached it.
+    Incarnation first_member_seen_;
+    /// Set if the last round found exactly one started cluster, so that this round may ask for admission.
+    std::optional<ClusterId> cluster_to_join_;
+    std::string leader_address_;  // from the last round, if known
+    /// The initial members in order, then this volume unless it is among them, then possibly the leader. Empty between
+    /// rounds.
+    std::vector<Query> queries_;
+    Instant round_deadline_ = kNever;         // when the round times out or, between rounds, when the next one begins
+    std::map<io::ConnId, Instant> accepted_;  // connections that have not sent their request, with their deadlines
+    Error waiting_reason_;
+    std::optional<Result<void>> result_;
+};
+
+}  // namespace raftd::daemon
