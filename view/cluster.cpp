@@ -197,7 +197,11 @@ ClusterState compute_state(const ClusterView& view) {
     });
     if (view.kafka && std::ranges::any_of(view.kafka->problems, &KafkaProblem::degrades_cluster))
         return ClusterState::degraded;
-    const bool is_healthy = all_healthy && view.refusal_name.empty() && failed_gateways(view).empty();
+    // A standalone gateway may be gone for good, so update_state() counts it, unless Kafka is left without a broker.
+    const bool has_gateways = std::ranges::all_of(failed_gateways(view), [&view](const GatewayView* failed) {
+        return failed->row.is_standalone() && !(view.kafka && view.kafka->broker_count == 0);
+    });
+    const bool is_healthy = all_healthy && view.refusal_name.empty() && has_gateways;
     return is_healthy ? ClusterState::healthy : ClusterState::degraded;
 }
 
@@ -315,7 +319,8 @@ ClusterView build_cluster_view(const std::vector<MemberResponse>& all_responses,
 void update_state(ClusterView& view) {
     view.state = compute_state(view);
     view.is_intact = view.state == ClusterState::healthy;
-    if (view.is_intact && std::ranges::any_of(find_limit_problems(view), &LimitProblem::degrades_cluster))
+    if (view.is_intact && (!failed_gateways(view).empty() ||
+                           std::ranges::any_of(find_limit_problems(view), &LimitProblem::degrades_cluster)))
         view.state = ClusterState::degraded;
 }
 

@@ -72,8 +72,8 @@ struct VoterCount {
 /// The state of a cluster at one point in time. Not copyable, because `leader` points into the member lists.
 struct ClusterView {
     ClusterState state = ClusterState::unknown;
-    /// True if the cluster is healthy, or is degraded only because a limit has been reached. A member can then be
-    /// restarted safely.
+    /// True if the cluster is healthy, or is degraded only because a limit has been reached or a standalone gateway
+    /// has failed. A member can then be restarted safely.
     bool is_intact = false;
     std::string name;
     std::optional<ClusterId> id;

@@ -65,8 +65,9 @@ private:
                 hint = std::string("the gateway is running; ") + check;
             if (gateway->row.is_standalone())
                 hint =
-                    "start it or another Kafka broker; if the gateway is running, "
-                    "read its log, and check its network connection to the members";
+                    "start it; if it is running, read its log, and check its network connection to the members; to "
+                    "retire it, start it and stop it with SIGTERM, or wait 10 minutes unless it was the last Kafka "
+                    "broker";
             add({"gateway_down", gateway->member,
                  fmt::format("{} at {} is down: {}", gateway->subject(), gateway->url, gateway->failure), hint});
         }

@@ -200,12 +200,18 @@ void MetricsBuilder::add_alarms() {
 }
 
 void MetricsBuilder::add_gateways() {
-    add("raftd_gateway_up", "1 if the member's gateway can serve, otherwise 0. Absent if its state is unknown.",
-        [&](const MemberView& member) -> std::optional<double> {
-            const auto gateway = std::ranges::find(view_.gateways, member.name, &GatewayView::member);
-            if (gateway == view_.gateways.end() || gateway->state == GatewayView::State::unknown) return {};
-            return gateway->state == GatewayView::State::up ? 1 : 0;
-        });
+    MetricFamily& family =
+        add("raftd_gateway_up", "1 if the gateway can serve, otherwise 0. Absent if its state is unknown.",
+            [&](const MemberView& member) -> std::optional<double> {
+                const auto gateway = std::ranges::find(view_.gateways, member.name, &GatewayView::member);
+                if (gateway == view_.gateways.end() || gateway->state == GatewayView::State::unknown) return {};
+                return gateway->state == GatewayView::State::up ? 1 : 0;
+            });
+    std::map<std::string, bool> is_down;  // gateways on different machines can have the same loopback address
+    for (const GatewayView& gateway : view_.gateways)
+        if (gateway.row.is_standalone()) is_down[gateway.member] |= gateway.state == GatewayView::State::down;
+    for (const auto& [address, down] : is_down)
+        family.samples.push_back({{{"cluster", view_.name}, {"member", address}}, down ? 0.0 : 1.0});
     if (!view_.kafka) return;
     add_for_cluster("raftd_kafka_brokers", "Live Kafka brokers.", to_double(view_.kafka->broker_count));
     add_for_cluster("raftd_kafka_coordinator_up",

@@ -102,7 +102,7 @@ void add_wait(Command& raftctl) {
         .set_handler(run_wait, {.condition = WaitCondition::leader});
     command
         .add_subcommand({.name = "healthy",
-                         .summary = "wait until appends are accepted and all members and gateways are up",
+                         .summary = "wait until appends are accepted and all members and their gateways are up",
                          .examples = "raftctl wait healthy\nraftctl wait healthy --timeout 1m"})
         .set_handler(run_wait, {.condition = WaitCondition::healthy});
     Command& lsn = command.add_subcommand({.name = "lsn",

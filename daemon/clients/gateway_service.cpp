@@ -15,6 +15,8 @@ constexpr int64_t kElectionTimeoutsPerLease = 4;
 constexpr Duration kLeasePeriodMin = seconds(2);
 /// A client closes its connection to a leader that was paused. A gateway that is still alive reconnects in this time.
 constexpr Duration kReconnectTime = milliseconds(250);
+/// How long a standalone gateway that has failed is reported. It may have been shut down for good.
+constexpr Duration kFailureReportTime = seconds(600);
 constexpr size_t kGatewayInfoBytesMax = 3584;  // with alarms; leaves the request below 4 KiB
 
 uint64_t to_ms(Duration time) { return static_cast<uint64_t>(time.ns / 1'000'000); }
@@ -100,10 +102,11 @@ bool GatewayService::update_term() {
     for (const auto& [version, waiter] : std::exchange(token_waiters_, {}))
         send_error(clients_, waiter, error(Errc::unknown, "the leader changed before all gateways had the tokens"));
     tokens_proposed_ = {};
+    failed_since_.clear();
     for (const GatewayInfo& row : contents().table().gateways())
         if (is_ready && row.state() == GatewayInfo::LIVE)
             leases_[row.id()] = std::make_unique<Lease>(Lease{row, context_.now + lease_period()});
-    deadline_ = leases_.empty() ? kNever : context_.now;
+    deadline_ = is_ready && !contents().table().gateways().empty() ? context_.now : kNever;
     return is_ready;
 }
 
@@ -246,8 +249,26 @@ void GatewayService::begin_turn() {
     deadline_ = context_.now + check_interval;
     if (!replica_.core().accepts_proposals()) return;
     std::erase_if(leases_, [this](const auto& entry) { return !advance(*entry.second); });
-    if (leases_.empty()) deadline_ = kNever;
+    retire_failed_gateways();
+    if (leases_.empty() && failed_since_.empty()) deadline_ = kNever;
     confirm_token_changes();
+}
+
+/// Records standalone gateways as stopped once their failure has been reported for long enough, which removes their
+/// rows. The row of a broker stays while no broker is live, because it is the only sign of that outage.
+void GatewayService::retire_failed_gateways() {
+    const auto& rows = contents().table().gateways();
+    const bool has_broker = std::ranges::any_of(rows, proto::is_live_broker);
+    const std::map<uint64_t, Instant> earlier = std::exchange(failed_since_, {});
+    for (const GatewayInfo& row : rows) {
+        if (!row.is_standalone() || leases_.contains(row.id())) continue;
+        const Instant since = earlier.contains(row.id()) ? earlier.at(row.id()) : context_.now;
+        failed_since_[row.id()] = since;
+        if (context_.now < since + kFailureReportTime || (proto::is_broker(row) && !has_broker)) continue;
+        Lease& lease = *(leases_[row.id()] = std::make_unique<Lease>(Lease{row, context_.now}));
+        lease.row.set_state(GatewayInfo::STOPPED);
+        propose_row(lease);
+    }
 }
 
 /// Takes the next step for one gateway. Returns false if the lease is no longer needed.

@@ -60,6 +60,7 @@ private:
     pb::Command make_command(const pb::Request& request) const;
     Duration lease_period() const;
     void extend_leases();
+    void retire_failed_gateways();
     bool advance(Lease& lease);
     void propose_row(Lease& lease);
     void respond(uint64_t id, const Waiter& waiter);
@@ -73,7 +74,8 @@ private:
     PendingRequests& pending_;
     Term term_{};  // the term in which this member leads and has applied all earlier entries, or 0
     std::map<uint64_t, std::unique_ptr<Lease>> leases_;  // by gateway ID; empty if `term_` is 0
-    Index tokens_proposed_{};                            // the latest token command of `term_`
+    std::map<uint64_t, Instant> failed_since_;     // by ID, for the standalone gateways that have a row but no lease
+    Index tokens_proposed_{};                      // the latest token command of `term_`
     std::map<uint64_t, Requester> token_waiters_;  // by the version of the tokens that every live gateway must have
     Instant checked_at_{}, deadline_ = kNever;
 };

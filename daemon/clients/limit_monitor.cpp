@@ -20,13 +20,16 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
     const Quota connections{largest.connections, clients_.count(), slots.connections_max};
     const Quota tails{largest.tails, clients_.tail_count(), slots.tails_max};
     const pb::GatewayState& shared = state_.gateways().contents(context_.dir.identity.cluster_id);
+    const auto standalone = std::ranges::count_if(shared.table().gateways(), [](const pb::GatewayInfo& row) {
+        return row.is_standalone() && row.state() == pb::GatewayInfo::LIVE;  // the other rows make way for new ones
+    });
     std::vector<LimitUsage> all{
         {"cursors", cursors, tables.retention.consumer_cursors_max(), is_refusing_cursors},
         {"topics", state_.topics().size(), tables.topics.topics_max},
         {"topic_name_bytes", name_bytes, tables.topics.name_bytes_max,
          name_bytes + kTopicNameBytesMax > tables.topics.name_bytes_max},
         {"producer_names", state_.evicted_producers().size(), tables.evicted_max},
-        {"standalone_gateways", proto::count_standalone(shared.table()), proto::kStandaloneGatewaysMax},
+        {"standalone_gateways", static_cast<uint64_t>(standalone), proto::kStandaloneGatewaysMax},
         {"tokens", static_cast<uint64_t>(shared.tokens().tokens_size()), proto::kTokensMax},
         {"connections", connections.total_used, connections.limit},
         {"client_connections", connections.own_used, own_limit(connections)},

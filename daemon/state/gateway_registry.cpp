@@ -82,28 +82,44 @@ uint64_t serving_coordinator(const pb::GatewayTable& table) {
     return gateway != nullptr && proto::is_live_broker(*gateway) && gateway->can_append() ? gateway->incarnation() : 0;
 }
 
-/// Returns the changes that store `row`. A standalone gateway is forgotten when its lease ends, unless it was the last
-/// broker and has failed. Its row is then the only sign of the outage, and stays until a broker registers or the table
-/// needs the space.
+bool has_space(const pb::GatewayTable& table, const RowChanges<pb::GatewayInfo>& changes) {
+    return sum_after(table.gateways(), changes, std::mem_fn(&pb::GatewayInfo::is_standalone)) <=
+           proto::kStandaloneGatewaysMax;
+}
+
+/// Returns true if `live` is a later process of the standalone gateway `failed`, but has another ID. Without a broker
+/// ID, each process has a random ID, so only the name identifies the gateway.
+bool is_successor(const pb::GatewayInfo& live, const pb::GatewayInfo& failed) {
+    return live.is_standalone() && live.state() == pb::GatewayInfo::LIVE && live.id() != failed.id() &&
+           failed.id() > INT32_MAX && live.name() == failed.name();
+}
+
+/// Returns the changes that store `row`. The row of a standalone gateway that has failed stays, so that the failure is
+/// reported, until the gateway has a successor, the row is changed to STOPPED, or a new gateway needs the space.
 RowChanges<pb::GatewayInfo> changes_for(const pb::GatewayTable& table, const pb::GatewayInfo& row) {
-    const bool is_live = row.state() == pb::GatewayInfo::LIVE;
-    const bool has_other_broker = std::ranges::any_of(table.gateways(), [&row](const pb::GatewayInfo& other) {
-        return other.id() != row.id() && proto::is_live_broker(other);
-    });
-    const bool is_outage = proto::is_broker(row) && row.state() != pb::GatewayInfo::STOPPED && !has_other_broker;
+    if (!row.is_standalone()) return {{row.id(), &row}};
+    if (row.state() != pb::GatewayInfo::LIVE) {
+        // A restarted gateway can register before the lease of its predecessor ends.
+        const bool is_kept =
+            row.state() != pb::GatewayInfo::STOPPED &&
+            std::ranges::none_of(table.gateways(), [&row](const auto& other) { return is_successor(other, row); });
+        return {{row.id(), is_kept ? &row : nullptr}};
+    }
     RowChanges<pb::GatewayInfo> changes;
-    if (proto::is_live_broker(row) || (is_live && proto::count_standalone(table) == proto::kStandaloneGatewaysMax))
-        for (const pb::GatewayInfo& other : table.gateways())
-            if (other.is_standalone() && other.state() != pb::GatewayInfo::LIVE) changes[other.id()] = nullptr;
-    changes[row.id()] = !row.is_standalone() || is_live || is_outage ? &row : nullptr;
+    uint64_t last_failed = 0;  // brokers have the lower IDs, so their rows are evicted last
+    for (const pb::GatewayInfo& other : table.gateways()) {
+        if (!other.is_standalone() || other.state() == pb::GatewayInfo::LIVE) continue;
+        last_failed = other.id();
+        if (is_successor(row, other)) changes[other.id()] = nullptr;
+    }
+    changes[row.id()] = &row;
+    if (last_failed != 0 && !has_space(table, changes)) changes[last_failed] = nullptr;
     return changes;
 }
 
 void change_gateways(pb::GatewayState& state, Index index, const RowChanges<pb::GatewayInfo>& changes) {
     pb::GatewayTable& table = *state.mutable_table();
-    if (sum_after(table.gateways(), changes, std::mem_fn(&pb::GatewayInfo::is_standalone)) >
-        proto::kStandaloneGatewaysMax)
-        return;
+    if (!has_space(table, changes)) return;
     const uint64_t coordinator = serving_coordinator(table);
     merge_rows(*table.mutable_gateways(), changes);
     table.set_version(raw(index));

@@ -44,10 +44,10 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The gateway of {{ $labels.member }} of {{ $labels.cluster }} is down or cut off"
-          description: "Run `raftctl why`, or `raftctl start {{ $labels.member }}` on the member's machine."
+          summary: "The gateway {{ $labels.member }} of {{ $labels.cluster }} is down or cut off"
+          description: "Run `raftctl why`. For a member's gateway, run `raftctl start` on the member's machine."
       - alert: RaftdGatewayUnregistered
-        expr: raftgate_lease_missing == 1  # the cluster forgets a standalone gateway, so only the gateway can tell
+        expr: raftgate_lease_missing == 1  # the cluster does not know a gateway that has never registered
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -230,6 +230,30 @@ class Operations(unittest.TestCase):
             until(lambda: len(cluster.status()["gateways"]) == 1, "the stopped broker is forgotten")
             cluster.run("status", "--check")
 
+    def test_a_killed_standalone_gateway_is_reported_until_it_is_back(self):
+        def states():
+            return [gateway["state"] for gateway in cluster.status()["gateways"] if gateway["standalone"]]
+
+        with KafkaCluster(1) as cluster:
+            flags = [["--listen", FIRST], ["--listen", SECOND, "--kafka", THIRD, "--broker-id", "1000000"]]
+            processes = [start_standalone(self, cluster, *item)[0] for item in flags]
+            until(lambda: states() == ["up", "up"], "the gateways register")
+            for process in processes:
+                process.kill()
+            until(lambda: "up" not in states(), "the leases end")
+            self.assertEqual(states(), ["down", "down"])
+            why, metrics = cluster.run("why", check=10).stdout, cluster.run("debug", "metrics").stdout
+            for address in (FIRST, SECOND):
+                self.assertIn(f"gateway_down: the standalone gateway {address}", why)
+                self.assertIn(f'raftd_gateway_up{{cluster="demo",member="{address}"}} 0\n', metrics)
+            self.assertEqual(brokers(cluster.bootstrap()), {1: cluster.bootstrap()})
+            cluster.run("restart", "--rolling")
+            cluster.run("wait", "healthy")
+            for item in flags:
+                start_standalone(self, cluster, *item)
+            until(lambda: states() == ["up", "up"], "the new processes replace the failed ones")
+            cluster.run("status", "--check")
+
     def test_a_coordinator_that_lacks_a_listener_is_reported(self):
         with KafkaCluster(2) as cluster:
             other = next(gateway["member"] for gateway in cluster.status()["gateways"]

@@ -461,6 +461,19 @@ TEST_F(GatewayTableView, TakesAlarmsOfStandaloneGatewaysFromTheLeader) {
     EXPECT_EQ(report(), "degraded limit_reached:edge:80");
 }
 
+TEST_F(GatewayTableView, FailedStandaloneGatewayLeavesTheClusterIntactUnlessNoBrokerIsLeft) {
+    pb::GatewayInfo& standalone = *table().add_gateways();
+    standalone.set_id(1'000'000);
+    standalone.set_is_standalone(true);
+    standalone.set_name("edge:80");
+    standalone.set_state(pb::GatewayInfo::SILENT);
+    add_listener(standalone, "default", "edge");
+    EXPECT_EQ(report(), "degraded gateway_down:edge:80");
+    EXPECT_TRUE(build().is_intact);
+    for (const int id : {1, 2, 3}) row(id).clear_listeners();
+    EXPECT_FALSE(build().is_intact);
+}
+
 TEST_F(GatewayTableView, IsStaleWithoutLeaderAndMissingBelowLevel3) {
     table().mutable_gateways()->RemoveLast();
     leader().set_role("follower");

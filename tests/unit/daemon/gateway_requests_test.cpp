@@ -57,24 +57,38 @@ TEST_F(GatewayState, CoordinatorChangesOnlyWhenItCannotServe) {
     EXPECT_EQ(coordinator(), 2u);
 }
 
-TEST_F(GatewayState, StandaloneGatewayIsRememberedOnlyIfItFailsAsTheLastBroker) {
-    const auto rows = [this]() -> const auto& { return contents().table().gateways(); };
-    change(1, "is_standalone: true");
-    change(2, "is_standalone: true");
-    change(1, "is_standalone: true state: SILENT");
-    change(2, "is_standalone: true state: DISCONNECTED");
-    ASSERT_EQ(rows().size(), 1);
-    EXPECT_EQ(rows().Get(0).id(), 2u);
-    change(3, "is_standalone: true");
-    change(3, "is_standalone: true state: STOPPED");
-    EXPECT_EQ(rows().size(), 0);
+TEST_F(GatewayState, FailedStandaloneGatewayStaysUntilItStopsOrHasASuccessor) {
+    const auto change_named = [this](uint64_t id, const char* name, const char* to) {
+        apply(fmt::format("change_gateway {{ id: {} name: '{}' is_standalone: true state: {} }}", id, name, to));
+        std::vector<uint64_t> ids;
+        for (const pb::GatewayInfo& row : contents().table().gateways()) ids.push_back(row.id());
+        return ids;
+    };
+    using Ids = std::vector<uint64_t>;
+    constexpr uint64_t kRandom = uint64_t{1} << 63;
+    change_named(1, "a", "LIVE");
+    change_named(1, "a", "SILENT");
+    EXPECT_EQ(change_named(2, "a", "LIVE"), (Ids{1, 2})) << "another broker ID is another gateway";
+    change_named(1, "a", "STOPPED");
+    EXPECT_EQ(change_named(2, "a", "STOPPED"), Ids{});
 
-    change(1, "is_standalone: true");
-    change(1, "is_standalone: true state: SILENT");
-    for (uint64_t count = 1; count <= proto::kStandaloneGatewaysMax; ++count)
-        apply(fmt::format("change_gateway {{ id: {} is_standalone: true }}", 1 + count));
+    change_named(kRandom, "a", "LIVE");
+    change_named(kRandom, "a", "DISCONNECTED");
+    EXPECT_EQ(change_named(kRandom + 1, "b", "LIVE"), (Ids{kRandom, kRandom + 1}));
+    EXPECT_EQ(change_named(kRandom + 2, "a", "LIVE"), (Ids{kRandom + 1, kRandom + 2}));
+    change_named(kRandom + 3, "b", "LIVE");
+    EXPECT_EQ(change_named(kRandom + 1, "b", "SILENT"), (Ids{kRandom + 2, kRandom + 3})) << "the successor came first";
+}
+
+TEST_F(GatewayState, FailedStandaloneGatewayMakesWayForALiveOne) {
+    for (int id = 1; std::cmp_less_equal(id, proto::kStandaloneGatewaysMax); ++id) change(id, "is_standalone: true");
+    for (const int id : {1, 2, 3}) change(id, "is_standalone: true state: SILENT");
+    change(2, "is_standalone: true");
+    EXPECT_NE(proto::find_gateway(contents().table(), 3), nullptr);
+    change(1000, "is_standalone: true");
+    EXPECT_NE(proto::find_gateway(contents().table(), 1000), nullptr);
+    EXPECT_EQ(proto::find_gateway(contents().table(), 3), nullptr);
     EXPECT_EQ(proto::count_standalone(contents().table()), proto::kStandaloneGatewaysMax);
-    EXPECT_EQ(proto::find_gateway(contents().table(), 1), nullptr) << "a live gateway needs the row";
 }
 
 TEST_F(GatewayState, DelayedOrFencedStoreHasNoEffect) {
@@ -126,7 +140,7 @@ struct GatewayRequests : testing::Test {
     }
 };
 
-TEST_F(GatewayRequests, SilenceEndsALeaseAndRemovesAStandaloneGateway) {
+TEST_F(GatewayRequests, SilenceEndsALease) {
     EXPECT_EQ(heartbeat("name: 'n1' incarnation: 1 alarms: 'limit'").gateway_lease().id(), 1u);
     EXPECT_GT(heartbeat("is_standalone: true incarnation: 5").gateway_lease().id(), uint64_t{INT32_MAX});
     EXPECT_EQ(table().gateways(0).alarms(0), "limit");
@@ -135,8 +149,32 @@ TEST_F(GatewayRequests, SilenceEndsALeaseAndRemovesAStandaloneGateway) {
     EXPECT_EQ(harness.node().log_end().index, end);
     EXPECT_EQ(table().gateways_size(), 2);
     harness.run_for(seconds(5));
-    ASSERT_EQ(table().gateways_size(), 1);
-    EXPECT_EQ(table().gateways(0).state(), pb::GatewayInfo::SILENT);
+    ASSERT_EQ(table().gateways_size(), 2);
+    for (const int row : {0, 1}) EXPECT_EQ(table().gateways(row).state(), pb::GatewayInfo::SILENT);
+}
+
+TEST_F(GatewayRequests, FailedStandaloneGatewayIsForgottenUnlessNoBrokerIsLive) {
+    heartbeat("name: 'n1' incarnation: 1");
+    heartbeat("name: 'http' is_standalone: true incarnation: 1");
+    heartbeat("name: 'broker' id: 1000000 is_standalone: true incarnation: 1 listeners {}");
+    harness.run_for(seconds(590));
+    EXPECT_EQ(table().gateways_size(), 3);
+    harness.run_for(seconds(20));
+    ASSERT_EQ(table().gateways_size(), 2);
+    EXPECT_EQ(table().gateways(1).name(), "broker");
+    heartbeat("name: 'n1' incarnation: 1 listeners {}");
+    harness.run_for(seconds(1));
+    EXPECT_EQ(table().gateways_size(), 1);
+}
+
+TEST_F(GatewayRequests, FailedStandaloneGatewaysDoNotCountTowardTheLimit) {
+    for (uint64_t count = 1; count <= proto::kStandaloneGatewaysMax; ++count)
+        heartbeat(fmt::format("name: 'g{0}' is_standalone: true incarnation: {0}", count));
+    harness.run_for(seconds(10));
+    const pb::Status status = harness.rpc(parse_gateway_request("status { with_metrics: true }")).status();
+    EXPECT_EQ(proto::count_standalone(status.gateways()), proto::kStandaloneGatewaysMax);
+    EXPECT_EQ(status.alarms_size(), 0);
+    EXPECT_TRUE(heartbeat("name: 'new' is_standalone: true incarnation: 1000").has_gateway_lease());
 }
 
 TEST_F(GatewayRequests, InvalidOrSurplusGatewaysAreRefused) {
