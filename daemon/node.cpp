@@ -2,9 +2,8 @@
 
 #include <algorithm>
 
-#include "base/format.h"
 #include "base/uuid.h"
-#include "conf/units.h"
+#include "conf/exposure.h"
 #include "daemon/node_impl.h"
 #include "snapshot/incoming.h"
 
@@ -68,18 +67,8 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
 Result<std::vector<std::string>> Node::listen_addresses() const {
     const auto& settings = impl_->options.settings;
     TRY(self, resolve_self(impl_->context));
-    std::vector<std::string> addresses{settings.listen_peer.empty() ? self.peer : settings.listen_peer,
-                                       settings.listen_client.empty() ? self.client : settings.listen_client};
-    const bool encrypted = !settings.tls.dir.empty();
-    const bool exposed = encrypted || settings.listen_exposure == "unencrypted" || impl_->options.simulated;
-    for (const std::string& address : addresses)
-        if (!exposed && !conf::is_loopback(address))
-            return error(Errc::bad_input,
-                         fmt::format("{} is not a loopback address: without TLS, anyone who can reach it "
-                                     "could read and append records",
-                                     address),
-                         "create certificates with raftctl tls init; or, on a trusted network, set exposure "
-                         "= \"unencrypted\" in the [listen] section of raftd.toml");
+    std::vector<std::string> addresses = conf::listen_addresses(settings, self);
+    if (!impl_->options.simulated) TRY_VOID(conf::check_exposure(settings, addresses));
     return addresses;
 }
 

@@ -7,6 +7,7 @@
 #include "cli/files/files.h"
 #include "cli/framework/flags.h"
 #include "cli/local/local_member.h"
+#include "conf/exposure.h"
 #include "conf/gateway.h"
 #include "conf/load.h"
 #include "conf/settings_table.h"
@@ -83,7 +84,8 @@ Result<void> check_member_gateway(const std::string& path) {
 }
 
 /// Returns the errors in the configuration file at `path`. For a member's file, also checks that the member
-/// is in cluster.toml and owns the data directory. Adds valid but risky settings to `warnings`.
+/// is in cluster.toml, may listen on its addresses and owns the data directory. Adds valid but risky settings to
+/// `warnings`.
 Result<std::vector<conf::Problem>> find_config_problems(const std::string& path, std::vector<conf::Problem>& warnings) {
     TRY(text, conf::read_text_file(path));
     std::vector<conf::Problem> problems;
@@ -108,9 +110,13 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
     for (const std::string& warning : conf::find_warnings(settings)) warnings.push_back({path, warning, ""});
     std::string cluster_file = conf::resolve_relative_to_file(path, settings.cluster);
     auto spec = conf::load_cluster_spec(cluster_file);
+    const conf::MemberSpec* member = spec ? conf::find_member(*spec, settings.name) : nullptr;
+    if (member != nullptr)
+        if (const auto allowed = conf::check_exposure(settings, conf::listen_addresses(settings, *member)); !allowed)
+            problems.push_back({path, allowed.error().message, allowed.error().hint});
     if (!spec)
         problems.push_back({path, "cluster: " + spec.error().message, spec.error().hint});
-    else if (conf::find_member(*spec, settings.name) == nullptr)
+    else if (member == nullptr)
         problems.push_back({path, fmt::format("name: {} has no member named `{}`", cluster_file, settings.name),
                             "members cannot be renamed; correct the name in one of the two files"});
     else if (const auto identity_text = conf::read_text_file(settings.data_dir + "/identity.toml"))

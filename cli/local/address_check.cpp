@@ -4,6 +4,7 @@
 
 #include "base/format.h"
 #include "cli/files/ports.h"
+#include "conf/exposure.h"
 #include "conf/load.h"
 #include "io/asio/resolver.h"
 
@@ -14,12 +15,8 @@ constexpr Duration kAddressLookupTimeout = seconds(2);
 
 /// Returns the peer and client address that a member listens on. Its raftd.toml overrides cluster.toml.
 std::vector<std::string> listen_addresses(const LocalMember& member) {
-    std::vector<std::string> addresses{member.spec.peer, member.spec.client};
-    if (const auto settings = conf::load_node_settings(member.config_file())) {
-        if (!settings->listen_peer.empty()) addresses[0] = settings->listen_peer;
-        if (!settings->listen_client.empty()) addresses[1] = settings->listen_client;
-    }
-    return addresses;
+    const auto settings = conf::load_node_settings(member.config_file());
+    return conf::listen_addresses(settings ? *settings : conf::NodeSettings(), member.spec);
 }
 
 /// Returns true if the peer address of any member resolves to something other than loopback.

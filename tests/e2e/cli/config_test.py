@@ -127,6 +127,17 @@ class Settings(unittest.TestCase):
 
 
 class ConfigCheck(unittest.TestCase):
+    def test_a_public_address_needs_tls_or_the_exposure(self):
+        with Cluster(1, start=False) as cluster:
+            spec, settings = cluster.dir / "cluster.toml", cluster.dir / "n1" / "raftd.toml"
+            spec.write_text(spec.read_text().replace('client = "127.0.0.1', 'client = "192.0.2.1'))
+            self.assertRegex(cluster.run("config", "check", check=2).stderr,
+                             r"raftd\.toml: 192\.0\.2\.1:\d+ is not a loopback address.*\nhint: .*exposure")
+            original = settings.read_text()
+            for line in ('exposure = "unencrypted"', 'client = "127.0.0.1:7201"'):
+                settings.write_text(original.replace("[listen]\n", f"[listen]\n{line}\n"))
+                cluster.run("config", "check")
+
     def test_reports_every_error_with_its_location(self):
         with Cluster(2, start=False) as cluster:
             toml = cluster.dir / "cluster.toml"
