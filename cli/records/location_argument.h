@@ -26,7 +26,9 @@ inline Result<ParsedLocation> parse_location_argument(const std::string& text, c
 inline Result<Position> resolve_location(const Context& context, Client& client, const Scope& scope,
                                          const Location& location, const std::string& text) {
     TRY(position, client.locate(client::in_scope(location, scope), scope));
-    if (!location.number()) print_note(context, fmt::format("{} is {} {}", text, scope.unit(), position));
+    const std::optional<uint64_t> time_ms = location.time_ms();
+    const std::string time = time_ms ? " (" + view::format_time_ms(static_cast<int64_t>(*time_ms)) + ")" : "";
+    if (!location.number()) print_note(context, fmt::format("{}{} is {} {}", text, time, scope.unit(), position));
     return position;
 }
 

@@ -2,6 +2,7 @@
 that resolved too far would make a trim delete records, or a consumer skip them."""
 
 import json
+import re
 import time
 import unittest
 import urllib.error
@@ -96,7 +97,10 @@ class Locations(unittest.TestCase):
         for location, lsn in (("first", 1), ("-2h", 1), (at(times[5]), 5), ("end", 7), (FUTURE, 7)):
             self.assertEqual(self.trim(location, "--dry-run")["before_lsn"], lsn)
             done = self.cluster.run("trim", "--before", location, "--dry-run")
-            self.assertIn(f"{location} is LSN {lsn}\n", done.stderr)
+            shown = "" if location in ("first", "end") else r" \(\d{4}-\S+Z\)"
+            self.assertRegex(done.stderr, f"{re.escape(location)}{shown} is LSN {lsn}\n")
+        self.assertIn("@86400 (1970-01-02T00:00:00.000Z) is LSN 1\n",
+                      self.cluster.run("trim", "--before", "@86400", "--dry-run").stderr)
         self.assertIn("LSN 1 to 4", self.cluster.run("trim", "--before", at(times[5]), check=2).stderr)
         done = self.cluster.run("cursor", "set", "c", "end", "--topic", "t", "--dry-run", "-o", "json")
         self.assertEqual(json.loads(done.stdout)["position"], 4)
