@@ -155,20 +155,26 @@ Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
     return {};
 }
 
-/// Looks up the topic of `range`. With -f, waits for a missing topic and then starts at its first record. Returns false
-/// if the wait was interrupted or standard output was closed.
+/// Looks up the topic of `range`. With -f, waits for a leader, and waits for a missing topic and then starts at its
+/// first record. Returns false if the wait was interrupted or standard output was closed.
 Result<bool> resolve_range_scope(const Context& context, const TailFlags& options, Client& client, TailRange& range) {
+    const auto wait = options.exec.empty() ? sleep_while_following : sleep_interruptibly;
     auto scope = find_scope(context, client, options.topic);
-    if (!scope && scope.error().reason == Reason::no_topic && options.follow) {
-        print_note(context, fmt::format("{}; waiting for it ({})", scope.error().message, scope.error().hint));
-        const auto wait = options.exec.empty() ? sleep_while_following : sleep_interruptibly;
-        while (!scope && (scope.error().reason == Reason::no_topic || scope.error().code == Errc::unavailable ||
-                          scope.error().code == Errc::unreachable)) {
-            if (!wait(kTopicPollInterval)) return false;
-            scope = find_scope(context, client, options.topic);
+    for (bool was_missing = false, has_noted = false; !scope && options.follow; has_noted = true) {
+        const Error& cause = scope.error();
+        if (cause.reason == Reason::no_topic) {
+            if (!std::exchange(was_missing, true)) {
+                print_note(context, fmt::format("{}; waiting for it ({})", cause.message, cause.hint));
+                range.from = range.from.in_new_topic();
+                range.counts_back_from_to = false;
+            }
+        } else if (cause.code != Errc::unavailable && cause.code != Errc::unreachable) {
+            break;
+        } else if (!has_noted) {
+            print_note(context, cause.message + "; waiting for a leader");
         }
-        range.from = range.from.in_new_topic();
-        range.counts_back_from_to = false;
+        if (!wait(kTopicPollInterval)) return false;
+        scope = find_scope(context, client, options.topic);
     }
     if (!scope) return scope.error();
     range.scope = *scope;

@@ -132,6 +132,17 @@ class Topics(unittest.TestCase):
                 self.assertIn("only partition 0", cluster.run(*line.split(), "--topic", "t").stderr, line)
             self.assertEqual(cluster.run("tail", "--topic", "t:1").stderr, "")
 
+    @long_tier
+    def test_a_following_reader_waits_for_a_leader(self):
+        with Cluster(2, gateways=0) as cluster:
+            append(cluster, "t", "a", "b")
+            cluster.kill("n2")
+            with background(cluster, "tail", "-f", "--topic", "t", "-n", "1", "--count", "1", "--timeout",
+                            "500ms") as reader:
+                self.assertIn("waiting for a leader", reader.stderr.readline())
+                cluster.run("start")
+                self.assertEqual((reader.communicate(timeout=TIMEOUT)[0], reader.returncode), ("b\n", 0))
+
     def test_following_readers_can_start_first(self):
         with Cluster(1, gateways=0, start=False) as cluster, contextlib.ExitStack() as stack:
             def follow(*flags):
