@@ -27,6 +27,7 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         checks/read_index_checker.cpp
         checks/topic_checker.cpp
         commands.cpp
+        containers.cpp
         gateways/checker.cpp
         gateways/client.cpp
         gateways/fleet.cpp
@@ -50,7 +51,7 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         world/process_exit.cpp
         world/storage.cpp
         world/store.cpp
-    LINK raftd_daemon raftd_gateway raftd_client raftd_view fmt::fmt)
+    LINK raftd_daemon raftd_bootstrap raftd_gateway raftd_client raftd_view fmt::fmt)
 
 raftd_add_program(raftsim LINK raftd_sim raftd_argument_parser)
 

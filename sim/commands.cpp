@@ -49,6 +49,9 @@ bool prepare_command(CommandLine& command) {
     if (command.index && !command.explain) return usage_error("--index requires --explain");
     if (!command.scenario.empty() && !read_scenario(command)) return false;
     command.simulation.history = command.explain || !command.html.empty();
+    if (command.simulation.profile == Profile::bootstrap &&
+        (command.shrink || command.simulation.history || command.simulation.schedule))
+        return usage_error("the profile bootstrap does not support --shrink, --explain, --html or --scenario");
     if (command.shrink && (command.simulation.history || command.simulation.trace))
         return usage_error(
             "--shrink cannot be combined with --explain, --html or --trace; save the scenario that it prints "

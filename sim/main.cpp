@@ -71,10 +71,10 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
     add_number("--seed N", "first seed, decimal or 0x... (default: 1)", 0, UINT64_MAX, [&](uint64_t n) { seed = n; });
     add_number("--seeds COUNT", "number of consecutive seeds (default: 1)", 1, UINT64_MAX,
                [&](uint64_t n) { command.seeds = n; });
-    parser.add_option(
-        "--profile P",
-        "swarm (default), quiet, crash, disk, network, damage, churn, install,\nbounded, restored, gateways or speed",
-        [&](const std::string& name) { return (profile = parse_profile(name)).has_value(); });
+    parser.add_option("--profile P",
+                      "swarm (default), quiet, crash, disk, network, damage, churn, install,\nbounded, restored, "
+                      "gateways, bootstrap or speed",
+                      [&](const std::string& name) { return (profile = parse_profile(name)).has_value(); });
     add_number("--nodes N", "number of members, 1 to 9 (default: random)", 1, 9,
                [&](uint64_t n) { run.members = static_cast<uint32_t>(n); });
     add_number("--time SECONDS", "virtual duration of the fault phase (default: random, 10 to 170)", 1, 1'000'000,

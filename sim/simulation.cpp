@@ -8,6 +8,7 @@
 #include "sim/actors/membership_churn.h"
 #include "sim/actors/progress_checker.h"
 #include "sim/actors/source_cluster.h"
+#include "sim/containers.h"
 #include "sim/gateways/workload.h"
 #include "sim/world/files.h"
 
@@ -511,6 +512,7 @@ void Simulation::collect_result() {
 }  // namespace
 
 SimulationResult run_simulation(const SimulationOptions& options) {
+    if (options.profile == Profile::bootstrap) return run_containers(options);
     Simulation simulation(options);
     try {
         simulation.run();

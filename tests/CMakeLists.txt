@@ -37,6 +37,7 @@ raftd_add_sim_test(changes --profile churn LONG --seed 1001 --seeds 500 --change
 raftd_add_sim_test(install --profile install FAST --seeds 4 LONG --seeds 200)
 raftd_add_sim_test(bounded --profile bounded FAST --seeds 2 LONG --seeds 40)
 raftd_add_sim_test(restored --profile restored FAST --seeds 3 LONG --seeds 30)
+raftd_add_sim_test(bootstrap --profile bootstrap FAST --seeds 20 LONG --seeds 500)
 raftd_add_sim_test(gateways --profile gateways FAST --seeds 2 LONG --seeds 200 START_EARLY)
 raftd_add_sim_test(quiet --profile quiet FAST --seeds 5)
 

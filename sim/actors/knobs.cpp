@@ -3,8 +3,8 @@
 namespace raftd::sim {
 namespace {
 
-constexpr std::string_view kProfiles[] = {"swarm",  "quiet", "crash",   "disk",     "network", "speed",
-                                          "damage", "churn", "install", "restored", "bounded", "gateways"};
+constexpr std::string_view kProfiles[] = {"swarm", "quiet",   "crash",    "disk",    "network",  "speed",    "damage",
+                                          "churn", "install", "restored", "bounded", "gateways", "bootstrap"};
 
 Duration random_time(Random& random, Duration low, Duration high) {
     return {static_cast<int64_t>(random.between(static_cast<uint64_t>(low.ns), static_cast<uint64_t>(high.ns)))};
@@ -76,6 +76,7 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
             knobs.client_faults = random.chance(0.3);
             knobs.churn = true;
             break;
+        case Profile::bootstrap:
         case Profile::quiet:
         case Profile::speed: break;
     }

@@ -14,7 +14,8 @@ constexpr ProfileSet profile_set(std::initializer_list<Profile> profiles) {
     return set;
 }
 constexpr ProfileSet kNoProfiles = 0;  // the point is counted, but is too rare to require
-constexpr ProfileSet kAllProfiles = ~0u;
+constexpr ProfileSet kBootstrap = profile_set({Profile::bootstrap});
+constexpr ProfileSet kAllProfiles = ~kBootstrap;  // that profile has its own checks
 constexpr ProfileSet kSwarm = profile_set({Profile::swarm});
 constexpr ProfileSet kFaultProfiles =
     profile_set({Profile::swarm, Profile::crash, Profile::disk, Profile::network, Profile::damage});
@@ -150,6 +151,9 @@ constexpr PointInfo kPoints[] = {
     {"revoked_token_refused", kGateways},
     {"election_unnoticed", kGateways},
     {"rolling_restart_passed", kGateways},
+    {"formed_after_loss", kBootstrap},
+    {"volume_replaced", kBootstrap},
+    {"later_member_joined", kBootstrap},
 };
 static_assert(std::size(kPoints) == kCoveragePointCount);
 

@@ -24,7 +24,8 @@ enum class Profile : uint8_t {
     install,   // crashes and partitions with a short log, to force snapshot transfers
     restored,  // like swarm, but the cluster starts from a backup
     bounded,   // crashes and partitions with a retention policy and small disks
-    gateways   // like swarm, with gateways and their HTTP and Kafka clients
+    gateways,  // like swarm, with gateways and their HTTP and Kafka clients
+    bootstrap  // containers that start from blank volumes (sim/containers.h)
 };
 /// Returns the profile named `text`, or std::nullopt if there is none.
 std::optional<Profile> parse_profile(std::string_view text);
@@ -150,6 +151,9 @@ enum class CoveragePoint : uint8_t {
     revoked_token_refused,
     election_unnoticed,  // a consumer group stayed stable during an election
     rolling_restart_passed,
+    formed_after_loss,    // a cluster started although a volume was lost during its bootstrap
+    volume_replaced,      // a blank volume took the place of a member
+    later_member_joined,  // a container that is not an initial member joined
     count_,
 };
 inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);

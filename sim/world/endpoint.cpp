@@ -29,7 +29,7 @@ int SimNetwork::Endpoint::listen(ConnClass kind, std::string_view address) {
     if (network_.has_slow_name(machine_.host()) &&
         lookups.find(host_of(address), network_.kernel_.now()).addresses.empty())
         return EADDRNOTAVAIL;
-    auto [it, is_new] = network_.listeners_.try_emplace(std::string(address), this);
+    auto [it, is_new] = network_.listeners_.try_emplace(network_.listener_key(address, machine_.host()), this);
     if (!is_new) return EADDRINUSE;
     listening_[std::string(address)] = kind;
     network_.address_hosts_[std::string(address)] = machine_.host();

@@ -41,6 +41,7 @@ uint64_t SimNetwork::dial(Endpoint& dialer, io::ConnClass kind, std::string_view
     conn.ends[1].host = host == address_hosts_.end() ? conn.ends[0].host : host->second;
     uint64_t id = id_of(conn, 0);
     const std::string name = host_of(address);
+    if (name_server) conn.ends[1].host = name_server(conn.ends[0].host, name);
     const io::HostRecord before = dialer.lookups.find(name, kernel_.now());
     conn.is_resolving = true;
     if (look_up(dialer.machine(), name, conn.ends[1].host).completed_lookups != before.completed_lookups)
@@ -102,7 +103,7 @@ void SimNetwork::on_syn(Conn& conn) {
     uint32_t from = conn.ends[0].host, to = conn.ends[1].host;
     if (is_blocked(from, to) || !is_host_up(to) || conn.ends[0].endpoint == nullptr)
         return;  // dial_timeout closes the connection
-    auto listener = listeners_.find(conn.address);
+    auto listener = listeners_.find(listener_key(conn.address, to));
     Duration return_delay = random_delay(to, from);
     if (listener != listeners_.end()) {
         Socket& end = conn.ends[1];

@@ -74,6 +74,9 @@ public:
     /// The certificate that each host presents to its peers, as with TLS. Hosts without an entry present
     /// none.
     std::map<uint32_t, Principal> certificates;
+    /// If set, returns the host to which a name leads for the host `dialer`, and several hosts may listen on one
+    /// address. Otherwise an address leads to the host that last listened on it.
+    std::function<uint32_t(uint32_t dialer, const std::string& name)> name_server;
 
     /// Blocks or unblocks all traffic from host `from` to host `to`. The opposite direction is not affected.
     void block_link(uint32_t from, uint32_t to, bool blocked);
@@ -163,6 +166,9 @@ private:
 
     static uint64_t id_of(const Conn& conn, size_t end) { return conn.serial << 17 | conn.slot << 1 | end; }
     static std::string host_of(std::string_view address) { return std::string(address.substr(0, address.rfind(':'))); }
+    std::string listener_key(std::string_view address, uint32_t host) const {
+        return std::string(address) + (name_server ? "@" + std::to_string(host) : "");
+    }
     Conn* find(uint64_t id);
     // Connection setup and teardown.
     uint64_t dial(Endpoint& dialer, io::ConnClass kind, std::string_view address);

@@ -21,6 +21,7 @@ raftd_add_unit_tests(daemon START_EARLY
         handshake_test.cpp
         hole_repair_test.cpp
         int64_boundary_test.cpp
+        join_service_test.cpp
         invalid_requests_test.cpp
         link_faults_test.cpp
         log_buffer_test.cpp
