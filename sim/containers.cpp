@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "daemon/bootstrap/bootstrap.h"
 #include "daemon/state/config_history.h"
+#include "proto/serialize.h"
 #include "raft/quorum.h"
 
 namespace raftd::sim {
@@ -44,9 +45,10 @@ struct ClusterRecord {
     Lsn last_acknowledged{};
 };
 
-class Deployment final : public SimActor, public io::Handler {
+class Deployment final : public SimActor, public FrameObserver, public io::Handler {
 public:
     Deployment(SimContext& context, const SimulationOptions& options, SimulationResult& result);
+    ~Deployment() override { network_.observer = nullptr; }
     void run();
     std::string dump() const;
 
@@ -73,6 +75,8 @@ private:
     void start_member(Container& container);
     void stop_process(Container& container, bool has_lost_power);
     void check_member(const Container& container);
+    void on_sent(uint32_t from, uint32_t to, io::ConnClass kind, const proto::FrameHeader& header,
+                 ByteView payload) override;
     void inject();
     void lose(uint32_t number);
     bool is_whole() const;
@@ -118,6 +122,7 @@ Deployment::Deployment(SimContext& context, const SimulationOptions& options, Si
       length_(options.length.value_or(seconds(3) + random_below(random_, seconds(40)))) {
     if (random_.chance(0.4)) network_.model = Knobs::generate(options.seed, Profile::network, 3, length_).net;
     network_.name_server = [this](uint32_t dialer, const std::string& name) { return resolve(dialer, name); };
+    network_.observer = this;
     network_.delay_lookups(kNoHost, milliseconds(5), true);
     result_.members = initial_count_;
     result_.knobs = fmt::format("initial={} total={} loses_several={} protected={} length={}ms", initial_count_,
@@ -275,6 +280,19 @@ void Deployment::check_member(const Container& container) {
     if (cluster.committed_chains.emplace(point->index, point->chain).first->second != point->chain)
         fail_run("n{} has committed a different entry {}", container.number, point->index);
     result_.committed = std::max(result_.committed, raw(point->index));
+}
+
+/// Checks that a volume reports only a stage that would survive a power loss.
+void Deployment::on_sent(uint32_t from, uint32_t, io::ConnClass, const proto::FrameHeader& header, ByteView payload) {
+    if (static_cast<proto::FrameType>(header.type) != proto::FrameType::join_response) return;
+    pb::JoinResponse response;
+    CHECK(proto::decode_payload(payload, response));
+    if (response.stage() == pb::JoinResponse::STARTED) return;
+    const SimStorage& storage = std::ranges::find(containers_, from, &Container::host)->storage;
+    const std::vector<std::byte> stored = storage.durable_bytes(std::string(kMemberDir) + "/joining");
+    if (!as_text(stored).starts_with(to_hex(proto::get_id(response.incarnation()))) ||
+        !as_text(stored).ends_with(response.genesis()))
+        fail_run("{} reports a stage that is not durable", response.name());
 }
 
 // --- faults

@@ -161,6 +161,9 @@ def measure_stalls(cluster, options):
     def kill(member, process):
         stall = cluster.produce("stall", topic, 2 * options.seconds, process)["max_s"]
         cluster.restart(member)
+        # The followers reconnect to each other with a backoff of up to 1.5 s. Until then, the next kill would be a
+        # second failure.
+        time.sleep(2)
         return stall
 
     found = interleave({"leader": lambda: kill(leader := cluster.leader(), cluster.processes[leader]),
