@@ -5,6 +5,7 @@
 #include "base/topic.h"
 #include "conf/listeners.h"
 #include "conf/member_address.h"
+#include "conf/settings_table.h"
 #include "conf/tokens.h"
 #include "conf/toml_reader.h"
 
@@ -201,10 +202,9 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
     GatewaySettings settings;
     if (root) {
         check_format(*root, report);
-        report.add_unknown_keys(*root, "",
-                                {"format", "hosts", "origins", "certificate", "key", "signing_secret_file",
-                                 "memory_bytes_max", "connections_max", "caller_connections_max", "caller_streams_max",
-                                 "caller_buffer_bytes_max", "body_timeout", "kafka_partitions", "broker_id", "kafka"});
+        std::vector<std::string_view> known{"format", "kafka"};
+        for (const GatewayKey& key : gateway_keys()) known.push_back(key.name);
+        report.add_unknown_keys(*root, "", known);
         TableReader reader(*root, "", report);
         settings.hosts = read_list(*root, reader, "hosts", is_host_name, "log.example.org");
         settings.origins = read_list(*root, reader, "origins", is_origin, "https://app.example.org");

@@ -99,6 +99,22 @@ constexpr Setting kTable[] = {
      "allows fault injection with `raftctl fault`; for test clusters only"},
 };
 
+constexpr GatewayKey kGatewayKeys[] = {
+    {"hosts", ValueType::list},
+    {"origins", ValueType::list},
+    {"certificate", ValueType::path},
+    {"key", ValueType::path},
+    {"signing_secret_file", ValueType::path},
+    {"memory_bytes_max", ValueType::text},
+    {"connections_max", ValueType::bare},
+    {"caller_connections_max", ValueType::bare},
+    {"caller_streams_max", ValueType::bare},
+    {"caller_buffer_bytes_max", ValueType::text},
+    {"body_timeout", ValueType::text},
+    {"kafka_partitions", ValueType::bare},
+    {"broker_id", ValueType::bare},
+};
+
 std::string describe_choices(std::string_view choices) {
     std::string text(choices);
     size_t last = text.rfind('|');
@@ -152,6 +168,14 @@ std::string describe_syntax(const Setting& setting) {
     return setting.choices.empty() ? "a string in quotes"
                                    : fmt::format("one of {}, in quotes", describe_choices(setting.choices));
 }
+
+ValueType value_type_of(const Setting& setting) {
+    if (std::holds_alternative<CountField>(setting.field) || std::holds_alternative<BoolField>(setting.field))
+        return ValueType::bare;
+    return setting.key.ends_with("dir") ? ValueType::path : ValueType::text;
+}
+
+std::span<const GatewayKey> gateway_keys() { return kGatewayKeys; }
 
 std::vector<std::string> find_warnings(const NodeSettings& settings) {
     std::vector<std::string> warnings;

@@ -47,6 +47,23 @@ std::string describe_range(const Setting& setting);
 /// Describes the expected form of a value for error messages, such as `a duration in quotes, like "100ms"`.
 std::string describe_syntax(const Setting& setting);
 
+/// The way in which a value is written in a settings file.
+enum class ValueType : uint8_t {
+    text,  // a quoted string
+    path,  // a quoted string, which is relative to the file
+    bare,  // a number or a boolean
+    list,  // an array of strings
+};
+ValueType value_type_of(const Setting& setting);
+
+/// A top-level setting of gateway.toml.
+struct GatewayKey {
+    std::string_view name;
+    ValueType type;
+};
+/// Returns all settings of gateway.toml, except for the `[kafka.NAME]` tables.
+std::span<const GatewayKey> gateway_keys();
+
 /// Returns a warning for each setting that is valid but likely to cause failures, for example on a full disk.
 std::vector<std::string> find_warnings(const NodeSettings& settings);
 

@@ -47,7 +47,7 @@ struct Arguments {
     uint64_t broker_id = 0;
     std::optional<conf::MemberSpec> member;  // set with --config
     std::string exposure;
-    bool shares_files = false;
+    bool shares_files = false, logs_to_stderr = false;
     bool is_done = false;      // the help or the version was printed
     bool is_disabled = false;  // the member is configured without a gateway
 };
@@ -148,6 +148,7 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
     parser.add_string("--credentials DIR", arguments.credentials,
                       "for a cluster with TLS: a directory created by `raftctl tls gateway`. The\ngateway then "
                       "serves HTTPS and requires a certificate or a token");
+    parser.add_flag("--log-stderr", arguments.logs_to_stderr, "with --config: log to standard error, not to a file");
     parser.add_flag("--share-files", arguments.shares_files,
                     "with --config: let the member's group read the gateway's files, and exit");
     TRY(should_run, parser.parse(argc, argv));
@@ -407,7 +408,8 @@ int run(const Arguments& arguments) {
     if (auto files = io::asio::raise_descriptor_limit(); !files) return report_fatal(files.error());
     io::asio::LogFileOptions log_options;
     // A gateway that runs as its own user cannot write to the member's directory and logs to the journal.
-    log_options.redirect_stderr = !arguments.member_dir.empty() && ::access(arguments.member_dir.c_str(), W_OK) == 0;
+    log_options.redirect_stderr =
+        !arguments.logs_to_stderr && !arguments.member_dir.empty() && ::access(arguments.member_dir.c_str(), W_OK) == 0;
     if (log_options.redirect_stderr) log_options.path = arguments.member_dir + "/raftgate.log";
     io::asio::LogFile log(log_options);
     if (const int error_number = log.open_or_use_stderr(); error_number != 0)

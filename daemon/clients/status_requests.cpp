@@ -261,6 +261,8 @@ void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) 
         to.set_client(member.client);
         to.set_voter(!member.learner);
         to.set_priority(member.priority);
+        for (const Member& current : view.membership.members.current)
+            if (current.id == id) to.set_promote(current.promote);
         if (id == context_.dir.identity.id) continue;
         const Peers::Failure failure = peers_.link_failure(id);
         pb::LinkStatus& link = *status.add_links();

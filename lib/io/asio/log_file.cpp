@@ -29,6 +29,11 @@ std::string format_timestamp(int64_t wall_ms) {
     return text;
 }
 
+std::string format_line(bool json, std::string time, LogLevel level, std::string_view line) {
+    const std::string text = time.append(" ").append(kLevelNames[static_cast<size_t>(level)]).append(" ").append(line);
+    return (json ? LogRecord::parse(text).to_json() : text) + "\n";
+}
+
 bool is_same_file(int a, int b) {
     struct stat first {
     }, second{};
@@ -53,9 +58,7 @@ bool parse_log_level(std::string_view name, LogLevel& level) {
 }
 
 std::string format_log_line(bool json, int64_t wall_ms, LogLevel level, std::string_view line) {
-    const std::string_view level_name = kLevelNames[static_cast<size_t>(level)];
-    const std::string text = format_timestamp(wall_ms).append(" ").append(level_name).append(" ").append(line);
-    return (json ? LogRecord::parse(text).to_json() : text) + "\n";
+    return format_line(json, format_timestamp(wall_ms), level, line);
 }
 
 LogFile::LogFile(LogFileOptions options) : options_(std::move(options)), level_(options_.level) {}
@@ -123,9 +126,11 @@ void LogFile::rotate() {
         bytes_ = 0;  // retry after another bytes_max
 }
 
-void LogFile::write(LogLevel level, std::string_view line) {
+void LogFile::write(LogLevel level, std::string_view line) { write_at({}, level, line); }
+
+void LogFile::write_at(std::string_view time, LogLevel level, std::string_view line) {
     std::lock_guard lock(mutex_);
-    if (!report_dropped_lines() || !try_write_line(level, line)) ++dropped_lines_;
+    if (!report_dropped_lines() || !try_write_line(time, level, line)) ++dropped_lines_;
 }
 
 void LogFile::flush_dropped_count() {
@@ -136,19 +141,21 @@ void LogFile::flush_dropped_count() {
 
 /// Logs the number of dropped lines, if any. Returns false if the output is still blocked.
 bool LogFile::report_dropped_lines() {
-    if (dropped_lines_ != 0 && try_write_line(LogLevel::warn, "log_lines_lost count=" + std::to_string(dropped_lines_)))
+    if (dropped_lines_ != 0 &&
+        try_write_line({}, LogLevel::warn, "log_lines_lost count=" + std::to_string(dropped_lines_)))
         dropped_lines_ = 0;
     return dropped_lines_ == 0;
 }
 
 /// Returns false if no part of the line could be written.
-bool LogFile::try_write_line(LogLevel level, std::string_view line) {
+bool LogFile::try_write_line(std::string_view time, LogLevel level, std::string_view line) {
     unwritten_.erase(0, write_nonblocking(unwritten_));
     if (!unwritten_.empty()) return false;
     int64_t wall_ms =
         std::chrono::duration_cast<std::chrono::milliseconds>(std::chrono::system_clock::now().time_since_epoch())
             .count();
-    std::string text = format_log_line(options_.json, wall_ms, level, line);
+    std::string text =
+        format_line(options_.json, time.empty() ? format_timestamp(wall_ms) : std::string(time), level, line);
     if (is_regular_file_ && bytes_ > 0 && bytes_ + text.size() > options_.bytes_max) rotate();
     const size_t written = write_nonblocking(text);
     if (written == 0) return false;

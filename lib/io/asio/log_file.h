@@ -41,6 +41,8 @@ public:
     void configure(LogLevel level, bool json, uint64_t bytes_max);
     bool is_enabled(LogLevel level) const override { return level <= level_.load(std::memory_order_relaxed); }
     void write(LogLevel level, std::string_view line) override;
+    /// Like write(), for a line from another process. An empty `time` stands for the current time.
+    void write_at(std::string_view time, LogLevel level, std::string_view line);
     /// Logs the number of dropped lines, if the output is writable again. Call periodically, because the next
     /// regular line may come much later.
     void flush_dropped_count();
@@ -49,7 +51,7 @@ private:
     int open_locked();
     void set_descriptor(int descriptor);
     void rotate();
-    bool try_write_line(LogLevel level, std::string_view line);
+    bool try_write_line(std::string_view time, LogLevel level, std::string_view line);
     bool report_dropped_lines();
     size_t write_nonblocking(std::string_view text) const;
 
