@@ -36,8 +36,10 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         commands/logs.cpp
         commands/member.cpp
         commands/member_apply.cpp
+        commands/probe.cpp
         commands/restart.cpp
         commands/retention.cpp
+        commands/run.cpp
         commands/snapshot.cpp
         commands/snapshot_files.cpp
         commands/snapshot_restore.cpp
@@ -84,6 +86,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         local/member_history.cpp
         local/preflight.cpp
         local/stop_members.cpp
+        local/supervision.cpp
         local/systemd.cpp
         membership/change.cpp
         membership/cluster_file.cpp
@@ -99,6 +102,9 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         records/resume_skipper.cpp
         records/shell_command.cpp
         records/trim_preview.cpp
+        run/environment.cpp
+        run/supervisor.cpp
+        run/volume.cpp
         tls/authority.cpp
         tls/tls_files.cpp
     LINK raftd_client_admin raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raftd_raft raftd_asio

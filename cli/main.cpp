@@ -63,6 +63,8 @@ static void add_commands(Command& raftctl, const std::function<bool(std::string_
     ADD(get);
     ADD(topic);
     ADD(restart);
+    ADD(run);
+    ADD(probe);
     ADD(wait);
     ADD(snapshot);
     ADD(verify);

@@ -207,6 +207,7 @@ ClusterState compute_state(const ClusterView& view) {
 
 std::string join_summary(const ClusterView& view, const std::string& name, const std::string& state,
                          const std::string& details) {
+    if (!view.diverged_members.empty()) return fmt::format("{} has two histories: {}", name, details);
     return fmt::format("{}{} is {}: {}", view.state == ClusterState::unknown ? "the status of " : "", name, state,
                        details);
 }
@@ -362,6 +363,9 @@ std::string describe_refusal(const ClusterView& view) {
 }
 
 std::string format_summary_details(const ClusterView& view) {
+    if (!view.diverged_members.empty())
+        return fmt::format("{} and the leader {} have committed different entries under the same cluster ID",
+                           fmt::join(view.diverged_members, ", "), view.leader->name);
     std::string up = fmt::format("{} of {} members up", view.count_up(), view.members.size());
     std::string problems = describe_write_failures(view);
     if (!problems.empty()) problems = "; " + problems;
@@ -548,6 +552,7 @@ Json to_json(const ClusterView& view) {
                     .add("members", members);
     // These fields are omitted when empty.
     if (!view.refusal_name.empty()) json.add("appends_refused", view.refusal_name);
+    if (!view.diverged_members.empty()) json.add("diverged_members", Json::string_array(view.diverged_members));
     if (!view.non_members.empty()) json.add("others", others);
     if (!view.gateways.empty()) json.add("gateways", to_json(view.gateways));
     if (view.are_gateways_stale) json.add("gateways_stale", true);

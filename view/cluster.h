@@ -88,6 +88,8 @@ struct ClusterView {
     std::vector<GatewayView> gateways;              // empty until add_gateways() is called
     bool are_gateways_stale = false;                // there is no leader that could update the table of gateways
     std::optional<KafkaView> kafka;                 // set by add_gateways() if the cluster uses Kafka and has a leader
+    /// The members whose committed entries are known to differ from the leader's.
+    std::vector<std::string> diverged_members;
     /// Returns `refusal_name` as a Reason, or Reason::none if the name is empty or unknown to this version.
     Reason refusal() const { return parse_reason(refusal_name); }
     /// Returns the number of members that responded, including learners.

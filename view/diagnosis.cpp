@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/uuid.h"
 #include "view/advice.h"
 #include "view/limits.h"
 #include "view/text.h"
@@ -30,6 +31,8 @@ public:
         } else if (view_.leader->status->transfer_to() != 0) {
             diagnose_transfer();
         }
+        for (const std::string& name : view_.diverged_members)
+            add({"other_history", name, name + " has committed other entries than the leader", kOtherHistoryHint});
         check_joint_config();
         for (const MemberView& member : view_.members) check_member(member);
         for (const MemberView& other : view_.non_members) diagnose_non_member(other);
@@ -218,6 +221,7 @@ private:
 
     /// Returns the hint for a cluster whose missing members cannot be started from this machine.
     std::string recovery_hint() const {
+        if (std::string hint = find_quorum_lost_hint(view_); !hint.empty()) return hint;
         const auto survivor = std::ranges::find_if(processes_, [this](const auto& entry) {
             const MemberView* member = view_.find(entry.first);
             return entry.second.is_local && entry.second.has_data && member != nullptr && is_reachable(*member);
@@ -358,7 +362,9 @@ private:
                         format_alarm_hint(*info, subject, view_.members.size() == 1)});
         if (info->kind == AlarmKind::disk_full) detail = " (" + format_bytes(member.status->disk_free_bytes()) + ")";
         add({cause, member.name, member.name + " " + info->description + detail,
-             format_alarm_hint(*info, member.name, view_.members.size() == 1), blocks});
+             info->kind == AlarmKind::quorum_lost ? find_quorum_lost_hint(view_)
+                                                  : format_alarm_hint(*info, member.name, view_.members.size() == 1),
+             blocks});
     }
 
     /// Returns the value of the `member=` field in `alarm`, or an empty string if there is no such field.
@@ -496,6 +502,23 @@ private:
 std::vector<Finding> diagnose(const ClusterView& view, const std::map<std::string, LocalProcessInfo>& processes,
                               uint64_t lsn) {
     return Diagnoser(view, processes).run(lsn);
+}
+
+std::string find_quorum_lost_hint(const ClusterView& view) {
+    const AlarmInfo& lost = describe_alarm(AlarmKind::quorum_lost);
+    const MemberView* best = nullptr;
+    bool is_lost = false;
+    const auto progress = [](const MemberView& member) {
+        return std::pair(member.status->term(), member.status->last_index());
+    };
+    for (const MemberView& member : view.members) {
+        if (!member.status) continue;
+        for (const std::string& alarm : member.status->alarms()) is_lost |= find_alarm(alarm) == &lost;
+        if (best == nullptr || progress(member) > progress(*best)) best = &member;
+    }
+    if (!is_lost) return {};
+    const std::string_view text = lost.hint;  // ends with the placeholder of the variable's value
+    return fmt::format("{}={}:{}", text.substr(0, text.rfind('=')), best->name, to_hex(*view.id));
 }
 
 Json to_json(const ClusterView& view, const std::vector<Finding>& findings) {

@@ -50,4 +50,11 @@ std::vector<Finding> diagnose(const ClusterView& view, const std::map<std::strin
 /// Returns the findings in the format of `raftctl why -o json`.
 Json to_json(const ClusterView& view, const std::vector<Finding>& findings);
 
+/// Returns how to recover a cluster in which most voters have lost their volumes, with the value of RAFTD_RECOVER for
+/// the most recent survivor. Returns an empty string if no member reports that loss.
+std::string find_quorum_lost_hint(const ClusterView& view);
+inline constexpr const char* kOtherHistoryHint =
+    "stop all writers and delete nothing: both sides may have acknowledged records. raftctl verify shows where they "
+    "differ; save each side with raftctl tail --member NAME --stale, then restore one as a new cluster";
+
 }  // namespace raftd::view

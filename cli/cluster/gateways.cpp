@@ -13,6 +13,7 @@
 #include "cli/local/launch.h"
 #include "cli/local/preflight.h"
 #include "cli/local/stop_members.h"
+#include "cli/local/supervision.h"
 #include "cli/tls/tls_files.h"
 #include "conf/gateway.h"
 #include "conf/load.h"
@@ -166,6 +167,7 @@ Result<std::vector<std::string>> prepare_gateway(const Context& context, const L
 /// Starts or restarts the member's gateway, and returns once it listens.
 Result<void> start_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
     TRY(args, prepare_gateway(context, cluster, member));
+    if (is_supervised(member.dir)) return {};  // `raftctl run` starts the new process
     TRY(launched, launch(context, std::move(args), gateway_process_of(member)));
     const Deadline deadline(std::max(kGatewayStartTimeout, context.timeout));
     while (true) {
@@ -276,13 +278,10 @@ void print_kafka_warnings(const Context& context, const ClusterView& view) {
         print_note(context, "warning: " + problem.message + "; " + problem.hint);
 }
 
-void supervise_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
-    if (!conf::has_gateway(member.spec)) return;
+void prepare_supervised_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
     const auto unit = find_unit(gateway_process_of(member));
-    if (unit && *unit) return;  // the gateway has its own systemd unit
-    const auto args = prepare_gateway(context, cluster, member);
-    if (warn_if_failed(context, member, args))
-        warn_if_failed(context, member, launch_supervised(*args, gateway_process_of(member)));
+    if (conf::has_gateway(member.spec) && !(unit && *unit))
+        warn_if_failed(context, member, prepare_gateway(context, cluster, member));
 }
 
 void reconcile_gateways(const Context& context, LocatedCluster cluster, const std::vector<std::string>& names) {
@@ -439,6 +438,7 @@ void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration t
 ClusterView observe_with_gateways(const LocatedCluster& cluster, Duration timeout) {
     ClusterView view = observe(cluster, timeout);
     check_gateways(cluster, view, timeout);
+    find_other_histories(view, timeout);
     return view;
 }
 

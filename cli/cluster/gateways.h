@@ -36,10 +36,9 @@ void wait_for_kafka(const Context& context, const LocatedCluster& cluster);
 void print_gateway_addresses(const Context& context, const GatewayAddresses& addresses);
 /// Prints a warning for each problem that affects Kafka clients.
 void print_kafka_warnings(const Context& context, const ClusterView& view);
-/// Starts the member's gateway under a supervisor that keeps it running until this process exits, and returns
-/// immediately. Does nothing if the member has no gateway or the gateway has a systemd unit. A failure only
-/// prints a warning.
-void supervise_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member);
+/// Issues a missing certificate for the member's gateway and stops a gateway that is still running, so that `raftctl
+/// run` can start its own. Does nothing if the gateway has a systemd unit. A failure only prints a warning.
+void prepare_supervised_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member);
 /// Starts, moves or stops the gateways of the named running members (of all, if `names` is empty) to match
 /// the current contents of cluster.toml.
 void reconcile_gateways(const Context& context, LocatedCluster cluster, const std::vector<std::string>& names);
@@ -78,7 +77,7 @@ std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, s
 /// Adds the gateways to `view`, and checks the health of those on this machine or, below feature level 3, of all in
 /// cluster.toml. Waits up to `timeout`, but at most 250 ms for a gateway whose member's machine did not respond.
 void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration timeout);
-/// Observes the members and then checks their gateways. `timeout` applies to each round of requests.
+/// Observes the members and then checks their gateways and histories. `timeout` applies to each round of requests.
 ClusterView observe_with_gateways(const LocatedCluster& cluster, Duration timeout);
 
 }  // namespace raftd::cli

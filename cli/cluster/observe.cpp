@@ -7,6 +7,7 @@
 #include "base/format.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/local_member.h"
+#include "cli/local/supervision.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "view/diagnosis.h"
@@ -68,6 +69,23 @@ ClusterView observe(const LocatedCluster& cluster, Duration timeout) {
     return observe(cluster, [&](const std::vector<std::string>& endpoints) {
         return query_each(endpoints, request, timeout, known_cluster_id(cluster));
     });
+}
+
+void find_other_histories(ClusterView& view, Duration timeout) {
+    if (view.leader == nullptr) return;
+    for (const MemberView& member : view.members) {
+        if (!member.status || member.is_connected) continue;
+        const uint64_t index = std::min(member.status->commit_index(), view.leader->status->commit_index());
+        if (index == 0) continue;
+        pb::Request request;
+        request.mutable_chain()->set_index(index);
+        std::set<uint64_t> chains;
+        for (const MemberResponse& reply : query_each({member.client, view.leader->client}, request, timeout, view.id))
+            if (reply.response && reply.response->has_chain() &&
+                reply.response->chain().availability() == pb::Chain::AVAILABLE)
+                chains.insert(reply.response->chain().chain());
+        if (chains.size() > 1) view.diverged_members.push_back(member.name);
+    }
 }
 
 bool poll_briefly_until(const LocatedCluster& cluster,
@@ -133,6 +151,7 @@ std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_paus
 
 Errc cluster_error_code(const ClusterView& view) {
     const auto any = [&](bool MemberView::*field) { return std::ranges::any_of(view.members, field); };
+    if (!view.diverged_members.empty()) return Errc::damaged;
     switch (view.state) {
         case ClusterState::healthy: return Errc::ok;
         case ClusterState::degraded: return Errc::degraded;
@@ -152,6 +171,8 @@ NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster
     if (cluster_error_code(view) == Errc::denied)
         return {access_denied_hint(std::ranges::find_if(view.members, &MemberView::is_denied)->reason)};
     if (cluster_error_code(view) == Errc::conflict) return {kWrongClusterHint};
+    if (!view.diverged_members.empty()) return {kOtherHistoryHint};
+    if (std::string hint = find_quorum_lost_hint(view); !hint.empty()) return {std::move(hint)};
     if (!cluster.spec || (view.state == ClusterState::healthy && !has_alarms(view))) return {};
     auto local = local_members(cluster, {});
     if (!local) return {};
@@ -172,7 +193,7 @@ NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster
             names += " " + gateway->member;
             ++down;
         }
-    if (down == 0) return {"raftctl why"};
+    if (down == 0 || is_generated(cluster.file)) return {"raftctl why"};
     return {down == cluster.spec->members.size() ? "raftctl start" : "raftctl start" + names, true};
 }
 

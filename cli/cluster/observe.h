@@ -20,6 +20,8 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query);
 /// Returns the current state of the cluster, queried over the network. `timeout` applies to each round of
 /// requests.
 ClusterView observe(const LocatedCluster& cluster, Duration timeout);
+/// Sets `view.diverged_members` by comparing the hash chain of each disconnected member with the leader's.
+void find_other_histories(ClusterView& view, Duration timeout);
 
 /// Returns true if a member's process has exited, as far as this machine can tell.
 using DownPredicate = std::function<bool(const MemberView&)>;

@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
+#include "cli/local/supervision.h"
 #include "cli/local/systemd.h"
 
 namespace raftd::cli {
@@ -111,6 +112,8 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
     std::vector<MemberLogReader> readers;
     std::vector<MemberLogLine> entries;
     for (const LocalMember& member : members) {
+        if (is_supervised(member.dir))
+            print_note(context, "the current log of " + member.spec.name + " is the standard output of raftctl run");
         TRY(unit, find_unit(member));
         if (const auto read = readers.emplace_back(member, unit).read(entries, options.lines); !read)
             print_note(context, "warning: " + read.error().message);

@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/framework/flags.h"
+#include "cli/local/supervision.h"
 #include "cli/membership/change.h"
 #include "cli/membership/cluster_file.h"
 #include "conf/listeners.h"
@@ -127,6 +128,7 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
         if (current == nullptr) return no_such_member_error(list, options.name);
         conf::MemberSpec member = to_member_spec(*current);
         if (sets_listener) {
+            if (is_generated(cluster.file)) return environment_decides_error("change the gateway of " + options.name);
             const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
             if (listed == nullptr)
                 return error(Errc::bad_input,

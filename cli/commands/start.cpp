@@ -88,10 +88,7 @@ Result<StartPlan> make_start_plan(const Context& context, const StartOptions& op
         else
             plan.stopped.push_back(std::move(member));
     }
-    // With --foreground, a supervisor may be starting the member before the network is up.
-    TRY(daemon,
-        check_ready_to_start(plan.stopped, {},
-                             options.foreground ? AddressWait::unresolved_or_not_local : AddressWait::unresolved));
+    TRY(daemon, check_ready_to_start(plan.stopped, {}, AddressWait::unresolved));
     for (const AddressProblem& problem : find_address_problems(plan.cluster, plan.stopped)) {
         if (problem.is_harmless) continue;
         print_note(context, "warning: " + problem.message);
@@ -330,18 +327,6 @@ void print_started_json(const StartPlan& plan, const std::vector<LaunchedProcess
                    .add("state", view != nullptr ? std::optional(to_string(view->state)) : std::nullopt));
 }
 
-Result<ExitCode> run_in_foreground(const Context& context, const StartPlan& plan) {
-    if (plan.stopped.empty())
-        return error(Errc::conflict, plan.running.front().first.spec.name + " is already running",
-                     "raftctl stop " + plan.running.front().first.spec.name);
-    if (plan.stopped.size() != 1)
-        return error(Errc::bad_input,
-                     fmt::format("--foreground requires exactly one member, but {} were selected", plan.stopped.size()),
-                     "raftctl start " + plan.stopped.front().spec.name + " --foreground");
-    supervise_gateway(context, plan.cluster, plan.stopped.front());
-    return exec_daemon(plan.daemon, plan.stopped.front());
-}
-
 GatewayAddresses start_planned_gateways(const Context& context, const StartPlan& plan,
                                         const std::vector<std::string>& names) {
     std::vector<std::string> running;
@@ -362,8 +347,13 @@ ExitCode fail_start(const Context& context, const StartPlan& plan, const std::ve
 }
 
 Result<ExitCode> run_start(const Context& context, const StartOptions& options) {
+    if (options.foreground) {
+        TRY_VOID(load_cluster_file(context));  // `run` would create a missing cluster
+        std::vector<std::string> args{"run"};
+        args.insert(args.end(), options.nodes.begin(), options.nodes.end());
+        return context.raftctl->run(context, args);
+    }
     TRY(plan, make_start_plan(context, options));
-    if (options.foreground) return run_in_foreground(context, plan);
     std::vector<LaunchedProcess> launched;
     for (const LocalMember& member : plan.stopped) {
         TRY(daemon, launch(context, plan.daemon, member));
@@ -408,7 +398,7 @@ void add_start(Command& raftctl) {
     command.add_choice(
         "--wait", options.wait, {{"leader", StartWait::leader}, {"none", StartWait::none}, {"ready", StartWait::ready}},
         "wait until a leader is elected (default), the members are ready, or the processes have started");
-    command.add_flag("--foreground", options.foreground, "run one member in the foreground, together with its gateway");
+    command.add_flag("--foreground", options.foreground, "the old name of `raftctl run`").hidden();
 }
 
 }  // namespace raftd::cli

@@ -74,9 +74,11 @@ std::string format_status(const ClusterView& view, bool color, size_t width) {
 }
 
 /// Returns the exit code for `view`. Without --check, the command fails only if the cluster cannot accept
-/// appends.
+/// appends or has two histories.
 ExitCode status_exit_code(const ClusterView& view, bool check) {
-    return check || !view.refusal_name.empty() ? to_exit_code(cluster_error_code(view)) : ExitCode::success;
+    return check || !view.refusal_name.empty() || !view.diverged_members.empty()
+               ? to_exit_code(cluster_error_code(view))
+               : ExitCode::success;
 }
 
 /// Prints the alarms that leave the cluster healthy, such as a limit that is near, even with -q.

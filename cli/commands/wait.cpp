@@ -49,7 +49,12 @@ Result<void> wait_for_members(const Context& context, const LocatedCluster& clus
 }
 
 Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
-    TRY(cluster, find_cluster(context));
+    auto located = find_cluster(context);
+    // The cluster is `unavailable` while `raftctl run` is still forming or joining it.
+    for (const Deadline joining(context.timeout);
+         !located && located.error().code == Errc::unavailable && joining.wait_to_poll(kWaitPollInterval);)
+        located = find_cluster(context);
+    TRY(cluster, std::move(located));
     if (options.condition == WaitCondition::caught_up || options.condition == WaitCondition::members_stable) {
         auto result = wait_for_members(context, cluster, options);
         if (!result) return fail_interruptible(context, result.error());

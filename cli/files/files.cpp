@@ -182,6 +182,15 @@ Result<int> open_for_writing(const fs::path& path, WriteMode mode) {
     return error(Errc::io, fmt::format("cannot write {}: not a regular file", path.string()));
 }
 
+Result<void> set_symlink(const fs::path& path, const fs::path& target) {
+    const ScopedImpersonation as_owner(absolute_parent(path));
+    std::error_code ec;
+    if (fs::read_symlink(path, ec) == target) return {};
+    if (!ec) fs::remove(path, ec);
+    if (target.empty() || ::symlink(target.c_str(), path.c_str()) == 0 || errno == EEXIST) return {};
+    return file_access_error("create", path, errno);
+}
+
 void remove_file(const fs::path& path) {
     const ScopedImpersonation as_owner(absolute_parent(path));
     std::error_code ignored;

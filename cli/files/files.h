@@ -73,6 +73,10 @@ enum class WriteMode : uint8_t { append, truncate };
 /// denied; io, including if `path` is a symlink or is not a regular file.
 Result<int> open_for_writing(const std::filesystem::path& path, WriteMode mode);
 
+/// Makes `path` a symlink to `target`, or removes the symlink if `target` is empty. Does nothing if `path` is something
+/// other than a symlink. Errors: denied, io.
+Result<void> set_symlink(const std::filesystem::path& path, const std::filesystem::path& target);
+
 /// Removes a file or an empty directory. Does not follow symlinks and ignores errors.
 void remove_file(const std::filesystem::path& path);
 /// Removes `path` recursively and ignores errors.

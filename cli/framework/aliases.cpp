@@ -45,7 +45,7 @@ constexpr Alias kAliases[] = {
     {"create new make", "take|add|set|create|init"},
     {"rm remove leave del", "remove|delete|revoke|member remove"},
     {"delete truncate prune purge", "remove|delete|revoke|trim"},
-    {"up run launch", "start"},
+    {"up launch", "start"},
     {"down kill shutdown halt", "stop"},
     {"leader", "status"},
     {"elect election failover stepdown", "transfer-leader"},

@@ -162,6 +162,7 @@ std::string describe_parse_error(const CLI::ParseError& e) {
 Flag Flag::required() const { return Flag(option_->required()); }
 Flag Flag::needs(Flag other) const { return Flag(option_->needs(other.option_)); }
 Flag Flag::excludes(Flag other) const { return Flag(option_->excludes(other.option_)); }
+Flag Flag::hidden() const { return Flag(option_->group("")); }
 
 Command::Command(const std::string& program) : app_(std::make_shared<CLI::App>("", program)) {
     help_.name = program;

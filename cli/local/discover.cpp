@@ -9,6 +9,7 @@
 #include "cli/files/ports.h"
 #include "cli/local/credentials.h"
 #include "cli/local/local_member.h"
+#include "cli/local/supervision.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -17,6 +18,7 @@ namespace fs = std::filesystem;
 namespace {
 
 constexpr const char* kClusterFileName = "cluster.toml";
+constexpr Duration kWaitingQueryTimeout = seconds(2);
 
 Result<LocatedCluster> cluster_from_endpoints(const std::vector<std::string>& endpoints, const std::string& origin) {
     LocatedCluster cluster;
@@ -101,6 +103,8 @@ Result<LocatedCluster> search_cluster(const Context& context, bool local_only) {
     const char* value = context.cluster.empty() && !local_only ? nonempty_env("RAFTCTL_ENDPOINTS") : nullptr;
     if (value != nullptr) return cluster_from_endpoints(split_at_commas(value), "$RAFTCTL_ENDPOINTS");
     TRY(location, find_cluster_path(context));
+    const fs::path dir = location.path.filename() == kClusterFileName ? location.path.parent_path() : location.path;
+    if (auto reason = query_waiting_reason(dir.empty() ? "." : dir.string(), kWaitingQueryTimeout)) return *reason;
     return cluster_from_file(location.path, location.origin);
 }
 
@@ -174,6 +178,15 @@ Result<std::string> find_cluster_file(const Context& context) {
     TRY(location, find_cluster_path(context));
     std::error_code ec;
     return (fs::is_directory(location.path, ec) ? location.path / kClusterFileName : location.path).string();
+}
+
+Result<std::string> find_run_cluster_file(const Context& context) {
+    const auto location = find_cluster_path(context);
+    if (!location && location.error().code != Errc::not_found) return location.error();
+    const fs::path path = fs::absolute(location ? location->path : "cluster").lexically_normal();
+    std::error_code ec;
+    const bool is_file = fs::is_regular_file(path, ec) || path.extension() == ".toml";
+    return (is_file ? path : path / kClusterFileName).string();
 }
 
 const conf::MemberSpec* find_listed_member(const LocatedCluster& cluster, const std::string& name) {

@@ -23,7 +23,8 @@ struct LocatedCluster {
     std::string tls_dir;                    // directory of the client certificate; empty without TLS
 };
 /// Locates the cluster from the flags, the environment or the nearest cluster.toml, and loads the client
-/// certificate. Errors: not_found if no cluster is found; bad_input; any error of load_credentials().
+/// certificate. Errors: not_found if no cluster is found; bad_input; any error of load_credentials() or
+/// query_waiting_reason().
 Result<LocatedCluster> find_cluster(const Context& context);
 /// Locates and loads cluster.toml for a command that manages local members. Ignores --endpoint and
 /// $RAFTCTL_ENDPOINTS, and only warns if the client certificate cannot be loaded.
@@ -40,6 +41,9 @@ Result<LocatedCluster> find_enclosing_cluster();
 /// Returns the path of the cluster.toml selected by --cluster, $RAFTCTL_CLUSTER or the working directory.
 /// Does not read the file, which may be missing or invalid.
 Result<std::string> find_cluster_file(const Context& context);
+/// Like find_cluster_file(), for `run` and `probe`. Returns an absolute path, whose directory need not exist and
+/// defaults to ./cluster.
+Result<std::string> find_run_cluster_file(const Context& context);
 
 /// Returns the member called `name` in cluster.toml, or nullptr if there is no such member or no such file.
 const conf::MemberSpec* find_listed_member(const LocatedCluster& cluster, const std::string& name);

@@ -18,6 +18,7 @@
 #include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/framework/deadline.h"
+#include "cli/local/supervision.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -71,8 +72,9 @@ private:
 };
 
 /// Runs between fork and exec, so it makes only async-signal-safe calls. On failure, writes errno to the pipe
-/// `report`.
-[[noreturn]] void exec_in_child(const ExecArgs& exec_args, const char* dir, const User* user, int log_fd, int report) {
+/// `report`. Unless `parent` is 0, the program is killed when that process exits.
+[[noreturn]] void exec_in_child(const ExecArgs& exec_args, const char* dir, const User* user, int log_fd, int report,
+                                pid_t parent = 0) {
     ::setsid();
     int null = ::open("/dev/null", O_RDONLY);
     ::dup2(null, STDIN_FILENO);
@@ -83,7 +85,12 @@ private:
     struct sigaction default_action {};
     default_action.sa_handler = SIG_DFL;
     for (int code : {SIGINT, SIGTERM, SIGPIPE, SIGHUP}) ::sigaction(code, &default_action, nullptr);
-    if ((user == nullptr || become_user(*user)) && ::chdir(dir) == 0) exec_args.exec();
+    // The parent may forward a SIGHUP before the program has installed its handler.
+    if (parent != 0) ::signal(SIGHUP, SIG_IGN);
+    // Changing the user would clear the signal for the parent's death, so it comes first.
+    if ((user == nullptr || become_user(*user)) && ::chdir(dir) == 0 &&
+        (parent == 0 || (::prctl(PR_SET_PDEATHSIG, SIGKILL) == 0 && ::getppid() == parent)))
+        exec_args.exec();
     int code = errno;
     [[maybe_unused]] ssize_t written = ::write(report, &code, sizeof code);
     ::_exit(127);
@@ -99,58 +106,39 @@ uint64_t file_size_or_zero(const std::string& path) {
     return ec ? 0 : bytes;
 }
 
-Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const LocalMember& member) {
+/// Starts a program in the member's directory and returns its process ID. See exec_in_child() for `parent`.
+Result<pid_t> spawn(std::vector<std::string> args, const LocalMember& member, int log_fd, pid_t parent) {
     const std::string program = args.front();
-    std::string log_file = member.log_file();
     const std::optional<User> user = find_path_owner(member.dir);
-    TRY(log_fd, open_for_writing(log_file, WriteMode::append));
-    LaunchedProcess launched{member, 0, {}, static_cast<uint64_t>(std::max<off_t>(::lseek(log_fd, 0, SEEK_END), 0))};
     int report[2];
-    if (::pipe2(report, O_CLOEXEC) != 0) {
-        ::close(log_fd);
-        return launch_errno_error("create a pipe");
-    }
+    if (::pipe2(report, O_CLOEXEC) != 0) return launch_errno_error("create a pipe");
     ExecArgs exec_args(std::move(args), user.has_value());
     exec_args.hide_service_manager();
-    launched.pid = ::fork();
-    if (launched.pid == 0) exec_in_child(exec_args, member.dir.c_str(), user ? &*user : nullptr, log_fd, report[1]);
-    int err = launched.pid < 0 ? errno : 0;
-    ::close(log_fd);
+    const pid_t pid = ::fork();
+    if (pid == 0) exec_in_child(exec_args, member.dir.c_str(), user ? &*user : nullptr, log_fd, report[1], parent);
+    int err = pid < 0 ? errno : 0;
     ::close(report[1]);
     int child_errno = 0;
     if (err == 0 && ::read(report[0], &child_errno, sizeof child_errno) == sizeof child_errno) err = child_errno;
     ::close(report[0]);
     if (err != 0) return exec_error(program, member, user, err);
+    return pid;
+}
+
+Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const LocalMember& member) {
+    if (is_supervised(member.dir)) return error(Errc::conflict, "raftctl run supervises " + member.spec.name);
+    TRY(log_fd, open_for_writing(member.log_file(), WriteMode::append));
+    const auto log_offset = static_cast<uint64_t>(std::max<off_t>(::lseek(log_fd, 0, SEEK_END), 0));
+    const Result<pid_t> spawned = spawn(std::move(args), member, log_fd, 0);
+    ::close(log_fd);
+    if (!spawned) return spawned.error();
+    LaunchedProcess launched{member, *spawned, {}, log_offset};
     // The PID file is only informational. The lock on the data directory is authoritative.
     if (auto pid = open_for_writing(member.pid_file(), WriteMode::truncate)) {
         ::dprintf(*pid, "%d\n", launched.pid);
         ::close(*pid);
     }
     return launched;
-}
-
-int exit_code_of(int status) { return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status); }
-
-/// Arranges for SIGTERM when `parent` exits. Returns false if it has already exited.
-bool stop_with_parent(pid_t parent) { return ::prctl(PR_SET_PDEATHSIG, SIGTERM) == 0 && ::getppid() == parent; }
-
-/// Runs in a forked child, so it makes only async-signal-safe calls.
-[[noreturn]] void supervise(const ExecArgs& exec_args, const User* user, pid_t parent) {
-    constexpr int kRestartDelayMs = 1000;
-    ::close_range(STDERR_FILENO + 1, ~0u, 0);  // including the lock on the cluster directory
-    for (int code : {SIGINT, SIGTERM, SIGHUP}) ::signal(code, SIG_DFL);
-    if ((user != nullptr && !become_user(*user)) || !stop_with_parent(parent)) ::_exit(1);
-    for (const pid_t self = ::getpid();; ::poll(nullptr, 0, kRestartDelayMs)) {
-        const pid_t child = ::fork();
-        if (child == 0 && stop_with_parent(self)) exec_args.exec();
-        if (child == 0) ::_exit(2);
-        int status = 0;
-        if (child < 0 || ::waitpid(child, &status, 0) != child) continue;
-        // A restart is pointless after a requested stop, a configuration error, or a conflict with another
-        // process.
-        for (const int final_code : {0, 2, 6, 7, 9})
-            if (exit_code_of(status) == final_code) ::_exit(0);
-    }
 }
 
 }  // namespace
@@ -197,22 +185,11 @@ std::vector<std::string> read_log_since_launch(const LaunchedProcess& launched, 
     return {last.begin(), last.end()};
 }
 
-Result<void> launch_supervised(std::vector<std::string> args, const LocalMember& member) {
-    const std::optional<User> user = find_path_owner(member.dir);
-    ExecArgs exec_args(std::move(args), user.has_value());
-    exec_args.hide_service_manager();
-    const pid_t parent = ::getpid(), child = ::fork();
-    if (child == 0) supervise(exec_args, user ? &*user : nullptr, parent);
-    if (child < 0) return launch_errno_error("start " + member.spec.name);
-    return {};
+Result<pid_t> launch_attached(std::vector<std::string> args, const LocalMember& member, int output_fd) {
+    return spawn(std::move(args), member, output_fd, ::getpid());
 }
 
-Error exec_daemon(const std::string& daemon, const LocalMember& member) {
-    const std::optional<User> user = find_path_owner(member.dir);
-    const ExecArgs exec_args(daemon_command_line(daemon, member), user.has_value());
-    if (!user || become_user(*user)) exec_args.exec();
-    return exec_error(daemon, member, user, errno);
-}
+int exit_code_of(int status) { return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status); }
 
 Result<ProcessOutput> run_program(std::vector<std::string> args, Duration timeout) {
     int output[2];

@@ -33,13 +33,11 @@ void poll_exit(LaunchedProcess& launched);
 /// Returns up to the last `count` lines that the daemon has logged since it was launched. If the daemon logs
 /// to the journal, the result may include earlier lines.
 std::vector<std::string> read_log_since_launch(const LaunchedProcess& launched, size_t count);
-/// Runs a program under a supervisor process that restarts it after a crash and stops it when this process
-/// exits. Exit codes 0, 2, 6, 7 and 9 end the supervision. Returns once the supervisor is forked, so a
-/// failure to execute the program is not reported. Supervision continues after exec_daemon(). `args` holds
-/// the executable's path and arguments.
-Result<void> launch_supervised(std::vector<std::string> args, const LocalMember& member);
-/// Replaces this process with the executable `daemon`, running `member`. Returns only on failure.
-Error exec_daemon(const std::string& daemon, const LocalMember& member);
+/// Starts a program for `member` as a child that is killed when this process exits, and returns its process ID. The
+/// program writes its output to `output_fd`. `args` holds the executable's path and arguments. Errors: io.
+Result<pid_t> launch_attached(std::vector<std::string> args, const LocalMember& member, int output_fd);
+/// Converts a status from waitpid() to the exit code, or to 128 + the signal number.
+int exit_code_of(int status);
 
 /// The exit status and output of a program that has finished.
 struct ProcessOutput {

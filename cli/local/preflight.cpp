@@ -6,6 +6,7 @@
 
 #include "base/format.h"
 #include "cli/files/ports.h"
+#include "cli/local/supervision.h"
 #include "conf/load.h"
 #include "io/asio/resolver.h"
 #include "io/asio/tls.h"
@@ -131,6 +132,9 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
                                          AddressWait wait) {
     TRY(daemon, find_daemon());
     for (const LocalMember& member : members) {
+        if (is_generated(member.config_file())) return environment_decides_error("start " + member.spec.name);
+        if (is_supervised(member.dir))
+            return error(Errc::conflict, "raftctl run supervises " + member.spec.name, "restart that process instead");
         TRY(settings, conf::load_node_settings(member.config_file()));
         const std::string cluster_file = conf::resolve_relative_to_file(member.config_file(), settings.cluster);
         std::error_code ec;

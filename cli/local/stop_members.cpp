@@ -7,6 +7,7 @@
 #include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/framework/deadline.h"
+#include "cli/local/supervision.h"
 #include "cli/local/systemd.h"
 
 namespace raftd::cli {
@@ -23,6 +24,8 @@ Result<std::vector<StopTarget>> find_stop_targets(const std::vector<LocalMember>
     TRY_VOID(check_accessible(members));
     std::vector<StopTarget> targets;
     for (const LocalMember& member : members) {
+        if (is_supervised(member.dir) && is_generated(member.config_file()))
+            return environment_decides_error("stop " + member.spec.name);
         pid_t pid = running_pid(member);
         if (pid < 0)
             return error(Errc::denied, member.spec.name + " is running, but its process is not visible from here",

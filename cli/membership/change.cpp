@@ -8,6 +8,7 @@
 #include "cli/files/initial_members.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/exit_reason.h"
+#include "cli/local/supervision.h"
 #include "cli/local/systemd.h"
 #include "cli/membership/cluster_file.h"
 #include "cli/membership/member_plan.h"
@@ -101,7 +102,19 @@ private:
         for (const conf::MemberSpec& member : edit_.upserts) edit_.removals.erase(member.id);
     }
 
+    /// Refuses to start or move a member from a directory that `raftctl run` manages.
+    Result<void> check_environment() const {
+        if (!is_generated(cluster_.file)) return {};
+        for (const conf::MemberSpec& member : edit_.upserts) {
+            const pb::MemberInfo* current = find_by_id(list_, member.id);
+            if (current == nullptr || current->peer() != member.peer || current->client() != member.client)
+                return environment_decides_error("add, replace or move " + member.name);
+        }
+        return {};
+    }
+
     Result<void> complete_edit() {
+        TRY_VOID(check_environment());
         TRY(is_resumed, fill_member_defaults(cluster_, list_, edit_));
         is_resumed_ = is_resumed;
         std::set<std::string> names;

@@ -6,6 +6,7 @@
 #include "cli/files/directories.h"
 #include "cli/files/files.h"
 #include "cli/local/local_member.h"
+#include "cli/local/supervision.h"
 #include "conf/edit.h"
 #include "conf/listeners.h"
 #include "conf/units.h"
@@ -160,7 +161,7 @@ Result<void> write_new_members(LocatedCluster& cluster, const pb::MemberList& li
 
 Result<void> update_cluster_file(const LocatedCluster& cluster, const pb::MemberList& before,
                                  const pb::MemberList& after, const std::vector<conf::MemberSpec>& edited_members) {
-    if (!cluster.spec) return {};
+    if (!cluster.spec || is_generated(cluster.file)) return {};  // `raftctl run` updates its own file
     TRY(lock, ClusterDirLock::acquire(cluster.dir, kFileLockTimeout));
     TRY(file, read_cluster_file(cluster.file));
     return write_cluster_file(cluster.file, file, merge_change(cluster, file, before, after, edited_members));
@@ -199,6 +200,7 @@ Result<std::string> render_rebased_file(const LocatedCluster& cluster, const pb:
 
 std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& view) {
     if (!cluster.spec || view.leader == nullptr || view.leader->status->config_joint()) return {};
+    if (is_generated(cluster.file)) return {};
     pb::MemberList current;
     *current.mutable_members() = view.leader->status->members();
     const auto edit = diff_members(current, *cluster.spec);

@@ -8,6 +8,7 @@
 #include "cli/cluster/observe.h"
 #include "cli/files/owner.h"
 #include "cli/local/stop_members.h"
+#include "cli/local/supervision.h"
 #include "cli/local/systemd.h"
 #include "conf/load.h"
 #include "conf/units.h"
@@ -95,7 +96,7 @@ Result<void> stop_former_gateways(const Context& context, const LocatedCluster& 
 /// Stops the local daemons of removed members, which cluster.toml no longer lists. A daemon whose ID has not
 /// been assigned yet is about to join and keeps running.
 Result<void> stop_former_members(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list) {
-    if (!cluster.spec) return {};
+    if (!cluster.spec || is_generated(cluster.file)) return {};  // `raftctl run` stops its own member
     for (const LocalMember& member : scan_member_dirs(cluster)) {
         if (raw(member.spec.id) >= list.next_id() || find_by_id(list, member.spec.id) != nullptr) continue;
         TRY(stopped, stop_members(context, {member}));

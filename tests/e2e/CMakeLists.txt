@@ -46,7 +46,7 @@ function(raftd_e2e_programs directory)
     endforeach()
 endfunction()
 
-raftd_e2e_programs(cli append_tail completion config confirm debug follow help init output running start status
+raftd_e2e_programs(cli append_tail completion config confirm debug follow help init output run running start status
     stop_restart timeline transcript why)
 raftd_e2e_programs(records checkpoint consumer data exactly_once kv lag locations retention tail time topics)
 raftd_e2e_programs(membership apply churn feature member member_change member_limits member_mistakes readdress

@@ -156,7 +156,7 @@ class Aliases(unittest.TestCase):
         "leave n9": "member remove n9", "remove n9": "member remove n9",
         "apply cluster.toml": "member apply cluster.toml",
         "delete": "trim --help", "truncate --before 1": "trim --before 1", "prune": "trim --help",
-        "compact": "snapshot take", "up": "start", "run": "start", "launch": "start", "down n9": "stop n9",
+        "compact": "snapshot take", "up": "start", "launch": "start", "down n9": "stop n9",
         "kill n9": "stop n9", "shutdown n9": "stop n9", "leader": "status", "elect": "transfer-leader",
         "settings": "config show", "upgrade": "feature raise", "log": "logs", "stats": "top", "monitor": "top",
         "help backup": "help snapshot save", "help member rm": "help member remove",

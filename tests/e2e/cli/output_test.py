@@ -198,9 +198,6 @@ class Streams(unittest.TestCase):
             daemon = pathlib.Path(f"/proc/{self.cluster.pid('n1')}/fd")
             self.assertNotIn(os.fstat(own.fileno()).st_ino, [file.stat().st_ino for file in daemon.iterdir()])
 
-    def test_foreground_start_rejects_running_member(self):
-        self.assertIn("n1 is already running", self.cluster.run("start", "--foreground", check=7).stderr)
-
     def test_bench_stops_immediately_on_sigint(self):
         before = self.cluster.status()["commit_lsn"]
         with subprocess.Popen(["raftctl", "bench", "append", "--warm-up", "1h"], cwd=self.cluster.dir,

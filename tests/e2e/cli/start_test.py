@@ -146,14 +146,15 @@ class Start(unittest.TestCase):
             for text in ("n1 exited during startup with exit code 23", "is incomplete or was emptied", "hint: "):
                 self.assertIn(text, done.stderr)
 
-    def test_foreground_execs_the_daemon(self):
+    def test_foreground_is_the_old_name_of_run(self):
         with Cluster(1, start=False) as cluster:
             with subprocess.Popen(["raftctl", "start", "--foreground"], cwd=cluster.dir, env=ENVIRONMENT,
-                                  stderr=subprocess.DEVNULL) as process:
+                                  stdout=subprocess.DEVNULL) as process:
                 until(lambda: cluster.leader() == "n1", "n1 is the leader")
-                self.assertEqual(cluster.pid("n1"), process.pid)
                 process.terminate()
                 self.assertEqual(process.wait(TIMEOUT), 0)
+            self.assertFalse(cluster.alive("n1"))
+            raftctl("start", "--foreground", cwd=cluster.work, check=6)
 
 
 class StartupFailure(unittest.TestCase):

@@ -146,7 +146,7 @@ class Boot(unittest.TestCase):
     def test_a_member_waits_for_its_own_address(self):
         with NamedCluster(1) as cluster:
             cluster.resolve("n1", None)
-            with cluster.spawn("raftctl", "start", "n1", "--foreground") as (member, output):
+            with cluster.spawn("raftctl", "run", "n1") as (member, output):
                 for response, cause in ((None, "cannot resolve n1.test"),
                                         ("192.0.2.1", "192.0.2.1 is not an address of this machine")):
                     if response:

@@ -4,7 +4,6 @@ import json
 import os
 import pathlib
 import pwd
-import re
 import shutil
 import signal
 import socket
@@ -267,23 +266,6 @@ class Monitoring(unittest.TestCase):
             replace_in_file(cluster.dir / "cluster.toml", addresses(cluster.dir)["n1"], f"0.0.0.0:{BASE_PORT}")
             self.assertIn("its gateway is down", cluster.run("restart", "--rolling", check=10).stderr)
             self.assertTrue(running(untouched))
-
-    def test_a_member_in_the_foreground_keeps_its_gateway_running(self):
-        def find_gateway():
-            if request(cluster.url() + "/healthz")[0] != 200:
-                return None
-            return int(re.findall(r" started .*pid=(\d+)", (cluster.dir / "n1/raftgate.log").read_text())[-1])
-
-        with Cluster(1, start=False) as cluster:
-            member = self.enterContext(subprocess.Popen(["raftctl", "start", "--foreground"], cwd=cluster.dir,
-                                                        env=ENVIRONMENT, stderr=subprocess.DEVNULL))
-            self.addCleanup(member.kill)
-            first = until(find_gateway, "the gateway starts")
-            os.kill(first, signal.SIGKILL)
-            until(lambda: not running(first), "the gateway exits")
-            second = until(find_gateway, "the gateway is restarted")
-            member.kill()
-            until(lambda: not running(second), "the gateway exits with its member")
 
 
 class Security(unittest.TestCase):

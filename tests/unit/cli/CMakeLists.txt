@@ -9,6 +9,7 @@ raftd_add_unit_tests(cli LONG BATCH_SIZE 20
         discover_test.cpp
         disk_probe_test.cpp
         divergence_test.cpp
+        environment_test.cpp
         flags_test.cpp
         fsck_test.cpp
         incident_test.cpp

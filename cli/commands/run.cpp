@@ -1,0 +1,319 @@
+// `raftctl run`: runs one member and its gateway in the foreground, typically in a container. The command either
+// follows the files of a directory that another command has created, or configures a volume from its environment:
+//
+//     settings (cli/run/environment.h) -> volume (cli/run/volume.h) -> bootstrap or recovery -> raftd and raftgate
+//
+// cli/run/supervisor.h handles the processes, and cli/commands/probe.cpp checks them.
+#include <unistd.h>
+
+#include <algorithm>
+#include <csignal>
+#include <filesystem>
+
+#include "base/format.h"
+#include "base/uuid.h"
+#include "cli/cluster/gateways.h"
+#include "cli/framework/deadline.h"
+#include "cli/framework/flags.h"
+#include "cli/local/credentials.h"
+#include "cli/local/preflight.h"
+#include "cli/local/supervision.h"
+#include "cli/local/systemd.h"
+#include "cli/membership/member_edit.h"
+#include "cli/run/supervisor.h"
+#include "cli/run/volume.h"
+#include "conf/load.h"
+#include "daemon/bootstrap/bootstrap.h"
+#include "io/asio/loop.h"
+
+namespace raftd::cli {
+namespace fs = std::filesystem;
+namespace {
+
+struct RunOptions {
+    std::string member;
+};
+
+/// How often the gateway is restarted, the membership is read and a waiting volume reloads its certificate.
+constexpr Duration kRunCheckInterval = seconds(1);
+constexpr Duration kBootstrapTurnInterval = milliseconds(50), kRunQueryTimeout = milliseconds(500);
+
+ExitCode log_start_failure(Supervisor& supervisor, const Error& failure) {
+    const ExitCode exit = to_exit_code(effective_error_code(failure));
+    LogLine(supervisor, LogLevel::error, "start_failed")("message", failure.message)("hint", failure.hint)(
+        "exit", static_cast<int>(exit));
+    return exit;
+}
+
+/// Starts the member's gateway if cluster.toml currently gives it one, and systemd does not.
+void start_supervised_gateway(Supervisor& supervisor, const std::string& cluster_file, const LocalMember& member) {
+    const auto spec = conf::load_cluster_spec(cluster_file);
+    const conf::MemberSpec* listed = spec ? conf::find_member(*spec, member.spec.name) : nullptr;
+    if (listed == nullptr || !conf::has_gateway(*listed)) return;
+    if (const auto unit = find_unit(gateway_process_of(member)); unit && *unit) return;
+    const auto program = find_program("raftgate");
+    const Result<void> started =
+        program ? supervisor.start(supervisor.gateway(), {*program, "--config", member.config_file(), "--log-stderr"})
+                : program.error();
+    if (!started) LogLine(supervisor, LogLevel::error, "gateway_exited")("message", started.error().message);
+}
+
+/// Runs the daemon `args` and the gateway until the daemon exits, the command is interrupted, or `should_continue`
+/// returns false for the member's status. Returns the daemon's exit code.
+Result<ExitCode> supervise_member(Supervisor& supervisor, const std::string& cluster_file, const LocalMember& member,
+                                  std::vector<std::string> args,
+                                  const std::function<bool(const pb::Status&)>& should_continue) {
+    TRY_VOID(supervisor.start(supervisor.daemon(), std::move(args)));
+    const auto is_running = [&] { return supervisor.daemon().pid != 0 && !is_interrupted(); };
+    for (bool is_ready = false; is_running();) {
+        if (supervisor.gateway().pid == 0) start_supervised_gateway(supervisor, cluster_file, member);
+        const bool had_gateway = supervisor.gateway().pid != 0;
+        for (const Deadline next(kRunCheckInterval); is_running() && !next.has_expired();)
+            supervisor.wait(next.remaining());
+        if (!is_running()) break;
+        if (had_gateway && supervisor.gateway().pid == 0)
+            LogLine(supervisor, LogLevel::warn, "gateway_exited")("exit", supervisor.gateway().exit_code);
+        const MemberResponse reply = query_status(member.admin_endpoint(), kRunQueryTimeout);
+        if (!reply.has_status()) continue;
+        io::asio::notify_service_manager(std::exchange(is_ready, true) ? "WATCHDOG=1" : "READY=1");
+        if (!should_continue(reply.response->status())) break;
+    }
+    const bool has_exited = supervisor.daemon().pid == 0;
+    supervisor.stop_children();
+    const int code = supervisor.daemon().exit_code;
+    // The daemon dies of a signal from this process if it has no handler yet, or if the user is in a hurry.
+    if (!has_exited && (code == 128 + SIGTERM || code == 128 + SIGKILL)) return ExitCode::success;
+    if (code != 0) LogLine(supervisor, LogLevel::error, "member_exited")("exit", code);
+    return static_cast<ExitCode>(code);
+}
+
+// --- a directory that init, member add or snapshot restore has created
+
+/// Returns the one stopped member that `name` selects. An empty name selects all local members.
+Result<LocalMember> select_stopped_member(const LocatedCluster& cluster, const std::string& name) {
+    const auto names = name.empty() ? std::vector<std::string>() : std::vector{name};
+    TRY_VOID(check_member_dirs(cluster, names));
+    TRY(members, local_members(cluster, names));
+    TRY_VOID(check_accessible(members));
+    const std::string first = members.front().spec.name;
+    std::erase_if(members, [](const LocalMember& member) { return running_pid(member) != 0; });
+    if (members.empty()) return error(Errc::conflict, first + " is already running", "raftctl stop " + first);
+    if (members.size() == 1) return members.front();
+    return error(
+        Errc::bad_input,
+        fmt::format("{} has {} local members, but only one can run in the foreground", cluster.dir, members.size()),
+        "raftctl run " + members.front().spec.name);
+}
+
+Result<ExitCode> run_from_files(const Context& context, Environment environment) {
+    TRY(cluster, find_local_cluster(context));
+    const std::string id = to_hex(cluster.spec->id);
+    if (environment.try_emplace("RAFTD_CLUSTER_ID", id).first->second != id)
+        return error(Errc::conflict, fmt::format("{} belongs to cluster {}, but RAFTD_CLUSTER_ID is {}", cluster.dir,
+                                                 id, environment["RAFTD_CLUSTER_ID"]));
+    if (environment.contains("RAFTD_RECOVER"))
+        return error(Errc::bad_input, "RAFTD_RECOVER requires RAFTD_INITIAL_MEMBERS in " + cluster.dir,
+                     "raftctl recover --help");
+    TRY(member, select_stopped_member(cluster, environment["RAFTD_NAME"]));
+    // A service manager may be starting the member before the network is up.
+    TRY(daemon, check_ready_to_start({member}, {}, AddressWait::unresolved_or_not_local));
+    TRY(settings, conf::load_node_settings(member.config_file()));
+    TRY(lock, lock_member_dir(member));
+    prepare_supervised_gateway(context, cluster, member);
+    Supervisor supervisor(member, settings.logging);
+    for (const auto& [variable, value] : environment)
+        if (variable != "RAFTD_NAME" && variable != "RAFTD_CLUSTER_ID")
+            LogLine(supervisor, LogLevel::warn, "settings_warning")(
+                "message", variable + " is ignored, because the directory has its own settings files")(
+                "hint", "set RAFTD_INITIAL_MEMBERS to configure this member from the environment");
+    const auto exit = supervise_member(supervisor, cluster.file, member, {daemon, "--config", member.config_file()},
+                                       [](const pb::Status&) { return true; });
+    return exit ? *exit : log_start_failure(supervisor, exit.error());
+}
+
+// --- a volume that the environment configures
+
+Result<std::shared_ptr<const io::asio::TlsKeys>> load_member_keys(const conf::NodeSettings& settings) {
+    if (settings.tls.dir.empty()) return std::shared_ptr<const io::asio::TlsKeys>();
+    auto keys = io::asio::TlsKeys::load(io::asio::member_tls_files(settings.tls.dir));
+    const Result<void> trusted = keys ? (*keys)->check_trusted(false) : keys.error();
+    if (trusted) return keys;
+    return wrap_error(trusted.error(), Errc::bad_input, "RAFTD_TLS_DIR: " + trusted.error().message,
+                      "mount a directory with tls.crt, tls.key and ca.crt");
+}
+
+/// Checks the files that the settings name, so that a missing one fails the start instead of only the gateway.
+Result<void> check_named_files(const RunSettings& settings) {
+    const conf::GatewaySettings& gateway = settings.gateway;
+    TRY_VOID(load_member_keys(settings.node));
+    if (!gateway.signing_secret_file.empty())
+        if (const auto read = conf::read_signing_secret(gateway.signing_secret_file); !read)
+            return error(Errc::bad_input, "RAFTD_GATEWAY_SIGNING_SECRET_FILE: " + read.error().message,
+                         read.error().hint);
+    if (!gateway.certificate.empty())
+        if (const auto loaded = io::asio::ServerCertificate::load(gateway.certificate, gateway.key); !loaded)
+            return error(Errc::bad_input, "RAFTD_GATEWAY_CERTIFICATE: " + loaded.error().message);
+    return {};
+}
+
+/// Forms or joins a cluster. Also succeeds if the command is interrupted.
+Result<void> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
+    const RunSettings& settings = volume.settings();
+    const ScopedImpersonation as_owner(volume.member().dir);
+    TRY(keys, load_member_keys(settings.node));
+    io::asio::LoopOptions options;
+    options.tls = std::move(keys);
+    io::asio::Loop loop(options, supervisor);
+    daemon::Bootstrap bootstrap(loop.world(), {.member_dir = volume.member().dir,
+                                               .cluster_name = settings.cluster_name,
+                                               .self = settings.self,
+                                               .initial_members = settings.initial_members,
+                                               .listen_address = settings.node.listen_peer,
+                                               .cluster_id = volume.pinned_cluster_id()});
+    TRY_VOID(bootstrap.start());
+    for (Instant reload_at{}; !is_interrupted(); supervisor.wait(kBootstrapTurnInterval, loop.wait_descriptor())) {
+        loop.turn(bootstrap, Instant{});
+        if (bootstrap.result()) return *bootstrap.result();
+        Error reason = bootstrap.waiting_reason();
+        reason.message = fmt::format("{} has not joined a cluster yet: {}", settings.self.name, reason.message);
+        supervisor.set_waiting_reason(volume.dir(), std::move(reason));
+        if (const Instant now = loop.world().clock.now(); options.tls != nullptr && now >= reload_at) {
+            reload_at = now + kRunCheckInterval;
+            if (auto renewed = load_member_keys(settings.node)) loop.set_tls_keys(std::move(*renewed));
+        }
+    }
+    return {};
+}
+
+/// Turns the volume into a new cluster of one. Also succeeds if the command is interrupted. `raftctl recover` runs as a
+/// child, so that this process can respond to probes while a large log is copied.
+Result<void> recover_volume(Supervisor& supervisor, Volume& volume) {
+    const std::string old_id = to_hex(volume.identity()->cluster_id);
+    supervisor.set_waiting_reason(
+        volume.dir(), error(Errc::unavailable, volume.member().spec.name + " is recovering cluster " + old_id));
+    TRY(raftctl, find_program("raftctl"));
+    TRY_VOID(supervisor.start(supervisor.daemon(), {raftctl, "recover", "--force-new-cluster", volume.member().data_dir,
+                                                    "--into", volume.recovery_dir(), "--yes"}));
+    while (supervisor.daemon().pid != 0 && !is_interrupted()) supervisor.wait(kRunCheckInterval);
+    supervisor.stop_children();
+    if (is_interrupted()) return {};
+    if (const int code = supervisor.daemon().exit_code; code != 0)
+        return error(code == static_cast<int>(ExitCode::conflict) ? Errc::conflict : Errc::failed,
+                     "RAFTD_RECOVER: cannot recover cluster " + old_id + "; the preceding line has the reason",
+                     "unset RAFTD_RECOVER to start the member with its unchanged data");
+    TRY(old_dir, volume.install_recovery());
+    TRY_VOID(volume.finish());
+    LogLine(supervisor, LogLevel::warn, "cluster_recovered")("old_cluster", old_id)(
+        "cluster", to_hex(volume.identity()->cluster_id))("old_data", old_dir)(
+        "hint", "unset RAFTD_RECOVER, and delete the old data once you have checked the new cluster");
+    return {};
+}
+
+/// Returns true if any member, including the local one, has a committed membership from which the local one is gone.
+bool has_been_removed(const Context& context, const Volume& volume, const pb::Status& status) {
+    if (status.leader() != 0 && std::ranges::count(status.members(), status.node_id(), &pb::MemberInfo::id) != 0)
+        return false;
+    std::set<std::string> endpoints{volume.member().admin_endpoint()};
+    for (const conf::MemberSpec& member : volume.settings().initial_members) endpoints.insert(member.client);
+    for (const pb::MemberInfo& member : status.members()) endpoints.insert(member.client());
+    (void)load_credentials(context, volume.dir());  // the certificate may have been renewed
+    pb::Request request;
+    request.mutable_list_members();
+    const auto replies =
+        query_each({endpoints.begin(), endpoints.end()}, request, kRunCheckInterval, volume.identity()->cluster_id);
+    return std::ranges::any_of(replies, [&](const MemberResponse& reply) {
+        if (!reply.response) return false;
+        // IDs only increase, so a list with a higher next ID is not from before this member's admission.
+        const pb::MemberList& list = reply.response->member_list();
+        return list.settled() && status.node_id() < list.next_id() && !find_by_id(list, NodeId{status.node_id()});
+    });
+}
+
+Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volume& volume, const std::string& daemon) {
+    const RunSettings& settings = volume.settings();
+    const LocalMember& member = volume.member();
+    if (!volume.identity()) {
+        TRY_VOID(settings.initial_members.empty() ? volume.create_single_member()
+                                                  : bootstrap_volume(supervisor, volume));
+    } else if (volume.identity()->cluster_id == settings.recover_from) {
+        TRY_VOID(recover_volume(supervisor, volume));
+    }
+    if (is_interrupted()) return ExitCode::success;
+    TRY_VOID(volume.finish());
+    supervisor.clear_waiting_reason();
+
+    std::vector<std::string> args{daemon,           "--config", member.config_file(), "--peer",
+                                  member.spec.peer, "--client", member.spec.client};
+    if (!settings.initial_members.empty()) args.emplace_back("--accept-joins");
+    bool is_removed = false, is_recorded = true;
+    const auto check_status = [&](const pb::Status& status) {
+        const Result<void> recorded = volume.record_members(status);
+        if (std::exchange(is_recorded, recorded.has_value()) && !recorded)
+            LogLine(supervisor, LogLevel::warn, "cluster_file_failed")("message", recorded.error().message);
+        is_removed = has_been_removed(context, volume, status);
+        return !is_removed;
+    };
+    TRY(exit, supervise_member(supervisor, volume.dir() + "/cluster.toml", member, std::move(args), check_status));
+    if (!is_removed) return exit;
+
+    // Exiting would only make the container restart.
+    const Error reason = error(Errc::unavailable, member.spec.name + " was removed from the cluster",
+                               "stop this member; its volume must be deleted before the name is used again");
+    LogLine(supervisor, LogLevel::warn, "volume_removed")("message", reason.message)("hint", reason.hint);
+    supervisor.set_waiting_reason(volume.dir(), reason);
+    while (!is_interrupted()) supervisor.wait(kRunCheckInterval);
+    return ExitCode::success;
+}
+
+Result<ExitCode> run_from_environment(const Context& context, Environment environment, const std::string& dir) {
+    char host_name[256] = {};
+    ::gethostname(host_name, sizeof host_name - 1);
+    TRY(settings, parse_environment(std::move(environment), host_name, dir));
+    TRY_VOID(check_named_files(settings));
+    TRY(daemon, find_daemon());
+    Volume volume(dir, std::move(settings));
+    TRY_VOID(volume.open());
+    Supervisor supervisor(volume.member(), volume.settings().node.logging);
+    for (const std::string& warning : volume.settings().warnings)
+        LogLine(supervisor, LogLevel::warn, "settings_warning")("message", warning);
+    for (const std::string& path : volume.saved_files())
+        LogLine(supervisor, LogLevel::warn, "settings_warning")(
+            "message", "the environment now configures this member; the previous settings are in " + path);
+    const auto exit = run_volume(context, supervisor, volume, daemon);
+    return exit ? *exit : log_start_failure(supervisor, exit.error());
+}
+
+Result<ExitCode> run_member(const Context& context, const RunOptions& options) {
+    Environment environment = read_environment();
+    if (!options.member.empty() &&
+        environment.try_emplace("RAFTD_NAME", options.member).first->second != options.member)
+        return error(Errc::bad_input,
+                     fmt::format("RAFTD_NAME is {}, not {}", environment["RAFTD_NAME"], options.member));
+    TRY(file, find_run_cluster_file(context));
+    std::error_code ec;
+    Context selected = context;
+    selected.cluster = file;
+    const bool has_own_files = fs::exists(file, ec) && !is_generated(file);
+    if (has_own_files && !environment.contains("RAFTD_INITIAL_MEMBERS"))
+        return run_from_files(selected, std::move(environment));
+    if (fs::path(file).filename() != "cluster.toml")
+        return error(Errc::bad_input, file + " is not a cluster directory", "pass a directory to --cluster");
+    return run_from_environment(selected, std::move(environment), fs::path(file).parent_path());
+}
+
+}  // namespace
+
+void add_run(Command& raftctl) {
+    Command& command = raftctl.add_subcommand(
+        {.name = "run",
+         .arguments = "[MEMBER]",
+         .group = "running",
+         .summary = "run one member and its gateway in the foreground",
+         .examples = "raftctl run\nRAFTD_INITIAL_MEMBERS=a,b,c RAFTD_TLS_DIR=/etc/raftd/tls raftctl run"});
+    command.add_string(
+        "MEMBER", command.set_handler(run_member).member,
+        "the member to run; default: $RAFTD_NAME. Without a cluster, the command creates or joins one in "
+        "./cluster, as the RAFTD_* variables in docs/reference/operations.md specify");
+}
+
+}  // namespace raftd::cli

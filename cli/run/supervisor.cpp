@@ -1,0 +1,175 @@
+#include "cli/run/supervisor.h"
+
+#include <fcntl.h>
+#include <poll.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <csignal>
+#include <filesystem>
+
+#include "base/check.h"
+#include "cli/files/files.h"
+#include "cli/framework/deadline.h"
+#include "cli/local/launch.h"
+#include "cli/local/supervision.h"
+#include "conf/load.h"
+#include "io/asio/sockets.h"
+
+namespace raftd::cli {
+namespace {
+
+/// A gateway drains for up to 6 s. The rest of a container's usual 10 s is left for the member.
+constexpr Duration kGatewayStopTimeout = seconds(7);
+
+int child_signal_pipe[2] = {-1, -1};  // receives the number of each SIGCHLD and SIGHUP
+
+void on_child_signal(int signal) {
+    const int saved_errno = errno;
+    const auto byte = static_cast<char>(signal);
+    [[maybe_unused]] ssize_t written = ::write(child_signal_pipe[1], &byte, 1);
+    errno = saved_errno;
+}
+
+void signal_child(const Supervisor::Child& child, int signal) {
+    if (child.pid != 0) ::kill(child.pid, signal);
+}
+
+}  // namespace
+
+Supervisor::Supervisor(LocalMember member, const conf::LoggingSettings& logging) : member_(std::move(member)) {
+    ::dup2(STDOUT_FILENO, STDERR_FILENO);
+    log_.open();
+    configure_log(logging);
+    CHECK_EQ(::pipe2(child_signal_pipe, O_CLOEXEC | O_NONBLOCK), 0);
+    struct sigaction action {};
+    action.sa_handler = on_child_signal;
+    action.sa_flags = SA_RESTART | SA_NOCLDSTOP;
+    for (const int signal : {SIGCHLD, SIGHUP}) ::sigaction(signal, &action, nullptr);
+}
+
+Supervisor::~Supervisor() { clear_waiting_reason(); }
+
+void Supervisor::configure_log(const conf::LoggingSettings& logging) {
+    LogLevel level = LogLevel::info;
+    io::asio::parse_log_level(logging.level, level);
+    log_.configure(level, logging.format == "json", logging.file_bytes_max);
+}
+
+void Supervisor::write(LogLevel level, std::string_view line) {
+    log_.write(level, std::string(line).insert(std::min(line.find(' '), line.size()), " program=raftctl"));
+}
+
+Result<void> Supervisor::start(Child& child, std::vector<std::string> args) {
+    int output[2];
+    if (::pipe2(output, O_CLOEXEC) != 0) return os_error(Errc::io, "cannot create a pipe", errno);
+    child.program = std::filesystem::path(args.front()).filename();
+    const Result<pid_t> pid = launch_attached(std::move(args), member_, output[1]);
+    ::close(output[1]);
+    if (!pid) {
+        ::close(output[0]);
+        return pid.error();
+    }
+    ::fcntl(output[0], F_SETFL, O_NONBLOCK);
+    child.pid = *pid;
+    child.output = output[0];
+    return {};
+}
+
+void Supervisor::wait(Duration timeout, int other_fd) {
+    std::vector<pollfd> events;
+    for (const int fd : {interrupt_fd(), child_signal_pipe[0], daemon().output, gateway().output, listener_, other_fd})
+        events.push_back({fd, POLLIN, 0});  // poll() ignores descriptor -1
+    ::poll(events.data(), events.size(), static_cast<int>((timeout.ns + 999'999) / 1'000'000));
+    handle_signals();
+    reap();
+    log_.flush_dropped_count();
+    for (int client; listener_ >= 0 && (client = ::accept4(listener_, nullptr, nullptr, SOCK_NONBLOCK)) >= 0;) {
+        const LogRecord record{.event = "waiting",
+                               .fields = {{"message", waiting_reason_.message}, {"hint", waiting_reason_.hint}}};
+        const std::string text = record.event_text();
+        [[maybe_unused]] ssize_t written = ::write(client, text.data(), text.size());
+        ::close(client);
+    }
+}
+
+void Supervisor::handle_signals() {
+    char byte = 0;
+    while (::read(interrupt_fd(), &byte, 1) == 1)
+        if (++stop_signal_count_ > 1)
+            for (const Child& child : children_) signal_child(child, SIGKILL);
+    while (::read(child_signal_pipe[0], &byte, 1) == 1) {
+        if (byte != SIGHUP) continue;
+        if (const auto settings = conf::load_node_settings(member_.config_file())) configure_log(settings->logging);
+        for (const Child& child : children_) signal_child(child, SIGHUP);
+    }
+}
+
+void Supervisor::reap() {
+    int status = 0;
+    for (pid_t pid; (pid = ::waitpid(-1, &status, WNOHANG)) > 0;)
+        for (Child& child : children_) {
+            if (child.pid != pid) continue;
+            child.pid = 0;
+            child.exit_code = exit_code_of(status);
+        }
+    for (Child& child : children_) relay_output(child);  // after the exits, so that no last line is missed
+}
+
+void Supervisor::relay_output(Child& child) {
+    if (child.output < 0) return;
+    char bytes[64 << 10];  // the capacity of a pipe
+    const ssize_t count = ::read(child.output, bytes, sizeof bytes);
+    std::string& text = child.partial_line.append(bytes, static_cast<size_t>(std::max<ssize_t>(count, 0)));
+    if (count == 0 || child.pid == 0) {
+        ::close(std::exchange(child.output, -1));
+        text += '\n';
+    }
+    size_t begin = 0;
+    for (size_t end; (end = text.find('\n', begin)) != std::string::npos; begin = end + 1)
+        if (end > begin) relay_line(child, std::string_view(text).substr(begin, end - begin));
+    text.erase(0, begin);
+}
+
+void Supervisor::relay_line(const Child& child, std::string_view line) {
+    LogRecord record = LogRecord::parse(line);
+    LogLevel level = LogLevel::error;
+    const bool is_recovery = child.program == "raftctl";
+    // The hints of `raftctl recover` are for an operator who starts the new cluster by hand.
+    if (is_recovery && line.starts_with("hint:")) return;
+    if (!record.time.ends_with('Z') || !io::asio::parse_log_level(record.level, level)) {
+        record = {.event = "output", .fields = {{"message", std::string(line)}}};
+        if (is_recovery) level = LogLevel::warn;
+    }
+    record.fields.emplace(record.fields.begin(), "program", child.program);
+    if (log_.is_enabled(level)) log_.write_at(record.time, level, record.event_text());
+}
+
+void Supervisor::stop_children() {
+    for (Child* child : {&gateway(), &daemon()}) {
+        signal_child(*child, SIGTERM);
+        signal_child(*child, SIGCONT);  // a suspended process cannot handle SIGTERM
+        for (const Deadline deadline(kGatewayStopTimeout); child->pid != 0; wait(milliseconds(100)))
+            if (child == &gateway() && deadline.has_expired()) signal_child(*child, SIGKILL);
+    }
+}
+
+void Supervisor::set_waiting_reason(const std::string& cluster_dir, Error reason) {
+    waiting_reason_ = std::move(reason);
+    if (!socket_path_.empty()) return;
+    socket_path_ = cluster_dir + kWaitingSocket;
+    const ScopedImpersonation as_owner(cluster_dir);
+    int err = 0;
+    listener_ = io::asio::listen_on({true, socket_path_, {}}, err);
+    if (listener_ < 0)
+        LogLine(*this, LogLevel::warn, "admin_socket_failed")(
+            "message", os_error(Errc::io, "cannot listen on " + socket_path_, err).message);
+}
+
+void Supervisor::clear_waiting_reason() {
+    if (!socket_path_.empty()) remove_file(std::exchange(socket_path_, {}));
+    if (listener_ >= 0) ::close(std::exchange(listener_, -1));
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,438 @@
+"""Tests `raftctl run` and `raftctl probe`. Each process stands for a container, and its directory for a volume."""
+
+import contextlib
+import json
+import os
+import pathlib
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import unittest
+import urllib.request
+
+from tests.harness.cluster import (BASE_PORT, BUG, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, raftctl,
+                                   running, stop_processes_in, until, verify)
+
+OTHER_ID = "0123456789abcdef0123456789abcdef"
+BASE_ENVIRONMENT = {key: value for key, value in ENVIRONMENT.items() if not key.startswith("RAFTD_")}
+
+
+def address(name, offset=0):
+    return f"127.0.0.1:{BASE_PORT + int(name[1:]) + offset}"
+
+
+def files_in(directory):
+    """Returns the content of each regular file below `directory`."""
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+class Container:
+    """One `raftctl run` with its volume. Offers what Load and verify() need from a Cluster."""
+
+    def __init__(self, work, name, settings):
+        self.name, self.volume, self.output = name, work / name, work / f"{name}.out"
+        self.dir = self.volume / "cluster"
+        self.settings = {"NAME": name, "ADDRESS": address(name), "LOG_SEGMENT_BYTES": "4MiB", **settings}
+        self.process = None
+        self.volume.mkdir()
+
+    def environment(self, **settings):
+        return {**BASE_ENVIRONMENT, "RAFTCTL_CLUSTER": str(self.dir),
+                **{f"RAFTD_{key}": str(value) for key, value in {**self.settings, **settings}.items()}}
+
+    def start(self, *prefix, **settings):
+        self.log_start = self.output.stat().st_size if self.output.exists() else 0
+        with self.output.open("a") as output:
+            self.process = subprocess.Popen([*prefix, "raftctl", "run"], cwd=self.volume, stdin=subprocess.DEVNULL,
+                                            env=self.environment(**settings), stdout=output)
+        return self
+
+    def refusal(self, code, **settings):
+        """Runs the command until it fails with `code`, and returns its error message."""
+        done = subprocess.run(["raftctl", "run"], env=self.environment(**settings), cwd=self.volume, text=True,
+                              capture_output=True, timeout=TIMEOUT, check=False)
+        assert done.returncode == code, done
+        return done.stdout + done.stderr
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(TIMEOUT) == 0, self.log()
+
+    def kill(self):
+        children = self.children()
+        self.process.kill()
+        self.process.wait(TIMEOUT)
+        until(lambda: not any(map(running, children)), "the children die with their parent")
+
+    def wipe(self):
+        self.kill()
+        shutil.rmtree(self.dir)
+
+    def children(self):
+        pid = self.process.pid
+        return [int(word) for word in pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+
+    def pid(self, program):
+        """Returns the ID of the child that runs `program`, or None."""
+        for pid in self.children():
+            with contextlib.suppress(OSError):
+                if f"--config\0{self.dir}" in pathlib.Path(f"/proc/{pid}/cmdline").read_text() and pathlib.Path(
+                        f"/proc/{pid}/comm").read_text() == program + "\n":
+                    return pid
+        return None
+
+    def log(self):
+        """Returns the output since the last start."""
+        return self.output.read_bytes()[self.log_start:].decode()
+
+    def run(self, *words, **options):
+        return raftctl("--cluster", self.dir, *words, **options)
+
+    def probe(self, kind):
+        done = self.run("probe", kind, check=False)
+        assert done.returncode == done.stdout.startswith("not ") and done.stdout.count("\n") == 1, done
+        return done.stdout
+
+    def wait_for(self, kind, pattern):
+        def matches():
+            assert self.process.poll() is None, self.log()
+            return re.search(pattern, self.probe(kind))
+        until(matches, f"probe {kind} of {self.name} prints {pattern}")
+
+    def ready(self):
+        self.wait_for("ready", "^ready: ")
+        return self
+
+    def status(self):
+        return json.loads(self.run("status", "-o", "json", check=False).stdout)
+
+    def ids(self):
+        return {member["name"]: member["id"] for member in self.status()["members"]}
+
+    @property
+    def names(self):
+        return list(self.ids())
+
+    records = Cluster.records
+
+
+class RunTest(unittest.TestCase):
+    def setUp(self):
+        self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
+        self.containers = []
+        self.addCleanup(self.clean_up)
+
+    def clean_up(self):
+        stop_processes_in(self.work)
+        for container in self.containers:
+            if container.process:
+                container.process.wait(TIMEOUT)
+        logs = {path.name: path.read_text(errors="replace") for path in sorted(self.work.glob("*.out"))}
+        shutil.rmtree(self.work)
+        for name, text in logs.items():
+            if not self._outcome.success or any(test is self for test, _ in (*self._outcome.result.errors,
+                                                                             *self._outcome.result.failures)):
+                print(f"--- end of {name} ---", *text.splitlines()[-15:], sep="\n", file=sys.stderr)
+            self.assertNotRegex(text, BUG)
+
+    def container(self, name, **settings):
+        self.containers.append(Container(self.work, name, settings))
+        return self.containers[-1]
+
+    def member(self, name, **settings):
+        """Returns a container whose initial members are n1, n2 and n3."""
+        initial = ",".join(f"{each}={address(each)}" for each in ("n1", "n2", "n3"))
+        return self.container(name, INITIAL_MEMBERS=initial, **settings)
+
+    def three(self, **settings):
+        members = [self.member(name, **settings).start() for name in ("n1", "n2", "n3")]
+        return [member.ready() for member in members]
+
+    def assert_healthy(self, *members):
+        for member in members:
+            member.ready().run("wait", "healthy", "--timeout", f"{TIMEOUT}s")
+            self.assertEqual(member.run("status", "--check").stderr, "")
+
+
+class OneMember(RunTest):
+    def test_runs_logs_and_keeps_its_records(self):
+        one = self.container("n1", KAFKA=BASE_PORT + 251, LOGGING_FORMAT="json", LOGING_LEVEL="x", PORT="tcp://a:1")
+        (one.volume / "lost+found").mkdir(mode=0)
+        self.addCleanup((one.volume / "lost+found").rmdir)
+        self.assertIn("not live", one.probe("live"))
+        one.start().ready().run("append", "one")
+        self.assertEqual(one.status()["gateways"][0]["kafka"]["listeners"][0]["address"],
+                         f"localhost:{BASE_PORT + 251}")
+        for command in ("stop", "restart", "member set n1 --kafka off", "member add n2 --local"):
+            self.assertIn("raftctl run manages", one.run(*command.split(), check=7).stderr)
+        self.assertIn("another raftctl run", one.refusal(7))
+        gateway = one.pid("raftgate")
+        os.kill(gateway, signal.SIGKILL)
+        until(lambda: one.pid("raftgate") not in (None, gateway), "the gateway is restarted")
+        one.ready().process.send_signal(signal.SIGHUP)
+        until(lambda: '"event":"reloaded","program":"raftd"' in one.log(), "the member gets the signal")
+        one.stop()
+
+        lines = [json.loads(line) for line in one.log().splitlines()]
+        self.assertEqual([line["program"] for line in lines if line["event"] == "stopped"][:2], ["raftgate", "raftd"])
+        first, second = (line["message"] for line in lines if line["event"] == "settings_warning")
+        self.assertIn("RAFTD_LISTEN_EXPOSURE", first)
+        self.assertEqual(second, "RAFTD_LOGING_LEVEL is not a setting")
+        self.assertEqual(list(one.dir.rglob("raft*.log")), [])
+        self.assertIn("raftctl run manages", one.run("start", check=7).stderr)
+
+        self.assertEqual(one.start(HTTP="off", KAFKA="").ready().records("n1"), [(1, "one")])
+        self.assertIsNone(one.pid("raftgate"))
+        os.kill(one.pid("raftd"), signal.SIGKILL)
+        self.assertEqual(one.process.wait(TIMEOUT), 128 + signal.SIGKILL)
+
+    @long_tier
+    def test_refusals_change_nothing(self):
+        one = self.container("n1")
+        for code, settings, text in ((2, {"RAFT_ELECTION_TIMEOUT": "soon"}, "RAFTD_RAFT_ELECTION_TIMEOUT"),
+                                     (2, {"TLS_DIR": self.work, "TLS_MEMBERS": "a"}, "RAFTD_TLS_DIR"),
+                                     (2, {"GATEWAY_SIGNING_SECRET_FILE": "none"}, "RAFTD_GATEWAY_SIGNING_SECRET_FILE"),
+                                     (7, {"CLUSTER_ID": OTHER_ID}, "has no data of cluster"),
+                                     (7, {"RECOVER": f"n1:{OTHER_ID}"}, "no data to recover")):
+            self.assertIn(text, one.refusal(code, **settings))
+            self.assertEqual(list(one.volume.iterdir()), [])
+        one.start().ready().stop()
+        before = files_in(one.volume)
+        for settings, text in (({"CLUSTER_ID": OTHER_ID}, f"but RAFTD_CLUSTER_ID is {OTHER_ID}"),
+                               ({"NAME": "n2"}, "belongs to member n1, not n2"),
+                               ({"ADDRESS": address("n2")}, f"is a member at {address('n1')}")):
+            self.assertIn(text, one.refusal(7, LOGGING_LEVEL="debug", **settings))
+            self.assertEqual(files_in(one.volume), before)
+        # Unchanged settings need no disk space.
+        inodes = {path: path.stat().st_ino for path in one.dir.rglob("*.toml")}
+        one.start().ready().stop()
+        self.assertEqual({path: path.stat().st_ino for path in inodes}, inodes)
+        shutil.rmtree(one.dir / "n1/data")
+        self.assertIn("has no data of cluster", one.refusal(7))
+
+    @long_tier
+    def test_probes_and_signals_with_paused_processes(self):
+        one = self.container("n1").start().ready()
+        gateway, daemon = one.pid("raftgate"), one.pid("raftd")
+        os.kill(gateway, signal.SIGSTOP)
+        self.assertIn("not ready: the gateway is not serving", one.probe("ready"))
+        self.assertEqual(one.probe("live"), "live: n1 is responding\n")
+        os.kill(gateway, signal.SIGCONT)
+        os.kill(daemon, signal.SIGSTOP)
+        self.assertIn("not live: n1 is not responding", one.probe("live"))
+        self.assertIn("not ready: n1 is not responding", one.probe("ready"))
+        one.stop()
+        self.assertIn("not live: n1 is not running", one.probe("live"))
+
+    @long_tier
+    def test_process_one_reaps_orphans_as_an_unknown_user(self):
+        prefix = ["unshare", "--map-user=54321", "--map-group=54321", "--pid", "--fork", "--mount-proc"]
+        if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
+            self.skipTest("NOT TESTED: raftctl run as process 1 (cannot create namespaces)")
+        # The shell leaves a child behind, which raftctl inherits without knowing it.
+        one = self.container("n1").start(*prefix, "sh", "-c", 'tail -f /dev/null & exec "$@"', "sh").ready()
+        first, = one.children()
+        orphan = pathlib.Path(f"/proc/{first}/task/{first}/children").read_text().split()[0]
+        self.assertEqual(pathlib.Path(f"/proc/{orphan}/comm").read_text(), "tail\n")
+        os.kill(int(orphan), signal.SIGKILL)
+        until(lambda: not os.path.exists(f"/proc/{orphan}"), "the orphan is reaped")
+        os.kill(first, signal.SIGTERM)
+        self.assertEqual(one.process.wait(TIMEOUT), 0)
+
+
+class SeveralMembers(RunTest):
+    def test_form_a_cluster_and_replace_a_wiped_volume(self):
+        n1, n2, n3 = map(self.member, ("n1", "n2", "n3"))
+        n1.start(), n2.start()
+        n1.wait_for("ready", f"^not ready: n1 has not joined a cluster yet: waiting for {address('n3')}")
+        self.assertRegex(n1.probe("live"), "^live: ")
+        self.assertIn("n1 has not joined a cluster yet", n1.run("status", check=4).stderr)
+        n2.wait_for("live", "^live: ")
+        n2.stop()
+        n2.start(), n3.start()
+        n1.run("wait", "healthy", "--timeout", f"{TIMEOUT}s")
+        n2.ready().run("append", "one")
+        n1.wipe()
+        n1.start().ready().run("append", "two")
+        self.assert_healthy(n1, n2, n3)
+        self.assertEqual(n3.ids(), {"n1": 4, "n2": 2, "n3": 3})
+        self.assertEqual(n1.records("n1"), [(1, "one"), (2, "two")])
+        until(lambda: "\nid = 4\n" in (n2.dir / "cluster.toml").read_text(), "cluster.toml follows the cluster")
+
+    @long_tier
+    def test_readiness_under_load_and_without_the_others(self):
+        members = self.three()
+        with Load(members[0]) as load:
+            for _ in range(5):
+                load.progress()
+                for member in members:
+                    self.assertRegex(member.probe("ready"), "^ready: ")
+            load.finish()
+        leader = next(member for member in members if member.name == members[0].status()["leader"])
+        first, second = (member for member in members if member is not leader)
+        os.kill(first.pid("raftd"), signal.SIGSTOP)
+        self.assertRegex(first.probe("live"), "^not live: ")
+        for member in (leader, second):
+            self.assertRegex(member.probe("ready"), "^ready: ")
+        second.kill()
+        leader.wait_for("ready", "^not ready: .*no (leader|quorum)")
+        self.assertRegex(leader.probe("live"), "^live: ")
+        os.kill(first.pid("raftd"), signal.SIGCONT)
+        self.assert_healthy(second.start(), first, leader)
+        verify(leader, load.writers)
+        for command in ("member list", "why", "doctor", "tail", f"snapshot save {self.work}/backup.tar"):
+            second.run(*command.split())
+
+    @long_tier
+    def test_grow_shrink_and_grow_again(self):
+        n1, n2, n3 = self.three()
+        n4, n5 = (self.member(name).start().ready() for name in ("n4", "n5"))
+        with Load(n1) as load:
+            load.progress()
+            n5.stop()  # removed while it is down
+            n4.run("member", "remove", "n4", "n5", "--yes")
+            n5.start()
+            for member in (n4, n5, n4):
+                member.wait_for("ready", "^not ready: .* was removed from the cluster.* volume must be deleted")
+                self.assertRegex(member.probe("live"), "^live: ")
+                self.assertRegex(member.log(), "volume_removed .* must be deleted")
+                self.assertEqual(member.children(), [])
+                member.stop()
+                member.start()
+            self.assertEqual(n2.names, ["n1", "n2", "n3"])
+            for member in (n4, n5):
+                member.wipe()
+                member.start().ready()
+            load.progress()
+            load.finish()
+        self.assert_healthy(n1, n2, n3, n4, n5)
+        self.assertEqual(n5.ids(), {"n1": 1, "n2": 2, "n3": 3, "n4": 6, "n5": 7})
+        verify(n5, load.writers)
+
+    @long_tier
+    def test_a_replaced_volume_does_not_return(self):
+        n1, _, n3 = self.three()
+        n3.stop()
+        n3.dir.rename(self.work / "old")
+        n3.start().ready().stop()
+        shutil.rmtree(n3.dir)
+        (self.work / "old").rename(n3.dir)
+        n3.start().wait_for("ready", "volume must be deleted")
+        self.assertEqual(n1.ids()["n3"], 4)
+
+
+@long_tier
+class Recovery(RunTest):
+    def test_two_lost_volumes(self):
+        n1, n2, n3 = self.three()
+        n1.run("append", "one")
+        n1.run("retention", "set", "--records", "1000", "--yes")
+        old_id = n1.status()["cluster_id"]
+        setting = f"n2:{old_id}"
+        n2.stop()
+        n1.ready(), n3.ready()
+        self.assertIn("the original cluster is still available", n2.refusal(7, RECOVER=setting))
+        n2.start().ready()
+        n1.wipe(), n3.wipe()
+        self.assertIn("no data to recover", n1.refusal(7, RECOVER=f"n1:{old_id}"))
+        n1.start(RECOVER=setting), n3.start(RECOVER=setting)
+        until(lambda: f"RAFTD_RECOVER={setting}\n" in n2.run("status", check=False).stderr, "status has the value")
+        self.assertIn("a majority of the voters have lost their volumes", n2.run("status", check=4).stdout)
+        self.assertNotIn("CLUSTER_ID", n2.run("why", check=4).stderr)
+        n1.wait_for("ready", f"lost its quorum.*RAFTD_RECOVER={setting}")
+        n2.stop()
+        self.assertIn("RAFTD_CLUSTER_ID forbids", n2.refusal(2, RECOVER=setting, CLUSTER_ID=old_id))
+        self.assert_healthy(n2.start(RECOVER=setting), n1, n3)
+        self.assertRegex(n2.log(), f"(?s)retention policy is off.*cluster_recovered .*data.before-recovery-{old_id}")
+        new_id = n1.status()["cluster_id"]
+        self.assertNotEqual(new_id, old_id)
+        n2.stop()
+        self.assert_healthy(n2.start(RECOVER=setting, CLUSTER_ID=new_id))
+        self.assertEqual(n3.records("n3"), [(1, "one")])
+
+    def test_a_kill_at_any_rename_loses_nothing(self):
+        if not shutil.which("strace") or subprocess.run(["strace", "true"], capture_output=True).returncode != 0:
+            self.skipTest("NOT TESTED: a crash during a recovery (needs strace)")
+        one = self.container("n1").start().ready()
+        one.run("append", "one")
+        old_id = one.status()["cluster_id"]
+        one.stop()
+        shutil.copytree(one.dir, self.work / "seed")
+        # The renames move the old data aside, install the new data, discard the rest, and replace cluster.toml.
+        for count in (1, 2, 3, 4):
+            for setting in (f"n1:{old_id}", ""):
+                shutil.rmtree(one.dir)
+                shutil.copytree(self.work / "seed", one.dir)
+                calls = "rename,renameat,renameat2"
+                one.start("strace", "-o", "/dev/null", "-e", f"inject={calls}:signal=KILL:when={count}",
+                          RECOVER=f"n1:{old_id}")
+                self.assertEqual(one.process.wait(TIMEOUT), -signal.SIGKILL)
+                self.assertEqual(one.start(RECOVER=setting).ready().records("n1"), [(1, "one")])
+                is_recovered = count > 1 or setting != ""
+                self.assertEqual(one.status()["cluster_id"] != old_id, is_recovered)
+                self.assertEqual(sorted(path.name for path in (one.dir / "n1").iterdir() if path.is_dir()),
+                                 ["data", f"data.before-recovery-{old_id}"][:1 + is_recovered])
+                one.stop()
+
+    def test_a_restored_cluster_accepts_the_others(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "one")
+            cluster.run("snapshot", "save", self.work / "backup.tar")
+        config = self.work / "restored.toml"
+        config.write_text(f'format = 1\n[cluster]\nname = "demo"\nid = "{OTHER_ID}"\n'
+                          f'[[member]]\nid = 1\nname = "n1"\npeer = "{address("n1")}"\ndata = "n1"\n')
+        n1, n2, n3 = (self.member(name, KAFKA=address(name, 250)) for name in ("n1", "n2", "n3"))
+        raftctl("snapshot", "restore", self.work / "backup.tar", n1.dir, "--config", config)
+        originals = {path: path.read_text() for path in (n1.dir / "cluster.toml", n1.dir / "n1/raftd.toml")}
+        self.assert_healthy(n1.start(), n2.start(), n3.start())
+        self.assertEqual((n3.status()["cluster_id"], n3.records("n3")), (OTHER_ID, [(1, "one")]))
+        self.assertIn("kafka", n3.status()["gateways"][0])
+        for path, text in originals.items():
+            self.assertEqual(pathlib.Path(f"{path}.original").read_text(), text)
+
+    def test_status_reports_two_histories(self):
+        with Cluster(3, start=False, gateways=0) as cluster:
+            shutil.copytree(cluster.dir, self.work / "seed")
+            cluster.run("start")
+            cluster.run("append", "one")
+            cluster.run("stop", "n2", "n3")
+            for name in ("n2", "n3"):
+                shutil.rmtree(cluster.dir / name)
+                shutil.copytree(self.work / "seed" / name, cluster.dir / name)
+            cluster.run("start", "n2", "n3", check=False)
+            until(lambda: cluster.status().get("diverged_members") == ["n1"], "status finds the second history")
+            done = cluster.run("status", check=8)
+            self.assertIn("demo has two histories: n1 and the leader", done.stdout)
+            self.assertIn("delete nothing", done.stderr)
+
+
+class OwnFiles(RunTest):
+    def test_follows_the_files_of_init(self):
+        def serves(url):
+            with contextlib.suppress(OSError), urllib.request.urlopen(url + "/healthz", timeout=TIMEOUT):
+                return True
+
+        one = self.container("n1", KAFKA=9092)
+        raftctl("init", one.dir, "--nodes", 1)
+        before = {path: path.read_text() for path in one.dir.rglob("*.toml")}
+        one.start().ready()
+        self.assertIn("RAFTD_KAFKA is ignored", one.log())
+        self.assertEqual({path: path.read_text() for path in one.dir.rglob("*.toml")}, before)
+        self.assertIn("n1 is already running", one.refusal(7))
+        self.assertIn("raftctl run supervises n1", one.run("restart", check=7).stderr)
+        one.run("member", "set", "n1", "--http", address("n1", 200))
+        until(lambda: serves("http://" + address("n1", 200)), "the gateway moves")
+        self.assertIsNotNone(one.pid("raftgate"))
+        one.kill()
+
+        shutil.rmtree(one.dir / "n1/data")
+        self.assertIn("does not exist", one.refusal(23))
+        self.assertIn("is empty", one.refusal(7, INITIAL_MEMBERS=f"n1={address('n1')}"))
+        self.assertFalse((one.dir / "n1/data").exists())
+
+
+if __name__ == "__main__":
+    main()
