@@ -63,8 +63,6 @@ static void add_commands(Command& raftctl, const std::function<bool(std::string_
     ADD(get);
     ADD(topic);
     ADD(restart);
-    ADD(run);
-    ADD(probe);
     ADD(wait);
     ADD(snapshot);
     ADD(verify);
@@ -74,6 +72,8 @@ static void add_commands(Command& raftctl, const std::function<bool(std::string_
     ADD(tls);
     ADD(token);
     ADD(feature);
+    ADD(run);
+    ADD(probe);
     ADD(member);
     ADD(transfer_leader);
     ADD(trim);

@@ -106,7 +106,7 @@ Result<std::string> check_ready_once(const LocatedCluster& cluster, const LocalM
     if (status.applied_index() < *target)
         return probe_failure(fmt::format("{} is {} entries behind", name, *target - status.applied_index()));
     TRY_VOID(check_own_gateway(member, deadline));
-    return fmt::format("{} is a {} of {} and has caught up", name, status.role(), status.cluster_name());
+    return fmt::format("{} has caught up; its role in {} is {}", name, status.cluster_name(), status.role());
 }
 
 /// Returns the reason for a success, or the reason for the failure as an error.
@@ -150,7 +150,7 @@ Result<ExitCode> run_probe(const Context& context, const ProbeOptions& options) 
 void add_probe(Command& raftctl) {
     Command& probe = raftctl.add_subcommand({.name = "probe",
                                              .arguments = "live|ready",
-                                             .group = "running",
+                                             .group = "containers",
                                              .summary = "check the local member, for a container's health checks",
                                              .examples = "raftctl probe live\nraftctl probe ready"});
     Command& live = probe.add_subcommand({.name = "live",

@@ -307,7 +307,7 @@ void add_run(Command& raftctl) {
     Command& command = raftctl.add_subcommand(
         {.name = "run",
          .arguments = "[MEMBER]",
-         .group = "running",
+         .group = "containers",
          .summary = "run one member and its gateway in the foreground",
          .examples = "raftctl run\nRAFTD_INITIAL_MEMBERS=a,b,c RAFTD_TLS_DIR=/etc/raftd/tls raftctl run"});
     command.add_string(

@@ -6,6 +6,7 @@
 #include "cli/cluster/confirm.h"
 #include "cli/framework/flags.h"
 #include "cli/local/local_member.h"
+#include "cli/local/supervision.h"
 #include "cli/tls/tls_files.h"
 #include "conf/load.h"
 
@@ -205,6 +206,7 @@ void print_certificates(const Context& context, const LocatedCluster& cluster,
 
 Result<ExitCode> tls_init(const Context& context, const TlsOptions& options) {
     TRY(cluster, load_cluster_file(context));
+    if (is_generated(cluster.file)) return environment_decides_error("enable TLS");
     TRY_VOID(check_unambiguous_target(context, cluster));
     TRY(lock, lock_cluster(context, cluster));
     if (locate_ca(cluster.dir, *cluster.spec) == CaLocation::remote)

@@ -50,10 +50,10 @@ class Container:
                                             env=self.environment(**settings), stdout=output)
         return self
 
-    def refusal(self, code, **settings):
+    def refusal(self, code, *prefix, **settings):
         """Runs the command until it fails with `code`, and returns its error message."""
-        done = subprocess.run(["raftctl", "run"], env=self.environment(**settings), cwd=self.volume, text=True,
-                              capture_output=True, timeout=TIMEOUT, check=False)
+        done = subprocess.run([*prefix, "raftctl", "run"], env=self.environment(**settings), cwd=self.volume,
+                              text=True, capture_output=True, timeout=TIMEOUT, check=False)
         assert done.returncode == code, done
         return done.stdout + done.stderr
 
@@ -166,7 +166,7 @@ class OneMember(RunTest):
         one.start().ready().run("append", "one")
         self.assertEqual(one.status()["gateways"][0]["kafka"]["listeners"][0]["address"],
                          f"localhost:{BASE_PORT + 251}")
-        for command in ("stop", "restart", "member set n1 --kafka off", "member add n2 --local"):
+        for command in ("stop", "restart", "member set n1 --kafka off", "member add n2 --local", "tls init"):
             self.assertIn("raftctl run manages", one.run(*command.split(), check=7).stderr)
         self.assertIn("another raftctl run", one.refusal(7))
         gateway = one.pid("raftgate")
@@ -227,13 +227,23 @@ class OneMember(RunTest):
         one.stop()
         self.assertIn("not live: n1 is not running", one.probe("live"))
 
+        os.kill(one.start().ready().pid("raftd"), signal.SIGSTOP)
+        for number in (signal.SIGSTOP, signal.SIGINT, signal.SIGTERM, signal.SIGCONT):  # delivers both at once
+            one.process.send_signal(number)
+        self.assertEqual(one.process.wait(TIMEOUT), 0)
+        self.assertNotIn("stopped program=raftd", one.log())
+
     @long_tier
     def test_process_one_reaps_orphans_as_an_unknown_user(self):
         prefix = ["unshare", "--map-user=54321", "--map-group=54321", "--pid", "--fork", "--mount-proc"]
         if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
             self.skipTest("NOT TESTED: raftctl run as process 1 (cannot create namespaces)")
+        one = self.container("n1")
+        one.volume.chmod(0o555)
+        self.assertIn(f"mount a volume at {one.volume}", one.refusal(9, *prefix))
+        one.volume.chmod(0o755)
         # The shell leaves a child behind, which raftctl inherits without knowing it.
-        one = self.container("n1").start(*prefix, "sh", "-c", 'tail -f /dev/null & exec "$@"', "sh").ready()
+        one.start(*prefix, "sh", "-c", 'tail -f /dev/null & exec "$@"', "sh").ready()
         first, = one.children()
         orphan = pathlib.Path(f"/proc/{first}/task/{first}/children").read_text().split()[0]
         self.assertEqual(pathlib.Path(f"/proc/{orphan}/comm").read_text(), "tail\n")
@@ -250,7 +260,7 @@ class SeveralMembers(RunTest):
         n1.wait_for("ready", f"^not ready: n1 has not joined a cluster yet: waiting for {address('n3')}")
         self.assertRegex(n1.probe("live"), "^live: ")
         self.assertIn("n1 has not joined a cluster yet", n1.run("status", check=4).stderr)
-        n2.wait_for("live", "^live: ")
+        n2.wait_for("live", "^live: n2 has not joined")
         n2.stop()
         n2.start(), n3.start()
         n1.run("wait", "healthy", "--timeout", f"{TIMEOUT}s")
@@ -271,6 +281,9 @@ class SeveralMembers(RunTest):
                 for member in members:
                     self.assertRegex(member.probe("ready"), "^ready: ")
             load.finish()
+        members[0].run("transfer-leader")
+        for member in members:
+            self.assertRegex(member.probe("ready"), "^ready: ")
         leader = next(member for member in members if member.name == members[0].status()["leader"])
         first, second = (member for member in members if member is not leader)
         os.kill(first.pid("raftd"), signal.SIGSTOP)
@@ -311,6 +324,13 @@ class SeveralMembers(RunTest):
         self.assert_healthy(n1, n2, n3, n4, n5)
         self.assertEqual(n5.ids(), {"n1": 1, "n2": 2, "n3": 3, "n4": 6, "n5": 7})
         verify(n5, load.writers)
+
+    @long_tier
+    def test_a_paused_bootstrap_is_not_live(self):
+        n1 = self.member("n1").start()
+        n1.wait_for("live", "^live: n1 has not joined")
+        n1.process.send_signal(signal.SIGSTOP)
+        self.assertIn("not live: raftctl run is not responding", n1.probe("live"))
 
     @long_tier
     def test_a_replaced_volume_does_not_return(self):
@@ -361,8 +381,9 @@ class Recovery(RunTest):
         old_id = one.status()["cluster_id"]
         one.stop()
         shutil.copytree(one.dir, self.work / "seed")
-        # The renames move the old data aside, install the new data, discard the rest, and replace cluster.toml.
-        for count in (1, 2, 3, 4):
+        (self.work / "seed/n1/recovery.unfinished/n1").mkdir(parents=True)  # from a kill during the copy
+        # The renames move the old data aside, install the new data, and discard the rest. cluster.toml comes last.
+        for count in (1, 2, 3):
             for setting in (f"n1:{old_id}", ""):
                 shutil.rmtree(one.dir)
                 shutil.copytree(self.work / "seed", one.dir)
