@@ -164,15 +164,18 @@ TEST_F(InstallTest, InstallationRemovesOldArchives) {
     ASSERT_FALSE(rpc(trim_request(raw(state(leader()).point().lsn_next) - 1)).error);
     run_until([&] { return archives(leader()).front().before.index > last; });
     cluster.start(member);
-    // The removal must happen even if listing the directory fails right after the installation.
-    cluster.storage(member).fault_hook = [renamed = false](uint64_t, const DiskCall& call) mutable {
-        renamed |= call.op == DiskOp::rename && call.path.find("/CURRENT") != std::string_view::npos;
-        return DiskFault{call.op == DiskOp::list && std::exchange(renamed, false) ? EIO : 0};
-    };
     run_until([&] { return archives(member).front().before.index > last; });
-    cluster.storage(member).fault_hook = nullptr;
-    EXPECT_EQ(coverage[CoveragePoint::snapshot_installed], 1u);
+    // The removal must happen even if the installer cannot list the directory when it cleans up.
+    int failed_lists = 0;
+    cluster.storage(member).fault_hook = [&failed_lists](uint64_t, const DiskCall& call) {
+        const bool fails = call.op == DiskOp::list && call.path.ends_with("/snapshot");
+        failed_lists += fails;
+        return DiskFault{fails ? EIO : 0};
+    };
     run_for(seconds(2));
+    cluster.storage(member).fault_hook = nullptr;
+    EXPECT_GT(failed_lists, 0);
+    EXPECT_EQ(coverage[CoveragePoint::snapshot_installed], 1u);
     int error = 0;
     for (const std::string& name : cluster.storage(member).list("/data/snapshot", error))
         if (snapshot::is_archive_name(name)) {
@@ -285,6 +288,21 @@ TEST_F(ArchiveBacklogTest, SkipsArchivesThatAreAlreadyTrimmed) {
     EXPECT_EQ(coverage[CoveragePoint::snapshot_installed], 0u);
     EXPECT_GT(created, 0u);
     EXPECT_LT(created, raw(state(slow).applied()) / 25 / 2);
+    expect_caught_up();
+}
+
+// A state that was saved before a trim still refers to the archives on both sides of the skipped range.
+TEST_F(ArchiveBacklogTest, ManifestHasNoGapAfterALaterTrim) {
+    cluster.disk(slow).archive_delay = milliseconds(400);
+    run_until([&] { return state(slow).applied() > active_snapshot().at.index + 7 * 25; });
+    writer->set_appending(false);
+    run_for(milliseconds(100));
+    ASSERT_FALSE(rpc(trim_request(raw(state(leader()).point().lsn_next) - 1)).error);
+    for (uint64_t advance = 25; advance == 25;) {  // until archives have been skipped
+        ASSERT_NO_FATAL_FAILURE(advance = wait_for_next_snapshot());
+        const std::vector<snapshot::ArchiveInfo>& archives = active_snapshot().archives;
+        for (size_t i = 1; i < archives.size(); ++i) ASSERT_EQ(archives[i].first(), archives[i - 1].last() + 1);
+    }
     expect_caught_up();
 }
 

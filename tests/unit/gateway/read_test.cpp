@@ -215,6 +215,8 @@ TEST_F(GatewayReads, CaughtUpReadersShareOneTail) {
         return cluster.member(1).streams.size() + cluster.member(2).streams.size() + cluster.member(3).streams.size();
     };
     EXPECT_TRUE(run_until([&] { return tails() == 1; })) << tails();
+    // Readers that take turns with their own tails would also leave a single tail for a moment.
+    EXPECT_FALSE(run_until([&] { return tails() != 1; }, milliseconds(200))) << tails();
     for (const char* text : {"e", "f", "g"}) post("/v1/records", text);
     for (const io::HttpId reader : readers) {
         ASSERT_TRUE(run_until([&] { return body_has(response(reader), "\"lsn\":7,"); }));
