@@ -17,7 +17,7 @@ void add_global_flags(Command& raftctl, Context& context) {
     raftctl.add_list("--endpoint HOST:PORT", context.endpoints, "members to connect to");
     raftctl.add_string("--cluster PATH", context.cluster, "path to cluster.toml or its directory");
     raftctl.add_string("--credentials DIR", context.credentials,
-                       "directory with client.pem, client.key and members-ca.pem");
+                       "directory from `tls client`, or with tls.crt, tls.key and ca.crt");
     raftctl.add_choice("-o,--output", context.output,
                        {{"json", Output::json}, {"jsonl", Output::jsonl}, {"text", Output::text}},
                        "text, json or jsonl");

@@ -1,6 +1,7 @@
 #include "client/asio_runner.h"
 
 #include "client/client_impl.h"
+#include "io/asio/file_watcher.h"
 #include "io/asio/loop.h"
 #include "io/asio/sockets.h"
 
@@ -17,10 +18,28 @@ public:
     explicit AsioRunner(const io::asio::LoopOptions& options) : loop_(options, log_) {}
     io::Network& network() override { return loop_.world().network; }
     io::Clock& clock() override { return loop_.world().clock; }
-    bool turn(io::Handler& handler, Instant deadline) override { return loop_.turn(handler, deadline); }
+    bool turn(io::Handler& handler, Instant deadline) override {
+        // Invalid files leave the previous keys in use. The members raise an alarm before those expire.
+        if (reloader_) reloader_->poll(clock().now(), [this] { return load_keys(); });
+        return loop_.turn(handler, deadline);
+    }
     int wait_fd() override { return loop_.wait_descriptor(); }
+    /// Loads the certificate in `dir`, and loads it again whenever its files change.
+    Result<void> use_credentials(const std::string& dir) {
+        files_ = io::asio::client_tls_files(dir);
+        reloader_.emplace(files_.paths());
+        return load_keys();
+    }
 
 private:
+    Result<void> load_keys() {
+        TRY(keys, io::asio::TlsKeys::load(files_));
+        loop_.set_tls_keys(std::move(keys));
+        return {};
+    }
+
+    io::asio::TlsFiles files_;
+    std::optional<io::asio::FileReloader> reloader_;
     NullLogSink log_;
     io::asio::Loop loop_;
 };
@@ -41,12 +60,8 @@ Result<Client> open_client(SessionOptions options) {
             return error(Errc::bad_input, "invalid endpoint `" + endpoint + "`: expected HOST:PORT or unix:PATH");
     if (options.window_batches == 0 || options.window_bytes == 0)
         return error(Errc::bad_input, "window_batches and window_bytes must be greater than 0");
-    std::shared_ptr<const io::asio::TlsKeys> tls;
-    if (!options.tls_dir.empty()) {
-        TRY(loaded, io::asio::TlsKeys::load(io::asio::client_tls_files(options.tls_dir)));
-        tls = std::move(loaded);
-    }
-    auto runner = make_asio_runner(std::move(tls));
+    auto runner = std::make_unique<AsioRunner>(io::asio::LoopOptions());
+    if (!options.tls_dir.empty()) TRY_VOID(runner->use_credentials(options.tls_dir));
     options.seed ^= static_cast<uint64_t>(runner->clock().now().ns);
     return make_client(std::move(runner), std::move(options));
 }

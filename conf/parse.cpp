@@ -3,6 +3,7 @@
 #include <toml++/toml.h>
 #include <algorithm>
 
+#include "base/access_list.h"
 #include "base/format.h"
 #include "base/uuid.h"
 #include "conf/listeners.h"
@@ -199,6 +200,13 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
         report_conflict("log", "disk_free_min", "disk_free_reserve", "is less than log.disk_free_reserve");
     if (settings.log.buffer_bytes < settings.log.record_bytes_max * 2)
         report_conflict("log", "buffer_bytes", "record_bytes_max", "must be at least twice log.record_bytes_max");
+    const auto check_list = [&](std::string_view key, AccessList::Role role, const std::string& text) {
+        if (const auto added = AccessList().add(role, text); !added)
+            report_conflict("tls", key, key, added.error().message);
+    };
+    check_list("members", AccessList::Role::member, settings.tls.members);
+    check_list("gateways", AccessList::Role::gateway, settings.tls.gateways);
+    check_list("clients", AccessList::Role::client, settings.tls.clients);
     if (!settings.name.empty() && !is_valid_name(settings.name))
         report.add_at(root["name"].node()->source(), "name", describe_invalid_name(settings.name));
 }

@@ -84,9 +84,20 @@ constexpr Setting kTable[] = {
      kReloadable},
 
     {"tls", "dir", StringField{[](S& s) -> std::string& { return s.tls.dir; }}, 0, 0, "", false,
-     "directory that contains this member's certificate, created by raftctl tls init. If set, all traffic is "
-     "encrypted and every peer and client needs a certificate",
+     "directory with this member's certificate: the files from raftctl tls init, or tls.crt, tls.key and ca.crt from "
+     "another certificate authority (CA). If set, all traffic is encrypted and every peer and client needs a "
+     "certificate",
      !kReloadable, "folder"},
+    {"tls", "members", StringField{[](S& s) -> std::string& { return s.tls.members; }}, 0, 0, "", false,
+     "required with another CA: the host names that may be members, such as \"*.raftd.example.org\", separated by "
+     "commas. Their certificates also have the admin permission",
+     kReloadable},
+    {"tls", "gateways", StringField{[](S& s) -> std::string& { return s.tls.gateways; }}, 0, 0, "", false,
+     "with another CA: the host names of standalone gateways, as NAME or NAME=PERMISSIONS, separated by commas",
+     kReloadable},
+    {"tls", "clients", StringField{[](S& s) -> std::string& { return s.tls.clients; }}, 0, 0, "", false,
+     "with another CA: the host names of clients, such as \"app.example.org=append+read\", separated by commas",
+     kReloadable},
 
     {"logging", "level", StringField{[](S& s) -> std::string& { return s.logging.level; }}, 0, 0,
      "error|warn|info|debug", false, "minimum severity of logged messages", kReloadable},

@@ -18,9 +18,11 @@
 #include "conf/load.h"
 #include "conf/settings_table.h"
 #include "conf/units.h"
+#include "daemon/bootstrap/member_keys.h"
 #include "daemon/node.h"
 #include "daemon/peers/handshake.h"
 #include "daemon/state/config_history.h"
+#include "io/asio/file_watcher.h"
 #include "io/asio/listen_wait.h"
 #include "io/asio/log_file.h"
 #include "io/asio/loop.h"
@@ -59,7 +61,8 @@ Result<bool> parse_arguments(int argc, char** argv, Arguments& arguments) {
         "usage: raftd --config FILE [--log-file FILE] [--log-format text|json]\n\n"
         "Runs one cluster member in the foreground. To start all local members, use `raftctl start`.\n",
         "On SIGTERM, the member shuts down gracefully. A second SIGTERM makes it exit immediately.\n"
-        "On SIGHUP, the member reloads its settings and reopens its log file.\n");
+        "On SIGHUP, the member reloads its settings and reopens its log file.\n"
+        "Changed certificates are reloaded without a signal.\n");
     parser.add_string("--config FILE", arguments.config, "the member's settings file (raftd.toml)");
     parser.add_string("--log-file FILE", arguments.log_file, "write the log to FILE (default: standard error)");
     parser.add_string("--log-format FORMAT", arguments.log_format, "text or json (default: from the settings)");
@@ -175,44 +178,44 @@ std::string join_or_none(const std::vector<std::string>& words) {
     return words.empty() ? "none" : fmt::to_string(fmt::join(words, ","));
 }
 
-/// Loads this member's TLS keys, or returns nullptr if TLS is not configured. Validity dates are checked only
-/// on reload, because a wrong clock after a power loss must not prevent startup.
-Result<std::shared_ptr<const io::asio::TlsKeys>> load_tls(const conf::NodeSettings& settings, bool check_dates) {
-    if (settings.tls.dir.empty()) return std::shared_ptr<const io::asio::TlsKeys>();
-    TRY(keys, io::asio::TlsKeys::load(io::asio::member_tls_files(settings.tls.dir)));
-    TRY_VOID(keys->check_trusted(check_dates));
-    return keys;
+/// Returns the validity of the local gateway's own certificate, which is unlimited if there is none. The gateway
+/// reloads that certificate itself, but cannot raise an alarm.
+Result<io::asio::Validity> load_gateway_validity(const conf::NodeSettings& settings) {
+    const io::asio::TlsFiles files = io::asio::gateway_tls_files(settings.tls.dir);
+    if (files.access) return io::asio::Validity();  // the gateway uses the member's certificate
+    const auto gateway = io::asio::TlsKeys::load(files);
+    if (gateway) return (*gateway)->validity();
+    if (gateway.error().code == Errc::not_found) return io::asio::Validity();
+    return gateway.error();
 }
 
-/// Returns the earliest expiry of the member's certificates and, if present, the local gateway's. The gateway
-/// has no alarms of its own.
-int64_t earliest_expiry_s(const io::asio::TlsKeys& keys, const conf::NodeSettings& settings) {
-    const auto gateway = io::asio::TlsKeys::load(io::asio::gateway_tls_files(settings.tls.dir));
-    return gateway ? std::min(keys.expiry_s(), (*gateway)->expiry_s()) : keys.expiry_s();
+io::asio::Validity earliest_validity(const io::asio::TlsKeys& keys, const Result<io::asio::Validity>& gateway) {
+    io::asio::Validity validity = keys.validity();
+    if (gateway) validity.merge(*gateway);
+    return validity;
 }
 
-/// Returns the error from loading the gateway's certificate, or an empty Error if the certificate is valid or
-/// absent. The gateway reloads its own certificate but cannot raise an alarm.
-Error check_gateway_certificate(const conf::NodeSettings& settings) {
-    if (settings.tls.dir.empty()) return {};
-    const auto gateway = io::asio::TlsKeys::load(io::asio::gateway_tls_files(settings.tls.dir));
-    return gateway || gateway.error().code == Errc::not_found ? Error() : gateway.error();
-}
+/// The keys that are in use, and the files from which they are reloaded.
+struct Credentials {
+    std::shared_ptr<const io::asio::TlsKeys> keys;  // null without TLS
+    io::asio::FileReloader files;
+};
 
-/// Returns the concatenated certificate files, which are compared to detect a change on reload.
-std::string read_certificates(const conf::NodeSettings& settings) {
-    const io::asio::TlsFiles files = io::asio::member_tls_files(settings.tls.dir);
-    std::string all;
-    for (const std::string& path : {files.certificate, files.members_ca, files.clients_ca})
-        if (auto text = conf::read_text_file(path)) all += *text;
-    return all;
+Result<Credentials> load_credentials(const conf::NodeSettings& settings) {
+    if (settings.tls.dir.empty()) return Credentials{nullptr, io::asio::FileReloader({})};
+    std::vector<std::string> paths = io::asio::member_tls_files(settings.tls.dir).paths();
+    for (const std::string& path : io::asio::gateway_tls_files(settings.tls.dir).paths()) paths.push_back(path);
+    io::asio::FileReloader files(std::move(paths));
+    TRY(keys, daemon::load_member_keys(settings, false));
+    return Credentials{std::move(keys), std::move(files)};
 }
 
 /// Forwards events to the node, and handles reloads and service manager notifications.
 class Process final : public io::Handler {
 public:
-    Process(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log)
-        : arguments_(arguments), loop_(loop), node_(node), log_(log) {}
+    Process(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log,
+            Credentials credentials)
+        : arguments_(arguments), loop_(loop), node_(node), log_(log), credentials_(std::move(credentials)) {}
     void handle(io::Event& event) override {
         if (std::holds_alternative<io::Reload>(event.payload)) reload();
         if (std::holds_alternative<io::Stop>(event.payload)) io::asio::notify_service_manager("STOPPING=1");
@@ -224,47 +227,68 @@ public:
         log_check_at_ = now + seconds(1);
         log_.flush_dropped_count();
     }
+    /// Reloads the certificates if their files have changed. Returns when to call this function again.
+    Instant poll_certificates(Instant now) {
+        if (credentials_.keys == nullptr) return kNever;
+        std::vector<std::string> applied;
+        if (const auto failure = credentials_.files.poll(now, [&] { return reload_certificates(applied); }))
+            set_error(certificate_error_, *failure);
+        if (!applied.empty()) log_reloaded({applied, {}});
+        return credentials_.files.poll_at();
+    }
 
 private:
     /// Reloads the settings and the certificates independently. Whichever is invalid keeps its old value.
     void reload() {
         log_.reopen();
         const auto new_settings = conf::load_node_settings(arguments_.config);
-        const auto renewed = reload_certificates();
-        std::vector<std::string> errors;
-        for (const Error& err : {new_settings ? Error() : new_settings.error(), renewed ? Error() : renewed.error(),
-                                 check_gateway_certificate(node_.settings())}) {
-            if (err.message.empty()) continue;
-            LogLine(log_, LogLevel::error, "reload_failed")("message", err.message)("hint", err.hint);
-            errors.push_back(err.message);
-        }
-        node_.set_reload_errors(std::move(errors));
+        set_error(settings_error_, new_settings ? Error() : new_settings.error());
         conf::ReloadResult reloaded = new_settings ? node_.reload(*new_settings) : conf::ReloadResult();
-        if (renewed && *renewed) reloaded.applied.emplace_back("certificate");
+        const auto renewed = credentials_.files.load_now([&] { return reload_certificates(reloaded.applied); });
+        if (!renewed) set_error(certificate_error_, renewed.error());
         if (!new_settings && reloaded.applied.empty()) return;
         auto options = log_options(arguments_, node_.settings().logging, crash_context.member_dir);
         log_.configure(options.level, options.json, options.bytes_max);
-        LogLine(log_, LogLevel::info, "reloaded")("applied", join_or_none(reloaded.applied))(
-            "at_next_start", join_or_none(reloaded.needs_restart));
+        log_reloaded(reloaded);
         log_setting_warnings(node_.settings(), log_);
     }
 
-    /// Reloads the certificates from the directory configured at startup. Returns true if a file has changed.
+    /// Reloads the certificates from the directory configured at startup, and extends `applied` if they have changed.
     /// Fails and keeps the current certificate if the other members would reject the new certificate.
-    Result<bool> reload_certificates() {
-        TRY(tls, load_tls(node_.settings(), true));
-        if (tls == nullptr) return false;
-        TRY_VOID(node_.set_certificate(tls->principal(), earliest_expiry_s(*tls, node_.settings())));
-        loop_.set_tls_keys(std::move(tls));
-        const std::string before = std::exchange(certificates_, read_certificates(node_.settings()));
-        return certificates_ != before;
+    Result<void> reload_certificates(std::vector<std::string>& applied) {
+        TRY(keys, daemon::load_member_keys(node_.settings(), true));
+        if (keys == nullptr) return {};
+        const Result<io::asio::Validity> gateway = load_gateway_validity(node_.settings());
+        const io::asio::Validity validity = earliest_validity(*keys, gateway);
+        TRY_VOID(node_.set_certificate(keys->principal(), validity.expiry_s, validity.warning_s));
+        if (!keys->has_same_certificate(*credentials_.keys) || !keys->has_same_trust(*credentials_.keys))
+            applied.emplace_back("certificate");
+        loop_.set_tls_keys(credentials_.keys = keys);
+        if (!gateway) return gateway.error();
+        set_error(certificate_error_, {});
+        return {};
+    }
+
+    /// Stores the outcome of a reload in `slot` and updates the alarms. An empty `failure` means success.
+    void set_error(std::string& slot, const Error& failure) {
+        slot = failure.message;
+        if (!slot.empty()) LogLine(log_, LogLevel::error, "reload_failed")("message", slot)("hint", failure.hint);
+        std::vector<std::string> errors{settings_error_, certificate_error_};
+        std::erase(errors, "");
+        node_.set_reload_errors(std::move(errors));
+    }
+
+    void log_reloaded(const conf::ReloadResult& reloaded) {
+        LogLine(log_, LogLevel::info, "reloaded")("applied", join_or_none(reloaded.applied))(
+            "at_next_start", join_or_none(reloaded.needs_restart));
     }
 
     const Arguments& arguments_;
     io::asio::Loop& loop_;
     daemon::Node& node_;
     io::asio::LogFile& log_;
-    std::string certificates_ = read_certificates(node_.settings());
+    Credentials credentials_;
+    std::string settings_error_, certificate_error_;  // empty if the last reload succeeded
     Instant log_check_at_{};
 };
 
@@ -279,7 +303,7 @@ std::string status_line(const daemon::Node& node) {
 }
 
 int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log,
-                      io::asio::DirectoryLock& lock) {
+                      io::asio::DirectoryLock& lock, Credentials credentials) {
     const auto addresses = node.listen_addresses();
     if (!addresses) return report_failure(log, "start_failed", addresses.error());
     auto early_events = io::asio::wait_for_listen_addresses(loop, *addresses);
@@ -290,7 +314,7 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
     if (auto started = node.start(); !started) return report_failure(log, "start_failed", started.error());
     lock.keep();
     const bool supervised = io::asio::notify_service_manager(fmt::format("READY=1\nMAINPID={}", ::getpid()));
-    Process process(arguments, loop, node, log);
+    Process process(arguments, loop, node, log, std::move(credentials));
     for (io::Event& event : *early_events) process.handle(event);
     if (!early_events->empty()) {
         process.end_turn(loop.world().clock.now());
@@ -299,9 +323,9 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
     // The loop thread notifies the watchdog between turns. A hung disk deliberately does not trigger the
     // watchdog: a restarted process would hang too, and the other members continue without this member.
     Instant report_at = supervised ? Instant{} : kNever;
-    while (!node.is_stopped()) {
-        loop.turn(process, report_at);
-        const Instant now = loop.world().clock.now();
+    for (Instant now{}; !node.is_stopped();) {
+        loop.turn(process, std::min(report_at, process.poll_certificates(now)));
+        now = loop.world().clock.now();
         if (now < report_at) continue;
         io::asio::notify_service_manager("WATCHDOG=1\nSTATUS=" + status_line(node));
         report_at = now + seconds(1);
@@ -326,6 +350,13 @@ Result<void> read_cluster_file(const Arguments& arguments, daemon::NodeOptions& 
     TRY(spec, conf::load_cluster_spec(file));
     options.cluster_spec = std::move(spec);
     return {};
+}
+
+void describe_certificate(const io::asio::TlsKeys& keys, daemon::NodeOptions& options) {
+    const io::asio::Validity validity = earliest_validity(keys, load_gateway_validity(options.settings));
+    options.principal = keys.principal();
+    options.certificates_expiry_s = validity.expiry_s;
+    options.certificates_warning_s = validity.warning_s;
 }
 
 int run(const Arguments& arguments) {
@@ -358,9 +389,9 @@ int run(const Arguments& arguments) {
     options.data_dir = settings->data_dir;
     options.connections_max = settings->limits.connections_max + kOverflowConnections;
     options.signals = options.trims_heap = true;
-    auto tls = load_tls(*settings, false);
-    if (!tls) return report_failure(log, "start_failed", tls.error());
-    options.tls = std::move(*tls);
+    auto credentials = load_credentials(*settings);
+    if (!credentials) return report_failure(log, "start_failed", credentials.error());
+    options.tls = credentials->keys;
     options.tls_mismatch_frame = daemon::encode_tls_mismatch(options.tls != nullptr);
     snapshot::LevelDbFactory store(settings->data_dir + "/state");  // must outlive the loop's workers
     io::asio::Loop loop(options, log);
@@ -373,13 +404,12 @@ int run(const Arguments& arguments) {
     node_options.version = RAFTD_VERSION;
     node_options.store_factory = &store;
     node_options.pid = static_cast<uint64_t>(::getpid());
-    if (options.tls) node_options.principal = options.tls->principal();
-    if (options.tls) node_options.certificates_expiry_s = earliest_expiry_s(*options.tls, *settings);
+    if (options.tls) describe_certificate(*options.tls, node_options);
     auto node = daemon::Node::open(loop.world(), node_options);
     if (!node) return report_failure(log, "start_failed", node.error());
     crash_context.node = node->get();
     log_setting_warnings(*settings, log);
-    int code = run_until_stopped(arguments, loop, **node, log, *lock);
+    int code = run_until_stopped(arguments, loop, **node, log, *lock, std::move(*credentials));
     crash_context.node = nullptr;
     return code;
 }

@@ -67,6 +67,7 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
 Result<std::vector<std::string>> Node::listen_addresses() const {
     const auto& settings = impl_->options.settings;
     TRY(self, resolve_self(impl_->context));
+    if (impl_->options.principal) TRY_VOID(check_peer_host(impl_->context, *impl_->options.principal));
     std::vector<std::string> addresses = conf::listen_addresses(settings, self);
     if (!impl_->options.simulated) TRY_VOID(conf::check_exposure(settings, addresses));
     return addresses;
@@ -96,9 +97,11 @@ Result<void> Node::start() {
     return {};
 }
 
-Result<void> Node::set_certificate(const Principal& principal, int64_t expiry_s) {
+Result<void> Node::set_certificate(const Principal& principal, int64_t expiry_s, int64_t warning_s) {
     TRY_VOID(check_certificate(impl_->dir.identity, principal, impl_->options.settings.tls.dir));
+    TRY_VOID(check_peer_host(impl_->context, principal));
     impl_->options.certificates_expiry_s = expiry_s;
+    impl_->options.certificates_warning_s = warning_s;
     return {};
 }
 conf::ReloadResult Node::reload(const conf::NodeSettings& new_settings) {

@@ -30,6 +30,7 @@ struct NodeOptions {
     bool accepts_joins = false;                // as leader, admit blank volumes without an operator
     std::optional<Principal> principal{};      // the identity in this member's certificate; unset without TLS
     int64_t certificates_expiry_s = 0;         // the earliest certificate expiry, in Unix time
+    int64_t certificates_warning_s = 0;        // when the alarm about that expiry starts, in Unix time
     std::vector<std::string> reload_errors{};  // see Node::set_reload_errors()
     bool simulated = false;                    // enables extra checks and disables the admin socket
     uint64_t first_segment_bytes = 2u << 20;
@@ -57,7 +58,7 @@ public:
 
     /// Returns the peer address and the client address that start() listens on. Fails with Errc::conflict if
     /// no peer address is known, as for a removed member. Fails with Errc::bad_input for a non-loopback
-    /// address without TLS, unless `[listen] exposure` is "unencrypted".
+    /// address without TLS, unless `[listen] exposure` is "unencrypted", and for a certificate of another host.
     Result<std::vector<std::string>> listen_addresses() const;
     /// Starts listening, records this boot in the data directory, and starts connecting to the peers. Fails
     /// with Errc::conflict if no peer address is known, Errc::bad_input if an address cannot be used, or
@@ -66,9 +67,9 @@ public:
     /// Applies the changed settings that can be reloaded at run time. Returns which settings were applied and
     /// which require a restart.
     conf::ReloadResult reload(const conf::NodeSettings& new_settings);
-    /// Checks the identity of a reloaded certificate and records its expiry, in seconds since the Unix epoch.
-    /// Fails with Errc::bad_input unless the certificate identifies this member.
-    Result<void> set_certificate(const Principal& principal, int64_t expiry_s);
+    /// Checks the identity of a reloaded certificate, and records when it expires and when to warn about that, in
+    /// seconds since the Unix epoch. Fails with Errc::bad_input unless the certificate identifies this member.
+    Result<void> set_certificate(const Principal& principal, int64_t expiry_s, int64_t warning_s);
     /// Sets the errors of the last reload. Each error is reported as an alarm until the next call.
     void set_reload_errors(std::vector<std::string> errors);
     const conf::NodeSettings& settings() const;

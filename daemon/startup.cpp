@@ -2,8 +2,10 @@
 
 #include <algorithm>
 
+#include "base/access_list.h"
 #include "base/format.h"
 #include "conf/load.h"
+#include "conf/units.h"
 
 namespace raftd::daemon {
 
@@ -60,6 +62,12 @@ Result<void> check_owner(const snapshot::DataDir& dir, const NodeOptions& option
     return snapshot::check_owner(identity, dir.path,
                                  options.cluster_spec ? std::optional(options.cluster_spec->id) : std::nullopt,
                                  options.settings.name);
+}
+
+Result<void> check_peer_host(const Context& context, const Principal& principal) {
+    const Result<MemberInfo> self = resolve_self(context);
+    const auto address = self ? conf::parse_host_port(self->peer) : std::nullopt;
+    return address ? check_own_host(principal, address->host, context.options.settings.tls.dir) : Result<void>();
 }
 
 snapshot::AddressHints address_hints_of(const std::optional<conf::ClusterSpec>& spec, const ClusterConfig& config) {

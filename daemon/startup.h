@@ -34,6 +34,8 @@ Index recover_commit_index(const snapshot::DataDir& dir, const wal::RecoveryResu
 /// Checks that the data directory and the certificate belong to the member and cluster named in `options`.
 /// Fails with Errc::conflict or Errc::bad_input otherwise.
 Result<void> check_owner(const snapshot::DataDir& dir, const NodeOptions& options);
+/// Fails with Errc::bad_input if a certificate from another CA is not valid for the host of this member's peer address.
+Result<void> check_peer_host(const Context& context, const Principal& principal);
 /// Fails with Errc::bad_input unless the certificate identifies this member.
 using snapshot::check_certificate;
 /// Returns the member addresses in cluster.toml as overrides for the addresses in `config`. Returns no hints

@@ -12,6 +12,7 @@
 #include "conf/gateway.h"
 #include "conf/listeners.h"
 #include "conf/load.h"
+#include "conf/tls.h"
 #include "conf/units.h"
 #include "gateway/credential_reloader.h"
 #include "gateway/gateway.h"
@@ -41,6 +42,8 @@ struct Arguments {
     std::string member_dir;            // the directory of the --config file
     std::string member_name = "NAME";  // the member that --config describes
     std::string tls_dir;               // contains the gateway's certificate; empty without TLS
+    AccessList access;                 // who may call the gateway with a certificate from another CA
+    std::string clients;
     std::vector<std::string> hosts;
     std::string settings;
     std::vector<std::string> kafka, advertise;  // [NAME=]HOST:PORT
@@ -60,6 +63,8 @@ Result<Arguments> apply_member_config(Arguments arguments) {
     arguments.member_dir = member_dir.string();
     arguments.member_name = settings.name;
     arguments.tls_dir = settings.tls.dir.empty() ? arguments.credentials : settings.tls.dir;
+    TRY(access, conf::parse_access_list(settings.tls));
+    arguments.access = std::move(access);
     arguments.cluster = (member_dir / settings.cluster).lexically_normal().string();
     if (arguments.exposure.empty()) arguments.exposure = settings.listen_exposure;
     if (arguments.shares_files) return arguments;
@@ -146,8 +151,12 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
                       "limits, listeners, allowed hosts and origins, and a certificate (docs/guides/gateway.md);\n"
                       "with --config, the default is gateway.toml next to that file, if it exists");
     parser.add_string("--credentials DIR", arguments.credentials,
-                      "for a cluster with TLS: a directory created by `raftctl tls gateway`. The\ngateway then "
-                      "serves HTTPS and requires a certificate or a token");
+                      "for a cluster with TLS: a directory created by `raftctl tls gateway`, or with\n"
+                      "tls.crt, tls.key and ca.crt. The gateway then serves HTTPS and requires a\n"
+                      "certificate or a token");
+    parser.add_string("--clients LIST", arguments.clients,
+                      "with tls.crt and without --config: accept the client certificates of\n"
+                      "NAME=PERMISSIONS,...; default: only tokens");
     parser.add_flag("--log-stderr", arguments.logs_to_stderr, "with --config: log to standard error, not to a file");
     parser.add_flag("--share-files", arguments.shares_files,
                     "with --config: let the member's group read the gateway's files, and exit");
@@ -158,6 +167,12 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
     if (source_count != 1)
         return error(Errc::bad_input, "exactly one of --config, --cluster and --endpoint is required",
                      "raftgate --help");
+    if (!arguments.clients.empty() &&
+        (!arguments.config.empty() || !io::asio::has_external_certificate(arguments.credentials)))
+        return error(Errc::bad_input, "--clients is only for a standalone gateway with a certificate from another CA",
+                     "a member's gateway uses `clients` under [tls] in raftd.toml");
+    if (const auto added = arguments.access.add(AccessList::Role::client, arguments.clients); !added)
+        return error(Errc::bad_input, "--clients: " + added.error().message);
     if (!arguments.config.empty()) return apply_member_config(std::move(arguments));
     if (arguments.shares_files) return error(Errc::bad_input, "--share-files needs --config", "raftgate --help");
     arguments.tls_dir = arguments.credentials;
@@ -179,21 +194,50 @@ std::string tokens_file(const Arguments& arguments) {
     return (cluster_directory(arguments) / "tls/tokens").string();
 }
 
-/// Loads the certificate that the gateway presents to members and callers, and sets `requires_auth` if there
-/// is a certificate. Returns null for a cluster without TLS. In a cluster with TLS, a missing certificate is
-/// an error.
-Result<std::shared_ptr<const io::asio::TlsKeys>> load_keys(const Arguments& arguments, bool& requires_auth) {
-    requires_auth = !arguments.tls_dir.empty();
-    if (!requires_auth) {
-        if (arguments.cluster.empty() ||
-            ::access((cluster_directory(arguments) / "tls/members-ca.pem").c_str(), F_OK) != 0)
-            return std::shared_ptr<const io::asio::TlsKeys>();
-        return error(Errc::denied, "the cluster uses TLS, so the gateway needs a certificate of its own",
-                     arguments.config.empty() ? "raftctl tls gateway NAME --host HOST, then pass --credentials NAME-tls"
-                                              : "raftctl tls init");
+using Keys = std::shared_ptr<const io::asio::TlsKeys>;
+
+/// Loads a certificate from another CA. A member's gateway updates `arguments.access` from raftd.toml, but an error in
+/// that file must not prevent a renewal.
+Result<Keys> load_external_keys(Arguments& arguments, io::asio::TlsFiles files, bool checks_dates) {
+    if (arguments.member) {
+        const auto settings = conf::load_node_settings(arguments.config);
+        if (settings) arguments.access = conf::parse_access_list(settings->tls).value();
+        return io::asio::TlsKeys::load_member(arguments.tls_dir, arguments.access, checks_dates);
     }
-    auto keys = io::asio::TlsKeys::load(io::asio::gateway_tls_files(arguments.tls_dir));
-    if (keys || keys.error().code != Errc::not_found) return keys;
+    files.access = arguments.access;
+    TRY(keys, io::asio::TlsKeys::load(files));
+    TRY_VOID(keys->check_trusted(checks_dates));
+    return keys;
+}
+
+KeySource make_key_source(const Arguments& arguments) {
+    if (arguments.tls_dir.empty()) return {{}, io::asio::FileReloader({}), nullptr};
+    const io::asio::TlsFiles files = io::asio::gateway_tls_files(arguments.tls_dir);
+    std::vector<std::string> paths = files.paths();
+    if (!files.access)
+        return {files, io::asio::FileReloader(paths), [files] { return io::asio::TlsKeys::load(files); }};
+    paths.push_back(arguments.config);
+    // As in a member, a wrong clock must not prevent the first load.
+    return {files, io::asio::FileReloader(paths), [current = arguments, files, is_reload = false]() mutable {
+                return load_external_keys(current, files, std::exchange(is_reload, true));
+            }};
+}
+
+/// Loads the certificate that the gateway presents to members and callers. Returns null for a cluster without TLS. In a
+/// cluster with TLS, a missing certificate is an error.
+Result<Keys> load_keys(const Arguments& arguments, const KeySource& source) {
+    if (arguments.tls_dir.empty()) {
+        if (arguments.cluster.empty()) return Keys();
+        const io::asio::TlsFiles files = io::asio::client_tls_files((cluster_directory(arguments) / "tls").string());
+        if (::access(files.members_ca.c_str(), F_OK) != 0) return Keys();
+        const char* hint = arguments.config.empty()
+                               ? "raftctl tls gateway NAME --host HOST, then pass --credentials NAME-tls"
+                               : "raftctl tls init";
+        return error(Errc::denied, "the cluster uses TLS, so the gateway needs a certificate of its own",
+                     files.access ? "pass --credentials DIR with tls.crt, tls.key and ca.crt" : hint);
+    }
+    auto keys = source.load();
+    if (keys || keys.error().code != Errc::not_found || source.files.access) return keys;
     return wrap_error(keys.error(), Errc::denied, "the gateway needs a certificate of its own: " + keys.error().message,
                       fmt::format("raftctl tls gateway {} --host HOST", arguments.member_name));
 }
@@ -287,6 +331,10 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     options.has_background_polls = true;
     TRY(settings, load_settings(arguments));
     if (!settings.signing_secret_file.empty()) TRY_VOID(conf::read_signing_secret(settings.signing_secret_file));
+    if (settings.signing_secret_file.empty() && io::asio::has_external_certificate(arguments.tls_dir))
+        return error(Errc::bad_input, "with a certificate from another CA, the gateway needs a signing secret",
+                     "create a file with openssl rand -hex 32, and set signing_secret_file to the same secret in the "
+                     "gateway.toml of every gateway");
     options.settings = std::move(settings);
     options.session.seed = static_cast<uint64_t>(::getpid());
     options.session.starts_at_random_endpoint = arguments.config.empty();
@@ -375,7 +423,7 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, C
     bool is_listening = true;
     Instant check_lock_at{};
     while (!gateway.is_stopped(clock.now())) {
-        if (!http.has_events()) loop.turn(credentials, clock.now() + kFilePollInterval);
+        if (!http.has_events()) loop.turn(credentials, clock.now() + io::asio::kFilePollInterval);
         credentials.poll(clock.now());
         certificate.poll(clock.now());
         // The limit lets the checks below run even if requests never stop arriving.
@@ -398,8 +446,9 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, C
 
 int run(const Arguments& arguments) {
     io::asio::configure_malloc();
-    bool requires_auth = false;
-    auto keys = load_keys(arguments, requires_auth);
+    const bool requires_auth = !arguments.tls_dir.empty();
+    KeySource source = make_key_source(arguments);
+    auto keys = load_keys(arguments, source);
     if (!keys) return report_fatal(keys.error());
     auto options = make_gateway_options(arguments);
     if (!options) return report_fatal(options.error());
@@ -439,7 +488,7 @@ int run(const Arguments& arguments) {
     options->log = &log;
     Gateway gateway(loop.world().network, loop.world().clock, http, *options);
     CredentialReloader credentials(
-        loop, http, gateway, log, arguments.tls_dir, tokens_file(arguments),
+        loop, http, gateway, log, std::move(source), tokens_file(arguments),
         "raftctl tls gateway " + arguments.member_name + (arguments.config.empty() ? " --host HOST" : ""));
     log_start(log, *options->self);
     io::asio::notify_service_manager("READY=1");

@@ -52,9 +52,9 @@ Result<void> share_files(const std::string& config) {
     create_if_missing(member / "LOCK", "");
     create_if_missing(cluster / "tls/tokens", conf::render_tokens({}));
     for (const fs::path& directory : {cluster, cluster / "tls", member, tls}) change_mode(directory, S_IWGRP, S_IXGRP);
-    for (const fs::path& file :
-         {fs::path(config), cluster_file, cluster / "tls/tokens", member / "LOCK", member / "gateway.toml",
-          tls / "gate.pem", tls / "gate.key", tls / "members-ca.pem", tls / "clients-ca.pem"})
+    for (const fs::path& file : {fs::path(config), cluster_file, cluster / "tls/tokens", member / "LOCK",
+                                 member / "gateway.toml", tls / "gate.pem", tls / "gate.key", tls / "members-ca.pem",
+                                 tls / "clients-ca.pem", tls / "tls.crt", tls / "tls.key", tls / "ca.crt"})
         change_mode(file, S_IWGRP, S_IRGRP);
     return {};
 }

@@ -15,13 +15,14 @@ Finding with_restart_hint(Finding finding, std::vector<std::string> members) {
 
 std::string access_denied_hint(Reason reason) {
     if (reason == Reason::certificate_expired || reason == Reason::peer_certificate_expired)
-        return "run raftctl tls renew to issue new member certificates; for a client certificate, run "
-               "raftctl tls client NAME --permissions append+read on the machine that has the cluster's CA";
+        return "raftctl tls show explains how to renew the members' certificates; a client needs a new certificate "
+               "from its CA, which for the cluster's own CA is raftctl tls client NAME --permissions append+read";
     if (reason == Reason::tls_unsupported)
         return "the members are running without TLS, so omit --credentials; if they received certificates "
                "after they started, run raftctl restart";
     return "create a certificate with raftctl tls client NAME --permissions append+read on the machine that has "
-           "the cluster's CA, then pass it with --credentials DIR";
+           "the cluster's CA, then pass it with --credentials DIR; with another CA, list the certificate's name in "
+           "`clients` under [tls], and connect to a name that is in the member's certificate";
 }
 
 Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo& process) {

@@ -72,15 +72,16 @@ constexpr AlarmInfo kAlarms[] = {
     // view/limits.cpp has the details, and decides whether a limit degrades the cluster.
     {AlarmKind::limit_near, "is near a limit", "raftctl why"},
     {AlarmKind::limit_reached, "has reached a limit", "raftctl why"},
-    {AlarmKind::certificate_expiring, "has a certificate that expires within 30 days",
-     "raftctl tls renew issues new certificates and explains how to reload them"},
+    {AlarmKind::certificate_expiring, "has a certificate that expires soon",
+     "raftctl tls show names the certificate and explains how to renew it"},
     {AlarmKind::certificate_expired, "has an expired certificate, so new connections fail",
-     "raftctl tls renew issues new certificates and explains how to reload them"},
-    {AlarmKind::client_certificate_expiring, "has a client whose certificate has expired or expires within 30 days",
-     "issue a new certificate with raftctl tls client on the machine that has the cluster's CA, then restart "
-     "the client with it"},
+     "raftctl tls show names the certificate and explains how to renew it"},
+    {AlarmKind::client_certificate_expiring, "has a client whose certificate has expired or expires soon",
+     "give the client a new certificate from the CA that issued the current one; for the cluster's own CA, use "
+     "raftctl tls client"},
     {AlarmKind::reload_failed, "cannot reload its settings or certificates and is still using the previous versions",
-     "fix the files (raftctl tls renew issues new certificates), then run kill -HUP $(cat NAME/raftd.pid)"},
+     "fix the files (raftctl tls show checks the certificates); after a change to the settings, run kill -HUP $(cat "
+     "NAME/raftd.pid)"},
     {AlarmKind::fault, "has injected network faults", "raftctl fault clear NAME"},
 };
 

@@ -181,7 +181,8 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
         return findings.push_back({Verdict::bad, name, checked.error().message + "; " + checked.error().hint});
     if (const auto program = find_program("raftgate"); !program)
         return findings.push_back({Verdict::bad, name, program.error().message});
-    if (!cluster.tls_dir.empty() && !load_gateway_holder(member.dir + "/tls"))
+    if (!cluster.tls_dir.empty() && !load_gateway_holder(member.dir + "/tls") &&
+        locate_ca(cluster.dir, *cluster.spec) != CaLocation::external)
         return findings.push_back(
             {Verdict::bad, name, "the gateway has no certificate; run raftctl tls gateway " + name});
     if (running_pid(member) != 0)
@@ -230,7 +231,7 @@ void examine_member(const LocalMember& member, DoctorFindings& findings) {
 }
 
 void examine_certificates(const LocatedCluster& cluster, DoctorFindings& findings) {
-    const auto certificates = list_certificates(all_tls_dirs(cluster.dir, *cluster.spec));
+    const auto certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
     const size_t before = findings.size();
     std::string first_expiry;
     for (const CertificateFile& certificate : certificates) {

@@ -112,7 +112,8 @@ conf::NodeSettings make_restored_settings(const RestoreSource& source, const Res
     // Certificates contain the cluster ID, so the new cluster cannot start until it has its own. Reset the
     // exposure setting, which applies only without TLS.
     settings.listen_exposure = conf::NodeSettings().listen_exposure;
-    settings.tls.dir = "tls";
+    // A certificate from another CA has no cluster ID and remains valid.
+    if (settings.tls.members.empty()) settings.tls.dir = "tls";
     return settings;
 }
 
@@ -491,7 +492,10 @@ Json restore_result_to_json(const RestoreSource& source, const RestoredCluster& 
         .add("lsn", raw(source.last.lsn_next) - 1);
 }
 
-void warn_about_tls(const Context& context, const RestoreSource& source) {
+void warn_about_tls(const Context& context, const RestoreSource& source, const conf::TlsSettings& tls) {
+    if (!tls.members.empty())
+        return print_note(
+            context, "the new members use the certificate in " + tls.dir + ", which must be valid for their hosts");
     const std::optional<bool> had_tls = source_uses_tls(source);
     if (!had_tls)
         print_note(context,
@@ -535,7 +539,7 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
         print_json(json.add("dir", cluster.dir).add("genesis", genesis).add("members", members));
         warn_about_gateways(context, cluster, retention);
         warn_about_retention(context, retention);
-        return warn_about_tls(context, source);
+        return warn_about_tls(context, source, cluster.settings.tls);
     }
     print_note(context, fmt::format("created {}: new cluster {} with members {} and {} from {} ({})", cluster.dir,
                                     to_hex(cluster.spec.id), format_names_with_ids(cluster.spec),
@@ -543,11 +547,12 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
                                     source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));
     warn_about_gateways(context, cluster, retention);
     warn_about_retention(context, retention);
-    warn_about_tls(context, source);
+    warn_about_tls(context, source, cluster.settings.tls);
     const auto enclosing = find_enclosing_cluster();
-    const bool needs_tls =
+    const bool had_tls =
         !cluster.settings.tls.dir.empty() || (enclosing && enclosing->spec->id == source.dir.genesis.cluster_id &&
                                               locate_ca(enclosing->dir, *enclosing->spec) != CaLocation::none);
+    const bool needs_tls = had_tls && cluster.settings.tls.members.empty();
     std::string hint =
         "cd " + shell_quote(cluster.dir) + (needs_tls ? " && raftctl tls init && raftctl start" : " && raftctl start");
     if (options.is_single_member()) hint += "; then run raftctl member add for each additional member";

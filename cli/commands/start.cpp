@@ -212,7 +212,9 @@ std::optional<Error> find_join_refusal(const StartPlan& plan, const ClusterView&
         return error(Errc::denied,
                      fmt::format("{} is running without a certificate, but the other members of {} require one", name,
                                  cluster_name),
-                     "raftctl tls init && raftctl restart " + name);
+                     locate_ca(plan.cluster.dir, *plan.cluster.spec) == CaLocation::external
+                         ? "copy [tls] from another member's raftd.toml, then run raftctl restart " + name
+                         : "raftctl tls init && raftctl restart " + name);
     return error(Errc::conflict, fmt::format("{} is running, but another member rejects it: {}", name, refusal.message),
                  refusal.hint);
 }

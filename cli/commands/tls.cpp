@@ -38,7 +38,7 @@ std::string format_written_dirs(const LocatedCluster& cluster, const WrittenPath
     return fmt::format("{}", fmt::join(dirs, ", "));
 }
 
-/// Returns the PIDs of the running members whose files were rewritten. These members need SIGHUP to load
+/// Returns the PIDs of the running members whose files were rewritten. Members of version 0.2.0 need SIGHUP to load
 /// their new certificates.
 std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const WrittenPaths& written) {
     std::vector<std::string> pids;
@@ -54,8 +54,7 @@ std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const Wri
 
 void print_reload_hint(const Context& context, const std::vector<std::string>& pids) {
     if (pids.empty()) return;
-    print_note(context, "running members use their old certificates until they receive SIGHUP");
-    print_hint(context, fmt::format("kill -HUP {}", fmt::join(pids, " ")));
+    print_note(context, "running members load the new files within a few seconds; version 0.2.0 needs SIGHUP");
 }
 
 std::vector<std::string> remote_member_names(const LocatedCluster& cluster) {
@@ -177,6 +176,11 @@ std::string describe_problem(const CertificateFile& certificate) {
                                              : " has expired";
 }
 
+std::string describe_identity(const CertificateInfo& info) {
+    if (!info.uri.empty()) return info.uri;
+    return info.hosts.empty() ? "certificate authority" : fmt::to_string(fmt::join(info.hosts, ","));
+}
+
 void print_certificates(const Context& context, const LocatedCluster& cluster,
                         const std::vector<CertificateFile>& certificates) {
     std::vector<std::vector<std::string>> rows{{"CERTIFICATE", "SUBJECT", "EXPIRES", "LEFT", "URI"}};
@@ -187,7 +191,7 @@ void print_certificates(const Context& context, const LocatedCluster& cluster,
         else if (certificate.info)
             rows.push_back({relative_to_cluster(cluster, certificate.file), certificate.info->subject,
                             format_expiry(*certificate.info).substr(0, 10), format_validity_left(*certificate.info),
-                            certificate.info->uri.empty() ? "certificate authority" : certificate.info->uri});
+                            describe_identity(*certificate.info)});
         else
             rows.push_back(
                 {relative_to_cluster(cluster, certificate.file), "-", "-", "-", certificate.info.error().message});
@@ -209,6 +213,7 @@ Result<ExitCode> tls_init(const Context& context, const TlsOptions& options) {
     if (is_generated(cluster.file)) return environment_decides_error("enable TLS");
     TRY_VOID(check_unambiguous_target(context, cluster));
     TRY(lock, lock_cluster(context, cluster));
+    if (locate_ca(cluster.dir, *cluster.spec) == CaLocation::external) return external_ca_error();
     if (locate_ca(cluster.dir, *cluster.spec) == CaLocation::remote)
         return remote_ca_error(cluster.dir,
                                "run raftctl tls init on that machine; if that machine is lost, remove "
@@ -241,8 +246,8 @@ Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
     if (is_remote) {
         print_note(context,
                    fmt::format("created {}: move the files to {}/tls on its machine (create the directory if "
-                               "necessary), and set dir = \"tls\" under [tls] in its raftd.toml. They take effect at "
-                               "the next start or SIGHUP",
+                               "necessary), and set dir = \"tls\" under [tls] in its raftd.toml. A running member "
+                               "with TLS loads them within a few seconds",
                                options.into, options.nodes.front()));
         return ExitCode::success;
     }
@@ -260,7 +265,7 @@ void print_tokens(const conf::Tokens& tokens) {
 
 Result<ExitCode> tls_show(const Context& context) {
     TRY(cluster, load_cluster_file(context));
-    const auto certificates = list_certificates(all_tls_dirs(cluster.dir, *cluster.spec));
+    const auto certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
     if (certificates.empty())
         return error(Errc::not_found, cluster.spec->name + " has no certificates on this machine", "raftctl tls init");
     const auto tokens = load_shown_tokens(context, cluster.dir);

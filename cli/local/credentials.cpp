@@ -18,7 +18,8 @@ CredentialsSource find_credentials(const Context& context, const std::string& cl
     if (const char* dir = nonempty_env("RAFTCTL_CREDENTIALS")) return {dir, "$RAFTCTL_CREDENTIALS"};
     const std::string default_dir = cluster_dir + "/tls";
     std::error_code ec;
-    if (cluster_dir.empty() || !std::filesystem::exists(default_dir + "/client.pem", ec)) return {};
+    if (cluster_dir.empty() || !std::filesystem::exists(io::asio::client_tls_files(default_dir).certificate, ec))
+        return {};
     return {default_dir, default_dir};
 }
 
@@ -30,10 +31,12 @@ Result<std::string> load_credentials(const Context& context, const std::string& 
     const CredentialsSource source = find_credentials(context, cluster_dir);
     loaded_tls_keys.reset();
     if (source.dir.empty()) return std::string();
-    auto loaded = io::asio::TlsKeys::load(io::asio::client_tls_files(source.dir));
+    const io::asio::TlsFiles files = io::asio::client_tls_files(source.dir);
+    auto loaded = io::asio::TlsKeys::load(files);
     if (!loaded) {
         Error failure = loaded.error();
         failure.message = source.origin + ": " + failure.message;
+        if (files.access) return failure;
         failure.hint = source.dir == source.origin
                            ? "run raftctl tls init to repair it"
                            : "to issue a new certificate, run this on the machine with the cluster's CA: "
@@ -41,8 +44,9 @@ Result<std::string> load_credentials(const Context& context, const std::string& 
         return failure;
     }
     loaded_tls_keys = std::move(*loaded);
+    const Principal& self = loaded_tls_keys->principal();
     print_verbose(context,
-                  fmt::format("certificate found via {}: {}", source.origin, uri_of(loaded_tls_keys->principal())));
+                  fmt::format("certificate found via {}: {}", source.origin, files.access ? self.name : uri_of(self)));
     return source.dir;
 }
 

@@ -10,7 +10,7 @@
 
 namespace raftd::cli {
 
-/// Loads client.pem, client.key and members-ca.pem from the first of these directories: --credentials,
+/// Loads the files that client_tls_files() names from the first of these directories: --credentials,
 /// $RAFTCTL_CREDENTIALS, and tls/ in `cluster_dir` (which may be empty). With -v, prints which was used.
 ///
 /// Returns the directory, or an empty string if there is none and TLS is not used. Fails if the files are

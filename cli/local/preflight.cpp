@@ -8,8 +8,9 @@
 #include "cli/files/ports.h"
 #include "cli/local/supervision.h"
 #include "conf/load.h"
+#include "conf/units.h"
+#include "daemon/bootstrap/member_keys.h"
 #include "io/asio/resolver.h"
-#include "io/asio/tls.h"
 #include "snapshot/datadir/identity.h"
 
 namespace raftd::cli {
@@ -25,10 +26,12 @@ std::optional<snapshot::Identity> read_identity(const std::string& data_dir) {
 /// Checks the member's certificates as the daemon does. Validity dates are checked only if `is_running`: a
 /// wrong clock after a power loss must not prevent a start, but a working member should not be restarted with
 /// an expired certificate.
-Result<void> check_member_certificates(const LocalMember& member, const std::string& dir, bool is_running) {
-    if (dir.empty()) return {};
-    TRY(keys, io::asio::TlsKeys::load(io::asio::member_tls_files(dir)));
-    TRY_VOID(keys->check_trusted(is_running));
+Result<void> check_member_certificates(const LocalMember& member, const conf::NodeSettings& settings, bool is_running) {
+    const std::string& dir = settings.tls.dir;
+    TRY(keys, daemon::load_member_keys(settings, is_running));
+    if (keys == nullptr) return {};
+    if (const auto address = conf::parse_host_port(member.spec.peer))
+        TRY_VOID(check_own_host(keys->principal(), address->host, dir));
     const auto identity = read_identity(member.data_dir);
     if (!identity) return {};  // the daemon reports problems with its data directory
     return snapshot::check_certificate(*identity, keys->principal(), dir);
@@ -145,7 +148,7 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
         }
         TRY_VOID(check_data_dir(member, settings, cluster_id, !running.empty()));
         TRY_VOID(check_no_copy_running(member, settings));
-        TRY_VOID(check_member_certificates(member, settings.tls.dir, !running.empty()));
+        TRY_VOID(check_member_certificates(member, settings, !running.empty()));
         const std::string &peer = settings.listen_peer, &client = settings.listen_client;
         for (const ListenAddress& listener :
              {ListenAddress{"peer", peer.empty() ? member.spec.peer : peer, !peer.empty()},

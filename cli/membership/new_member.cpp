@@ -132,10 +132,14 @@ Result<void> create_joining_member_dir(const fs::path& dir, const conf::MemberSp
     return create_member_dir(builder, dir, member, genesis, {random_number(), random_number()});
 }
 
-/// Issues the member's certificate, unless it already exists or the certificate authority is not local.
+/// Issues the member's certificate, unless it already exists or the certificate authority is not local. With
+/// another CA, only writes the member's settings.
 Result<void> set_up_tls_if_enabled(const LocatedCluster& cluster, const fs::path& dir, const conf::MemberSpec& member,
                                    DirectoryBuilder& builder) {
-    if (!cluster.spec || locate_ca(cluster.dir, *cluster.spec) != CaLocation::local) return {};
+    const CaLocation location = cluster.spec ? locate_ca(cluster.dir, *cluster.spec) : CaLocation::none;
+    if (location == CaLocation::external)
+        TRY_VOID(set_up_external_tls(builder, cluster.dir, dir / member.data, *cluster.spec, member));
+    if (location != CaLocation::local) return {};
     TRY(cas, load_cas(cluster.dir, cluster.spec->name));
     return set_up_member_tls(builder, cas, dir / member.data, *cluster.spec, member);
 }
@@ -288,6 +292,10 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
         TRY_VOID(create_joining_member_dir(dir, remote, genesis, builder));
     }
     TRY_VOID(set_up_tls_if_enabled(cluster, dir, remote, builder));
+    if (cluster.spec && locate_ca(cluster.dir, *cluster.spec) == CaLocation::external)
+        print_note(context, fmt::format("{0} needs tls.crt, tls.key and ca.crt in the directory that {0}/raftd.toml "
+                                        "names, and its host must match `members` on every member",
+                                        member.name));
     // raftctl on the other machine needs a certificate too.
     if (cluster.spec && locate_ca(cluster.dir, *cluster.spec) == CaLocation::local) {
         TRY(cas, load_cas(cluster.dir, cluster.spec->name));

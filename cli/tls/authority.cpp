@@ -13,6 +13,7 @@
 #include <memory>
 
 #include "base/format.h"
+#include "io/asio/tls.h"
 
 namespace raftd::cli {
 namespace {
@@ -256,6 +257,8 @@ Result<CertificateInfo> parse_certificate_info(const std::string& certificate) {
     const OpensslPtr<ASN1_TIME> epoch(ASN1_TIME_set(nullptr, 0));
     info.expires_at_s = seconds_between(epoch.get(), X509_get0_notAfter(x509.get()));
     info.remaining_s = seconds_between(nullptr, X509_get0_notAfter(x509.get()));
+    const int64_t start_s = seconds_between(epoch.get(), X509_get0_notBefore(x509.get()));
+    info.warning_period_s = info.expires_at_s - io::asio::Validity::of(start_s, info.expires_at_s).warning_s;
     info.has_started = seconds_between(nullptr, X509_get0_notBefore(x509.get())) <= 0;
     return info;
 }

@@ -59,8 +59,9 @@ struct CertificateInfo {
     int64_t expires_at_s = 0;             // seconds since the Unix epoch
     int64_t remaining_s = 0;              // seconds until expiry; 0 or less if expired
     bool has_started = true;              // false if the certificate is not valid yet
-    /// Returns true if the certificate has expired or expires within 30 days.
-    bool expires_soon() const { return remaining_s < 30 * 86'400; }
+    int64_t warning_period_s = 0;         // how long before its expiry the certificate needs a warning
+    /// Returns true if the certificate has expired or should have been renewed by now.
+    bool expires_soon() const { return remaining_s <= warning_period_s; }
     /// Returns the number of days until expiry, rounded up, or 0 if the certificate has expired.
     int days_left() const { return remaining_s <= 0 ? 0 : static_cast<int>((remaining_s + 86'399) / 86'400); }
 };

@@ -15,6 +15,7 @@
 #include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
+#include "daemon/bootstrap/member_keys.h"
 #include "snapshot/datadir/data_dir.h"
 
 namespace raftd::cli {
@@ -135,6 +136,39 @@ std::vector<std::pair<conf::MemberSpec, fs::path>> local_member_dirs(const fs::p
     return members;
 }
 
+/// A local member whose certificate is from another CA.
+struct ExternalMember {
+    fs::path dir;
+    conf::NodeSettings settings;
+};
+
+std::vector<ExternalMember> external_members(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
+    std::vector<ExternalMember> members;
+    for (const auto& [member, dir] : local_member_dirs(cluster_dir, spec))
+        if (const auto settings = conf::load_node_settings((dir / "raftd.toml").string());
+            settings && io::asio::has_external_certificate(settings->tls.dir))
+            members.push_back({dir, *settings});
+    return members;
+}
+
+/// Describes tls.crt in `dir`. `keys` is the result of loading that directory.
+CertificateFile describe_external(const std::string& dir,
+                                  const Result<std::shared_ptr<const io::asio::TlsKeys>>& keys) {
+    const io::asio::TlsFiles files = io::asio::client_tls_files(dir);
+    const auto text = conf::read_text_file(files.certificate);
+    struct stat key {};
+    CertificateFile result{files.certificate, text ? parse_certificate_info(*text) : text.error(),
+                           ::stat(files.key.c_str(), &key) == 0 && (key.st_mode & S_IRWXO) != 0,
+                           keys ? "" : keys.error().message};
+    if (!keys || !result.info) return result;
+    const io::asio::Validity& chain = (*keys)->validity();
+    result.info->uri.clear();  // a URI means nothing in such a certificate
+    result.info->remaining_s -= result.info->expires_at_s - chain.expiry_s;
+    result.info->expires_at_s = chain.expiry_s;
+    result.info->warning_period_s = chain.expiry_s - chain.warning_s;
+    return result;
+}
+
 fs::path gateway_copy_dir(const fs::path& cluster_dir, const std::string& member) {
     return cluster_dir / kTlsDir / kGatewayCopiesDir / member;
 }
@@ -210,6 +244,8 @@ Result<void> save_tokens(const fs::path& cluster_dir, const conf::Tokens& tokens
 
 CaLocation locate_ca(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
     std::error_code ec;
+    if (io::asio::has_external_certificate(cluster_dir / kTlsDir) || !external_members(cluster_dir, spec).empty())
+        return CaLocation::external;
     if (fs::exists(cluster_dir / kTlsDir / kCaDir, ec)) return CaLocation::local;
     // These certificates are created after the CAs, so finding one rules out an interrupted local setup.
     bool has_certificates = fs::exists(cluster_dir / kTlsDir / (std::string(kClientStem) + ".pem"), ec);
@@ -226,6 +262,11 @@ Error remote_ca_error(const fs::path& cluster_dir, const std::string& hint) {
                  hint);
 }
 
+Error external_ca_error() {
+    return error(Errc::conflict, "this cluster's certificates are from another CA; nothing was changed",
+                 "request certificates from that CA, and list their names under [tls] in raftd.toml");
+}
+
 Result<ClusterCas> load_cas(const fs::path& cluster_dir, const std::string& cluster_name) {
     TRY(pinned, PinnedDirectory::open(cluster_dir / kTlsDir, kCaDir, false));
     const CaDirectory ca_dir{cluster_dir / kTlsDir / kCaDir, pinned.path()};
@@ -239,6 +280,7 @@ Result<ClusterCas> require_local_cas(const fs::path& cluster_dir, const conf::Cl
     switch (locate_ca(cluster_dir, spec)) {
         case CaLocation::local: return load_cas(cluster_dir, spec.name);
         case CaLocation::remote: return remote_ca_error(cluster_dir, hint);
+        case CaLocation::external: return external_ca_error();
         case CaLocation::none: break;
     }
     return error(Errc::not_found, spec.name + " has no certificates", "raftctl tls init");
@@ -347,6 +389,34 @@ Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas,
     return write_tls_settings(builder, setup);
 }
 
+Result<void> set_up_external_tls(DirectoryBuilder& builder, const fs::path& cluster_dir, const fs::path& member_dir,
+                                 const conf::ClusterSpec& spec, const conf::MemberSpec& member) {
+    const std::string file = (member_dir / "raftd.toml").string();
+    TRY(current, conf::load_node_settings(file));
+    if (!current.tls.dir.empty()) return {};
+    conf::TlsSettings tls{kTlsDir, {}, {}, {}};
+    if (const auto others = external_members(cluster_dir, spec); !others.empty()) {
+        tls = others.front().settings.tls;
+        const fs::path relative = fs::path(tls.dir).lexically_relative(fs::absolute(others.front().dir));
+        if (!relative.empty() && *relative.begin() != "..") tls.dir = relative.string();
+    } else {
+        std::vector<conf::MemberSpec> members = spec.members;
+        members.push_back(member);
+        for (const conf::MemberSpec& listed : members)
+            if (const auto address = conf::parse_host_port(listed.peer))
+                tls.members += (tls.members.empty() ? "" : ",") + address->host;
+    }
+    TRY(text, conf::read_text_file(file));
+    for (const conf::StringSetting& setting : {conf::StringSetting{"tls", "clients", tls.clients},
+                                               {"tls", "gateways", tls.gateways},
+                                               {"tls", "members", tls.members},
+                                               {"tls", "dir", tls.dir}}) {
+        TRY(edited, conf::edit_node_toml(text, setting));
+        text = std::move(edited);
+    }
+    return builder.write_file(member_dir, "raftd.toml", text);
+}
+
 std::vector<fs::path> member_tls_dirs(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
     std::vector<fs::path> dirs;
     for (const auto& [member, member_dir] : local_member_dirs(cluster_dir, spec)) dirs.push_back(member_dir / kTlsDir);
@@ -408,7 +478,22 @@ std::vector<CertificateFile> list_certificates(const std::vector<fs::path>& dirs
     return certificates;
 }
 
+std::vector<CertificateFile> list_cluster_certificates(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
+    std::vector<CertificateFile> certificates = list_certificates(all_tls_dirs(cluster_dir, spec));
+    const std::string own_dir = (cluster_dir / kTlsDir).string();
+    bool has_own = io::asio::has_external_certificate(own_dir);
+    for (const auto& [dir, settings] : external_members(cluster_dir, spec)) {
+        certificates.push_back(describe_external(settings.tls.dir, daemon::load_member_keys(settings, false)));
+        if (std::error_code ec; fs::equivalent(own_dir, settings.tls.dir, ec)) has_own = false;
+    }
+    if (has_own)
+        certificates.push_back(
+            describe_external(own_dir, io::asio::TlsKeys::load(io::asio::client_tls_files(own_dir))));
+    return certificates;
+}
+
 std::string renewal_hint(const CertificateFile& certificate) {
+    if (certificate.file.ends_with(".crt")) return "get a new certificate from its CA and replace the files";
     const fs::path dir = fs::path(certificate.file).parent_path();
     const auto principal = certificate.info ? parse_principal(certificate.info->uri) : std::nullopt;
     if (principal && !certificate.info->hosts.empty() && dir.filename().string().ends_with(kUserTlsDirSuffix)) {

@@ -27,14 +27,17 @@ struct ClusterCas {
 };
 /// Where the certificate authorities of a cluster are stored.
 enum class CaLocation : uint8_t {
-    none,    // the cluster directory contains no certificates
-    local,   // in tls/authority on this machine
-    remote,  // on another machine: there are certificates here, but no CAs
+    none,      // the cluster directory contains no certificates
+    local,     // in tls/authority on this machine
+    remote,    // on another machine: there are certificates here, but no CAs
+    external,  // the certificates are from another CA, which raftctl does not manage
 };
 /// Determines from the files in `cluster_dir`, the directory of cluster.toml, where the cluster's CAs are.
 CaLocation locate_ca(const std::filesystem::path& cluster_dir, const conf::ClusterSpec& spec);
 /// Returns the conflict error, with `hint`, for a command that needs CAs that are on another machine.
 Error remote_ca_error(const std::filesystem::path& cluster_dir, const std::string& hint);
+/// Returns the conflict error for a command that would sign certificates although they are from another CA.
+Error external_ca_error();
 /// Loads both CAs from tls/authority in `cluster_dir`. Errors: not_found or denied if a file cannot be read;
 /// bad_input if a certificate is malformed; failed if a CA has expired or is not valid yet.
 Result<ClusterCas> load_cas(const std::filesystem::path& cluster_dir, const std::string& cluster_name);
@@ -117,6 +120,12 @@ Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas,
                                const std::filesystem::path& member_dir, const conf::ClusterSpec& spec,
                                const conf::MemberSpec& member);
 
+/// Enables TLS in the raftd.toml of a joining member of a cluster whose certificates are from another CA. Copies the
+/// `[tls]` section of a local member, or else lists the hosts of the members.
+Result<void> set_up_external_tls(DirectoryBuilder& builder, const std::filesystem::path& cluster_dir,
+                                 const std::filesystem::path& member_dir, const conf::ClusterSpec& spec,
+                                 const conf::MemberSpec& member);
+
 /// A certificate file and the result of inspecting it.
 struct CertificateFile {
     std::string file;
@@ -127,7 +136,10 @@ struct CertificateFile {
 /// Returns one entry for each certificate in `dirs`, skipping copies of CA certificates. Also verifies their
 /// signatures if the first directory is tls/authority.
 std::vector<CertificateFile> list_certificates(const std::vector<std::filesystem::path>& dirs);
-/// Returns the shell command that replaces `certificate`.
+/// Like list_certificates(), for all certificates of the cluster on this machine, including those from another CA.
+std::vector<CertificateFile> list_cluster_certificates(const std::filesystem::path& cluster_dir,
+                                                       const conf::ClusterSpec& spec);
+/// Returns the shell command that replaces `certificate`, or advice if it is from another CA.
 std::string renewal_hint(const CertificateFile& certificate);
 /// Returns the path of MEMBER/tls for each member whose directory is on this machine.
 std::vector<std::filesystem::path> member_tls_dirs(const std::filesystem::path& cluster_dir,

@@ -1,6 +1,5 @@
 #include "daemon/clients/clients.h"
 
-#include "daemon/peers/certificate_monitor.h"
 #include "daemon/peers/handshake.h"
 
 namespace raftd::daemon {
@@ -71,7 +70,8 @@ void Clients::on_opened(const io::Opened& opened) {
     conn->last_active_at = context_.now;
     conn->usage = &usage_[usage_key(*conn)];
     ++conn->usage->connections;
-    if (opened.certificate_expiry_s != 0) {
+    const auto is_own = [&](const auto& member) { return is_issued_for_member(*opened.principal, member.second); };
+    if (opened.certificate_expiry_s != 0 && std::ranges::none_of(context_.members, is_own)) {
         std::erase_if(certificates_, [this](const auto& item) { return !is_remembered(item.first, item.second); });
         certificates_[opened.principal->name] = {opened.certificate_expiry_s, context_.now};
     }
@@ -168,7 +168,10 @@ void Clients::add_alarms(std::vector<std::string>& alarms) const {
     for (const auto& [name, certificate] : certificates_) {
         const bool is_gateway = std::ranges::any_of(  // the member raises its own alarm
             context_.members, [&of = name](const auto& member) { return member.second.name == of; });
-        if (!is_gateway && certificate.expiry_s - now_s < kExpiryWarningSeconds && is_remembered(name, certificate))
+        // A client that left before its certificate was due may have renewed the certificate since.
+        const int64_t absent_s =
+            usage_.contains({name, io::kNoConn}) ? 0 : (context_.now - certificate.seen_at).ns / seconds(1).ns;
+        if (!is_gateway && now_s - absent_s >= certificate.warning_s && is_remembered(name, certificate))
             alarms.push_back(format_alarm(AlarmKind::client_certificate_expiring, "client=" + name));
     }
 }

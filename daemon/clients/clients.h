@@ -108,7 +108,7 @@ private:
     std::map<std::pair<std::string, io::ConnId>, ClientUsage> usage_;
     /// The certificate that a client presented most recently.
     struct SeenCertificate {
-        int64_t expiry_s;
+        int64_t warning_s;  // from this Unix time on, the certificate expires soon
         Instant seen_at;
     };
     bool is_remembered(const std::string& name, const SeenCertificate& certificate) const;

@@ -3,6 +3,7 @@
 #include "base/features.h"
 #include "base/format.h"
 #include "conf/tokens.h"
+#include "daemon/peers/handshake.h"
 #include "proto/gateways.h"
 
 namespace raftd::daemon {
@@ -145,13 +146,19 @@ Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo
         if (row.id() == 0) row.set_id(row.incarnation() | uint64_t{1} << 63);
         return row;
     }
-    if (conn.principal && conn.principal->name != row.name())
+    const bool is_external = conn.principal && !conn.principal->hosts.empty();
+    if (conn.principal && !is_external && conn.principal->name != row.name())
         return error(Errc::denied,
                      fmt::format("the certificate of gateway {} is not valid for the gateway of member {}",
                                  conn.principal->name, row.name()),
                      fmt::format("raftctl tls gateway {}", row.name()));
     for (const auto& [id, member] : context_.members) {
         if (member.name != row.name() || (row.id() != 0 && row.id() != raw(id))) continue;
+        if (is_external && !is_issued_for_member(*conn.principal, member))
+            return error(Errc::denied,
+                         fmt::format("the certificate of {} is not valid for the gateway of member {}",
+                                     conn.principal->name, row.name()),
+                         "give the gateway the certificate of its member");
         row.set_id(raw(id));
         return row;
     }

@@ -155,7 +155,7 @@ bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
         send_error(
             clients_, from,
             error(Errc::denied, fmt::format("client {} does not have a gateway's certificate", conn.principal->name),
-                  "raftctl tls gateway NAME --host HOST"));
+                  "raftctl tls gateway NAME --host HOST; with another CA, list the name in `gateways` under [tls]"));
     else if (route->runs_on == RunsOn::leader && core.role() != raft::Role::leader)
         send_error(clients_, from,
                    error(Errc::unavailable,

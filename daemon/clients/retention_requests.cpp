@@ -291,8 +291,14 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     std::string_view client = conn.principal ? std::string_view(conn.principal->name) : "";
     // Only gateways know the tokens, so members have to trust them to name the caller.
     if (conn.principal && conn.principal->is_gateway && !request.caller().empty()) client = request.caller();
-    if (auto err = clients_.authorize(conn, required_permission(params, state_.retention(), client)))
-        return send_error(clients_, from, *err);
+    const Permission needed = required_permission(params, state_.retention(), client);
+    if (auto err = clients_.authorize(conn, needed)) return send_error(clients_, from, *err);
+    // With another CA, a gateway shares its member's certificate. It names the callers that must not act as admins.
+    const bool is_limited =
+        conn.principal && conn.principal->is_gateway && !conn.principal->hosts.empty() && !request.caller().empty();
+    if (is_limited && needed == Permission::admin)
+        return send_error(clients_, from, error(Errc::denied, "only an admin can change a cursor with a hold"));
+    const bool is_admin = conn.can_administer() && !is_limited;
     if (const Result<void> valid = check_cursor_change(params); !valid)
         return send_error(clients_, from, valid.error());
     const bool remove = params.op() == pb::CursorChange::REMOVE;
@@ -304,13 +310,13 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
                                     params.op() == pb::CursorChange::ADVANCE && params.name() == request.caller();
     const bool is_new = !remove && !is_deleted(state_, TopicId{params.topic()}) &&
                         state_.retention().find_cursor(TopicId{params.topic()}, params.name()) == nullptr;
-    if (is_new && (!conn.can_administer() || is_callers_advance)) {
+    if (is_new && (!is_admin || is_callers_advance)) {
         const uint64_t limit = state_.limits().retention.consumer_cursors_max();
         if (count >= limit) return send_error(clients_, from, error_of(Rejection::full));
         if (count + pending_.change_count() >= limit)  // pending changes may create cursors
             return send_error(clients_, from, error(Errc::unavailable, "busy: too many requests are in progress"));
     }
-    if (conn.principal && !conn.can_administer() && !has_applied_all_holds())
+    if (conn.principal && !is_admin && !has_applied_all_holds())
         return send_error(
             clients_, from,
             error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"));

@@ -5,6 +5,7 @@
 #include "base/features.h"
 #include "base/format.h"
 #include "base/uuid.h"
+#include "conf/units.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
@@ -142,8 +143,8 @@ Slice encode_tls_mismatch(bool has_certificate) {
     reject.set_code(pb::HelloReject::TLS_REQUIRED);
     reject.set_message("requires TLS with a client certificate");
     reject.set_hint(
-        "create a certificate with raftctl tls client NAME --permissions append+read, and pass it with "
-        "--credentials DIR");
+        "pass a certificate with --credentials DIR; unless the cluster uses another CA, create it with raftctl tls "
+        "client NAME --permissions append+read");
     return proto::encode_frame(proto::FrameType::hello_reject, reject);
 }
 
@@ -192,12 +193,35 @@ std::optional<HandshakeError> validate_boot(const Context& context, const HelloI
     return std::nullopt;
 }
 
+HandshakeError wrong_owner(const Context& context, NodeId claimed_id, const std::string& owner) {
+    return {HandshakeError::Code::other,
+            fmt::format("is not {}: it presented the certificate of {}",
+                        claimed_id == NodeId{} ? "a client" : name_of(context, claimed_id), owner),
+            "give each member and client the certificate that was issued for it"};
+}
+
+/// Authenticates a certificate from another CA, which the TLS layer has found in the list for its port. The local
+/// configuration may lack a new member or a new address (H7), so only the host of another member proves a false claim.
+std::optional<HandshakeError> authenticate_host(const Context& context, NodeId claimed_id, const Principal& principal) {
+    const auto claimed = context.members.find(claimed_id);
+    if (claimed == context.members.end() || is_issued_for_member(principal, claimed->second)) return std::nullopt;
+    for (const auto& [id, member] : context.members)
+        if (is_issued_for_member(principal, member)) return wrong_owner(context, claimed_id, member.name);
+    return std::nullopt;
+}
+
 }  // namespace
+
+bool is_issued_for_member(const Principal& principal, const MemberInfo& member) {
+    const std::optional<conf::HostPort> address = conf::parse_host_port(member.peer);
+    return address && is_issued_for(principal, address->host);
+}
 
 std::optional<HandshakeError> authenticate(const Context& context, NodeId claimed_id,
                                            const std::optional<Principal>& principal) {
     using Code = HandshakeError::Code;
     const ClusterId& own_cluster = context.dir.identity.cluster_id;
+    if (principal && !principal->hosts.empty()) return authenticate_host(context, claimed_id, *principal);
     if (!principal || (principal->cluster == own_cluster && principal->member == claimed_id)) return std::nullopt;
     if (principal->cluster != own_cluster)
         return HandshakeError{Code::other_cluster,
@@ -206,10 +230,7 @@ std::optional<HandshakeError> authenticate(const Context& context, NodeId claime
                               "use a certificate signed by this cluster's certificate authority"};
     const std::string owner =
         principal->member == NodeId{} ? "client " + principal->name : name_of(context, principal->member);
-    return HandshakeError{Code::other,
-                          fmt::format("is not {}: it presented the certificate of {}",
-                                      claimed_id == NodeId{} ? "a client" : name_of(context, claimed_id), owner),
-                          "give each member and client the certificate that was issued for it"};
+    return wrong_owner(context, claimed_id, owner);
 }
 
 namespace {

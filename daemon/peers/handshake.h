@@ -82,6 +82,8 @@ Slice encode_tls_mismatch(bool has_certificate);
 /// restarts to raise its boot number again.
 std::optional<HandshakeError> validate_hello(const Context& context, const HelloInfo& remote,
                                              const std::optional<Principal>& principal);
+/// Returns true if `principal` is from another CA and is valid for the host of the peer address of `member`.
+bool is_issued_for_member(const Principal& principal, const MemberInfo& member);
 /// Checks that the certificate (`principal`) belongs to this cluster and to member `claimed_id`, or to a
 /// client if `claimed_id` is 0. Returns the error, or std::nullopt on success or if there is no certificate.
 std::optional<HandshakeError> authenticate(const Context& context, NodeId claimed_id,

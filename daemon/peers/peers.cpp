@@ -17,7 +17,7 @@ constexpr Duration kFallbackDialDelay = seconds(1);
 
 Peers::Failure failure_of(const io::Closed& closed) {
     const bool untrusted = closed.close_reason == io::CloseReason::peer_untrusted;
-    return {closed.text(), untrusted ? "check the clocks, or renew the certificates with raftctl tls renew" : ""};
+    return {closed.text(), untrusted ? "check the clocks, and the certificates with raftctl tls show" : ""};
 }
 
 constexpr Duration kDialGracePeriod = milliseconds(500);  // then an incoming connection takes priority

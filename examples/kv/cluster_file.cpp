@@ -22,7 +22,8 @@ raftd::Result<raftd::ClientOptions> read_cluster(const std::string& path) {
         return raftd::error(raftd::Errc::bad_input, file.string() + ": " + std::string(cause.description()));
     }
     const std::filesystem::path tls = file.parent_path() / "tls";
-    if (std::filesystem::exists(tls / "client.pem")) options.tls_dir = tls.string();
+    if (std::filesystem::exists(tls / "client.pem") || std::filesystem::exists(tls / "tls.crt"))
+        options.tls_dir = tls.string();
     if (options.endpoints.empty())
         return raftd::error(raftd::Errc::bad_input, file.string() + " has no member with a client address");
     return options;

@@ -64,12 +64,13 @@ bool is_cross_origin(const io::HttpRequest& request) {
 /// Members authorize the gateway, not its callers. If the members would let the gateway change a cursor with
 /// a hold, the gateway must enforce their rule itself: only an admin may change the cursor, except that the
 /// consumer with the cursor's name may advance it. A cursor can gain a hold at any moment, so the gateway
-/// applies this rule to all cursors.
+/// applies this rule to all cursors. If the gateway's certificate is from another CA, the members apply the rule to
+/// the caller that the request names.
 Permission required_permission(const ParsedRequest& parsed, const Principal& self, const std::string& caller) {
     const Operation operation = parsed.route->operation;
     if (operation != Operation::set_cursor && operation != Operation::delete_cursor) return *parsed.route->permission;
     if (parsed.flag("hold") || parsed.has("hold_max")) return Permission::admin;
-    const bool gateway_can_change = self.permissions.admin || parsed.path_param == self.name;
+    const bool gateway_can_change = self.hosts.empty() && (self.permissions.admin || parsed.path_param == self.name);
     const bool advances_own_cursor = parsed.flag("advance") && parsed.path_param == caller;
     return gateway_can_change && !advances_own_cursor ? Permission::admin : *parsed.route->permission;
 }

@@ -67,7 +67,9 @@ pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scop
     change.set_lsn(raw(position));
     change.set_hold(parsed.flag("hold") || parsed.has("hold_max"));
     change.set_hold_bytes_max(conf::parse_bytes(parsed.text("hold_max")).value_or(0));
-    request.set_caller(parsed.caller);
+    // A named caller does not get the gateway's admin permission, but may advance the held cursor with its name.
+    if (!parsed.permissions.admin || (parsed.flag("advance") && parsed.path_param == parsed.caller))
+        request.set_caller(parsed.caller);
     const std::string expected = std::string("expect_") + scope.key();
     if (parsed.has(expected)) client::set_expected_position(request, Position{parsed.number(expected)});
     return request;

@@ -1,5 +1,6 @@
 raftd_add_library(raftd_base PCH raftd_std_pch
     SOURCES
+        access_list.cpp
         bytes.cpp
         check.cpp
         checksum.cpp

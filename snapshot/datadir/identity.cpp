@@ -107,6 +107,7 @@ Result<void> check_owner(const Identity& identity, const std::string& path, std:
 }
 
 Result<void> check_certificate(const Identity& identity, const Principal& principal, const std::string& dir) {
+    if (!principal.hosts.empty()) return {};  // a certificate from another CA has no IDs; see check_own_host()
     if (principal.cluster == identity.cluster_id && principal.member == identity.id) return {};
     const bool is_client = principal.member == NodeId{};
     const std::string owner =

@@ -44,6 +44,7 @@ struct Connection {
     const ConnClass kind;
     bool accepted = false;
     std::string address;  // remote address, once connected
+    std::string host;     // of an outgoing connection, as it was dialed
     State state = State::connecting;
     boost::asio::posix::stream_descriptor socket;
     boost::asio::steady_timer timer;  // timeout for connecting or draining

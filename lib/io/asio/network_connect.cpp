@@ -86,6 +86,7 @@ ConnId RealNetwork::connect(ConnClass kind, std::string_view text) {
             try_next_address(conn);
         }
     } else {
+        conn.host = address.host;
         resolve(conn, address);
     }
     return conn.id;
@@ -163,7 +164,7 @@ void RealNetwork::mark_open(Connection& conn) {
     Opened notice{conn.id, conn.kind, conn.accepted, conn.address};
     if (conn.tls != nullptr) {
         notice.principal = conn.tls->peer();
-        notice.certificate_expiry_s = conn.tls->peer_expiry_s();
+        notice.certificate_expiry_s = conn.tls->peer_validity().warning_s;
     }
     notices_.push_back(std::move(notice));
     if (!conn.queue.empty()) schedule_flush(conn);

@@ -34,7 +34,7 @@ void RealNetwork::start_handshake(Connection& conn) {
     const bool client = conn.kind == ConnClass::client || conn.kind == ConnClass::admin;
     Role role = Role::connects;
     if (conn.accepted) role = client ? Role::accepts_clients : Role::accepts_members;
-    conn.tls = std::make_unique<TlsSession>(tls_, role);
+    conn.tls = std::make_unique<TlsSession>(tls_, role, conn.host);
     conn.state = Connection::State::handshaking;
     if (conn.accepted) set_timer(conn, kHandshakeTimeout);  // outgoing ones use the connect timeout
     ciphertext_.resize(kReceiveBytes);
@@ -43,14 +43,14 @@ void RealNetwork::start_handshake(Connection& conn) {
 }
 
 void RealNetwork::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
-    // Peers authorize a connection by the identity that opened it, so a new identity needs new connections.
-    const bool has_new_identity = tls_ != nullptr && !(tls_->principal() == tls->principal());
+    // Members judge a client's connection by the certificate that opened it, so a new one needs new connections.
+    const bool has_new_certificate = tls_ != nullptr && !tls_->has_same_certificate(*tls);
     tls_ = std::move(tls);
     for (const auto& [id, conn] : connections_) {
         if (conn->tls == nullptr) continue;
         if (conn->is_client() && !conn->tls->is_trusted_by(*tls_))
             disconnect(*conn, CloseReason::peer_untrusted);
-        else if (has_new_identity && !conn->accepted && conn->kind == ConnClass::client)
+        else if (has_new_certificate && !conn->accepted && conn->kind == ConnClass::client)
             disconnect(*conn, CloseReason::local);
     }
 }

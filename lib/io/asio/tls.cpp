@@ -150,11 +150,14 @@ struct TlsSession::Impl {
     }
 };
 
-TlsSession::TlsSession(std::shared_ptr<const TlsKeys> keys, Role role) : impl_(std::make_unique<Impl>()) {
+TlsSession::TlsSession(std::shared_ptr<const TlsKeys> keys, Role role, std::string host) {
+    impl_ = std::make_unique<Impl>();
     Impl& impl = *impl_;
     impl.keys = std::move(keys);
     const auto& key_data = *impl.keys->impl_;
     impl.peer.cluster = key_data.principal.cluster;
+    impl.peer.access = key_data.access ? &*key_data.access : nullptr;
+    if (role == Role::connects) impl.peer.host = std::move(host);
     const bool is_client_port = role == Role::accepts_clients || role == Role::accepts_http_clients;
     impl.peer.is_member = !is_client_port;
     SSL_CTX* context = is_client_port ? key_data.clients.get() : key_data.members.get();
@@ -264,18 +267,19 @@ void TlsSession::release_empty_buffers() {
 }
 bool TlsSession::is_established() const { return impl_->is_established; }
 bool TlsSession::is_trusted_by(const TlsKeys& keys) const {
-    if (&keys == impl_->keys.get()) return !is_peer_expired();  // the handshake has checked the rest
+    if (keys.has_same_trust(*impl_->keys)) return !is_peer_expired();  // the handshake has checked the rest
     X509* certificate = impl_->is_established ? SSL_get0_peer_certificate(impl_->ssl.get()) : nullptr;
     if (certificate == nullptr) return true;
     const auto& key_data = *keys.impl_;
     SSL_CTX* context = impl_->peer.is_member ? key_data.members.get() : key_data.clients.get();
-    std::unique_ptr<X509_STORE_CTX, void (*)(X509_STORE_CTX*)> chain(X509_STORE_CTX_new(), X509_STORE_CTX_free);
-    CHECK(chain != nullptr);
-    return X509_STORE_CTX_init(chain.get(), SSL_CTX_get_cert_store(context), certificate, nullptr) == 1 &&
-           X509_verify_cert(chain.get()) == 1;
+    const ChainCheck chain = make_chain_check(context, certificate, SSL_get_peer_cert_chain(impl_->ssl.get()));
+    if (X509_verify_cert(chain.get()) != 1) return false;
+    TlsPeer current = impl_->peer;
+    current.access = key_data.access ? &*key_data.access : nullptr;
+    return identify_peer(certificate, current).empty() && current.principal == impl_->peer.principal;
 }
-bool TlsSession::is_peer_expired() const { return ::time(nullptr) >= impl_->peer.expiry_s; }
-int64_t TlsSession::peer_expiry_s() const { return impl_->peer.expiry_s; }
+bool TlsSession::is_peer_expired() const { return ::time(nullptr) >= impl_->peer.validity.expiry_s; }
+const Validity& TlsSession::peer_validity() const { return impl_->peer.validity; }
 const Principal& TlsSession::peer() const { return impl_->peer.principal; }
 TlsSession::Failure TlsSession::failure() const { return impl_->failure; }
 const std::string& TlsSession::failure_message() const { return impl_->failure_message; }

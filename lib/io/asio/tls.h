@@ -1,13 +1,14 @@
-// Mutual TLS 1.3 as an in-memory filter, without sockets or blocking. Both ends must present a certificate of
-// this cluster (lib/base/principal.h) before any data is delivered. Only a gateway accepts clients without a
-// certificate. network_tls.cpp connects the filter to sockets.
+// Mutual TLS 1.3 as an in-memory filter, without sockets or blocking. Before any data is delivered, both ends must
+// present a certificate of this cluster (lib/base/principal.h), or one from another certificate authority that has a
+// trusted host name (lib/base/access_list.h). Only a gateway accepts clients without a certificate. network_tls.cpp
+// connects the filter to sockets.
 #pragma once
 
 #include <memory>
 #include <string>
 
+#include "base/access_list.h"
 #include "base/bytes.h"
-#include "base/principal.h"
 #include "base/result.h"
 
 namespace raftd::io::asio {
@@ -17,13 +18,31 @@ struct TlsFiles {
     std::string certificate, key;  // this program's identity
     std::string members_ca;        // the certificate authority (CA) for members
     std::string clients_ca;        // the CA for clients; empty if the program accepts none
+    /// Set if the certificates are from another CA. If the list has members, this program must be one of them.
+    std::optional<AccessList> access = {};
+
+    std::vector<std::string> paths() const { return {certificate, key, members_ca, clients_ca}; }
 };
+/// Returns true if `dir` has tls.crt, tls.key or ca.crt, which are the files from another CA. The next three functions
+/// then return those paths instead of their own.
+bool has_external_certificate(const std::string& dir);
 /// Returns the paths of a member's files in `dir`: member.pem, member.key, members-ca.pem and clients-ca.pem.
 TlsFiles member_tls_files(const std::string& dir);
 /// Returns the paths of a client's files in `dir`: client.pem, client.key and members-ca.pem.
 TlsFiles client_tls_files(const std::string& dir);
 /// Returns the paths of a gateway's files in `dir`: gate.pem, gate.key, members-ca.pem and clients-ca.pem.
 TlsFiles gateway_tls_files(const std::string& dir);
+
+/// When a set of certificates first expires and first needs a warning, in Unix seconds.
+struct Validity {
+    int64_t expiry_s = INT64_MAX, warning_s = INT64_MAX;
+
+    /// Returns the validity of one certificate. The warning starts in the last quarter of its lifetime, because
+    /// automatic renewal is usually due at two thirds, and at most 30 days before it expires.
+    static Validity of(int64_t start_s, int64_t expiry_s);
+    /// Keeps the earlier of each time.
+    void merge(const Validity& other);
+};
 
 /// A loaded certificate, key and set of CAs. Immutable, and shared by all connections that were opened with
 /// it.
@@ -32,14 +51,24 @@ public:
     /// Loads and validates `files`. Fails with not_found, denied or bad_input, and names the file and the
     /// problem.
     static Result<std::shared_ptr<const TlsKeys>> load(const TlsFiles& files);
+    /// Loads a member's files from `dir` and calls check_trusted(). `access` must have members if the files are from
+    /// another CA, and must otherwise be empty.
+    static Result<std::shared_ptr<const TlsKeys>> load_member(const std::string& dir, const AccessList& access,
+                                                              bool checks_expiry);
     ~TlsKeys();
+    /// Returns the identity in the certificate. With another CA, only the members know its permissions, so the result
+    /// has all of them.
     const Principal& principal() const;
     /// Fails with bad_input if this certificate does not verify against the members' certificate authority
     /// (CA), so that peers would reject the certificate. The validity period is checked only if
     /// `checks_expiry` is true.
     Result<void> check_trusted(bool checks_expiry) const;
-    /// Returns the earliest expiry time of the loaded certificates, in Unix seconds.
-    int64_t expiry_s() const;
+    /// Returns the validity of the certificate and of the CAs that it depends on. Other CAs in a bundle are ignored.
+    const Validity& validity() const;
+    /// Returns true if `other` presents the same certificate.
+    bool has_same_certificate(const TlsKeys& other) const;
+    /// Returns true if `other` accepts the same peers with the same permissions.
+    bool has_same_trust(const TlsKeys& other) const;
 
 private:
     friend class TlsSession;
@@ -77,7 +106,8 @@ public:
         accepts_clients,
         accepts_http_clients,  // a certificate is optional; without one, peer() has no name
     };
-    TlsSession(std::shared_ptr<const TlsKeys> keys, Role role);
+    /// With Role::connects, a certificate from another CA must be valid for `host`.
+    TlsSession(std::shared_ptr<const TlsKeys> keys, Role role, std::string host = {});
     ~TlsSession();
     TlsSession(const TlsSession&) = delete;
     TlsSession& operator=(const TlsSession&) = delete;
@@ -102,14 +132,14 @@ public:
 
     /// Returns true once the handshake has completed.
     bool is_established() const;
-    /// Returns false if the peer's certificate has expired or is not signed by a CA in `keys`. Returns true
-    /// before the handshake has completed and if the peer presented no certificate.
+    /// Returns false if the peer's certificate has expired, or if `keys` would reject it or give it another identity.
+    /// Returns true before the handshake has completed and if the peer presented no certificate.
     bool is_trusted_by(const TlsKeys& keys) const;
     /// Returns true if any certificate in the peer's chain, including the CA, has expired. Much cheaper than
     /// is_trusted_by().
     bool is_peer_expired() const;
-    /// Returns the expiry time of the peer's certificate chain in Unix seconds. Requires is_established().
-    int64_t peer_expiry_s() const;
+    /// Returns the validity of the peer's certificate chain. Requires is_established().
+    const Validity& peer_validity() const;
     const Principal& peer() const;
 
     enum class Failure : uint8_t {

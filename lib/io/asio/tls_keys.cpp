@@ -1,13 +1,19 @@
 #include "io/asio/tls_keys.h"
 
+#include <arpa/inet.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
+#include <openssl/sha.h>
 #include <openssl/x509v3.h>
+#include <sys/stat.h>
 
 #include <algorithm>
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
+
+#include "base/check.h"
+#include "base/uuid.h"
 
 namespace raftd::io::asio {
 namespace {
@@ -15,6 +21,8 @@ namespace {
 // Limits the size of the certificate chain that an unauthenticated peer may send.
 constexpr long kCertificateBytesMax = 16 << 10;
 constexpr const char* kTlsInitHint = "raftctl tls init creates the missing files";
+constexpr const char* kExternalFilesHint =
+    "provide the certificate and its intermediates in tls.crt, its unencrypted key in tls.key, and the CAs in ca.crt";
 
 std::string last_ssl_error() {
     const unsigned long last = ERR_peek_last_error();
@@ -35,51 +43,101 @@ Error load_error(const std::string& path) {
     return result;
 }
 
-Result<Certificate> read_certificate(const std::string& path) {
+/// Returns the certificates in a PEM file, of which there is at least one.
+Result<std::vector<Certificate>> read_certificates(const std::string& path) {
     std::unique_ptr<FILE, int (*)(FILE*)> file(std::fopen(path.c_str(), "re"), std::fclose);
     if (file == nullptr) return os_error(errno == ENOENT ? Errc::not_found : Errc::denied, path, errno, kTlsInitHint);
     ERR_clear_error();
-    Certificate certificate(PEM_read_X509(file.get(), nullptr, nullptr, nullptr));
-    if (certificate == nullptr) return bad_file_error(path, "no certificate: " + last_ssl_error());
-    return certificate;
+    std::vector<Certificate> certificates;
+    while (X509* next = PEM_read_X509(file.get(), nullptr, nullptr, nullptr)) certificates.emplace_back(next);
+    if (certificates.empty()) return bad_file_error(path, "no certificate: " + last_ssl_error());
+    if (ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) return load_error(path);
+    return certificates;
 }
 
-int64_t expiry_of(const X509* certificate) {
+int64_t to_unix_seconds(const ASN1_TIME* time) {
     int days = 0, seconds = 0;
     std::unique_ptr<ASN1_TIME, void (*)(ASN1_TIME*)> epoch(ASN1_TIME_set(nullptr, 0), ASN1_TIME_free);
-    ASN1_TIME_diff(&days, &seconds, epoch.get(), X509_get0_notAfter(certificate));
+    ASN1_TIME_diff(&days, &seconds, epoch.get(), time);
     return int64_t{days} * 86'400 + seconds;
 }
 
-/// Returns the identity in the certificate's URI, or std::nullopt unless there is exactly one such URI.
-std::optional<Principal> principal_of(X509* certificate) {
-    std::optional<Principal> principal;
-    std::unique_ptr<GENERAL_NAMES, void (*)(GENERAL_NAMES*)> names(
-        static_cast<GENERAL_NAMES*>(X509_get_ext_d2i(certificate, NID_subject_alt_name, nullptr, nullptr)),
-        GENERAL_NAMES_free);
-    for (int i = 0; i < sk_GENERAL_NAME_num(names.get()); ++i) {
-        const GENERAL_NAME* name = sk_GENERAL_NAME_value(names.get(), i);
-        if (name->type != GEN_URI) continue;
-        const ASN1_IA5STRING* uri = name->d.uniformResourceIdentifier;
-        const std::string_view text(reinterpret_cast<const char*>(ASN1_STRING_get0_data(uri)),
-                                    static_cast<size_t>(ASN1_STRING_length(uri)));
-        const auto parsed = parse_principal(text);
-        if (!parsed) continue;
-        if (principal) return std::nullopt;  // ambiguous
-        principal = parsed;
-    }
-    return principal;
+Validity validity_of(const X509* certificate) {
+    return Validity::of(to_unix_seconds(X509_get0_notBefore(certificate)),
+                        to_unix_seconds(X509_get0_notAfter(certificate)));
 }
 
-bool has_host_name(X509* certificate) {
+/// The subject alternative names of a certificate. The common name is never used.
+struct AltNames {
+    std::vector<Principal> principals;  // from raftd:// URIs
+    std::vector<std::string> hosts;     // well-formed DNS names in lower case, and IP addresses
+    bool has_host = false;              // there is a DNS name or an IP address, even if it is malformed
+};
+
+AltNames read_names(X509* certificate) {
+    AltNames result;
     std::unique_ptr<GENERAL_NAMES, void (*)(GENERAL_NAMES*)> names(
         static_cast<GENERAL_NAMES*>(X509_get_ext_d2i(certificate, NID_subject_alt_name, nullptr, nullptr)),
         GENERAL_NAMES_free);
     for (int i = 0; i < sk_GENERAL_NAME_num(names.get()); ++i) {
-        const int type = sk_GENERAL_NAME_value(names.get(), i)->type;
-        if (type == GEN_DNS || type == GEN_IPADD) return true;
+        int type = 0;
+        const void* value = GENERAL_NAME_get0_value(sk_GENERAL_NAME_value(names.get(), i), &type);
+        if (type != GEN_URI && type != GEN_DNS && type != GEN_IPADD) continue;
+        const auto* bytes = static_cast<const ASN1_STRING*>(value);
+        std::string text(reinterpret_cast<const char*>(ASN1_STRING_get0_data(bytes)),
+                         static_cast<size_t>(ASN1_STRING_length(bytes)));
+        result.has_host |= type != GEN_URI;
+        if (type == GEN_URI) {
+            if (const auto principal = parse_principal(text)) result.principals.push_back(*principal);
+        } else if (type == GEN_DNS && is_dns_pattern(text)) {
+            for (char& c : text) c = c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
+            result.hosts.push_back(std::move(text));
+        } else if (type == GEN_IPADD && (text.size() == sizeof(in_addr) || text.size() == sizeof(in6_addr))) {
+            char address[INET6_ADDRSTRLEN];
+            const int family = text.size() == sizeof(in_addr) ? AF_INET : AF_INET6;
+            result.hosts.emplace_back(::inet_ntop(family, text.data(), address, sizeof address));
+        }
     }
-    return false;
+    return result;
+}
+
+/// Returns the identity in the certificate's URI, or std::nullopt unless there is exactly one such URI.
+std::optional<Principal> principal_of(const AltNames& names) {
+    return names.principals.size() == 1 ? std::optional(names.principals.front()) : std::nullopt;
+}
+
+std::string describe_hosts(const std::vector<std::string>& hosts) {
+    constexpr size_t kShownMax = 4;
+    std::string text = hosts.empty() ? "no host name" : hosts.front();
+    for (size_t i = 1; i < std::min(hosts.size(), kShownMax); ++i) text += ", " + hosts[i];
+    return hosts.size() > kShownMax ? text + " and others" : text;
+}
+
+/// Returns `host` as a client's name. The end of a name that exceeds the limit of 64 bytes is replaced by a hash.
+std::string to_client_name(const std::string& host) {
+    constexpr size_t kNameBytesMax = 64;
+    if (host.size() <= kNameBytesMax) return host;
+    unsigned char digest[SHA256_DIGEST_LENGTH];
+    SHA256(reinterpret_cast<const unsigned char*>(host.data()), host.size(), digest);
+    Uuid prefix;
+    for (size_t i = 0; i < 8; ++i) prefix = {prefix.high << 8 | digest[i], prefix.low << 8 | digest[i + 8]};
+    const std::string hash = "-" + to_hex(prefix);
+    return host.substr(0, kNameBytesMax - hash.size()) + hash;
+}
+
+/// Like identify_peer(), for a certificate from another CA.
+std::string identify_by_hosts(const std::vector<std::string>& hosts, TlsPeer& peer) {
+    peer.principal = {.cluster = {}, .hosts = hosts};
+    if (peer.host && !is_issued_for(peer.principal, *peer.host))
+        return "its certificate is for " + describe_hosts(hosts) + ", not for " + *peer.host;
+    if (peer.host && !peer.access->has_members()) return {};  // a client knows a member only by its address
+    const std::optional<Principal> listed = peer.access->identify(hosts, peer.is_member);
+    if (!listed)
+        return "its certificate is for " + describe_hosts(hosts) + ", which is not listed in " +
+               (peer.is_member ? "`members`" : "`members`, `gateways` or `clients`");
+    peer.principal = *listed;
+    peer.principal.name = to_client_name(listed->name);
+    return {};
 }
 
 std::string check_peer_identity(const TlsPeer& expected, const std::optional<Principal>& actual) {
@@ -101,22 +159,17 @@ int verify_callback(int preverify_ok, X509_STORE_CTX* chain) {
         return 0;
     }
     X509* certificate = X509_STORE_CTX_get_current_cert(chain);
-    peer.expiry_s = std::min(peer.expiry_s, expiry_of(certificate));
+    peer.validity.merge(validity_of(certificate));
     if (X509_STORE_CTX_get_error_depth(chain) != 0) return 1;
-    const auto principal = principal_of(certificate);
-    peer.rejection = check_peer_identity(peer, principal);
-    if (!peer.rejection.empty()) {
-        X509_STORE_CTX_set_error(chain, X509_V_ERR_APPLICATION_VERIFICATION);
-        return 0;
-    }
-    peer.principal = *principal;
-    peer.principal.is_gateway = principal->member == NodeId{} && has_host_name(certificate);
-    return 1;
+    peer.rejection = identify_peer(certificate, peer);
+    if (peer.rejection.empty()) return 1;
+    X509_STORE_CTX_set_error(chain, X509_V_ERR_CERT_REJECTED);  // the alert tells the peer that it was denied
+    return 0;
 }
 
 /// Creates a context for both incoming and outgoing connections. Session resumption is disabled so that every
 /// connection presents its current certificates.
-Result<SslContext> make_ssl_context(const TlsFiles& files, const std::string& ca_path) {
+Result<SslContext> make_ssl_context(const TlsFiles& files, const std::vector<Certificate>& authorities) {
     SslContext context(SSL_CTX_new(TLS_method()));
     SSL_CTX* raw = context.get();
     if (raw == nullptr) return error(Errc::failed, "TLS: " + last_ssl_error());
@@ -128,23 +181,126 @@ Result<SslContext> make_ssl_context(const TlsFiles& files, const std::string& ca
     SSL_CTX_clear_mode(raw, SSL_MODE_AUTO_RETRY);  // read() counts records without data
     SSL_CTX_set_max_cert_list(raw, kCertificateBytesMax);
     SSL_CTX_set_verify(raw, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, verify_callback);
+    SSL_CTX_set_default_passwd_cb(raw, [](char*, int, int, void*) { return 0; });  // never prompt
     ERR_clear_error();
-    if (SSL_CTX_use_certificate_file(raw, files.certificate.c_str(), SSL_FILETYPE_PEM) != 1)
-        return load_error(files.certificate);
+    if (SSL_CTX_use_certificate_chain_file(raw, files.certificate.c_str()) != 1) return load_error(files.certificate);
     if (SSL_CTX_use_PrivateKey_file(raw, files.key.c_str(), SSL_FILETYPE_PEM) != 1) return load_error(files.key);
-    if (SSL_CTX_load_verify_file(raw, ca_path.c_str()) != 1) return load_error(ca_path);
+    if (SSL_CTX_check_private_key(raw) != 1) return bad_file_error(files.key, "the key does not match the certificate");
+    // Some issuers put only their intermediate CA into ca.crt.
+    X509_STORE_set_flags(SSL_CTX_get_cert_store(raw), X509_V_FLAG_PARTIAL_CHAIN);
+    for (const Certificate& authority : authorities) X509_STORE_add_cert(SSL_CTX_get_cert_store(raw), authority.get());
     return context;
+}
+
+ChainCheck check_own_chain(SSL_CTX* context) {
+    STACK_OF(X509)* intermediates = nullptr;
+    SSL_CTX_get0_chain_certs(context, &intermediates);
+    return make_chain_check(context, SSL_CTX_get0_certificate(context), intermediates);
+}
+
+/// Loads a context that trusts the CAs in `ca_path`. Adds the CAs to `digests`, and those in use to `validity`.
+Result<SslContext> load_context(const TlsFiles& files, const std::string& ca_path, std::string& digests,
+                                Validity& validity) {
+    constexpr size_t kAdvertisedMax = 16;  // a longer list could exceed the peer's kCertificateBytesMax
+    TRY(authorities, read_certificates(ca_path));
+    TRY(context, make_ssl_context(files, authorities));
+    Validity longest{0, 0};  // during a rotation, a bundle also has a CA that is about to expire
+    for (const Certificate& authority : authorities) {
+        if (const Validity next = validity_of(authority.get()); next.expiry_s > longest.expiry_s) longest = next;
+        unsigned char digest[SHA256_DIGEST_LENGTH];
+        CHECK_EQ(X509_digest(authority.get(), EVP_sha256(), digest, nullptr), 1);
+        digests.append(std::begin(digest), std::end(digest));
+        // Advertise the CAs so that a browser offers only matching client certificates.
+        if (authorities.size() <= kAdvertisedMax) SSL_CTX_add_client_CA(context.get(), authority.get());
+    }
+    digests += '/';
+    validity.merge(longest);
+    const ChainCheck own = check_own_chain(context.get());
+    X509_verify_cert(own.get());  // builds as much of the chain as possible, even if it is invalid
+    STACK_OF(X509)* chain = X509_STORE_CTX_get0_chain(own.get());
+    for (int i = 0; i < sk_X509_num(chain); ++i) validity.merge(validity_of(sk_X509_value(chain, i)));
+    return context;
+}
+
+/// Returns the identity of the program whose own certificate is `certificate`.
+Result<Principal> identify_self(const TlsFiles& files, X509* certificate) {
+    const AltNames names = read_names(certificate);
+    if (!files.access) {
+        if (const auto principal = principal_of(names)) return *principal;
+        return bad_file_error(files.certificate, "the certificate does not identify a member or client");
+    }
+    if (names.hosts.empty())
+        return error(Errc::bad_input, files.certificate + ": the certificate has no host name",
+                     "request a certificate with a DNS name among its subject alternative names");
+    if (!files.access->has_members())
+        return Principal{{}, NodeId{}, Permissions::all(), names.hosts.front(), false, names.hosts};
+    if (const auto member = files.access->identify(names.hosts, true)) return *member;
+    return error(Errc::bad_input,
+                 files.certificate + ": the certificate is for " + describe_hosts(names.hosts) +
+                     ", which is not listed in `members`",
+                 "add the name to `members` under [tls] in the raftd.toml of every member");
+}
+
+bool has_file(const std::string& path) {
+    struct stat status {};
+    return ::stat(path.c_str(), &status) == 0;
+}
+
+/// Fails if the directory of tls.crt also has a certificate from raftctl, because either one could be meant.
+Result<void> check_unambiguous(const TlsFiles& files) {
+    const std::string dir = files.certificate.substr(0, files.certificate.rfind('/'));
+    for (const char* name : {"member.pem", "gate.pem", "client.pem"})
+        if (has_file(dir + "/" + name))
+            return error(Errc::bad_input,
+                         dir + " has both " + name + " from raftctl and tls.crt, tls.key or ca.crt from another CA",
+                         "move the files that should not be used to another directory");
+    return {};
+}
+
+TlsFiles external_tls_files(const std::string& dir, bool accepts_clients) {
+    return {dir + "/tls.crt", dir + "/tls.key", dir + "/ca.crt", accepts_clients ? dir + "/ca.crt" : "", AccessList()};
 }
 
 }  // namespace
 
+std::string identify_peer(X509* certificate, TlsPeer& peer) {
+    const AltNames names = read_names(certificate);
+    if (peer.access != nullptr) return identify_by_hosts(names.hosts, peer);
+    const auto principal = principal_of(names);
+    if (std::string rejection = check_peer_identity(peer, principal); !rejection.empty()) return rejection;
+    peer.principal = *principal;
+    peer.principal.is_gateway = principal->member == NodeId{} && names.has_host;
+    return {};
+}
+
+ChainCheck make_chain_check(SSL_CTX* context, X509* certificate, STACK_OF(X509) * intermediates) {
+    ChainCheck chain(X509_STORE_CTX_new(), X509_STORE_CTX_free);
+    CHECK(chain != nullptr);
+    CHECK_EQ(X509_STORE_CTX_init(chain.get(), SSL_CTX_get_cert_store(context), certificate, intermediates), 1);
+    return chain;
+}
+
+Validity Validity::of(int64_t start_s, int64_t expiry_s) {
+    return {expiry_s, expiry_s - std::clamp<int64_t>((expiry_s - start_s) / 4, 0, 30 * 86'400)};
+}
+
+void Validity::merge(const Validity& other) {
+    *this = {std::min(expiry_s, other.expiry_s), std::min(warning_s, other.warning_s)};
+}
+
+bool has_external_certificate(const std::string& dir) {
+    return !dir.empty() && std::ranges::any_of(external_tls_files(dir, true).paths(), has_file);
+}
 TlsFiles member_tls_files(const std::string& dir) {
+    if (has_external_certificate(dir)) return external_tls_files(dir, true);
     return {dir + "/member.pem", dir + "/member.key", dir + "/members-ca.pem", dir + "/clients-ca.pem"};
 }
 TlsFiles client_tls_files(const std::string& dir) {
+    if (has_external_certificate(dir)) return external_tls_files(dir, false);
     return {dir + "/client.pem", dir + "/client.key", dir + "/members-ca.pem", {}};
 }
 TlsFiles gateway_tls_files(const std::string& dir) {
+    if (has_external_certificate(dir)) return external_tls_files(dir, true);
     return {dir + "/gate.pem", dir + "/gate.key", dir + "/members-ca.pem", dir + "/clients-ca.pem"};
 }
 
@@ -173,46 +329,75 @@ Result<std::shared_ptr<const ServerCertificate>> ServerCertificate::load(const s
 TlsKeys::TlsKeys(std::unique_ptr<Impl> impl) : impl_(std::move(impl)) {}
 TlsKeys::~TlsKeys() = default;
 const Principal& TlsKeys::principal() const { return impl_->principal; }
-int64_t TlsKeys::expiry_s() const { return impl_->expiry_s; }
+const Validity& TlsKeys::validity() const { return impl_->validity; }
+
+bool TlsKeys::has_same_certificate(const TlsKeys& other) const {
+    return X509_cmp(SSL_CTX_get0_certificate(impl_->members.get()),
+                    SSL_CTX_get0_certificate(other.impl_->members.get())) == 0;
+}
+
+bool TlsKeys::has_same_trust(const TlsKeys& other) const {
+    return this == &other || (impl_->ca_digests == other.impl_->ca_digests && impl_->access == other.impl_->access);
+}
 
 Result<void> TlsKeys::check_trusted(bool checks_expiry) const {
-    SSL_CTX* context = impl_->members.get();
-    std::unique_ptr<X509_STORE_CTX, void (*)(X509_STORE_CTX*)> chain(X509_STORE_CTX_new(), X509_STORE_CTX_free);
-    if (chain == nullptr || X509_STORE_CTX_init(chain.get(), SSL_CTX_get_cert_store(context),
-                                                SSL_CTX_get0_certificate(context), nullptr) != 1)
-        return error(Errc::failed, "TLS: " + last_ssl_error());
-    X509_STORE_CTX_set_default(chain.get(), "ssl_server");
-    if (!checks_expiry) X509_STORE_CTX_set_flags(chain.get(), X509_V_FLAG_NO_CHECK_TIME);
-    if (X509_verify_cert(chain.get()) == 1) return {};
-    const int verify_error = X509_STORE_CTX_get_error(chain.get());
-    return error(
-        Errc::bad_input,
-        impl_->path + ": peers would not trust this certificate: " + X509_verify_cert_error_string(verify_error),
-        "raftctl tls renew issues new certificates");
+    for (const char* purpose : {"ssl_server", "ssl_client"}) {
+        const ChainCheck chain = check_own_chain(impl_->members.get());
+        X509_STORE_CTX_set_default(chain.get(), purpose);
+        if (!checks_expiry) X509_STORE_CTX_set_flags(chain.get(), X509_V_FLAG_NO_CHECK_TIME);
+        if (X509_verify_cert(chain.get()) == 1) continue;
+        const int verify_error = X509_STORE_CTX_get_error(chain.get());
+        return error(
+            Errc::bad_input,
+            impl_->path + ": peers would not trust this certificate: " + X509_verify_cert_error_string(verify_error),
+            impl_->access ? "request a current certificate with the usages `server auth` and `client auth`; tls.crt "
+                            "must include the intermediates that lead to a CA in ca.crt"
+                          : "raftctl tls renew issues new certificates");
+    }
+    return {};
 }
 
 Result<std::shared_ptr<const TlsKeys>> TlsKeys::load(const TlsFiles& files) {
+    if (files.access) TRY_VOID(check_unambiguous(files));
     auto impl = std::make_unique<Impl>();
-    TRY(own, read_certificate(files.certificate));
-    const auto principal = principal_of(own.get());
-    if (!principal) return bad_file_error(files.certificate, "the certificate does not identify a member or client");
-    impl->principal = *principal;
-    impl->path = files.certificate;
-    impl->expiry_s = expiry_of(own.get());
-    for (const std::string& path : {files.members_ca, files.clients_ca}) {
-        if (path.empty()) continue;
-        TRY(authority, read_certificate(path));
-        impl->expiry_s = std::min(impl->expiry_s, expiry_of(authority.get()));
-    }
-    TRY(members, make_ssl_context(files, files.members_ca));
-    impl->members = std::move(members);
-    if (!files.clients_ca.empty()) {
-        TRY(clients, make_ssl_context(files, files.clients_ca));
-        // Advertise the CA so that a browser offers only matching client certificates.
-        SSL_CTX_set_client_CA_list(clients.get(), SSL_load_client_CA_file(files.clients_ca.c_str()));
+    const auto load_contexts = [&]() -> Result<void> {
+        TRY_VOID(read_certificates(files.certificate));  // distinguishes a missing file from an invalid one
+        TRY(members, load_context(files, files.members_ca, impl->ca_digests, impl->validity));
+        impl->members = std::move(members);
+        if (files.clients_ca.empty()) return {};
+        TRY(clients, load_context(files, files.clients_ca, impl->ca_digests, impl->validity));
         impl->clients = std::move(clients);
+        return {};
+    };
+    if (const Result<void> loaded = load_contexts(); !loaded) {
+        Error failure = loaded.error();
+        if (files.access) failure.hint = kExternalFilesHint;
+        return failure;
     }
+    TRY(principal, identify_self(files, SSL_CTX_get0_certificate(impl->members.get())));
+    impl->principal = std::move(principal);
+    impl->path = files.certificate;
+    impl->access = files.access;
     return std::shared_ptr<const TlsKeys>(new TlsKeys(std::move(impl)));
+}
+
+Result<std::shared_ptr<const TlsKeys>> TlsKeys::load_member(const std::string& dir, const AccessList& access,
+                                                            bool checks_expiry) {
+    TlsFiles files = member_tls_files(dir);
+    if (!files.access && access != AccessList())
+        return error(Errc::bad_input,
+                     dir + " has no tls.crt, but [tls] has lists that apply only to certificates from another CA",
+                     std::string(kExternalFilesHint) + "; or remove `members`, `gateways` and `clients`");
+    if (files.access) {
+        TRY_VOID(check_unambiguous(files));
+        if (!access.has_members())
+            return error(Errc::bad_input, dir + " has a certificate from another CA, but [tls] has no `members`",
+                         "list the members' host names in raftd.toml, as in members = \"*.raftd.example.org\"");
+        files.access = access;
+    }
+    TRY(keys, load(files));
+    TRY_VOID(keys->check_trusted(checks_expiry));
+    return keys;
 }
 
 }  // namespace raftd::io::asio

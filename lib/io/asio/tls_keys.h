@@ -21,12 +21,14 @@ using Certificate = std::unique_ptr<X509, SslDeleter>;
 /// The expected and the actual identity of a connection's peer. Stored as the session's app data and filled
 /// in during certificate verification, so that a wrong identity fails the handshake itself.
 struct TlsPeer {
-    ClusterId cluster;       // the expected cluster
-    bool is_member = false;  // whether a member or a client is expected
+    ClusterId cluster;                   // the expected cluster
+    const AccessList* access = nullptr;  // the expected names, if the certificates are from another CA
+    bool is_member = false;              // whether a member or a client is expected
+    std::optional<std::string> host;     // the host that was dialed
     Principal principal;
-    int64_t expiry_s = INT64_MAX;  // earliest expiry in the peer's chain, in Unix seconds
-    std::string rejection;         // why verification failed
-    bool is_expired = false;       // verification failed because a certificate has expired
+    Validity validity;        // of the peer's chain
+    std::string rejection;    // why verification failed
+    bool is_expired = false;  // verification failed because a certificate has expired
 };
 
 struct ServerCertificate::Impl {
@@ -37,7 +39,18 @@ struct TlsKeys::Impl {
     SslContext members, clients;  // by the CA that must have signed the peer's certificate
     Principal principal;
     std::string path;  // the certificate file
-    int64_t expiry_s = 0;
+    Validity validity;
+    std::optional<AccessList> access;
+    std::string ca_digests;  // identifies the trusted CAs
 };
+
+/// Sets `peer.principal` to the identity in `certificate`, whose chain is already verified. Returns an empty string if
+/// the identity is as expected, and otherwise the reason for rejecting it.
+std::string identify_peer(X509* certificate, TlsPeer& peer);
+
+/// The verification of one certificate outside a handshake.
+using ChainCheck = std::unique_ptr<X509_STORE_CTX, void (*)(X509_STORE_CTX*)>;
+/// Prepares X509_verify_cert() for `certificate` and its `intermediates` against the CAs of `context`.
+ChainCheck make_chain_check(SSL_CTX* context, X509* certificate, STACK_OF(X509) * intermediates);
 
 }  // namespace raftd::io::asio

@@ -10,6 +10,7 @@ import subprocess
 import unittest
 
 from client.python import raftd
+from tests.harness.authority import Clock
 from tests.harness.browser import PROGRAM, Browser
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
 
@@ -183,7 +184,8 @@ class Authentication(unittest.TestCase):
             self.cluster.signal("n1", signal.SIGHUP)
             return [alarm for member in self.cluster.status()["members"] for alarm in member["alarms"]]
 
-        self.cluster.run("tls", "gateway", "n1", "--host", "localhost", "--host", "127.0.0.1", "--days", 3)
+        with Clock(self.cluster.work, hours=-20):
+            self.cluster.run("tls", "gateway", "n1", "--host", "localhost", "--host", "127.0.0.1", "--days", 1)
         until(lambda: "certificate_expiring" in alarms(), "the alarm")
         self.assertIn("n1/tls/gate.pem expires", self.cluster.run("tls", "show").stderr)
         self.assertIn("n1/tls/gate.pem expires", self.cluster.run("doctor", check=False).stdout)

@@ -15,6 +15,7 @@ import tempfile
 import unittest
 import unittest.mock
 
+from tests.harness.authority import Clock
 from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 
 SHIM = BUILD / "libraftd_disk_shim.so"
@@ -113,7 +114,8 @@ class Certificates(unittest.TestCase):
     def test_renew_replaces_certificates_and_keeps_keys(self):
         self.init("--tls")
         before = self.files()
-        self.run_("tls", "renew", "n2", "--days", 20)
+        with Clock(self.work, hours=-20):
+            self.run_("tls", "renew", "n2", "--days", 1)
         changed = {name for name, text in self.files().items() if text != before[name]}
         renewed = {"n2/tls/member.pem", "n2/tls/gate.pem"}
         self.assertEqual(changed, renewed, "the key must not change, so that it always matches the certificate")
@@ -223,7 +225,8 @@ class Certificates(unittest.TestCase):
     def test_doctor_reports_expiry_and_readable_keys(self):
         raftctl("init", "demo", "--nodes", 1, "--tls", cwd=self.work)
         self.assertRegex(self.run_("doctor", check=False).stdout, "(?m)^good +tls: 5 certificates")
-        self.run_("tls", "renew", "n1", "--days", 3)
+        with Clock(self.work, hours=-20):
+            self.run_("tls", "renew", "n1", "--days", 1)
         (self.dir / "n1/tls/member.key").chmod(0o644)
         output = self.run_("doctor", check=False).stdout
         self.assertRegex(output, "(?m)^warning +tls: .*/n1/tls/member.pem expires on .*: raftctl tls renew")
@@ -236,9 +239,9 @@ class Reloading(unittest.TestCase):
     def test_invalid_settings_do_not_block_certificate_reload(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             log = cluster.dir / "n1" / "raftd.log"
+            seen = len(log.read_text())
             cluster.run("tls", "renew", "n1")
             cluster.configure("n1", "limits", tails_max=0)
-            seen = len(log.read_text())
             cluster.signal("n1", signal.SIGHUP)
             until(lambda: "applied=certificate" in log.read_text()[seen:], "the certificate reload")
 

@@ -9,6 +9,7 @@ import struct
 import unittest
 import unittest.mock
 
+from tests.harness.authority import Clock
 from tests.harness.cluster import (BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, run_foreground, until,
                                    verify)
 
@@ -56,7 +57,7 @@ class TlsCluster(unittest.TestCase):
         with unittest.mock.patch.dict(ENVIRONMENT, {"LD_PRELOAD": str(shim), "RAFTD_SHIM_CLOCK": str(clock)}):
             output = self.cluster.run("member", "add", "n5", "--local", check=3).stderr
         self.assertIn("certificate is not yet valid; the membership was not changed", output)
-        self.assertIn("raftctl tls renew", output)
+        self.assertIn("check the clocks", output)
         clock.write_bytes(bytes(8))
         self.cluster.run("tls", "renew", "n5")
         self.cluster.signal("n5", signal.SIGHUP)
@@ -127,15 +128,12 @@ class TlsCluster(unittest.TestCase):
     def test_new_certificates_are_loaded_without_restart(self):
         def serial():
             return json.loads(self.cluster.run("tls", "show", "-o", "json").stdout)
-        before, boots = serial(), self.cluster.pid("n2")
-        self.cluster.run("tls", "renew")
-        self.assertNotEqual(serial(), before)
         def reloaded():
             return re.findall(r" reloaded applied=(\S+) ", (self.cluster.dir / "n2" / "raftd.log").read_text())
-        seen = len(reloaded())
-        for name in self.cluster.names:
-            self.cluster.signal(name, signal.SIGHUP)
-        until(lambda: len(reloaded()) > seen, "a line about the reload")
+        before, boots, seen = serial(), self.cluster.pid("n2"), len(reloaded())
+        self.cluster.run("tls", "renew")
+        self.assertNotEqual(serial(), before)
+        until(lambda: len(reloaded()) > seen, "a reload without a signal")
         self.cluster.signal("n2", signal.SIGHUP)
         until(lambda: len(reloaded()) > seen + 1, "a second reload")
         self.assertEqual(reloaded()[seen:], ["certificate", "none"])
@@ -185,8 +183,9 @@ class TlsCluster(unittest.TestCase):
         def alarms():
             members = self.cluster.status().get("members", [])
             return next(item["alarms"] for item in members if item["name"] == "n2")
-        for words, raised in ((["--days", "20"], True), ([], False)):
-            self.cluster.run("tls", "renew", "n2", *words)
+        for hours, raised in ((-20, True), (0, False)):
+            with Clock(self.cluster.work, hours):
+                self.cluster.run("tls", "renew", "n2", "--days", 1 if raised else 365)
             self.cluster.signal("n2", signal.SIGHUP)
             until(lambda: ("certificate_expiring" in alarms()) == raised, f"the alarm: {raised}")
 
@@ -195,9 +194,11 @@ class TlsCluster(unittest.TestCase):
         def alarms():
             return {alarm for item in self.cluster.status().get("members", []) for alarm in item["alarms"]}
         named = "client_certificate_expiring client=ingest"
-        for days, raised in ((20, True), (60, False)):
+        for days, raised in ((1, True), (20, False)):
             directory = self.cluster.work / f"ingest-{days}"
-            self.cluster.run("tls", "client", "ingest", "--permissions", "append", "--days", days, "--into", directory)
+            with Clock(self.cluster.work, hours=-20):
+                self.cluster.run("tls", "client", "ingest", "--permissions", "append", "--days", days, "--into",
+                                 directory)
             raftctl("--credentials", directory, "--endpoint", self.endpoints(), "status", cwd=self.cluster.work)
             until(lambda: (named in alarms()) == raised, f"the alarm: {raised}")
             if raised:

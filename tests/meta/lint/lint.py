@@ -29,7 +29,7 @@ LAYERS = {
     "wal": ["io", "base"],
     "snapshot": ["io", "proto", "base"],
     "proto": ["base"], "conf": ["base"],
-    "daemon": ["raft", "wal", "snapshot", "proto", "conf", "io", "base"],
+    "daemon": ["daemon/bootstrap", "raft", "wal", "snapshot", "proto", "conf", "io", "base"],
     "daemon/bootstrap": ["wal", "snapshot", "proto", "conf", "io", "base"],
     "client": ["proto", "io", "base"],
     "io/asio": ["io", "proto", "base"],
@@ -48,7 +48,8 @@ SUBDIRECTORIES = {
     "snapshot": ("state datadir backup", "*"),
 }
 # These files choose the real implementation of the I/O interfaces.
-ASIO_USERS = ["daemon/main.cpp", "gateway/main.cpp", "gateway/credential_reloader.h", "client/asio_runner*"]
+ASIO_USERS = ["daemon/main.cpp", "gateway/main.cpp", "gateway/credential_reloader.h", "client/asio_runner*",
+              "daemon/bootstrap/member_keys.h"]
 # The directories that make up the installed libraries.
 INSTALLED = ["include/*", "lib/base/*", "lib/io/*", "lib/proto/*", "client/*", "raft/*"]
 PUBLIC_HEADERS_MAX = 12  # client.h, raft.h and ten supporting headers

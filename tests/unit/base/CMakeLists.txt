@@ -1,5 +1,6 @@
 raftd_add_unit_tests(base
     SOURCES
+        access_list_test.cpp
         checksum_test.cpp
         entry_test.cpp
         histogram_test.cpp

@@ -123,7 +123,7 @@ TEST(CertificateAuthority, CertificateExpiresNoLaterThanCa) {
     const KeyPair member = *issue_certificate(short_lived_ca, kFirstMember, "demo member n1", 365);
     EXPECT_EQ(parse_certificate_info(member.certificate)->expires_at_s,
               parse_certificate_info(short_lived_ca.certificate)->expires_at_s);
-    EXPECT_TRUE(parse_certificate_info(member.certificate)->expires_soon());
+    EXPECT_EQ(parse_certificate_info(member.certificate)->warning_period_s / 3600, 11 * 24 / 4);  // from yesterday on
     EXPECT_FALSE(parse_certificate_info(test_members_ca().certificate)->expires_soon());
 }
 

@@ -202,6 +202,13 @@ TEST_F(GatewayRequests, AnotherCertificateCannotActForAGateway) {
     EXPECT_TRUE(heartbeat("name: 'n1' incarnation: 1 state: STOPPED").has_error());
 }
 
+TEST_F(GatewayRequests, HostNameMustBeThatOfTheGatewaysMember) {
+    for (const std::string host : {"n2", "n1"}) {
+        harness.reconnect_client(Principal{{}, {}, Permissions::all(), host, true, {host}});
+        EXPECT_EQ(heartbeat("name: 'n1' incarnation: 1").has_error(), host == "n2");
+    }
+}
+
 TEST_F(GatewayRequests, PermissionToAppendComesFromTheCertificate) {
     harness.reconnect_client(Principal{harness.genesis.cluster_id, {}, {.read = true}, "n1", true});
     const pb::GatewayLease lease = heartbeat("name: 'n1' incarnation: 1 can_append: true listeners {}").gateway_lease();

@@ -191,7 +191,7 @@ TEST_F(HandshakeTest, StatusDescribesDisconnectedMember) {
     ASSERT_TRUE(harness.wait_for_leadership());
     harness.disconnect(harness.peer(2));
     harness.inject_event(io::Closed{harness.wait_for_dial("n2:7001"), io::CloseReason::peer_untrusted});
-    EXPECT_NE(link_status(2).hint().find("raftctl tls renew"), std::string::npos);
+    EXPECT_NE(link_status(2).hint().find("raftctl tls show"), std::string::npos);
     pb::Request request;
     request.mutable_features();
     EXPECT_EQ(harness.rpc(request).features().members(1).level_max(), 0u)

@@ -62,10 +62,28 @@ TEST(NodeStart, MemberOutsideConfigurationUsesConfiguredAddresses) {
 TEST(NodeProcess, ExpiringAndExpiredCertificatesRaiseDifferentAlarms) {
     ObservedHarness harness;
     harness.options.certificates_expiry_s = kWallStartMs / 1000 + 60;
+    harness.options.certificates_warning_s = kWallStartMs / 1000 + 30;
     harness.start();
+    EXPECT_FALSE(harness.has_alarm("certificate_expiring"));
+    harness.clock.wall_offset_ms = 31'000;
     EXPECT_TRUE(harness.has_alarm("certificate_expiring"));
     harness.clock.wall_offset_ms = 61'000;
     EXPECT_TRUE(harness.has_alarm("certificate_expired"));
+}
+
+// A job that runs once a day never shows the member that its one-day certificate was renewed in time.
+TEST(NodeProcess, ClientThatLeftBeforeItsCertificateWasDueRaisesNoAlarm) {
+    ObservedHarness harness;
+    harness.start();
+    for (const uint64_t id : {9001, 9002}) {
+        const Principal client{harness.genesis.cluster_id, {}, {.read = true}, std::to_string(id)};
+        const int64_t warning_s = harness.clock.wall_ms() / 1000 + (id == 9001 ? 2 : -2);
+        harness.inject_event(io::Opened{io::ConnId{id}, io::ConnClass::client, true, "host", client, warning_s});
+        harness.inject_event(io::Closed{io::ConnId{id}, io::CloseReason::remote});
+    }
+    harness.run_for(seconds(4));
+    EXPECT_FALSE(harness.has_alarm("client_certificate_expiring client=9001"));
+    EXPECT_TRUE(harness.has_alarm("client_certificate_expiring client=9002"));
 }
 
 // The black box is read only after a failed check, so no other test would notice if it were empty.

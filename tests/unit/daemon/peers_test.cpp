@@ -301,6 +301,16 @@ struct TlsPeers : testing::Test {
     }
 };
 
+// A member with an outdated configuration must accept a new address, but not the certificate of a third member.
+TEST_F(TlsPeers, HostNameMustNotBelongToAnotherMember) {
+    for (const std::string host : {"n3", "n2", "moved"}) {
+        NodeHarness::FakePeer peer = make_impostor({.cluster = {}, .hosts = {host}});
+        harness.connect(peer);
+        harness.run_for(milliseconds(5));
+        EXPECT_EQ(frame_types_sent(peer.conn) == std::vector{proto::FrameType::hello_reject}, host == "n3") << host;
+    }
+}
+
 // Otherwise one stolen member certificate could impersonate every member and displace their connections.
 TEST_F(TlsPeers, RejectsIncomingPeerWithWrongCertificate) {
     const io::ConnId real_conn = harness.peer(2).conn;

@@ -41,6 +41,7 @@ TestCertificate::TestCertificate(const CertificateSpec& spec, const TestCertific
     if (!spec.is_ca && !spec.usage.empty()) add_extension(cert, signer, NID_ext_key_usage, spec.usage);
     std::string names = spec.uri.empty() ? "" : "URI:" + spec.uri;
     if (!spec.second_uri.empty()) names += ",URI:" + spec.second_uri;
+    if (!spec.host.empty()) names += (names.empty() ? "DNS:" : ",DNS:") + spec.host;
     if (!names.empty()) add_extension(cert, signer, NID_subject_alt_name, names);
     CHECK(X509_sign(cert, issuer == nullptr ? key_.get() : issuer->key_.get(), EVP_sha256()) > 0);
 }

@@ -15,6 +15,7 @@ struct CertificateSpec {
     long not_before_s = -3600, not_after_s = 3600;  // relative to the current time
     bool is_ca = false;                             // can sign other certificates
     std::string second_uri{};
+    std::string host{};  // a DNS name; omitted if empty
 };
 
 class TestCertificate {

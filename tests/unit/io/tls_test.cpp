@@ -4,6 +4,8 @@
 
 #include <openssl/ssl.h>
 
+#include <fstream>
+
 #include "tests/unit/io/certificates.h"
 #include "tests/unit/io/test_world.h"
 
@@ -336,6 +338,48 @@ TEST_F(Tls, KeyUpdateFloodClosesConnection) {
     hostile.exchange_with(server);
     EXPECT_LT(server.read(buffer), 20u);
     EXPECT_EQ(server.failure(), TlsSession::Failure::protocol) << server.failure_message();
+}
+
+// Joins and the bootstrap rely on the TLS layer to admit only members to the peer port, in both directions.
+TEST_F(Tls, OnlyListedMembersUseThePeerPort) {
+    AccessList access;
+    ASSERT_TRUE(access.add(AccessList::Role::member, "*.raftd"));
+    ASSERT_TRUE(access.add(AccessList::Role::client, "app=admin"));
+    const auto keys_for = [&](const std::string& host) {
+        TestCertificate({.uri = kMember1Uri, .host = host}, &members_ca).write(dir / "own.pem", dir / "own.key");
+        const std::string ca = dir / "members-ca.pem";
+        return *TlsKeys::load({dir / "own.pem", dir / "own.key", ca, ca, host == "app" ? AccessList() : access});
+    };
+    const auto connect = [&](const std::string& from, const std::string& to, const std::string& dialed) {
+        TlsSession dialer(keys_for(from), TlsSession::Role::connects, dialed);
+        TlsSession listener(keys_for(to), TlsSession::Role::accepts_members);
+        for (int round = 0; round < 3; ++round) exchange_bytes(dialer, listener);
+        if (dialer.failure() == TlsSession::Failure::peer_untrusted) return "dialer: " + dialer.failure_message();
+        return listener.is_established() ? listener.peer().hosts.at(0) : "listener: " + listener.failure_message();
+    };
+    EXPECT_EQ(connect("A.raftd", "b.raftd", "b.raftd"), "a.raftd");
+    EXPECT_EQ(connect("*.raftd", "*.raftd", "b.raftd"), "*.raftd");
+    EXPECT_EQ(connect("a.raftd", "b.raftd", "c.raftd"), "dialer: its certificate is for b.raftd, not for c.raftd");
+    EXPECT_EQ(connect("a.raftd", "app", "app"), "dialer: its certificate is for app, which is not listed in `members`");
+    EXPECT_EQ(connect("app", "b.raftd", "b.raftd"),
+              "listener: its certificate is for app, which is not listed in `members`");
+}
+
+TEST_F(Tls, UriCertificatesCanHaveIntermediatesAndBundles) {
+    const auto append_to = [&](const std::string& file, const TestCertificate& certificate) {
+        certificate.write(dir / "part.pem");
+        std::ofstream(dir / file, std::ios::app) << std::ifstream(dir / "part.pem").rdbuf();
+    };
+    TestCertificate({.uri = {}, .not_after_s = -60, .is_ca = true}).write(dir / "members-ca.pem");
+    append_to("members-ca.pem", members_ca);
+    const TestCertificate intermediate({.uri = {}, .is_ca = true}, &members_ca);
+    TestCertificate({.uri = kMember1Uri}, &intermediate).write(dir / "member.pem", dir / "member.key");
+    append_to("member.pem", intermediate);
+    const auto keys = TlsKeys::load_member(dir.path, {}, true);
+    ASSERT_TRUE(keys) << keys.error().message;
+    EXPECT_GT((*keys)->validity().warning_s, ::time(nullptr));
+    TlsPair link(*keys, *keys, ConnClass::peer_control);
+    EXPECT_TRUE(link.run([&] { return !link.server.frames.empty(); }));
 }
 
 TEST_F(Tls, LoadErrorsNameTheFile) {

@@ -319,7 +319,7 @@ TEST(Diagnosis, HintNamesAffectedMember) {
                                      "member with raftctl member replace n2 --local"))
         << findings[0].hint;
     EXPECT_TRUE(findings[1].message.ends_with("(cursor=slow)")) << findings[1].message;
-    EXPECT_TRUE(findings[2].hint.starts_with("raftctl tls renew")) << findings[2].hint;
+    EXPECT_TRUE(findings[2].hint.starts_with("raftctl tls show")) << findings[2].hint;
 }
 
 TEST(Diagnosis, DistinguishesInodesFromDiskSpace) {

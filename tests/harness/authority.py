@@ -1,0 +1,80 @@
+"""A certificate authority (CA) other than raftctl's. Uses the openssl command to issue certificates as cert-manager
+does, and installs them as Kubernetes updates a mounted Secret."""
+
+import itertools
+import os
+import pathlib
+import shutil
+import struct
+import subprocess
+import unittest
+import unittest.mock
+
+from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT
+
+requires_openssl = unittest.skipUnless(shutil.which("openssl"), "NOT TESTED: another CA (openssl is missing)")
+_serials = itertools.count(1)
+
+
+class Clock:
+    """Shifts the wall clock of the processes that are started inside the `with` block, even after they have started."""
+
+    def __init__(self, directory, hours=0):
+        self.file = directory / f"clock-{next(_serials)}"
+        self.file.touch()
+        self.set(hours)
+        self.patch = unittest.mock.patch.dict(ENVIRONMENT, LD_PRELOAD=str(BUILD / "libraftd_disk_shim.so"),
+                                              RAFTD_SHIM_CLOCK=str(self.file))
+
+    def set(self, hours):
+        with self.file.open("r+b") as file:  # the processes have mapped the file, so it must not be truncated
+            file.write(struct.pack("=q", int(hours * 3600 * 10**9)))
+
+    def __enter__(self):
+        self.patch.start()
+        return self
+
+    def __exit__(self, *failure):
+        self.patch.stop()
+
+
+class Authority:
+    """A root CA and an intermediate CA that signs everything. `root` is the contents of ca.crt."""
+
+    def __init__(self, directory, days=3650):
+        self.dir = directory / f"ca-{next(_serials)}"
+        self.dir.mkdir()
+        extensions = ["basicConstraints=critical,CA:TRUE", "keyUsage=critical,keyCertSign"]
+        self.root, _ = self._sign("root", f"/CN=root {self.dir.name}", extensions, days, None)
+        self.intermediate, _ = self._sign("issuer", f"/CN=issuer {self.dir.name}", extensions, days, "root")
+
+    def _sign(self, name, subject, extensions, days, issuer, rsa=False):
+        key = ["rsa:2048"] if rsa else ["ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
+        words = ["openssl", "req", "-x509", "-config", os.devnull, "-nodes", "-newkey", *key, "-subj", subject,
+                 "-days", str(days), "-keyout", f"{name}.key", "-out", f"{name}.crt"]
+        words += ["-CA", f"{issuer}.crt", "-CAkey", f"{issuer}.key"] if issuer else []
+        for extension in extensions:
+            words += ["-addext", extension]
+        subprocess.run(words, cwd=self.dir, env=ENVIRONMENT, capture_output=True, timeout=TIMEOUT, check=True)
+        return (self.dir / f"{name}.crt").read_text(), (self.dir / f"{name}.key").read_text()
+
+    def issue(self, *names, days=1, usage="serverAuth,clientAuth", rsa=False):
+        """Returns the three files, by name, of a certificate without a subject. A name without a type is a DNS name."""
+        listed = ",".join(name if ":" in name else f"DNS:{name}" for name in names)
+        certificate, key = self._sign("leaf", "/", [f"subjectAltName=critical,{listed}", f"extendedKeyUsage={usage}"],
+                                      days, "issuer", rsa)
+        return {"tls.crt": certificate + self.intermediate, "tls.key": key, "ca.crt": self.root}
+
+
+def install(directory, files):
+    """Replaces all files in `directory` at once by switching the symbolic link ..data. Returns `directory`."""
+    version = pathlib.Path(directory, f"..{next(_serials)}")
+    version.mkdir(parents=True)
+    for name, text in files.items():
+        (version / name).write_text(text)
+        (version / name).chmod(0o600)
+        if not (directory / name).is_symlink():
+            (directory / name).symlink_to(f"..data/{name}")
+    (directory / "..new").symlink_to(version.name)
+    (directory / "..new").replace(directory / "..data")
+    return directory
