@@ -37,7 +37,8 @@ class _NoResponse(Exception):
     def raise_if_permanent(self):
         """Raises Refused if retrying cannot help."""
         if isinstance(self.why, ssl.SSLCertVerificationError):
-            raise Refused("untrusted", f"the gateway is not trusted: {self}", "pass the cluster's clients-ca.pem as ca")
+            raise Refused("untrusted", f"the gateway is not trusted: {self}",
+                          "pass the cluster's clients-ca.pem or ca.crt as ca")
         if getattr(self.why, "reason", None) == "WRONG_VERSION_NUMBER":
             raise Refused("bad_input", "the gateway does not use TLS", "use http:// instead of https://")
 
@@ -175,6 +176,30 @@ class _MonitoredReader(io.RawIOBase):
             self._sock.settimeout(timeout)
 
 
+class TlsContext:
+    """Provides an SSLContext with the current contents of the certificate files, which may be renewed at any time."""
+
+    def __init__(self, ca, certificate):
+        self._ca = ca
+        self._certificate = tuple(certificate or ())
+        self._loaded = None, None  # the versions of the files, and the context
+        self._load()
+
+    def _load(self):
+        files = [os.stat(path) for path in (self._ca, *self._certificate[:2]) if path]
+        versions = [(file.st_ino, file.st_size, file.st_ctime_ns) for file in files]
+        if versions != self._loaded[0]:
+            context = ssl.create_default_context(cafile=self._ca)
+            if self._certificate:
+                context.load_cert_chain(*self._certificate)
+            self._loaded = versions, context
+
+    def get(self):
+        with contextlib.suppress(OSError):  # Files that are being replaced leave the previous context in use.
+            self._load()
+        return self._loaded[1]
+
+
 class Gateways:
     """The connections of one process. Thread-safe without a lock: a request owns its connection, and the shared
     containers are changed only by atomic operations."""
@@ -227,7 +252,7 @@ class Gateways:
                 connection.close()
         url = self._targets[index][0]
         if url.scheme == "https":
-            connection = http.client.HTTPSConnection(url.hostname, url.port, timeout=timeout, context=self._tls)
+            connection = http.client.HTTPSConnection(url.hostname, url.port, timeout=timeout, context=self._tls.get())
         else:
             connection = http.client.HTTPConnection(url.hostname, url.port, timeout=timeout)
         connection._create_connection = _open_socket

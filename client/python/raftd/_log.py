@@ -8,7 +8,6 @@ import inspect
 import itertools
 import math
 import os
-import ssl
 import time
 import urllib.parse
 import warnings
@@ -17,7 +16,7 @@ from types import EllipsisType
 from typing import Any, Self, TypeVar
 
 from ._consumer import Consumer
-from ._http import PAUSE_MAX_S, PAUSE_MIN_S, Gateways, parse_url, read_bytes, refusal_from, stream
+from ._http import PAUSE_MAX_S, PAUSE_MIN_S, Gateways, TlsContext, parse_url, read_bytes, refusal_from, stream
 from ._producer import Producer, encode_records, to_bytes
 from ._topics import TopicIds, key_of, position_of, topic_path, topic_query, unit_of
 from ._types import Checkpoint, CheckpointData, Committed, Cursor, Data, Error, Record, Refused, Topic, Unknown
@@ -119,7 +118,8 @@ class Log:
         headers: Extra headers for every request.
         token: An access token from `raftctl token create`.
         ca: The path of the certificate authority file that is used to verify the gateways.
-        certificate: The paths of client.pem and client.key, as an alternative to a token.
+        certificate: The paths of a client certificate and its key, as an alternative to a token. New connections
+            use the current contents of these files and of `ca`.
         cluster: The expected cluster ID. By default, the Log stays with the first cluster that it reaches.
 
     Every method raises TypeError or ValueError for an invalid argument before it sends a request, and Refused with the
@@ -149,9 +149,7 @@ class Log:
                 raise ValueError("refusing to send a token unencrypted; use https://")
             headers["Authorization"] = f"Bearer {token.strip()}"  # A token from a file ends with a newline.
         self._targets = [parse_url(url, headers) for url in urls]
-        self._tls = ssl.create_default_context(cafile=ca)
-        if certificate:
-            self._tls.load_cert_chain(*certificate)
+        self._tls = TlsContext(ca, certificate)
         self._name = producer
         self._timeout = timeout
         # Values that are set once and that a forked child inherits: "cluster" and "producer_pid".
