@@ -24,6 +24,7 @@
 #include "cli/run/volume.h"
 #include "conf/load.h"
 #include "daemon/bootstrap/bootstrap.h"
+#include "daemon/bootstrap/member_keys.h"
 #include "io/asio/loop.h"
 
 namespace raftd::cli {
@@ -133,19 +134,26 @@ Result<ExitCode> run_from_files(const Context& context, Environment environment)
 
 // --- a volume that the environment configures
 
-Result<std::shared_ptr<const io::asio::TlsKeys>> load_member_keys(const conf::NodeSettings& settings) {
-    if (settings.tls.dir.empty()) return std::shared_ptr<const io::asio::TlsKeys>();
-    auto keys = io::asio::TlsKeys::load(io::asio::member_tls_files(settings.tls.dir));
-    const Result<void> trusted = keys ? (*keys)->check_trusted(false) : keys.error();
-    if (trusted) return keys;
-    return wrap_error(trusted.error(), Errc::bad_input, "RAFTD_TLS_DIR: " + trusted.error().message,
-                      "mount a directory with tls.crt, tls.key and ca.crt");
+/// Loads the member's keys, or returns null without TLS. Fails unless they are valid for the member's host.
+Result<std::shared_ptr<const io::asio::TlsKeys>> load_run_keys(const RunSettings& settings) {
+    const auto keys = daemon::load_member_keys(settings.node, false);
+    if (keys && *keys == nullptr) return keys;
+    const std::string host = conf::parse_host_port(settings.self.peer)->host;
+    const Result<void> usable = keys ? check_own_host((*keys)->principal(), host, settings.node.tls.dir) : keys.error();
+    if (usable) return keys;
+    return wrap_error(usable.error(), Errc::bad_input, "RAFTD_TLS_DIR: " + usable.error().message,
+                      "mount a directory with tls.crt, tls.key and ca.crt; the certificate must allow server and "
+                      "client authentication for " +
+                          host + ", which must match RAFTD_TLS_MEMBERS");
 }
 
 /// Checks the files that the settings name, so that a missing one fails the start instead of only the gateway.
 Result<void> check_named_files(const RunSettings& settings) {
     const conf::GatewaySettings& gateway = settings.gateway;
-    TRY_VOID(load_member_keys(settings.node));
+    TRY_VOID(load_run_keys(settings));
+    if (gateway.signing_secret_file.empty() && conf::has_gateway(settings.self) && !settings.node.tls.members.empty())
+        return error(Errc::bad_input, "RAFTD_GATEWAY_SIGNING_SECRET_FILE is required with RAFTD_TLS_DIR",
+                     "create a file with openssl rand -hex 32, and mount the same file in every container");
     if (!gateway.signing_secret_file.empty())
         if (const auto read = conf::read_signing_secret(gateway.signing_secret_file); !read)
             return error(Errc::bad_input, "RAFTD_GATEWAY_SIGNING_SECRET_FILE: " + read.error().message,
@@ -160,7 +168,7 @@ Result<void> check_named_files(const RunSettings& settings) {
 Result<void> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
     const RunSettings& settings = volume.settings();
     const ScopedImpersonation as_owner(volume.member().dir);
-    TRY(keys, load_member_keys(settings.node));
+    TRY(keys, load_run_keys(settings));
     io::asio::LoopOptions options;
     options.tls = std::move(keys);
     io::asio::Loop loop(options, supervisor);
@@ -179,7 +187,7 @@ Result<void> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
         supervisor.set_waiting_reason(volume.dir(), std::move(reason));
         if (const Instant now = loop.world().clock.now(); options.tls != nullptr && now >= reload_at) {
             reload_at = now + kRunCheckInterval;
-            if (auto renewed = load_member_keys(settings.node)) loop.set_tls_keys(std::move(*renewed));
+            if (auto renewed = load_run_keys(settings)) loop.set_tls_keys(std::move(*renewed));
         }
     }
     return {};

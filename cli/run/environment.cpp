@@ -8,6 +8,7 @@
 #include <sstream>
 
 #include "base/format.h"
+#include "base/principal.h"
 #include "base/uuid.h"
 #include "cli/files/initial_members.h"
 #include "cli/local/supervision.h"
@@ -209,7 +210,23 @@ private:
         return conf::format_host_port({bind_host_, static_cast<uint16_t>(port)});
     }
 
-    void add_node_defaults() {
+    /// Returns the domain's wildcard and the initial members' hosts outside it.
+    std::string default_tls_members() const {
+        const std::string wildcard = domain_.empty() ? "" : "*." + domain_;
+        std::set<std::string> names{wildcard};
+        for (const conf::MemberSpec& member : is_alone_ ? std::vector{settings_.self} : settings_.initial_members)
+            if (const std::string host = conf::parse_host_port(member.peer)->host; !matches_host(wildcard, host))
+                names.insert(host);
+        names.erase("");
+        return fmt::to_string(fmt::join(names, ","));
+    }
+
+    void add_node_defaults(const std::string& member_dir) {
+        // A volume that raftctl init created may still have the certificates of the cluster's own CA.
+        std::error_code ec;
+        if (const auto tls = unread_.find("RAFTD_TLS_DIR");
+            tls != unread_.end() && !exists(std::filesystem::path(member_dir) / tls->second / "member.pem", ec))
+            unread_.try_emplace("RAFTD_TLS_MEMBERS", default_tls_members());
         if (conf::is_wildcard_host(bind_host_)) {
             unread_.try_emplace("RAFTD_LISTEN_PEER", bind_address(peer_.port));
             unread_.try_emplace("RAFTD_LISTEN_CLIENT", bind_address(peer_.port + kClientPortOffset));
@@ -217,7 +234,7 @@ private:
     }
 
     Result<void> parse_node_settings(const std::string& member_dir) {
-        add_node_defaults();
+        add_node_defaults(member_dir);
         GeneratedToml toml;
         toml.add({}, "cluster", conf::ValueType::text, "../cluster.toml");
         toml.add({}, "name", conf::ValueType::text, settings_.self.name);

@@ -11,10 +11,12 @@ import subprocess
 import sys
 import tempfile
 import unittest
+import unittest.mock
 import urllib.request
 
-from tests.harness.cluster import (BASE_PORT, BUG, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, raftctl,
-                                   running, stop_processes_in, until, verify)
+from tests.harness.authority import Authority, install, requires_openssl
+from tests.harness.cluster import (BASE_PORT, BUG, BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main,
+                                   raftctl, running, stop_processes_in, until, verify)
 
 OTHER_ID = "0123456789abcdef0123456789abcdef"
 BASE_ENVIRONMENT = {key: value for key, value in ENVIRONMENT.items() if not key.startswith("RAFTD_")}
@@ -345,6 +347,34 @@ class SeveralMembers(RunTest):
 
 
 @long_tier
+@requires_openssl
+class AnotherCa(RunTest):
+    def test_members_form_a_cluster_and_a_wiped_one_rejoins(self):
+        hosts, authority = self.work / "hosts", Authority(self.work)
+        hosts.mkdir()
+        for environment in (ENVIRONMENT, BASE_ENVIRONMENT):
+            self.enterContext(unittest.mock.patch.dict(environment, RAFTD_SHIM_HOSTS=str(hosts),
+                                                       LD_PRELOAD=str(BUILD / "libraftd_disk_shim.so")))
+        (self.work / "secret").write_text("s" * 32)
+        addresses = {name: address(name).replace("127.0.0.1", f"{name}.test") for name in ("n1", "n2", "n3")}
+        for name in addresses:
+            (hosts / f"{name}.test").write_text("127.0.0.1")
+            self.container(name, INITIAL_MEMBERS=",".join(map("=".join, addresses.items())), ADDRESS=addresses[name],
+                           TLS_DIR=install(self.work / f"{name}-tls", authority.issue(f"{name}.test")),
+                           GATEWAY_SIGNING_SECRET_FILE=self.work / "secret")
+        n1, n2, n3 = self.containers
+        self.assertIn("this member's host is n1.test", n1.refusal(2, TLS_DIR=self.work / "n2-tls"))
+        self.assertIn("SIGNING_SECRET_FILE is required", n1.refusal(2, GATEWAY_SIGNING_SECRET_FILE=""))
+        self.assertEqual(files_in(n1.volume), {})
+        self.assert_healthy(n1.start(), n2.start(), n3.start())
+        n1.run("append", "before")
+        n1.run("token", "create", "app", "--permissions", "read")
+        n3.wipe()
+        n3.start().ready()
+        self.assert_healthy(n1, n2, n3)
+        self.assertEqual((n1.ids()["n3"], n3.records("n3")), (4, [(1, "before")]))
+
+
 class Recovery(RunTest):
     def test_two_lost_volumes(self):
         n1, n2, n3 = self.three()

@@ -34,6 +34,15 @@ TEST(RunEnvironment, ExposedClusterOfOneBindsAllAddressesAndAdvertisesLocalhost)
     EXPECT_TRUE(settings.warnings.empty());
 }
 
+TEST(RunEnvironment, TrustsTheDomainAndTheInitialMembersByDefault) {
+    Environment variables{{"INITIAL_MEMBERS", "a,b,c=other:8000"}, {"TLS_DIR", "/tls"}};
+    EXPECT_EQ(parse_variables(variables)->node.tls.members, "a,b,other");
+    variables["DOMAIN"] = "svc";
+    EXPECT_EQ(parse_variables(variables)->node.tls.members, "*.svc,other");
+    variables["TLS_MEMBERS"] = "b.svc";
+    EXPECT_EQ(parse_variables(variables)->node.tls.members, "b.svc");
+}
+
 TEST(RunEnvironment, MemberTakesItsNameFromTheHost) {
     RunSettings settings = parse_variables({{"INITIAL_MEMBERS", "a, b,c=other:8000"},
                                             {"DOMAIN", "svc"},
