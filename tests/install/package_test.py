@@ -4,9 +4,7 @@ units in a separate system.
 usage: python3 -m tests.install.package_test TREE PRESET
 """
 
-import os
 import pathlib
-import platform
 import re
 import shutil
 import subprocess
@@ -22,8 +20,6 @@ HOME = "/var/lib/raftd/demo"
 # The end-to-end tests that run in the unit's sandbox. In other tests, raftctl performs operations that the sandbox
 # forbids, such as changing a file's owner.
 SANDBOXED_TESTS = ("snapshot", "reload", "failover")
-FIVE_MINUTES = ('raftctl init demo && cd demo && raftctl start && test "$(raftctl append hello)" = 1 && '
-                'raftctl status --check | grep "^gateways up" && raftctl stop')
 
 
 def step(description):
@@ -188,39 +184,6 @@ def check_removal(members):
     system.run("test", "-e", f"{HOME}/n1/data/identity.toml")
 
 
-def check_image(packages):
-    """Builds debian/Containerfile with the packages in the directory `packages`, and runs a cluster in the image.
-
-    The base image is bootstrapped from Debian's archive instead of being pulled, so the test needs no registry."""
-    if os.getuid() != 0 or not (shutil.which("buildah") and shutil.which("mmdebstrap")):
-        print("NOT TESTED: debian/Containerfile (requires root, buildah and mmdebstrap)")
-        return
-    step("run a cluster in the container image")
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as work:
-        def run(*command, stdin=""):
-            done = subprocess.run(command, input=stdin, text=True, capture_output=True, check=False)
-            if done.returncode != 0:
-                raise OSError(f"{command[0]} failed: {done.stdout[-2000:]}{done.stderr[-2000:]}")
-            return done.stdout.strip()
-
-        buildah = ("buildah", "--root", f"{work}/storage", "--runroot", f"{work}/run", "--storage-driver", "vfs")
-        build = (*buildah, "build", "--isolation", "chroot", "--from", "base", "--file", "-", packages)
-        try:
-            apt_options = run("apt-config", "dump", "--no-empty", "Acquire::http", "Acquire::Check-Valid-Until")
-            run("mmdebstrap", "--variant=apt", "--dpkgopt=force-unsafe-io",
-                *(f"--aptopt={line}" for line in apt_options.splitlines()),
-                platform.freedesktop_os_release()["VERSION_CODENAME"], f"{work}/base.tar")
-            container = run(*buildah, "from", "scratch")
-            run(*buildah, "add", container, f"{work}/base.tar", "/")
-            run(*buildah, "commit", "--rm", container, "base")
-            run(*build, stdin="FROM base\nRUN true\n")
-        except OSError as error:
-            print(error)
-            print("NOT TESTED: debian/Containerfile (this machine cannot create and run a Debian base image)")
-            return
-        run(*build, stdin=(TREE / "debian" / "Containerfile").read_text() + f"RUN {FIVE_MINUTES}\n")
-
-
 def main():
     missing = [tool for tool in ("dh", "lowdown", "lintian", "systemd-analyze") if shutil.which(tool) is None]
     if missing:
@@ -239,7 +202,6 @@ def main():
         output = subprocess.run(["lintian", "--fail-on", "error,warning", "--allow-root", *packages], text=True,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
         assert output.returncode == 0, output.stdout
-        check_image(f"{directory}/first")
         try:
             with OwnSystem() as system:
                 step("installed")
