@@ -1,0 +1,121 @@
+{{- include "raftd.validate" . }}
+{{- $name := include "raftd.name" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "raftd.labels" . | nindent 4 }}
+  annotations:
+    raftd/initial-members: {{ quote .Values.initialMembers }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-members
+  # No pod becomes ready before the other initial members run. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "raftd.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- merge (include "raftd.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+    spec:
+      # A Service named raftd would otherwise define variables such as RAFTD_PORT, which look like settings.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- range $key := list "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
+      {{- with index $.Values $key }}
+      {{ $key }}: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          {{- $labels := dict "matchLabels" (include "raftd.selector" . | fromYaml) }}
+          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $labels }}
+          {{- if eq .Values.antiAffinity "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution: {{- list $term | toYaml | nindent 12 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm: {{- toYaml $term | nindent 16 }}
+          {{- end }}
+      containers:
+        - name: raftd
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          env:
+            {{- range $variable, $value := mergeOverwrite (include "raftd.env" . | fromYaml) .Values.env }}
+            {{- if kindIs "map" $value }}
+            - name: {{ $variable }}
+              valueFrom: {{- toYaml $value | nindent 16 }}
+            {{- else if kindIs "string" $value }}
+            {{- if $value }}
+            - {name: {{ $variable }}, value: {{ quote $value }}}
+            {{- end }}
+            {{- else if not (kindIs "invalid" $value) }}
+            {{- /* quote alone would print a large number with an exponent. */}}
+            - {name: {{ $variable }}, value: {{ toJson $value | quote }}}
+            {{- end }}
+            {{- end }}
+          ports:
+            - {name: peer, containerPort: 7101}
+            {{- include "raftd.clientPorts" . | replace "port:" "containerPort:" | nindent 12 }}
+            {{- if .Values.kafka.external.addresses }}
+            - {name: kafka-external, containerPort: 9094}
+            {{- end }}
+          # A member that waits for the others or replays its log is live, so none of these probes interrupts it.
+          startupProbe:
+            exec: {command: [raftctl, probe, live]}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 1800
+          livenessProbe:
+            exec: {command: [raftctl, probe, live]}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            exec: {command: [raftctl, probe, ready]}
+            periodSeconds: 3
+            timeoutSeconds: 10
+            failureThreshold: 2
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/raftd}
+            {{- if .Values.tls.secretName }}
+            - {name: tls, mountPath: /etc/raftd/tls, readOnly: true}
+            - {name: signing, mountPath: /etc/raftd/signing, readOnly: true}
+            {{- end }}
+      {{- if .Values.tls.secretName }}
+      volumes:
+        - name: tls
+          secret: {secretName: {{ quote .Values.tls.secretName }}, defaultMode: 0440}
+        - name: signing
+          secret: {secretName: {{ .Values.tls.signingSecretName | default (print $name "-signing") | quote }}, defaultMode: 0440}
+      {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ quote .Values.storage.size }}

@@ -1,0 +1,79 @@
+# docs/guides/containers.md explains how to install and operate this chart. An installation needs image.repository, and
+# either tls.secretName or unencrypted.
+
+image:
+  # No image is published. Build one with `docker build`, and push it to your registry.
+  repository: ""
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets with credentials for the registry.
+  pullSecrets: []
+
+# The number of members. Run `raftctl member remove` before you lower it.
+replicas: 3
+# The number of members that create the cluster. It cannot be changed after the installation.
+initialMembers: 3
+# The ID of the existing cluster, from `raftctl status -o json`. If it is set, blank volumes never create a new cluster.
+# It is required if replicas is more than twice initialMembers.
+clusterId: ""
+# POD:OLD_CLUSTER_ID. After the loss of a majority of the volumes, creates a new cluster from the volume of this pod.
+recover: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it.
+  secretName: ""
+  # The permissions of client certificates by name, such as {shop.example.org: append+read}.
+  clients: {}
+  # A Secret whose key `signing-secret` has at least 32 random characters. By default, the chart generates one. Set this
+  # value if you render the chart with `helm template`, which would generate a different secret each time.
+  signingSecretName: ""
+# Runs without TLS. Anyone who can reach the pods then has all permissions.
+unencrypted: false
+
+kafka:
+  enabled: true
+  # Access for Kafka clients outside Kubernetes.
+  external:
+    # One HOST:PORT for each pod, in order. Each pod gets a Service on that port, to which HOST must lead.
+    addresses: []
+    # LoadBalancer or NodePort.
+    serviceType: LoadBalancer
+    annotations: {}
+
+storage:
+  size: 10Gi
+  # The default is the default storage class.
+  className: ""
+
+# More environment variables, such as {RAFTD_LOGGING_FORMAT: json}. They override those that the chart sets. A map is
+# used as `valueFrom`.
+env: {}
+
+resources:
+  requests:
+    cpu: 100m
+    memory: 512Mi
+
+# `required` puts each member on its own node. With `preferred`, the loss of one node can stop the cluster.
+antiAffinity: required
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+terminationGracePeriodSeconds: 60
+
+# The image works with any user ID. On a platform that assigns the IDs, set the three IDs to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+# The DNS domain of the Kubernetes cluster.
+clusterDomain: cluster.local
