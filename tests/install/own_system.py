@@ -64,13 +64,22 @@ exec env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin container=other "$@"
 SERVICE_MANAGER = ("/lib/systemd/systemd", "--system", "--unit=basic.target", "--show-status=false")
 
 
-def until(condition, description):
-    end = time.monotonic() + TIMEOUT_SECONDS
+def until(condition, description, seconds=TIMEOUT_SECONDS):
+    end = time.monotonic() + seconds
     while time.monotonic() < end:
         if found := condition():
             return found
-        time.sleep(0.05)
-    raise AssertionError(f"timed out after {TIMEOUT_SECONDS} s waiting until {description}")
+        time.sleep(seconds / 1200)  # A long wait needs no precision, and its condition may be expensive.
+    raise AssertionError(f"timed out after {seconds} s waiting until {description}")
+
+
+def remove_remains(directory):
+    """Removes the control group and the directory of a system. Returns False if the group still has processes."""
+    remove = ["unshare", "--mount", "--cgroup", "bash", "-c", REMOVE_CGROUP, "bash", directory]
+    if subprocess.run(remove, capture_output=True, check=False).returncode != 0:
+        return False
+    shutil.rmtree(directory, ignore_errors=True)
+    return True
 
 
 class Unavailable(Exception):
@@ -90,7 +99,10 @@ class OwnSystem:
     def __enter__(self):
         if os.getuid() != 0 or not os.path.exists(SERVICE_MANAGER[0]):
             raise Unavailable("needs root and systemd")
-        self.directory = tempfile.mkdtemp(prefix="raftd-system-", dir="/var/tmp")
+        for stale in pathlib.Path("/var/tmp").glob("raftd-system-*-*"):  # left by a test that got SIGKILL
+            if not os.path.exists(f"/proc/{stale.name.split('-')[2]}"):
+                remove_remains(stale)
+        self.directory = tempfile.mkdtemp(prefix=f"raftd-system-{os.getpid()}-", dir="/var/tmp")
         network = ["ip", "netns", "exec", self.network, "unshare"] if self.network else ["unshare", "--net"]
         apart = ["--mount", "--pid", "--fork", "--uts", "--ipc", "--cgroup", "--kill-child"]
         self.outside = subprocess.Popen(  # --pdeathsig stops the system if the test dies.
@@ -120,16 +132,15 @@ class OwnSystem:
             os.kill(self.outside.pid, signal.SIGKILL)  # --kill-child stops all processes in the system.
         self.outside.wait()
         self.outside.stderr.close()
-        remove = ["unshare", "--mount", "--cgroup", "bash", "-c", REMOVE_CGROUP, "bash", self.directory]
         # The removal fails until all processes have exited, and always if this machine cannot boot a system.
-        until(lambda: subprocess.run(remove, capture_output=True, check=False).returncode == 0 or not self.manager,
-              "the system's control group is removed")
-        shutil.rmtree(self.directory)
+        until(lambda: remove_remains(self.directory) or not self.manager, "the system's control group is removed")
+        shutil.rmtree(self.directory, ignore_errors=True)
 
-    def run(self, *command, check=True):
+    def run(self, *command, check=True, uses_host_network=False):
         """Runs a command as root inside the system. Standard error is merged into standard output."""
-        done = subprocess.run(["nsenter", "--target", self.manager, "--all", "--", "env", "-i", "-C", "/", "HOME=/root",
-                               f"PATH={self.path}", "LANG=C.UTF-8", *map(str, command)], text=True,
+        namespaces = ["--mount", "--pid", "--uts", "--ipc", "--cgroup"] if uses_host_network else ["--all"]
+        done = subprocess.run(["nsenter", "--target", self.manager, *namespaces, "--", "env", "-i", "-C", "/",
+                               "HOME=/root", f"PATH={self.path}", "LANG=C.UTF-8", *map(str, command)], text=True,
                               stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
         assert not check or done.returncode == 0, f"{' '.join(map(str, command))}: {done.returncode}\n{done.stdout}"
         return done
