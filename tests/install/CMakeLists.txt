@@ -51,5 +51,7 @@ foreach(name package machines)
         COMMAND ${python} -m tests.install.${name}_test ${PROJECT_SOURCE_DIR} ${preset}
         PROPERTIES RESOURCE_LOCK package_directory ENVIRONMENT PYTHONPATH=${PROJECT_SOURCE_DIR})
 endforeach()
-# The cluster in the container image uses the default ports.
-set_property(TEST install.package APPEND PROPERTY RESOURCE_LOCK default_ports)
+
+raftd_add_test(install.containers LABELS install long START_EARLY
+    COMMAND ${python} -m tests.install.containers_test ${PROJECT_BINARY_DIR}
+    PROPERTIES ENVIRONMENT PYTHONPATH=${PROJECT_SOURCE_DIR})

@@ -62,6 +62,8 @@ def check_version():
         "CHANGELOG.md": found(f"{TREE}/CHANGELOG.md", r"^## .*?(\d+\.\d+\.\d+)"),
         "pkg-config": output_of("pkg-config", "--modversion", "raftd").strip(),
         "docs/guides/cpp.md": found(f"{TREE}/docs/guides/cpp.md", r"/libraftd(\d\S+)_"),
+        "docs/guides/containers.md": found(f"{TREE}/docs/guides/containers.md", r"/raftd:(\d\S+)"),
+        "the Helm chart": found(f"{TREE}/deploy/chart/Chart.yaml", r"^appVersion: (.*)"),
         SHARED.name: SHARED.name.removeprefix("libraftd.so."),
         "CMake": found(next(pathlib.Path(PREFIX).rglob("raftdConfigVersion.cmake")), r'^set\(PACKAGE_VERSION "(.*)"\)'),
     }

@@ -183,6 +183,27 @@ def soak_kafka(options):
         sys.exit(130)
 
 
+def soak_containers(options):
+    """Builds the container image from source, and runs every scenario of docs/guides/containers.md under load.
+
+    The parts are `run` (one container), `compose` and `kubernetes`. On Kubernetes, the test deletes, evicts and freezes
+    pods, wipes one and two volumes, rolls out, renews the certificate, scales, and restores a backup. Requires root and
+    `scripts/setup --long` with micromamba. The containers run in a separate system, and affect nothing outside it.
+
+    Exits with code 1 if a scenario fails or cannot run, or if an acknowledged record is lost.
+    """
+    from tests.install import containers_test
+    if unknown := set(options.parts) - set(containers_test.PARTS):
+        options.usage_error(f"unknown part {min(unknown)}; the parts are {' '.join(containers_test.PARTS)}")
+    if options.no_compile and not (options.build / "raftgate").exists():
+        sys.exit(f"containers: {options.build} has no raftgate; run scripts/build, or pass --build")
+    parts = [part for part in containers_test.PARTS if part in options.parts or not options.parts]
+    try:
+        sys.exit(0 if containers_test.run(options.build.resolve() if options.no_compile else None, parts, True) else 1)
+    except KeyboardInterrupt:
+        sys.exit(130)
+
+
 def main():
     parser = argparse.ArgumentParser(prog="scripts/soak")
     subcommands = parser.add_subparsers(required=True)
@@ -213,6 +234,9 @@ def main():
     add = add_subcommand("kafka", soak_kafka)
     add("tests", nargs="*", metavar="TEST", help="the number of a test, such as 0030 (default: all 47)")
     add("--jobs", type=int, default=6, help="tests to run at the same time (default: %(default)s)")
+    add = add_subcommand("containers", soak_containers)
+    add("parts", nargs="*", metavar="PART", help="run, compose or kubernetes (default: all three)")
+    add("--no-compile", action="store_true", help="put the programs from --build into the image")
     options = parser.parse_args()
     os.environ["RAFTD_BUILD"] = str(options.build.resolve())  # The test libraries read this variable on import.
     options.run(options)

@@ -1,0 +1,263 @@
+"""The scenarios of containers_test.py for the Helm chart."""
+
+import http.client
+import json
+import re
+import socket
+import ssl
+import time
+
+from tests.install.checked_load import CheckedLoad
+from tests.install.container_host import ADDRESS, CLONE
+from tests.install.kubernetes import Kubernetes, has_condition
+from tests.install.scenarios import GUIDE, Scenarios, step, wait
+
+IMAGE = "registry.example.org/raftd"
+SERVICE = "raftd.default.svc.cluster.local"
+ONE_NODE = {"helm install raftd deploy/chart": "helm install raftd deploy/chart --set antiAffinity=preferred"}
+PLAIN = f"--set image.repository={IMAGE},unencrypted=true"
+ID = "a" * 32
+# Arguments that the chart must refuse, with a part of the error message.
+INVALID_VALUES = {
+    "--set unencrypted=true": "image.repository is not set",
+    f"--set image.repository={IMAGE}": "set tls.secretName, or",
+    f"{PLAIN},tls.secretName=a": "contradict",
+    f"{PLAIN},tls.clients.shop=read": "tls.clients has no effect",
+    f"{PLAIN},replicas=2": "less than initialMembers",
+    f"{PLAIN},replicas=7": "set clusterId",
+    f"{PLAIN},replica=5": "replica",
+    f"{PLAIN},clusterId=demo": "clusterId",
+    f"{PLAIN},recover=n1:{ID}": "the name of a pod",
+    f"{PLAIN},recover=raftd-0:{ID},clusterId={ID}": "clear clusterId",
+    f"{PLAIN} --set 'kafka.external.addresses={{a:1,b:1}}'": "each of the 3 replicas",
+}
+
+
+class ServiceConnection(http.client.HTTPConnection):
+    """A connection to the client Service, whose name only the cluster's DNS server knows."""
+
+    def __init__(self, kubernetes, tls):
+        super().__init__(SERVICE, 7301, timeout=30)
+        self.kubernetes, self.tls = kubernetes, tls
+
+    def connect(self):
+        if not (address := self.kubernetes.resolve(SERVICE)):
+            raise ConnectionError("the Service does not exist")
+        self.sock = socket.create_connection((address, self.port), 2)  # The chosen pod may just have been deleted.
+        self.sock.settimeout(self.timeout)
+        if self.tls:
+            self.sock = self.tls.wrap_socket(self.sock, server_hostname=SERVICE)
+
+
+class Chart(Scenarios):
+    diagnosis = """kubectl get pods,pvc -o wide; kubectl get events | tail -n 30
+        for pod in $(kubectl get pods -o name); do kubectl logs --prefix --tail 40 $pod; done
+        kubectl exec raftd-0 -- raftctl status; systemctl --failed; journalctl --lines 10 --unit k8s-kubelet"""
+
+    def run(self):
+        self.check_templates()
+        step("start Kubernetes")
+        version = re.search(rf"{IMAGE}:(\S+)", GUIDE)[1]
+        self.kubernetes = Kubernetes(self.host, f"{IMAGE}:{version}")
+        self.shell(f"ctr --namespace k8s.io images tag {IMAGE}:{version} {IMAGE}:next")
+        if self.is_full:
+            self.run_unencrypted()
+        self.create_authority()
+        self.issue("shop", "DNS:shop")
+        self.store_certificate()
+        self.client_tls = ssl.create_default_context(cafile=self.host.file(f"{CLONE}/ca.crt"))
+        self.client_tls.load_cert_chain(*(self.host.file(f"{CLONE}/shop/tls.{kind}") for kind in ("crt", "key")))
+        with CheckedLoad([lambda: ServiceConnection(self.kubernetes, self.client_tls)]) as self.load:
+            self.install("install-tls")
+            assert "first_lsn" in self.follow("use-tls")
+            scenarios = [self.delete_pod, self.wipe_one_volume]
+            if self.is_full:
+                scenarios += [self.roll_out, self.evict, self.freeze, self.renew_certificate, self.scale,
+                              self.wipe_two_volumes, self.restore]
+            for scenario in scenarios:
+                step(scenario.__name__.replace("_", " "))
+                scenario()
+                self.verify()
+
+    def check_templates(self):
+        step("helm lint, and invalid values")
+        self.shell(f"helm lint --strict deploy/chart && helm lint --strict deploy/chart {PLAIN}")
+        for arguments, message in INVALID_VALUES.items():
+            assert message in self.shell(f"! helm template raftd deploy/chart {arguments}"), arguments
+        self.shell(f"helm template raftd deploy/chart {PLAIN},replicas=7,clusterId={ID}")
+        output = self.shell(f"helm template raftd deploy/chart {PLAIN},env.RAFTD_KAFKA=off,env.RAFTD_A=33554432")
+        assert '{name: RAFTD_KAFKA, value: "off"}' in output and '{name: RAFTD_A, value: "33554432"}' in output, output
+        assert "requiredDuringScheduling" in output
+
+    # --- helpers
+
+    def raftctl(self, words, pod="raftd-0", check=True):
+        return self.shell(f"kubectl exec {pod} -- raftctl {words}", check)
+
+    def pods(self):
+        return self.kubernetes.list("pods")
+
+    def ready_pods(self):
+        return {name for name, pod in self.pods().items()
+                if has_condition(pod, "Ready") and "deletionTimestamp" not in pod["metadata"]}
+
+    def containers(self):
+        """Returns the ID of each pod's container, which changes whenever the container restarts."""
+        return {name: pod["status"]["containerStatuses"][0]["containerID"] for name, pod in self.pods().items()}
+
+    def status(self):
+        return json.loads(self.raftctl("status -o json 2>/dev/null || true"))
+
+    def member_ids(self):
+        return {member["name"]: member["id"] for member in self.status()["members"]}
+
+    def verify(self, count=3):
+        """Checks that `count` members are healthy voters with identical logs and all acknowledged records."""
+        names = {f"raftd-{number}" for number in range(count)}
+        wait(lambda: self.ready_pods() == self.pods().keys() == names, f"{count} pods are ready")
+        self.raftctl("wait members-stable --timeout 5m")
+        self.raftctl("wait healthy --timeout 5m")
+        assert self.member_ids().keys() == names
+        wait(lambda: set(self.status()["config"]["voters"]) == names, "all members are voters")
+        self.raftctl("verify")
+        step(f"  {self.load.verify()}; {self.load.failures} failed requests so far")
+
+    def install(self, block):
+        step(f"helm {block}")
+        started = time.monotonic()
+        self.follow(block, ONE_NODE)
+        self.report_start(self.load, started)
+        self.verify()
+
+    def uninstall(self):
+        self.shell("helm uninstall raftd && kubectl delete pvc --all")
+
+    def store_certificate(self):
+        """Issues the guide's Certificate, and creates or updates its Secret."""
+        names = re.findall(r'^    - "?([^"\n]+)', GUIDE[GUIDE.index("  dnsNames:"):].partition("```")[0], re.M)
+        self.issue("member", ",".join(f"DNS:{name}" for name in names))
+        self.shell("kubectl create secret generic raftd-tls --from-file member --dry-run=client -o json |"
+                   "kubectl apply -f -")
+
+    def try_eviction(self, pod):
+        """Returns True if the pod is evicted, and False if the disruption budget forbids it."""
+        status, response = self.kubernetes.request("POST", f"/api/v1/namespaces/default/pods/{pod}/eviction", {
+            "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}})
+        assert status in (201, 429), response
+        return status == 201
+
+    def allowed_disruptions(self):
+        return self.kubernetes.list("poddisruptionbudgets", "apis/policy/v1")["raftd"]["status"]["disruptionsAllowed"]
+
+    # --- scenarios
+
+    def run_unencrypted(self):
+        with CheckedLoad([lambda: ServiceConnection(self.kubernetes, None)]) as self.load:
+            self.install("install")
+            step("Kafka inside and outside Kubernetes")
+            self.follow("external")
+            self.verify()
+            for broker, advertised in ((f"{SERVICE}:9092", "raftd-2.raftd-members."), (f"{ADDRESS}:30090", ":30092")):
+                wait(lambda: advertised in self.shell(f"kcat -b {broker} -L"), f"{advertised} is advertised")
+                self.shell(f"echo {broker} | kcat -b {broker} -P -t orders")
+                assert broker in self.shell(f"kcat -b {broker} -C -t orders -e -q")
+            output = self.shell("! helm upgrade raftd deploy/chart --reuse-values --set initialMembers=2")
+            assert "initialMembers must remain 3" in output, output
+        self.uninstall()
+
+    def delete_pod(self):
+        before = self.member_ids()
+        self.shell(f"kubectl delete pod {self.status()['leader']}")
+        wait(lambda: len(self.ready_pods()) == 3, "the pod is ready again")
+        assert self.member_ids() == before
+
+    def wipe_one_volume(self):
+        before = self.member_ids()
+        self.follow("wipe")
+        wait(lambda: len(self.ready_pods()) == 3, "the pod is ready again")
+        assert self.member_ids() == {**before, "raftd-1": max(before.values()) + 1}
+
+    def roll_out(self):
+        before, secret = self.containers(), self.kubernetes.list("secrets")["raftd-signing"]["data"]
+        self.follow("upgrade")
+        wait(lambda: len(self.ready_pods()) == 3, "the last pod is ready")
+        assert not set(before.values()) & set(self.containers().values())
+        assert self.kubernetes.list("secrets")["raftd-signing"]["data"] == secret
+
+    def evict(self):
+        self.shell("kubectl cordon node")  # The evicted pod stays down.
+        wait(lambda: self.try_eviction("raftd-0"), "the budget allows an eviction")
+        assert not self.try_eviction("raftd-1")
+        wait(lambda: self.pods().get("raftd-0", {}).get("status", {}).get("phase") == "Pending", "raftd-0 has stopped")
+        assert not self.try_eviction("raftd-1")
+        self.load.verify()
+        self.shell("kubectl uncordon node")
+
+    def freeze(self):
+        before = self.containers()
+        wait(self.allowed_disruptions, "the budget allows an eviction")
+        self.shell("kubectl exec raftd-2 -- sh -c 'kill -STOP $(pidof raftd)'")
+        wait(lambda: "raftd-2" not in self.ready_pods() and not self.allowed_disruptions(), "raftd-2 is not ready")
+        assert not self.try_eviction("raftd-1")
+        self.load.verify()
+        wait(lambda: self.containers()["raftd-2"] != before["raftd-2"], "the liveness probe restarts raftd-2")
+
+    def renew_certificate(self):
+        def processes():
+            return self.containers(), [self.shell(f"kubectl exec {pod} -- pidof raftd raftgate") for pod in self.pods()]
+
+        def presents_new_certificate(pod, port):
+            host = f"{pod}.raftd-members.default.svc.cluster.local"
+            with socket.create_connection((self.kubernetes.resolve(host), port), 60) as plain:
+                with tls.wrap_socket(plain, server_hostname=host) as connection:
+                    return ssl.DER_cert_to_PEM_cert(connection.getpeercert(binary_form=True)) in certificate
+
+        before = processes()
+        self.store_certificate()
+        certificate = self.shell("cat member/tls.crt")
+        tls = ssl.create_default_context(cafile=self.host.file(f"{CLONE}/ca.crt"))
+        tls.load_cert_chain(*(self.host.file(f"{CLONE}/member/tls.{kind}") for kind in ("crt", "key")))
+        for pod in self.pods():
+            for port in (7101, 7201, 7301, 9092):
+                wait(lambda: presents_new_certificate(pod, port), f"{pod}:{port} presents the new certificate")
+        assert processes() == before
+
+    def scale(self):
+        before = self.containers()
+        for block, count in (("grow", 5), ("shrink", 3), ("grow", 5), ("shrink", 3)):
+            step(f"  to {count} members")
+            self.follow(block)
+            self.verify(count)
+        assert self.containers() == before, "scaling restarted a pod"
+        step("  pin the cluster ID")
+        self.follow("pin")
+
+    def wipe_two_volumes(self):
+        old_id = self.status()["cluster_id"]
+        self.load.pause()  # A recovery keeps only the records that have reached the survivor.
+        self.raftctl("wait caught-up raftd-0 --timeout 5m")
+        # The node accepts no pod until both old pods are gone. Otherwise the first could be replaced in time.
+        self.shell("kubectl cordon node")
+        self.follow("wipe", {"pvc data-raftd-1": "pvc data-raftd-1 data-raftd-2", "pod raftd-1": "pod raftd-1 raftd-2"})
+        count = self.load.count()
+        self.shell("kubectl uncordon node")
+        wait(lambda: "quorum_lost" in self.raftctl("status", check=False), "status reports the loss")
+        for pod in ("raftd-1", "raftd-2"):
+            wait(lambda: f"RAFTD_RECOVER=raftd-0:{old_id}" in self.shell(f"kubectl logs {pod}"), f"{pod} has a hint")
+            self.raftctl("probe live", pod)
+        wait(lambda: not self.ready_pods(), "no pod is ready")
+        self.load.resume()
+        for pod in self.pods():
+            assert not self.succeeds(f"kubectl exec {pod} -- raftctl append --timeout 3s 'without a quorum'")
+        assert self.load.count() == count, "an append was acknowledged without a quorum"
+        self.follow("recover")
+        wait(lambda: len(self.ready_pods()) == 3, "the last pod is ready")
+        assert self.status()["cluster_id"] != old_id
+
+    def restore(self):
+        self.load.pause()
+        self.follow("backup")
+        self.shell("helm get values raftd -o yaml >values.yaml")
+        self.uninstall()
+        self.follow("restore")
+        self.load.resume()
