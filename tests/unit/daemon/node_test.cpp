@@ -77,7 +77,7 @@ TEST(NodeProcess, ClientThatLeftBeforeItsCertificateWasDueRaisesNoAlarm) {
     harness.start();
     for (const uint64_t id : {9001, 9002}) {
         const Principal client{harness.genesis.cluster_id, {}, {.read = true}, std::to_string(id)};
-        const int64_t warning_s = harness.clock.wall_ms() / 1000 + (id == 9001 ? 2 : -2);
+        const int64_t warning_s = kWallStartMs / 1000 + (id == 9001 ? 2 : -2);
         harness.inject_event(io::Opened{io::ConnId{id}, io::ConnClass::client, true, "host", client, warning_s});
         harness.inject_event(io::Closed{io::ConnId{id}, io::CloseReason::remote});
     }
