@@ -77,11 +77,11 @@ TEST(NodeProcess, ClientThatLeftBeforeItsCertificateWasDueRaisesNoAlarm) {
     harness.start();
     for (const uint64_t id : {9001, 9002}) {
         const Principal client{harness.genesis.cluster_id, {}, {.read = true}, std::to_string(id)};
-        const int64_t warning_s = kWallStartMs / 1000 + (id == 9001 ? 2 : -2);
+        const int64_t warning_s = kWallStartMs / 1000 + (id == 9001 ? 10 : -10);
         harness.inject_event(io::Opened{io::ConnId{id}, io::ConnClass::client, true, "host", client, warning_s});
         harness.inject_event(io::Closed{io::ConnId{id}, io::CloseReason::remote});
     }
-    harness.run_for(seconds(4));
+    harness.run_for(seconds(20));
     EXPECT_FALSE(harness.has_alarm("client_certificate_expiring client=9001"));
     EXPECT_TRUE(harness.has_alarm("client_certificate_expiring client=9002"));
 }
