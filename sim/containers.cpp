@@ -94,6 +94,7 @@ private:
     const uint32_t protected_number_ = static_cast<uint32_t>(random_.below(initial_count_ + 1));  // never lost, or 0
     const Duration length_, fault_interval_ = milliseconds(200) + random_below(random_, seconds(5));
     const Duration dns_delay_max_ = random_.chance(0.5) ? microseconds(1) : random_below(random_, seconds(3));
+    const bool uses_tls_ = random_.chance(0.3);  // with certificates from another CA
     bool is_healed_ = false, has_had_survivor_ = false;
 
     std::deque<Container> containers_;
@@ -164,7 +165,9 @@ uint32_t Deployment::resolve(uint32_t dialer, const std::string& name) const {
 /// Moves a stopped container to a new host, and makes its name lead there.
 void Deployment::publish(Container& container) {
     container.host = ++last_host_;
-    dns_[Cluster::name_of(container.number)].push_back({container.host, kernel_.now()});
+    const std::string name = Cluster::name_of(container.number);
+    dns_[name].push_back({container.host, kernel_.now()});
+    if (uses_tls_) network_.certificates[container.host] = {.cluster = {}, .hosts = {name}};
 }
 
 Container& Deployment::add_container(uint32_t number) {
