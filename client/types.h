@@ -30,7 +30,7 @@ std::optional<T> unless_zero(T value) {
 struct SessionOptions {
     /// Addresses of one or more members, as `host:port` or `unix:PATH`. The other members are discovered.
     std::vector<std::string> endpoints = {};
-    /// The directory with client.pem, client.key and members-ca.pem, as created by `raftctl tls client`. If
+    /// The directory that `raftctl tls client` creates, or one with tls.crt, tls.key and ca.crt. If
     /// empty, connections are not encrypted.
     std::string tls_dir = {};
     /// The expected cluster ID. Members of other clusters are rejected. If empty, the client stays with the

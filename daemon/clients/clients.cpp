@@ -71,9 +71,9 @@ void Clients::on_opened(const io::Opened& opened) {
     conn->usage = &usage_[usage_key(*conn)];
     ++conn->usage->connections;
     const auto is_own = [&](const auto& member) { return is_issued_for_member(*opened.principal, member.second); };
-    if (opened.certificate_expiry_s != 0 && std::ranges::none_of(context_.members, is_own)) {
+    if (opened.certificate_warning_s != 0 && std::ranges::none_of(context_.members, is_own)) {
         std::erase_if(certificates_, [this](const auto& item) { return !is_remembered(item.first, item.second); });
-        certificates_[opened.principal->name] = {opened.certificate_expiry_s, context_.now};
+        certificates_[opened.principal->name] = {opened.certificate_warning_s, context_.now};
     }
     handshake_deadlines_.emplace_back(context_.now + kClientHelloTimeout, opened.conn);
     conns_.emplace(opened.conn, std::move(conn));

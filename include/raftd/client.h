@@ -38,7 +38,7 @@ struct Internals;  // not installed
 struct ClientOptions {
     /// The addresses of one or more members, as `HOST:PORT` or `unix:PATH`. The client discovers the other members.
     std::vector<std::string> endpoints = {};
-    /// The directory with client.pem, client.key and members-ca.pem, as created by `raftctl tls client`. If not set,
+    /// The directory that `raftctl tls client` creates, or one with tls.crt, tls.key and ca.crt. If not set,
     /// connections are not encrypted.
     std::optional<std::string> tls_dir = {};
     /// The expected cluster ID. If not set, the client stays with the first cluster that it reaches.

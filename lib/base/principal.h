@@ -46,11 +46,11 @@ struct Principal {
     ClusterId cluster;
     NodeId member{};            // 0 for a client
     Permissions permissions{};  // clients only
-    std::string name{};         // clients only; up to 64 letters, digits and `-_.`
-    /// True for a peer whose client certificate also names hosts, which only `raftctl tls gateway` issues.
+    std::string name{};         // clients only; up to 64 letters, digits and `-_.`, or a host name
+    /// True for a certificate from `raftctl tls gateway`, and for one that is listed as a gateway or a member.
     bool is_gateway = false;
-    /// The DNS names and IP addresses in a certificate from another certificate authority. Such a certificate states
-    /// neither `cluster` nor `member`. Empty for the certificates that raftctl issues.
+    /// The trusted DNS names and IP addresses in a certificate from another certificate authority (access_list.h). Such
+    /// a certificate states neither `cluster` nor `member`. Empty for the certificates that raftctl issues.
     std::vector<std::string> hosts{};
     bool operator==(const Principal&) const = default;
 };

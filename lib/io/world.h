@@ -38,7 +38,7 @@ struct Opened {
     std::string peer;
     /// The identity in the peer's certificate. Empty without TLS.
     std::optional<Principal> principal{};
-    int64_t certificate_expiry_s = 0;  // Unix time; 0 without a certificate
+    int64_t certificate_warning_s = 0;  // the Unix time from which it expires soon; 0 without a certificate
 };
 /// Reports that a connection was lost or could not be established. Not delivered after Network::close().
 struct Closed {

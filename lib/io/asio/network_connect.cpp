@@ -164,7 +164,7 @@ void RealNetwork::mark_open(Connection& conn) {
     Opened notice{conn.id, conn.kind, conn.accepted, conn.address};
     if (conn.tls != nullptr) {
         notice.principal = conn.tls->peer();
-        notice.certificate_expiry_s = conn.tls->peer_validity().warning_s;
+        notice.certificate_warning_s = conn.tls->peer_validity().warning_s;
     }
     notices_.push_back(std::move(notice));
     if (!conn.queue.empty()) schedule_flush(conn);
