@@ -40,7 +40,7 @@ Error exec_error(const std::string& daemon, const LocalMember& member, const std
 }
 
 /// The arguments and environment for execve(). Another user could read the environment, so a program that
-/// runs as another user inherits only PATH and the locale, time zone, raftd and service manager variables.
+/// runs as another user inherits only PATH and the locale, time zone and raftd variables.
 class ExecArgs {
 public:
     ExecArgs(std::vector<std::string> args, bool is_other_user) : args_(std::move(args)) {
@@ -49,8 +49,7 @@ public:
         for (char** variable = environ; *variable != nullptr; ++variable) {
             const std::string_view text = *variable;
             const auto has_prefix = [&](std::string_view name) { return text.starts_with(name); };
-            static constexpr std::string_view kInheritedPrefixes[] = {
-                "PATH=", "LANG=", "LC_", "TZ=", "RAFTD_", "NOTIFY_SOCKET=", "WATCHDOG_", "INVOCATION_ID="};
+            static constexpr std::string_view kInheritedPrefixes[] = {"PATH=", "LANG=", "LC_", "TZ=", "RAFTD_"};
             if (!is_other_user || std::ranges::any_of(kInheritedPrefixes, has_prefix)) envp_.push_back(*variable);
         }
         envp_.push_back(nullptr);
