@@ -5,6 +5,7 @@
 #include "conf/tokens.h"
 #include "daemon/peers/handshake.h"
 #include "proto/gateways.h"
+#include "proto/serialize.h"
 
 namespace raftd::daemon {
 namespace {
@@ -86,8 +87,7 @@ Duration GatewayService::lease_period() const {
 
 pb::Command GatewayService::make_command(const pb::Request& request) const {
     pb::Command command = command_of(request);
-    command.mutable_cluster_id()->set_high(context_.dir.identity.cluster_id.high);
-    command.mutable_cluster_id()->set_low(context_.dir.identity.cluster_id.low);
+    proto::set_id(*command.mutable_cluster_id(), context_.dir.identity.cluster_id);
     return command;
 }
 

@@ -167,7 +167,7 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
                         .name = from.name(),
                         .peer = from.peer(),
                         .client = from.client(),
-                        .incarnation = {from.incarnation().high(), from.incarnation().low()},
+                        .incarnation = proto::get_id(from.incarnation()),
                         .learner = !from.voter(),
                         .priority = static_cast<uint8_t>(from.priority())};
         if (auto err = validate_member(info, current)) return err;

@@ -4,6 +4,7 @@
 #include "base/uuid.h"
 #include "daemon/clients/retention_requests.h"
 #include "proto/control.pb.h"
+#include "proto/serialize.h"
 
 namespace raftd::daemon {
 namespace {
@@ -149,8 +150,7 @@ void StatusRequests::handle_dump(const Requester& from, const pb::Request&) {
 void StatusRequests::fill_status(pb::Status& status) const {
     const auto& identity = context_.dir.identity;
     raft::Status view = replica_.core().status();
-    status.mutable_cluster_id()->set_high(identity.cluster_id.high);
-    status.mutable_cluster_id()->set_low(identity.cluster_id.low);
+    proto::set_id(*status.mutable_cluster_id(), identity.cluster_id);
     status.set_cluster_name(identity.cluster_name);
     status.set_node_id(raw(identity.id));
     status.set_name(identity.name);

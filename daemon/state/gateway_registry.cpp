@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "proto/gateways.h"
+#include "proto/serialize.h"
 #include "snapshot/state/state_format.h"
 
 namespace raftd::daemon {
@@ -165,8 +166,6 @@ bool is_consistent(const pb::GatewayState& state) {
            count_group_members(state) <= kStoredMembersMax;
 }
 
-ClusterId cluster_of(const pb::Id128& id) { return {id.high(), id.low()}; }
-
 /// Returns what another cluster inherits from `state`: only the fact that there has been a token command. Its gateways
 /// would otherwise return to their token files, which may list tokens that were revoked long ago.
 const pb::GatewayState& inherited_from(const pb::GatewayState& state) {
@@ -187,7 +186,7 @@ GatewayRegistry::~GatewayRegistry() = default;
 
 uint64_t GatewayRegistry::apply(Index index, const pb::Command& command) {
     constexpr int kRowWork = 4, kGatewayRowWork = 20;
-    if (cluster_of(state_->cluster_id()) != cluster_of(command.cluster_id())) *state_ = inherited_from(*state_);
+    if (proto::get_id(state_->cluster_id()) != proto::get_id(command.cluster_id())) *state_ = inherited_from(*state_);
     *state_->mutable_cluster_id() = command.cluster_id();
     const pb::Request& request = command.request();
     int work = 0;
@@ -214,7 +213,7 @@ void GatewayRegistry::remove_former_members(Index index, const snapshot::MemberI
 }
 
 const pb::GatewayState& GatewayRegistry::contents(ClusterId cluster) const {
-    return cluster_of(state_->cluster_id()) == cluster ? *state_ : inherited_from(*state_);
+    return proto::get_id(state_->cluster_id()) == cluster ? *state_ : inherited_from(*state_);
 }
 
 bool GatewayRegistry::is_current_epoch(uint64_t epoch) const { return epoch != 0 && epoch == state_->table().epoch(); }
