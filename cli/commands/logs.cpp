@@ -112,10 +112,11 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
     std::vector<MemberLogReader> readers;
     std::vector<MemberLogLine> entries;
     for (const LocalMember& member : members) {
+        TRY(unit, find_unit(member));
+        const auto read = readers.emplace_back(member, unit).read(entries, options.lines);
         if (is_supervised(member.dir))
             print_note(context, "the current log of " + member.spec.name + " is the standard output of raftctl run");
-        TRY(unit, find_unit(member));
-        if (const auto read = readers.emplace_back(member, unit).read(entries, options.lines); !read)
+        else if (!read)
             print_note(context, "warning: " + read.error().message);
     }
     print_log_lines(context, entries, options.lines);

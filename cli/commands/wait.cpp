@@ -49,10 +49,10 @@ Result<void> wait_for_members(const Context& context, const LocatedCluster& clus
 }
 
 Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
+    const Deadline deadline(context.timeout);
     auto located = find_cluster(context);
     // The cluster is `unavailable` while `raftctl run` is still forming or joining it.
-    for (const Deadline joining(context.timeout);
-         !located && located.error().code == Errc::unavailable && joining.wait_to_poll(kWaitPollInterval);)
+    while (!located && located.error().code == Errc::unavailable && deadline.wait_to_poll(kWaitPollInterval))
         located = find_cluster(context);
     TRY(cluster, std::move(located));
     if (options.condition == WaitCondition::caught_up || options.condition == WaitCondition::members_stable) {
@@ -62,7 +62,6 @@ Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
             print_json(to_json(observe(cluster, std::min(context.timeout, kWaitQueryTimeout))));
         return finish_output(ExitCode::success);
     }
-    Deadline deadline(context.timeout);
     while (true) {
         ClusterView view = observe(cluster, std::min(context.timeout, kWaitQueryTimeout));
         if (view.is_intact && options.condition == WaitCondition::healthy)

@@ -43,8 +43,9 @@ std::vector<std::string> split_variable(const std::string& value) {
 }
 
 Result<void> check_dns_label(std::string_view variable, const std::string& name) {
+    if (name == "tls") return variable_error(variable, "the name `tls` is reserved for the directory of certificates");
     if (conf::is_valid_name(name) && name.find('.') == std::string::npos) return {};
-    return variable_error(variable, fmt::format("`{}` is not a member name; use letters, digits and '-'", name));
+    return variable_error(variable, fmt::format("`{}` is not a member name; use letters, digits, '_' and '-'", name));
 }
 
 /// The text of a settings file with one setting per line, which traces each problem back to a variable.
@@ -221,11 +222,11 @@ private:
         return fmt::to_string(fmt::join(names, ","));
     }
 
-    void add_node_defaults(const std::string& member_dir) {
+    void add_node_defaults() {
         // A volume that raftctl init created may still have the certificates of the cluster's own CA.
         std::error_code ec;
         if (const auto tls = unread_.find("RAFTD_TLS_DIR");
-            tls != unread_.end() && !exists(std::filesystem::path(member_dir) / tls->second / "member.pem", ec))
+            tls != unread_.end() && !exists(std::filesystem::path(tls->second) / "member.pem", ec))
             unread_.try_emplace("RAFTD_TLS_MEMBERS", default_tls_members());
         if (conf::is_wildcard_host(bind_host_)) {
             unread_.try_emplace("RAFTD_LISTEN_PEER", bind_address(peer_.port));
@@ -234,7 +235,7 @@ private:
     }
 
     Result<void> parse_node_settings(const std::string& member_dir) {
-        add_node_defaults(member_dir);
+        add_node_defaults();
         GeneratedToml toml;
         toml.add({}, "cluster", conf::ValueType::text, "../cluster.toml");
         toml.add({}, "name", conf::ValueType::text, settings_.self.name);
