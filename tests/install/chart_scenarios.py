@@ -1,5 +1,6 @@
 """The scenarios of containers_test.py for the Helm chart."""
 
+import contextlib
 import http.client
 import json
 import re
@@ -105,6 +106,17 @@ class Chart(Scenarios):
         """Returns the ID of each pod's container, which changes whenever the container restarts."""
         return {name: pod["status"]["containerStatuses"][0]["containerID"] for name, pod in self.pods().items()}
 
+    @contextlib.contextmanager
+    def replacing(self, *names):
+        """Waits until the pods that the block deletes have successors. kubectl could wait forever instead, because it
+        may mistake a successor for the deleted pod."""
+        def uids():
+            return {pod["metadata"]["uid"] for name, pod in self.pods().items() if name in names}
+
+        before = uids()
+        yield
+        wait(lambda: len(uids() - before) == len(names), f"there are new pods for {names}")
+
     def status(self):
         return json.loads(self.raftctl("status -o json 2>/dev/null || true"))
 
@@ -158,7 +170,7 @@ class Chart(Scenarios):
             self.follow("external")
             self.verify()
             for broker, advertised in ((f"{SERVICE}:9092", "raftd-2.raftd-members."), (f"{ADDRESS}:30090", ":30092")):
-                wait(lambda: advertised in self.shell(f"kcat -b {broker} -L"), f"{advertised} is advertised")
+                wait(lambda: advertised in self.shell(f"kcat -b {broker} -L", check=False), f"{advertised} is listed")
                 self.shell(f"echo {broker} | kcat -b {broker} -P -t orders")
                 assert broker in self.shell(f"kcat -b {broker} -C -t orders -e -q")
             output = self.shell("! helm upgrade raftd deploy/chart --reuse-values --set initialMembers=2")
@@ -167,13 +179,16 @@ class Chart(Scenarios):
 
     def delete_pod(self):
         before = self.member_ids()
-        self.shell(f"kubectl delete pod {self.status()['leader']}")
+        leader = wait(lambda: self.status()["leader"], "there is a leader")
+        with self.replacing(leader):
+            self.shell(f"kubectl delete pod {leader} --wait=false")
         wait(lambda: len(self.ready_pods()) == 3, "the pod is ready again")
         assert self.member_ids() == before
 
     def wipe_one_volume(self):
         before = self.member_ids()
-        self.follow("wipe")
+        with self.replacing("raftd-1"):
+            self.follow("wipe")
         wait(lambda: len(self.ready_pods()) == 3, "the pod is ready again")
         assert self.member_ids() == {**before, "raftd-1": max(before.values()) + 1}
 
@@ -238,12 +253,14 @@ class Chart(Scenarios):
         self.raftctl("wait caught-up raftd-0 --timeout 5m")
         # The node accepts no pod until both old pods are gone. Otherwise the first could be replaced in time.
         self.shell("kubectl cordon node")
-        self.follow("wipe", {"pvc data-raftd-1": "pvc data-raftd-1 data-raftd-2", "pod raftd-1": "pod raftd-1 raftd-2"})
+        with self.replacing("raftd-1", "raftd-2"):
+            self.follow("wipe", {"pvc ": "pvc data-raftd-2 ", "pod ": "pod raftd-2 "})
         count = self.load.count()
         self.shell("kubectl uncordon node")
         wait(lambda: "quorum_lost" in self.raftctl("status", check=False), "status reports the loss")
         for pod in ("raftd-1", "raftd-2"):
-            wait(lambda: f"RAFTD_RECOVER=raftd-0:{old_id}" in self.shell(f"kubectl logs {pod}"), f"{pod} has a hint")
+            wait(lambda: f"RAFTD_RECOVER=raftd-0:{old_id}" in self.shell(f"kubectl logs {pod}", check=False),
+                 f"{pod} logs the remedy")
             self.raftctl("probe live", pod)
         wait(lambda: not self.ready_pods(), "no pod is ready")
         self.load.resume()

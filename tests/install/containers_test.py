@@ -81,7 +81,7 @@ class Compose(Scenarios):
         for address in http_addresses:
             assert "<title>" in self.shell(f"{prefix} curl -fsS -H 'Accept: text/html' http://{address}/")
             assert "first_lsn" in self.shell(f"{prefix} curl -fsS --data-binary {topic} http://{address}/v1/records")
-        wait(lambda: " 3 brokers:" in self.shell(f"{prefix} kcat -b {broker} -L"), "all brokers have registered")
+        wait(lambda: " 3 brokers:" in self.shell(f"{prefix} kcat -b {broker} -L", check=False), "all brokers are up")
         self.shell(f"echo {topic} | {prefix} kcat -b {broker} -P -t {topic} -X enable.idempotence=true")
         assert self.shell(f"{prefix} kcat -b {broker} -q -G {topic} -o beginning -c 1 {topic}") == f"{topic}\n"
 
