@@ -118,7 +118,7 @@ class Comparison:
     def __init__(self, options, archiving_one, other):
         self.options, self.pair = options, (archiving_one, other)
         for name in other.names:  # A directory in place of the temporary archive file prevents archiving.
-            (other.dir / name / "data" / "snapshot" / "archive.tmp").mkdir()
+            (other.dir / name / "data" / "snapshot" / "archive.tmp" / "obstacle").mkdir(parents=True)
 
     def rounds(self, *flags):
         """Returns one (with archiving, without archiving) pair of results per round. The order of runs alternates."""

@@ -117,8 +117,9 @@ FileResult PosixFiles::rename_no_replace(std::string_view from, std::string_view
 }
 
 FileResult PosixFiles::remove(std::string_view path) {
-    if (remover_ != nullptr) return {remover_->remove(std::string(path)), 0};
-    return result_of(::unlink(std::string(path).c_str()));
+    const std::string name(path);
+    const int err = remover_ != nullptr ? remover_->remove(name) : result_of(::unlink(name.c_str())).error;
+    return err == EISDIR ? result_of(::rmdir(name.c_str())) : FileResult{err, 0};
 }
 
 FileResult PosixFiles::create_dir(std::string_view path) { return result_of(::mkdir(std::string(path).c_str(), 0700)); }

@@ -493,7 +493,8 @@ TEST_F(DiskTest, BlockingFileOperationsFollowContract) {
     EXPECT_EQ(files.rename_no_replace(dir / "d/none", dir / "d/new").error, ENOENT);
     for (const char* name : {"d/other", "d/dangling"}) EXPECT_EQ(files.remove(dir / name).error, 0);
     EXPECT_EQ(posix::rename_by_link(dir / "d/directory", dir / "d/moved"), 0);
-    ASSERT_EQ(::rmdir((dir / "d/moved").c_str()), 0);
+    EXPECT_EQ(files.remove(dir / "d").error, ENOTEMPTY);
+    ASSERT_EQ(files.remove(dir / "d/moved").error, 0);
     EXPECT_EQ(files.sync_dir(dir / "d").error, 0);
     EXPECT_EQ(files.sync_dir(dir / "none").error, ENOENT);
     files.close(files.open(dir / "d/a", OpenMode::truncate, error));
