@@ -252,7 +252,8 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
 
     std::vector<std::string> args{daemon,           "--config", member.config_file(), "--peer",
                                   member.spec.peer, "--client", member.spec.client};
-    if (!settings.initial_members.empty()) args.emplace_back("--accept-joins");
+    // If the only initial member lost its volume, it would create a second cluster unless the first one is pinned.
+    if (settings.initial_members.size() > (settings.cluster_id ? 0u : 1u)) args.emplace_back("--accept-joins");
     bool is_removed = false, is_recorded = true;
     const auto check_status = [&](const pb::Status& status) {
         const Result<void> recorded = volume.record_members(status);

@@ -184,8 +184,12 @@ void Bootstrap::on_opened(const io::Opened& opened) {
 void Bootstrap::on_frame(const io::Frame& frame) {
     const auto type = static_cast<proto::FrameType>(frame.type);
     if (accepted_.erase(frame.conn) != 0) {
-        // Anything else is the Hello of a member that expects this volume's predecessor, and that will try again.
         if (type == proto::FrameType::join_request) respond(frame.conn);
+        // A Hello comes from a member that expects this volume's predecessor, and that will try again.
+        if (pb::Hello hello; type == proto::FrameType::hello && proto::decode_payload(frame.bytes.view(), hello) &&
+                             options_.cluster_id == proto::get_id(hello.cluster_id()) &&
+                             conf::parse_host_port(hello.peer()))
+            caller_address_ = hello.peer();
         return world_.network.close(frame.conn);
     }
     Query* query = find_query(frame.conn);
@@ -240,7 +244,7 @@ void Bootstrap::begin_round() {
     };
     for (const conf::MemberSpec& member : options_.initial_members) ask(member.name, member.peer);
     ask(options_.self.name, options_.self.peer);
-    ask({}, std::exchange(leader_address_, {}));
+    ask({}, leader_address_.empty() ? caller_address_ : std::exchange(leader_address_, {}));
     round_deadline_ = world_.clock.now() + kRoundTimeout;
 }
 

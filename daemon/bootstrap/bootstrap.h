@@ -67,7 +67,7 @@ public:
 private:
     /// The request of the current round to one address.
     struct Query {
-        std::string name;  // empty for a leader that is not an initial member
+        std::string name;  // empty for a leader or caller that is not an initial member
         std::string address;
         io::ConnId conn = io::kNoConn;  // kNoConn once `response` or `failure` is set
         std::optional<pb::JoinResponse> response{};
@@ -107,8 +107,11 @@ private:
     /// Set if the last round found exactly one started cluster, so that this round may ask for admission.
     std::optional<ClusterId> cluster_to_join_;
     std::string leader_address_;  // from the last round, if known
-    /// The initial members in order, then this volume unless it is among them, then possibly the leader. Empty between
-    /// rounds.
+    /// The last member of the pinned cluster that has dialed this volume. It leads to the cluster even if no initial
+    /// member does.
+    std::string caller_address_;
+    /// The initial members in order, then this volume unless it is among them, then possibly the leader or the caller.
+    /// Empty between rounds.
     std::vector<Query> queries_;
     Instant round_deadline_ = kNever;         // when the round times out or, between rounds, when the next one begins
     std::map<io::ConnId, Instant> accepted_;  // connections that have not sent their request, with their deadlines

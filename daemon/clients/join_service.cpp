@@ -90,7 +90,10 @@ Result<NodeId> JoinService::admit(const pb::JoinRequest& request, const std::opt
 Result<void> JoinService::authorize(const pb::JoinRequest& request, const std::optional<Principal>& principal) const {
     if (!context_.options.accepts_joins)
         return error(Errc::denied, context_.dir.identity.name + " does not let members join by themselves",
-                     "start every member with raftctl run and the same RAFTD_INITIAL_MEMBERS");
+                     request.initial_names_size() == 1
+                         ? "start every member with raftctl run, the same RAFTD_INITIAL_MEMBERS and RAFTD_CLUSTER_ID=" +
+                               to_hex(context_.dir.identity.cluster_id)
+                         : "start every member with raftctl run and the same RAFTD_INITIAL_MEMBERS");
     if (proto::get_id(request.incarnation()) == Incarnation{})
         return error(Errc::bad_input, "the request has no incarnation");
     if (!principal) return {};

@@ -329,6 +329,21 @@ class SeveralMembers(RunTest):
         verify(n5, load.writers)
 
     @long_tier
+    def test_the_only_initial_member_loses_its_volume(self):
+        n1, n2, n3 = members = [self.container(name, INITIAL_MEMBERS=f"n1={address('n1')}")
+                                for name in ("n1", "n2", "n3")]
+        n1.start().ready().run("append", "one")
+        cluster_id = n1.status()["cluster_id"]
+        n2.start().wait_for("ready", f"^ready|RAFTD_CLUSTER_ID={cluster_id}")
+        self.assertEqual(n1.names, ["n1"])
+        n1.stop(), n2.stop()
+        for member in members:
+            member.start(CLUSTER_ID=cluster_id).ready()
+        n1.wipe()
+        self.assert_healthy(n1.start(CLUSTER_ID=cluster_id), n2, n3)
+        self.assertEqual(n1.records("n1"), [(1, "one")])
+
+    @long_tier
     def test_a_paused_bootstrap_is_not_live(self):
         n1 = self.member("n1").start()
         n1.wait_for("live", "^live: n1 has not joined")
