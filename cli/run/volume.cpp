@@ -226,7 +226,13 @@ Result<void> Volume::write_cluster_file(conf::ClusterSpec spec) {
     if (std::ranges::all_of(members, &conf::MemberSpec::learner)) members.front().learner = false;
     std::ranges::sort(members, {}, &conf::MemberSpec::id);
     spec.members = std::move(members);
-    return write_if_changed(dir_ + "/cluster.toml", std::string(kGeneratedHeader) + conf::render_cluster_toml(spec));
+    const std::string path = dir_ + "/cluster.toml";
+    const std::string text = std::string(kGeneratedHeader) + conf::render_cluster_toml(spec);
+    // An outdated file is harmless, whereas an invalid one would fail the probes and every other command.
+    std::vector<conf::Problem> problems;
+    conf::parse_cluster_spec(text, path, problems);
+    if (!problems.empty()) return error(Errc::bad_input, "cannot update " + path + ": " + problems.front().message);
+    return write_if_changed(path, text);
 }
 
 }  // namespace raftd::cli

@@ -43,7 +43,7 @@ public:
     Result<std::string> install_recovery();
     /// Reads the identity and creates or corrects cluster.toml. Call this once there is a data directory.
     Result<void> finish();
-    /// Makes cluster.toml describe the membership in the local member's `status`. Errors: io; denied.
+    /// Makes cluster.toml describe the membership in the local member's `status`. Errors: io; denied; bad_input.
     Result<void> record_members(const pb::Status& status);
 
 private:

@@ -4,6 +4,7 @@
 
 #include "base/format.h"
 #include "conf/units.h"
+#include "daemon/clients/membership_plan.h"
 #include "proto/control.pb.h"
 #include "proto/errors.h"
 #include "proto/serialize.h"
@@ -24,13 +25,14 @@ const MemberInfo* find_incarnation(const ClusterConfig& config, Incarnation inca
     return nullptr;
 }
 
+bool will_vote(const pb::MemberInfo& member) { return member.voter() || member.promote(); }
+
 /// Returns true if the voters of `change` that are not initial members will be a majority. If the initial members then
 /// lost their volumes, they would create a second cluster next to a working one.
 bool has_quorum_of_later_members(const pb::ChangeMembers& change, const pb::JoinRequest& request) {
     int balance = 0;
     for (const pb::MemberInfo& member : change.target())
-        if (member.voter() || member.promote())
-            balance += std::ranges::count(request.initial_names(), member.name()) == 0 ? 1 : -1;
+        if (will_vote(member)) balance += std::ranges::count(request.initial_names(), member.name()) == 0 ? 1 : -1;
     return balance > 0;
 }
 
@@ -143,11 +145,15 @@ Result<void> JoinService::begin_admission(const pb::JoinRequest& request) {
             continue;
         }
         TRY_VOID(check_replaceable(NodeId{member.id()}));
-        has_voted = has_voted.value_or(false) || member.voter() || member.promote();
+        has_voted = has_voted.value_or(false) || will_vote(member);
         joiner.set_priority(member.priority());
     }
     joiner.set_promote(has_voted.value_or(true));
     *change.add_target() = joiner;
+    // The membership change counts only the current voters, and would leave this learner waiting forever.
+    if (!has_voted && static_cast<size_t>(std::ranges::count_if(change.target(), will_vote)) > PlanInputs().voters_max)
+        return error(Errc::conflict, fmt::format("a cluster can have at most {} voters", PlanInputs().voters_max),
+                     "stop this member, or remove another with raftctl member remove");
     if (!has_voted && !request.is_pinned() && has_quorum_of_later_members(change, request))
         return error(Errc::conflict, "with this member, the cluster would have a quorum without its initial members",
                      fmt::format("set RAFTD_CLUSTER_ID={} on all members, so that the initial members cannot create "

@@ -112,6 +112,18 @@ TEST_F(JoinServiceTest, LaterMembersBecomeAMajorityOnlyWithAPinnedCluster) {
     EXPECT_EQ(members().size(), 7u);
 }
 
+TEST_F(JoinServiceTest, TenthVoterIsRefused) {
+    start();
+    const auto pinned_request_of = [&](const std::string& name) {
+        pb::JoinRequest request = request_of(name);
+        request.set_is_pinned(true);
+        return request;
+    };
+    for (const char* name : {"n4", "n5", "n6", "n7", "n8", "n9"}) ask(pinned_request_of(name));
+    ASSERT_EQ(members().size(), 9u);
+    EXPECT_EQ(refusal(pinned_request_of("n10")), Errc::conflict);
+}
+
 TEST_F(JoinServiceTest, InvalidRequestChangesNothing) {
     start();
     EXPECT_EQ(refusal(request_of("../a\n", "n4")), Errc::bad_input);
