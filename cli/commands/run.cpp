@@ -177,7 +177,9 @@ Result<void> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
                                                .self = settings.self,
                                                .initial_members = settings.initial_members,
                                                .listen_address = settings.node.listen_peer,
-                                               .cluster_id = volume.pinned_cluster_id()});
+                                               .cluster_id = volume.pinned_cluster_id(),
+                                               .survivor = settings.survivor,
+                                               .recover_from = settings.recover_from});
     TRY_VOID(bootstrap.start());
     for (Instant reload_at{}; !is_interrupted(); supervisor.wait(kBootstrapTurnInterval, loop.wait_descriptor())) {
         loop.turn(bootstrap, Instant{});

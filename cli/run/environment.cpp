@@ -178,6 +178,12 @@ private:
         if (!old_id || !conf::is_valid_name(name))
             return variable_error("RAFTD_RECOVER", "expected NAME:OLD_CLUSTER_ID",
                                   "raftctl status on a surviving member prints the value");
+        const auto at_default = make_member("RAFTD_RECOVER", name, {});
+        const bool is_initial = std::ranges::count(settings_.initial_members, name, &conf::MemberSpec::name) != 0;
+        conf::MemberSpec survivor;
+        survivor.name = name;
+        if (at_default && !is_initial) survivor.peer = at_default->peer;
+        settings_.survivor = std::move(survivor);
         if (name != settings_.self.name) return {};
         settings_.recover_from = old_id;
         if (old_id != settings_.cluster_id) return {};

@@ -106,10 +106,10 @@ Result<void> Volume::check_blank() const {
     if (pinned && settings_.initial_members.empty())
         return error(Errc::conflict, fmt::format("{} has no data of cluster {}", dir_, to_hex(*pinned)),
                      "restore a backup; to start an empty cluster instead, unset RAFTD_CLUSTER_ID and delete " + dir_);
-    if (settings_.recover_from && !settings_.cluster_id)
+    if (settings_.recover_from && settings_.initial_members.empty())
         return error(Errc::conflict,
                      fmt::format("RAFTD_RECOVER names {}, but its volume has no data to recover", member_.spec.name),
-                     "name a surviving member; if the cluster has already been recovered, unset RAFTD_RECOVER");
+                     "mount the member's volume, or unset RAFTD_RECOVER");
     return {};
 }
 

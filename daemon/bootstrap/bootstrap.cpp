@@ -57,6 +57,11 @@ Error describe_conflict(const std::map<std::string, std::string>& clusters) {
                         "decide which cluster to keep, and delete the volumes of the other");
 }
 
+Error describe_missing_data(const std::string& name) {
+    return keep_waiting(fmt::format("RAFTD_RECOVER names {}, but its volume has no data to recover", name),
+                        "name a surviving member, or unset RAFTD_RECOVER");
+}
+
 NodeId find_founder_id(const snapshot::Genesis& genesis, Incarnation incarnation) {
     const auto found = std::ranges::find(genesis.members, incarnation, &snapshot::GenesisMember::incarnation);
     return found == genesis.members.end() ? NodeId{} : found->id;
@@ -85,6 +90,7 @@ Bootstrap::Bootstrap(io::World& world, BootstrapOptions options)
       random_(world.seed),
       waiting_reason_(keep_waiting("looking for the initial members")) {
     CHECK(!options_.initial_members.empty());
+    if (options_.survivor) caller_address_ = options_.survivor->peer;
 }
 
 Result<void> Bootstrap::start() {
@@ -218,8 +224,9 @@ void Bootstrap::respond(io::ConnId conn) {
     proto::set_id(*response.mutable_incarnation(), incarnation_);
     response.set_genesis(genesis_);
     response.set_initial_members(member_list_);
-    // A volume that may join only one cluster must not help to create another.
-    if (!options_.cluster_id) proto::set_id(*response.mutable_first_member_seen(), first_member_seen_);
+    // A volume that may not create a cluster must not help to create one.
+    if (!options_.cluster_id && !options_.survivor)
+        proto::set_id(*response.mutable_first_member_seen(), first_member_seen_);
     const Slice frame = proto::encode_frame(proto::FrameType::join_response, response);
     world_.network.send(conn, {&frame, 1});
 }
@@ -300,9 +307,12 @@ std::map<std::string, std::string> Bootstrap::find_clusters(pb::JoinResponse::St
 Result<snapshot::Genesis> Bootstrap::pledge(const std::string& genesis_text) {
     TRY(genesis, snapshot::parse_genesis(genesis_text));
     if (options_.cluster_id && genesis.cluster_id != *options_.cluster_id)
-        return keep_waiting(fmt::format("the initial members belong to cluster {}, but RAFTD_CLUSTER_ID is {}",
+        return keep_waiting(fmt::format("the initial members belong to cluster {}, but this volume expects {}",
                                         to_hex(genesis.cluster_id), to_hex(*options_.cluster_id)),
-                            "correct RAFTD_CLUSTER_ID or RAFTD_INITIAL_MEMBERS");
+                            "correct RAFTD_CLUSTER_ID or RAFTD_INITIAL_MEMBERS; if RAFTD_CLUSTER_ID is not set, delete "
+                            "this volume, which remembers its previous cluster");
+    // As a member of that cluster, the volume would recover it at its next start.
+    if (genesis.cluster_id == options_.recover_from) return describe_missing_data(options_.self.name);
     if (genesis_text != genesis_) TRY_VOID(store_volume(genesis_text));
     return genesis;
 }
@@ -370,7 +380,12 @@ Result<void> Bootstrap::create_genesis() {
     if (options_.cluster_id)
         return keep_waiting("no initial member has data of cluster " + to_hex(*options_.cluster_id),
                             "recover another member or restore a backup; to start an empty cluster instead, unset "
-                            "RAFTD_CLUSTER_ID");
+                            "RAFTD_CLUSTER_ID and delete the volumes");
+    if (options_.recover_from) return describe_missing_data(options_.self.name);
+    if (options_.survivor)
+        return keep_waiting("waiting until " + options_.survivor->name + " has recovered the cluster",
+                            "check RAFTD_RECOVER; if that member is not at its default address, add it to "
+                            "RAFTD_INITIAL_MEMBERS");
     if (queries_.front().name != options_.self.name)
         return keep_waiting("waiting until " + queries_.front().name + " has created the cluster");
     snapshot::Genesis genesis;

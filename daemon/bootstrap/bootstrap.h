@@ -31,6 +31,9 @@ struct BootstrapOptions {
     std::vector<conf::MemberSpec> initial_members;
     std::string listen_address;           // the address to bind instead of `self.peer`, if any
     std::optional<ClusterId> cluster_id;  // if set, no cluster is created and no other cluster is joined
+    /// The member that was told to recover its volume. If set, no cluster is created, and `peer` is also asked.
+    std::optional<conf::MemberSpec> survivor;
+    std::optional<ClusterId> recover_from;  // set only if `self` is the survivor; that cluster is not joined
     uint64_t first_segment_bytes = 2u << 20;
 };
 
@@ -107,8 +110,8 @@ private:
     /// Set if the last round found exactly one started cluster, so that this round may ask for admission.
     std::optional<ClusterId> cluster_to_join_;
     std::string leader_address_;  // from the last round, if known
-    /// The last member of the pinned cluster that has dialed this volume. It leads to the cluster even if no initial
-    /// member does.
+    /// The last member of the pinned cluster that has dialed this volume, or else the survivor. It leads to the cluster
+    /// even if no initial member does.
     std::string caller_address_;
     /// The initial members in order, then this volume unless it is among them, then possibly the leader or the caller.
     /// Empty between rounds.

@@ -403,7 +403,8 @@ class Recovery(RunTest):
         self.assertIn("the original cluster is still available", n2.refusal(7, RECOVER=setting))
         n2.start().ready()
         n1.wipe(), n3.wipe()
-        self.assertIn("no data to recover", n1.refusal(7, RECOVER=f"n1:{old_id}"))
+        n1.start(RECOVER=f"n1:{old_id}").wait_for("ready", "no data to recover")
+        n1.stop()
         n1.start(RECOVER=setting), n3.start(RECOVER=setting)
         until(lambda: f"RAFTD_RECOVER={setting}\n" in n2.run("status", check=False).stderr, "status has the value")
         self.assertIn("a majority of the voters have lost their volumes", n2.run("status", check=4).stdout)
@@ -418,6 +419,17 @@ class Recovery(RunTest):
         n2.stop()
         self.assert_healthy(n2.start(RECOVER=setting, CLUSTER_ID=new_id))
         self.assertEqual(n3.records("n3"), [(1, "one")])
+        n2.wipe()
+        self.assert_healthy(n2.start(RECOVER=setting))
+        self.assertEqual(n2.records("n2"), [(1, "one")])
+
+    @long_tier
+    def test_blank_volumes_create_no_cluster_during_a_recovery(self):
+        n1, _, n3 = (self.member(name, RECOVER=f"n3:{OTHER_ID}").start() for name in ("n1", "n2", "n3"))
+        n3.wait_for("ready", "no data to recover")
+        n1.wait_for("ready", "waiting until n3 has recovered")
+        n1.stop()
+        n1.start(RECOVER="").wait_for("ready", "waiting until n2 has found this member")
 
     def test_a_kill_at_any_rename_loses_nothing(self):
         if not shutil.which("strace") or subprocess.run(["strace", "true"], capture_output=True).returncode != 0:

@@ -64,6 +64,14 @@ TEST(RunEnvironment, MemberTakesItsNameFromTheHost) {
     EXPECT_FALSE(settings.recover_from);
 }
 
+TEST(RunEnvironment, SurvivorOutsideTheListIsAtItsDefaultAddress) {
+    Environment variables{{"INITIAL_MEMBERS", "a,b,c"}, {"DOMAIN", "svc"}, {"LISTEN_EXPOSURE", "unencrypted"}};
+    variables["RECOVER"] = "d:" + to_hex(ClusterId{1, 2});
+    EXPECT_EQ(parse_variables(variables)->survivor.value().peer, "d.svc:7101");
+    variables["RECOVER"][0] = 'a';
+    EXPECT_EQ(parse_variables(variables)->survivor.value().peer, "");
+}
+
 TEST(RunEnvironment, EverySettingHasAVariable) {
     std::vector<std::string> names;
     for (const conf::Setting& setting : conf::settings_table())
