@@ -52,6 +52,12 @@ private:
     void add(Finding finding) { findings_.push_back(std::move(finding)); }
 
     static bool is_reachable(const MemberView& member) { return member.status.has_value(); }
+    bool has_containers() const {
+        return std::ranges::any_of(processes_, [](const auto& entry) { return entry.second.is_container; });
+    }
+    static std::string container_hint(const std::string& owner) {
+        return "check the state, the log and the network of " + owner + "'s container";
+    }
     const MemberView* find_member(uint64_t id) const {
         for (const MemberView& member : view_.members)
             if (member.id == id) return &member;
@@ -66,6 +72,7 @@ private:
             if (!gateway->health) hint += std::string("; if the gateway is running, ") + check;
             if (gateway->health && gateway->health->failure.empty())
                 hint = std::string("the gateway is running; ") + check;
+            if (has_containers()) hint = container_hint(gateway->member);
             if (gateway->row.is_standalone())
                 hint =
                     "start it; if it is running, read its log, and check its network connection to the members; to "
@@ -109,6 +116,7 @@ private:
             finding.hint = std::move(first_finding.hint);
             finding.members_to_restart = std::move(first_finding.members_to_restart);
         }
+        if (has_containers()) finding.hint = container_hint("each member");
         add(std::move(finding));
     }
 
@@ -222,6 +230,10 @@ private:
     /// Returns the hint for a cluster whose missing members cannot be started from this machine.
     std::string recovery_hint() const {
         if (std::string hint = find_quorum_lost_hint(view_); !hint.empty()) return hint;
+        if (has_containers() && view_.id)
+            return "start the containers of the missing members; as a last resort, if their volumes are permanently "
+                   "lost, restart with RAFTD_RECOVER=SURVIVOR:" +
+                   to_hex(*view_.id);
         const auto survivor = std::ranges::find_if(processes_, [this](const auto& entry) {
             const MemberView* member = view_.find(entry.first);
             return entry.second.is_local && entry.second.has_data && member != nullptr && is_reachable(*member);
@@ -411,7 +423,7 @@ private:
                          fmt::format("{} at {} is not responding: {}", name, member.client, failure),
                          "raftctl start " + name};
             if (member.reason == Reason::response_timeout) down = with_restart_hint(std::move(down), {name});
-            down.hint += " on its machine";
+            down.hint = has_containers() ? container_hint(name) : down.hint + " on its machine";
             return down;
         }
         if (process.is_running) return diagnose_running_member(member, process);

@@ -34,6 +34,8 @@ struct LocalProcessInfo {
     /// respond.
     std::string client_address{};
     bool has_data = true;  // `data_dir` is not empty
+    /// `raftctl run` configures the member from its environment, so `start`, `restart` and `recover` do not apply.
+    bool is_container = false;
 };
 
 /// The hint to show when the configured addresses belong to a different cluster.

@@ -20,6 +20,7 @@
 #include "cli/local/address_check.h"
 #include "cli/local/local_member.h"
 #include "cli/local/preflight.h"
+#include "cli/local/supervision.h"
 #include "cli/tls/tls_files.h"
 #include "conf/listeners.h"
 #include "conf/load.h"
@@ -187,7 +188,9 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
             {Verdict::bad, name, "the gateway has no certificate; run raftctl tls gateway " + name});
     if (running_pid(member) != 0)
         findings.push_back(
-            {Verdict::bad, name, fmt::format("the gateway at {} is down; run raftctl start {}", address, name)});
+            {Verdict::bad, name,
+             fmt::format("the gateway at {} is down; {}", address,
+                         is_supervised(member.dir) ? "read the output of raftctl run" : "run raftctl start " + name)});
 }
 
 void examine_addresses(const LocatedCluster& cluster, const std::vector<LocalMember>& members,

@@ -11,6 +11,7 @@
 #include "cli/framework/flags.h"
 #include "cli/local/address_check.h"
 #include "cli/local/exit_reason.h"
+#include "cli/local/supervision.h"
 #include "cli/local/systemd.h"
 #include "conf/load.h"
 #include "view/diagnosis.h"
@@ -57,6 +58,7 @@ std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster
         LocalProcessInfo& state = states[member.spec.name];
         state.is_local = true;
         state.is_running = running_pid(member) != 0;
+        state.is_container = is_generated(cluster.file);
         state.data_dir = member.data_dir;
         state.has_data = is_possibly_present(member.data_dir + "/identity.toml");
         if (!state.is_running) state.exit_reason = find_exit_reason(read_log_tail(member, kWhyLogLines));

@@ -268,6 +268,7 @@ class SeveralMembers(RunTest):
         n1.run("wait", "healthy", "--timeout", f"{TIMEOUT}s")
         n2.ready().run("append", "one")
         n1.wipe()
+        until(lambda: "n1's container" in n2.run("why", check=False).stderr, "why has a hint for a container")
         (n1.dir / "n1/data.unfinished/wal").mkdir(parents=True)  # from a kill or a full disk during the join
         n1.start().ready().run("append", "two")
         self.assert_healthy(n1, n2, n3)
