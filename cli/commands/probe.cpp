@@ -57,14 +57,16 @@ Result<uint64_t> check_leader(const LocatedCluster& cluster, const MemberRespons
     std::vector<MemberResponse> replies{own};
     if (leader->id() != status.node_id())
         replies.push_back(query_status(leader->client(), kLeaderProbeTimeout, cluster.spec->id));
-    // An outage of the name server does not affect the established connections between the members.
+    // Neither an outage of the name server nor a leader with too many clients affects the members' own connections.
+    const MemberResponse& reply = replies.back();
+    const bool is_turned_away = !reply.response && !reply.is_denied && reply.reason != Reason::response_timeout;
     const auto link = std::ranges::find(status.links(), status.leader(), &pb::LinkStatus::id);
-    if (replies.back().reason == Reason::name_unresolved && link != status.links().end() && link->connected() &&
-        has_known_commit(status) && !status.has_install())
+    if (is_turned_away && link != status.links().end() && link->connected() && has_known_commit(status) &&
+        !status.has_install())
         return status.commit_index();
     const ClusterView view = build_cluster_view(replies, cluster.spec);
-    if (!replies.back().has_status())
-        return probe_failure(fmt::format("cannot query the leader {}: {}", leader->name(), replies.back().failure));
+    if (!reply.has_status())
+        return probe_failure(fmt::format("cannot query the leader {}: {}", leader->name(), reply.failure));
     if (view.leader == nullptr || !view.leader->status->has_committed_in_term() ||
         !view.count_voters(&MemberView::is_connected).has_quorum())
         return probe_failure(fmt::format("the leader {} has no quorum", leader->name()), "raftctl why");

@@ -304,6 +304,20 @@ class SeveralMembers(RunTest):
             second.run(*command.split())
 
     @long_tier
+    def test_followers_stay_ready_if_the_leader_has_too_many_clients(self):
+        members = self.three(LIMITS_CONNECTIONS_MAX=16)
+        name = members[0].status()["leader"]
+        follower = next(member for member in members if member.name != name)
+        for _ in range(20):
+            tail = self.enterContext(subprocess.Popen(
+                ["raftctl", "--endpoint", address(name, 100), "tail", "-f", "--member", name], env=BASE_ENVIRONMENT,
+                stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+            self.addCleanup(tail.kill)
+        until(lambda: "too many connections" in follower.run("status", check=False).stdout, "the leader is full")
+        for _ in range(3):
+            self.assertRegex(follower.probe("ready"), "^ready: ")
+
+    @long_tier
     def test_grow_shrink_and_grow_again(self):
         n1, n2, n3 = self.three()
         n4, n5 = (self.member(name).start().ready() for name in ("n4", "n5"))
