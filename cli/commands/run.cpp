@@ -219,7 +219,7 @@ Result<void> recover_volume(Supervisor& supervisor, Volume& volume) {
     return {};
 }
 
-/// Returns true if any member, including the local one, has a committed membership from which the local one is gone.
+/// Returns true if the local member is gone from the newest committed membership that any member reports.
 bool has_been_removed(const Context& context, const Volume& volume, const pb::Status& status) {
     if (status.leader() != 0 && std::ranges::count(status.members(), status.node_id(), &pb::MemberInfo::id) != 0)
         return false;
@@ -231,12 +231,10 @@ bool has_been_removed(const Context& context, const Volume& volume, const pb::St
     request.mutable_list_members();
     const auto replies =
         query_each({endpoints.begin(), endpoints.end()}, request, kRunCheckInterval, volume.identity()->cluster_id);
-    return std::ranges::any_of(replies, [&](const MemberResponse& reply) {
-        if (!reply.response) return false;
-        // IDs only increase, so a list with a higher next ID is not from before this member's admission.
-        const pb::MemberList& list = reply.response->member_list();
-        return list.settled() && status.node_id() < list.next_id() && !find_by_id(list, NodeId{status.node_id()});
-    });
+    std::vector<pb::MemberList> lists;
+    for (const MemberResponse& reply : replies)
+        if (reply.response) lists.push_back(reply.response->member_list());
+    return shows_removal(lists, NodeId{status.node_id()});
 }
 
 Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volume& volume, const std::string& daemon) {

@@ -46,6 +46,15 @@ const pb::MemberInfo* find_by_id(const pb::MemberList& list, NodeId id) {
     return nullptr;
 }
 
+bool shows_removal(const std::vector<pb::MemberList>& lists, NodeId id) {
+    // An older list can have a higher next ID, if its sender once had an admission that was never committed.
+    const pb::MemberList* newest = nullptr;
+    for (const pb::MemberList& list : lists)
+        if (list.settled() && (newest == nullptr || list.config_index() > newest->config_index())) newest = &list;
+    // A list whose next ID is not higher is from before the member's admission.
+    return newest != nullptr && raw(id) < newest->next_id() && find_by_id(*newest, id) == nullptr;
+}
+
 const pb::MemberInfo* find_by_name(const pb::MemberList& list, const std::string& name) {
     for (const pb::MemberInfo& member : list.members())
         if (member.name() == name) return &member;

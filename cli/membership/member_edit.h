@@ -30,6 +30,8 @@ struct MemberEdit {
 conf::MemberSpec to_member_spec(const pb::MemberInfo& member);
 /// Returns the member of `list` with the given ID, or nullptr if there is none.
 const pb::MemberInfo* find_by_id(const pb::MemberList& list, NodeId id);
+/// Returns true if the newest settled one of `lists`, which come from different members, shows that `id` was removed.
+bool shows_removal(const std::vector<pb::MemberList>& lists, NodeId id);
 /// Returns the first member of `list` with the given name, or nullptr if there is none.
 const pb::MemberInfo* find_by_name(const pb::MemberList& list, const std::string& name);
 

@@ -178,5 +178,24 @@ TEST(StaleClusterFile, AllowsResumingInterruptedChange) {
         << "the membership has not changed";
 }
 
+TEST(MemberRemoval, NewestSettledListDecides) {
+    const auto list_at = [](uint64_t index, const TargetMembers& members) {
+        pb::MemberList list = make_member_list(members);
+        list.set_config_index(index);
+        list.set_next_id(3);
+        list.set_settled(true);
+        return list;
+    };
+    const pb::MemberInfo first = make_member_info(1, "n1", true), second = make_member_info(2, "n2", true);
+    const pb::MemberList stale = list_at(0, {first}), admitted = list_at(5, {first, second});
+    pb::MemberList removed = list_at(9, {first});
+    EXPECT_FALSE(shows_removal({}, NodeId{2}));
+    EXPECT_FALSE(shows_removal({stale, admitted}, NodeId{2}));
+    EXPECT_TRUE(shows_removal({stale, removed, admitted}, NodeId{2}));
+    EXPECT_FALSE(shows_removal({removed}, NodeId{3}));
+    removed.set_settled(false);
+    EXPECT_FALSE(shows_removal({admitted, removed}, NodeId{2}));
+}
+
 }  // namespace
 }  // namespace raftd::cli
