@@ -291,11 +291,12 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     std::string_view client = conn.principal ? std::string_view(conn.principal->name) : "";
     // Only gateways know the tokens, so members have to trust them to name the caller.
     if (conn.principal && conn.principal->is_gateway && !request.caller().empty()) client = request.caller();
+    // With another CA, a gateway does not know its own permissions, so it names the callers that must not inherit them.
+    // It does so even if its certificate is listed only as a client's.
+    const bool is_limited = conn.principal && !conn.principal->hosts.empty() && !request.caller().empty();
+    if (is_limited && client != request.caller()) client = {};
     const Permission needed = required_permission(params, state_.retention(), client);
     if (auto err = clients_.authorize(conn, needed)) return send_error(clients_, from, *err);
-    // With another CA, a gateway shares its member's certificate. It names the callers that must not act as admins.
-    const bool is_limited =
-        conn.principal && conn.principal->is_gateway && !conn.principal->hosts.empty() && !request.caller().empty();
     if (is_limited && needed == Permission::admin)
         return send_error(clients_, from, error(Errc::denied, "only an admin can change a cursor with a hold"));
     const bool is_admin = conn.can_administer() && !is_limited;

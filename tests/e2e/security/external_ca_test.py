@@ -151,6 +151,18 @@ class Permissions(unittest.TestCase):
             owner.set_cursor("backup", 2, advance=True)
             admin.delete_cursor("backup")
 
+    def test_gateway_with_a_clients_certificate_does_not_release_holds(self):
+        self.cluster.run("append", "one", "two")
+        for port, name in enumerate(("admin.corp.test", "held.apps.corp.test"), BASE_PORT + 212):
+            self.cluster.run("cursor", "set", name, "1", "--hold")
+            gateway = self.cluster.spawn("raftgate", "--cluster", ".", "--listen", f"127.0.0.1:{port}", "--credentials",
+                                         self.cluster.holder(name, "IP:127.0.0.1"), "--settings", "n1/gateway.toml",
+                                         "--clients", "web.corp.test=read")
+            with self.subTest(name), gateway, self.cluster.http(self.cluster.holder("web.corp.test"), port) as reader:
+                reader.set_cursor("unheld", 1)
+                self.assertRaises(raftd.Refused, reader.set_cursor, name, 2, advance=True)
+                self.assertRaises(raftd.Refused, reader.delete_cursor, name)
+
     @unittest.skipUnless(shutil.which("kcat"), "NOT TESTED: Kafka with another CA (kcat is missing)")
     def test_kafka_client_with_a_long_name(self):
         def produce(holder):
