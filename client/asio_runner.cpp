@@ -33,12 +33,14 @@ public:
 
 private:
     Result<void> load_keys() {
-        TRY(keys, io::asio::TlsKeys::load(files_));
-        loop_.set_tls_keys(std::move(keys));
+        TRY(keys, keys_ ? io::asio::TlsKeys::reload_client(files_, *keys_) : io::asio::TlsKeys::load(files_));
+        keys_ = std::move(keys);
+        loop_.set_tls_keys(keys_);
         return {};
     }
 
     io::asio::TlsFiles files_;
+    std::shared_ptr<const io::asio::TlsKeys> keys_;
     std::optional<io::asio::FileReloader> reloader_;
     NullLogSink log_;
     io::asio::Loop loop_;

@@ -51,6 +51,9 @@ public:
     /// Loads and validates `files`. Fails with not_found, denied or bad_input, and names the file and the
     /// problem.
     static Result<std::shared_ptr<const TlsKeys>> load(const TlsFiles& files);
+    /// Loads a client's changed files. Also fails with bad_input if the members would probably reject the new
+    /// certificate, while `previous` is still usable.
+    static Result<std::shared_ptr<const TlsKeys>> reload_client(const TlsFiles& files, const TlsKeys& previous);
     /// Loads a member's files from `dir` and calls check_trusted(). `access` must have members if the files are from
     /// another CA, and must otherwise be empty.
     static Result<std::shared_ptr<const TlsKeys>> load_member(const std::string& dir, const AccessList& access,

@@ -198,6 +198,22 @@ ChainCheck check_own_chain(SSL_CTX* context) {
     return make_chain_check(context, SSL_CTX_get0_certificate(context), intermediates);
 }
 
+/// Returns true if the context's own certificate has started and has not expired.
+bool is_current(SSL_CTX* context) {
+    const X509* certificate = SSL_CTX_get0_certificate(context);
+    return X509_cmp_current_time(X509_get0_notBefore(certificate)) < 0 &&
+           X509_cmp_current_time(X509_get0_notAfter(certificate)) > 0;
+}
+
+/// Returns true if a peer with the CAs of `verifier` would accept the certificate of `client`.
+bool accepts_client(SSL_CTX* verifier, SSL_CTX* client) {
+    STACK_OF(X509)* intermediates = nullptr;
+    SSL_CTX_get0_chain_certs(client, &intermediates);
+    const ChainCheck chain = make_chain_check(verifier, SSL_CTX_get0_certificate(client), intermediates);
+    X509_STORE_CTX_set_default(chain.get(), "ssl_client");
+    return X509_verify_cert(chain.get()) == 1;
+}
+
 /// Loads a context that trusts the CAs in `ca_path`. Adds the CAs to `digests`, and those in use to `validity`.
 Result<SslContext> load_context(const TlsFiles& files, const std::string& ca_path, std::string& digests,
                                 Validity& validity) {
@@ -379,6 +395,17 @@ Result<std::shared_ptr<const TlsKeys>> TlsKeys::load(const TlsFiles& files) {
     impl->path = files.certificate;
     impl->access = files.access;
     return std::shared_ptr<const TlsKeys>(new TlsKeys(std::move(impl)));
+}
+
+// A client need not have the CA of its own certificate, so a check counts only if the previous certificate passes it.
+Result<std::shared_ptr<const TlsKeys>> TlsKeys::reload_client(const TlsFiles& files, const TlsKeys& previous) {
+    TRY(keys, load(files));
+    SSL_CTX* const before = previous.impl_->members.get();
+    SSL_CTX* const after = keys->impl_->members.get();
+    if ((is_current(before) && !is_current(after)) ||
+        (accepts_client(before, before) && !accepts_client(after, after) && !accepts_client(before, after)))
+        return error(Errc::bad_input, files.certificate + ": the members would not trust this certificate");
+    return keys;
 }
 
 Result<std::shared_ptr<const TlsKeys>> TlsKeys::load_member(const std::string& dir, const AccessList& access,

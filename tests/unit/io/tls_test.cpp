@@ -382,6 +382,32 @@ TEST_F(Tls, UriCertificatesCanHaveIntermediatesAndBundles) {
     EXPECT_TRUE(link.run([&] { return !link.server.frames.empty(); }));
 }
 
+// A client reconnects with a new certificate, and gives up if the members reject it.
+TEST_F(Tls, ClientKeepsItsCertificateUntilTheNextOneIsUsable) {
+    const TlsFiles files{dir / "own.pem", dir / "own.key", dir / "members-ca.pem", {}};
+    const TestCertificate unknown_ca({.uri = {}, .is_ca = true});
+    const auto replaces = [&](const TestCertificate& next, const TestCertificate& previous) {
+        previous.write(files.certificate, files.key);
+        const auto keys = *TlsKeys::load(files);
+        next.write(files.certificate, files.key);
+        return static_cast<bool>(TlsKeys::reload_client(files, *keys));
+    };
+    const TestCertificate trusted({.uri = kMember1Uri}, &members_ca), unverified({.uri = kMember1Uri}, &unknown_ca);
+    const TestCertificate early({.uri = kMember1Uri, .not_before_s = 600}, &unknown_ca);
+    const TestCertificate expired({.uri = kMember1Uri, .not_after_s = -60}, &members_ca);
+    EXPECT_TRUE(replaces(trusted, trusted));
+    EXPECT_TRUE(replaces(unverified, unverified));
+    EXPECT_TRUE(replaces(unverified, expired));
+    EXPECT_FALSE(replaces(unverified, trusted));
+    EXPECT_FALSE(replaces(early, unverified));
+    EXPECT_FALSE(replaces(expired, unverified));
+    // A client can stop trusting the CA of its own certificate.
+    trusted.write(files.certificate, files.key);
+    const auto keys = *TlsKeys::load(files);
+    unknown_ca.write(files.members_ca);
+    EXPECT_TRUE(TlsKeys::reload_client(files, *keys));
+}
+
 TEST_F(Tls, LoadErrorsNameTheFile) {
     const auto load_error = [&](const TlsFiles& files) { return TlsKeys::load(files).error(); };
     TestCertificate({.uri = kMember1Uri}, &members_ca).write(dir / "member.pem", dir / "member.key");
