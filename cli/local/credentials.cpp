@@ -3,11 +3,19 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "io/asio/file_watcher.h"
 
 namespace raftd::cli {
 namespace {
 
 std::shared_ptr<const io::asio::TlsKeys> loaded_tls_keys;
+/// The files from which `loaded_tls_keys` is reloaded.
+struct WatchedFiles {
+    io::asio::TlsFiles files;
+    io::asio::FileWatcher watcher;
+    bool has_failed = false;  // the last reload
+};
+std::optional<WatchedFiles> watched;
 
 struct CredentialsSource {
     std::string dir, origin;
@@ -25,13 +33,20 @@ CredentialsSource find_credentials(const Context& context, const std::string& cl
 
 }  // namespace
 
-const std::shared_ptr<const io::asio::TlsKeys>& current_credentials() { return loaded_tls_keys; }
+const std::shared_ptr<const io::asio::TlsKeys>& current_credentials() {
+    if (loaded_tls_keys == nullptr || !(watched->watcher.poll_changed() || watched->has_failed)) return loaded_tls_keys;
+    auto renewed = io::asio::TlsKeys::reload_client(watched->files, *loaded_tls_keys);
+    watched->has_failed = !renewed;
+    if (renewed) loaded_tls_keys = std::move(*renewed);
+    return loaded_tls_keys;
+}
 
 Result<std::string> load_credentials(const Context& context, const std::string& cluster_dir) {
     const CredentialsSource source = find_credentials(context, cluster_dir);
     loaded_tls_keys.reset();
     if (source.dir.empty()) return std::string();
     const io::asio::TlsFiles files = io::asio::client_tls_files(source.dir);
+    watched = WatchedFiles{files, io::asio::FileWatcher(files.paths())};
     auto loaded = io::asio::TlsKeys::load(files);
     if (!loaded) {
         Error failure = loaded.error();

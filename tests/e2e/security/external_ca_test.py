@@ -266,6 +266,14 @@ class Reloading(unittest.TestCase):
             with cluster.http(cluster.holder("new.corp.test")) as log:  # retries until the gateway has the list
                 log.append("by a new client")
 
+    def test_status_watch_uses_the_current_files(self):
+        with ExternalCluster(1) as cluster:
+            holder = cluster.holder("reader.corp.test")
+            with cluster.spawn("raftctl", "--credentials", holder, "status", "--watch") as watch:
+                until(lambda: "is healthy" in watch.stdout.readline(), "the first status")
+                install(holder, cluster.ca.issue("other.corp.test"))
+                until(lambda: "access denied" in watch.stdout.readline(), "the use of the new certificate")
+
     @long_tier
     def test_connections_outlive_the_certificates_that_opened_them(self):
         with ExternalCluster(3) as cluster, cluster.spawn("raftctl", "tail", "-f", "--from", "first") as tail:
