@@ -330,7 +330,13 @@ bool ConnectionPool::handle(io::Event& event) {
             const bool is_unreachable = closed->close_reason == refused || closed->close_reason == unreachable ||
                                         closed->close_reason == unresolved;
             link->refused_connects = is_unreachable || denied ? link->refused_connects + 1 : 0;
+            const NodeId leader = leader_;
             fail(*link, event.now, denied ? Errc::denied : Errc::unreachable, closed->text(), closed->reason());
+            // This end has a new certificate. A gateway would lose its lease while it searches for the leader.
+            if (closed->close_reason == local) {
+                leader_ = leader;
+                link->deadline = event.now;
+            }
         }
     }
     return should_forward;

@@ -114,7 +114,7 @@ void FakeCluster::close(io::ConnId conn) {
         std::erase_if(member.streams, [&](const auto& tail) { return tail.conn == conn; });
 }
 
-void FakeCluster::disconnect(uint64_t id, FakeMember::Reachability reachability) {
+void FakeCluster::disconnect(uint64_t id, FakeMember::Reachability reachability, io::CloseReason reason) {
     member(id).reachability = reachability;
     member(id).streams.clear();
     std::vector<io::ConnId> ended;
@@ -123,7 +123,7 @@ void FakeCluster::disconnect(uint64_t id, FakeMember::Reachability reachability)
     for (io::ConnId conn : ended) {
         conns_.erase(conn);
         if (reachability == FakeMember::Reachability::silent) continue;
-        schedule([this, conn] { deliver_to_client({now_, io::Closed{conn, io::CloseReason::reset}}, conn); });
+        schedule([this, conn, reason] { deliver_to_client({now_, io::Closed{conn, reason}}, conn); });
     }
 }
 

@@ -92,7 +92,8 @@ public:
     /// Advances the clock without calling the client. Events that become due wait for the next turn.
     void advance_clock(Duration time) { now_ = now_ + time; }
     /// Closes all connections to the member. `reachability` applies to later connection attempts.
-    void disconnect(uint64_t id, FakeMember::Reachability reachability = FakeMember::Reachability::refuses);
+    void disconnect(uint64_t id, FakeMember::Reachability reachability = FakeMember::Reachability::refuses,
+                    io::CloseReason reason = io::CloseReason::reset);
     /// Closes all connections to the member, but delivers the frames in flight after `delay`. The responses
     /// are lost.
     void disconnect_with_late_delivery(uint64_t id, Duration delay);

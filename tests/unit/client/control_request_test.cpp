@@ -118,6 +118,24 @@ TEST_F(ClientControlRequest, CallLeaderAcceptsOnlyLeadersMemberList) {
     EXPECT_EQ(cluster.now() - started_at, options.timeout);
 }
 
+// The leader ends a gateway's lease 250 ms after its connection has closed.
+TEST_F(ClientControlRequest, ReturnsStraightToTheLeaderWithANewCertificate) {
+    options.dial_stagger = seconds(1);
+    for (uint64_t leader = 1; leader <= 5; ++leader) {
+        FakeCluster target{5};
+        target.set_leader(leader);
+        Admin admin(open(target, options));
+        ASSERT_TRUE(admin.call_leader(list));
+        for (uint64_t id = 1; id <= 5; ++id) {
+            target.disconnect(id, FakeMember::Reachability::up, io::CloseReason::local);
+            if (id != leader) target.member(id).reachability = FakeMember::Reachability::silent;
+        }
+        const Instant started_at = target.now();
+        ASSERT_TRUE(admin.call_leader(list)) << leader;
+        EXPECT_LT(target.now() - started_at, milliseconds(250)) << leader;
+    }
+}
+
 /// Replaces the leader's responses with `responses`. The last one is repeated.
 struct ClientLostChange : ClientControlRequest {
     ClientLostChange() {
