@@ -140,6 +140,7 @@ std::vector<std::pair<conf::MemberSpec, fs::path>> local_member_dirs(const fs::p
 struct ExternalMember {
     fs::path dir;
     conf::NodeSettings settings;
+    std::string peer;
 };
 
 std::vector<ExternalMember> external_members(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
@@ -147,8 +148,15 @@ std::vector<ExternalMember> external_members(const fs::path& cluster_dir, const 
     for (const auto& [member, dir] : local_member_dirs(cluster_dir, spec))
         if (const auto settings = conf::load_node_settings((dir / "raftd.toml").string());
             settings && io::asio::has_external_certificate(settings->tls.dir))
-            members.push_back({dir, *settings});
+            members.push_back({dir, *settings, member.peer});
     return members;
+}
+
+Result<std::shared_ptr<const io::asio::TlsKeys>> load_external_keys(const ExternalMember& member) {
+    TRY(keys, daemon::load_member_keys(member.settings, false));
+    if (const auto address = conf::parse_host_port(member.peer))
+        TRY_VOID(check_own_host(keys->principal(), address->host, member.settings.tls.dir));
+    return keys;
 }
 
 /// Describes tls.crt in `dir`. `keys` is the result of loading that directory.
@@ -161,6 +169,7 @@ CertificateFile describe_external(const std::string& dir,
                            ::stat(files.key.c_str(), &key) == 0 && (key.st_mode & S_IRWXO) != 0,
                            keys ? "" : keys.error().message};
     if (!keys || !result.info) return result;
+    if (!result.info->has_started) result.problem = "the certificate is not valid yet, or the clock is wrong";
     const io::asio::Validity& chain = (*keys)->validity();
     result.info->uri.clear();  // a URI means nothing in such a certificate
     result.info->remaining_s -= result.info->expires_at_s - chain.expiry_s;
@@ -482,9 +491,9 @@ std::vector<CertificateFile> list_cluster_certificates(const fs::path& cluster_d
     std::vector<CertificateFile> certificates = list_certificates(all_tls_dirs(cluster_dir, spec));
     const std::string own_dir = (cluster_dir / kTlsDir).string();
     bool has_own = io::asio::has_external_certificate(own_dir);
-    for (const auto& [dir, settings] : external_members(cluster_dir, spec)) {
-        certificates.push_back(describe_external(settings.tls.dir, daemon::load_member_keys(settings, false)));
-        if (std::error_code ec; fs::equivalent(own_dir, settings.tls.dir, ec)) has_own = false;
+    for (const ExternalMember& member : external_members(cluster_dir, spec)) {
+        certificates.push_back(describe_external(member.settings.tls.dir, load_external_keys(member)));
+        if (std::error_code ec; fs::equivalent(own_dir, member.settings.tls.dir, ec)) has_own = false;
     }
     if (has_own)
         certificates.push_back(

@@ -238,6 +238,11 @@ class Startup(unittest.TestCase):
                 with self.subTest(expected):
                     install(directory, files)
                     check(expected)
+            install(directory, issue("n2.raftd.test"))
+            self.assertIn("but this member's host is", cluster.run("tls", "show", check=False).stderr)
+            with Clock(cluster.work, hours=1):
+                install(directory, issue("n1.raftd.test"))
+            self.assertIn("not valid yet", cluster.run("tls", "show", check=False).stderr)
             install(directory, good)
             cluster.configure("n1", "tls", members="")
             check("has no `members`")
