@@ -1,5 +1,7 @@
 #include "daemon/clients/clients.h"
 
+#include <set>
+
 #include "daemon/peers/handshake.h"
 
 namespace raftd::daemon {
@@ -71,7 +73,9 @@ void Clients::on_opened(const io::Opened& opened) {
     conn->usage = &usage_[usage_key(*conn)];
     ++conn->usage->connections;
     const auto is_own = [&](const auto& member) { return is_issued_for_member(*opened.principal, member.second); };
-    if (opened.certificate_warning_s != 0 && std::ranges::none_of(context_.members, is_own)) {
+    if (opened.certificate_warning_s != 0 && std::ranges::any_of(context_.members, is_own)) {
+        conn->member_certificate_warning_s = opened.certificate_warning_s;
+    } else if (opened.certificate_warning_s != 0) {
         std::erase_if(certificates_, [this](const auto& item) { return !is_remembered(item.first, item.second); });
         certificates_[opened.principal->name] = {opened.certificate_warning_s, context_.now};
     }
@@ -174,6 +178,12 @@ void Clients::add_alarms(std::vector<std::string>& alarms) const {
         if (!is_gateway && now_s - absent_s >= certificate.warning_s && is_remembered(name, certificate))
             alarms.push_back(format_alarm(AlarmKind::client_certificate_expiring, "client=" + name));
     }
+    // A gateway that cannot read its member's renewed files keeps the old certificate, which only its connections show.
+    if (now_s >= context_.options.certificates_warning_s) return;  // the members are due as well
+    std::set<std::string_view> reported;
+    for (const auto& [id, conn] : conns_)
+        if (now_s >= conn->member_certificate_warning_s && reported.insert(conn->principal->name).second)
+            alarms.push_back(format_alarm(AlarmKind::client_certificate_expiring, "client=" + conn->principal->name));
 }
 
 Instant Clients::deadline() const { return handshake_deadlines_.empty() ? kNever : handshake_deadlines_.front().first; }

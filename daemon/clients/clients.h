@@ -22,6 +22,8 @@ struct ClientConn {
     /// The authenticated identity. If empty, the listener does not authenticate and the client has all
     /// permissions.
     std::optional<Principal> principal;
+    /// If the client has a member's certificate from another CA, the Unix time from which it expires soon.
+    int64_t member_certificate_warning_s = INT64_MAX;
     bool is_admin_socket = false;  // connected through admin.sock
     bool was_denied = false;       // only the first denial is logged
     bool handshake_done = false;

@@ -86,6 +86,21 @@ TEST(NodeProcess, ClientThatLeftBeforeItsCertificateWasDueRaisesNoAlarm) {
     EXPECT_TRUE(harness.has_alarm("client_certificate_expiring client=9002"));
 }
 
+TEST(NodeProcess, GatewayThatMissedItsMembersRenewalRaisesAnAlarm) {
+    ObservedHarness harness;
+    harness.options.certificates_expiry_s = kWallStartMs / 1000 + 600;
+    harness.options.certificates_warning_s = kWallStartMs / 1000 + 300;
+    harness.start();
+    const io::ConnId conn{9001};
+    const Principal gateway{{}, {}, Permissions::all(), "n1", true, {"n1"}};
+    harness.inject_event(io::Opened{conn, io::ConnClass::client, true, "host", gateway, kWallStartMs / 1000 + 30});
+    EXPECT_FALSE(harness.has_alarm("client_certificate_expiring"));
+    harness.clock.wall_offset_ms = 31'000;
+    EXPECT_TRUE(harness.has_alarm("client_certificate_expiring client=n1"));
+    harness.inject_event(io::Closed{conn, io::CloseReason::remote});
+    EXPECT_FALSE(harness.has_alarm("client_certificate_expiring"));
+}
+
 // The black box is read only after a failed check, so no other test would notice if it were empty.
 TEST(NodeProcess, BlackBoxCanBeReplayed) {
     NodeHarness harness;
