@@ -226,7 +226,10 @@ bool has_been_removed(const Context& context, const Volume& volume, const pb::St
     std::set<std::string> endpoints{volume.member().admin_endpoint()};
     for (const conf::MemberSpec& member : volume.settings().initial_members) endpoints.insert(member.client);
     for (const pb::MemberInfo& member : status.members()) endpoints.insert(member.client());
-    (void)load_credentials(context, volume.dir());  // the certificate may have been renewed
+    if (current_credentials() == nullptr) (void)load_credentials(context, volume.dir());
+    // Without the certificate, anyone could answer for the other members.
+    if (current_credentials() == nullptr && !volume.settings().node.tls.dir.empty())
+        endpoints = {volume.member().admin_endpoint()};
     pb::Request request;
     request.mutable_list_members();
     const auto replies =

@@ -7,6 +7,7 @@ import pathlib
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -404,6 +405,27 @@ class AnotherCa(RunTest):
         n3.start().ready()
         self.assert_healthy(n1, n2, n3)
         self.assertEqual((n1.ids()["n3"], n3.records("n3")), (4, [(1, "before")]))
+
+    def test_invalid_files_do_not_make_the_check_for_removal_unencrypted(self):
+        authority = Authority(self.work)
+        files = authority.issue("IP:127.0.0.1")
+        directory = install(self.work / "tls", files)
+        members = ",".join(f"{name}={address(name)}" for name in ("n1", "n2"))
+        n1, n2 = (self.container(name, INITIAL_MEMBERS=members, TLS_DIR=directory, HTTP="off") for name in ("n1", "n2"))
+        self.assert_healthy(n1.start(), n2.start())
+        n2.kill()
+        with socket.create_server(("127.0.0.1", BASE_PORT + 102)) as impostor:
+            def accept_tls():
+                connection = impostor.accept()[0]
+                with connection:
+                    self.assertIn(connection.recv(1), (b"\x16", b""))
+
+            impostor.settimeout(TIMEOUT)
+            accept_tls()
+            install(directory, files | {"tls.key": authority.issue("other")["tls.key"]})
+            while "reload_failed" not in n1.log():
+                accept_tls()
+            accept_tls()
 
 
 class Recovery(RunTest):
