@@ -24,8 +24,14 @@ constexpr const char* kTlsInitHint = "raftctl tls init creates the missing files
 constexpr const char* kExternalFilesHint =
     "provide the certificate and its intermediates in tls.crt, its unencrypted key in tls.key, and the CAs in ca.crt";
 
+/// Returns the most specific error in OpenSSL's queue. Those after a failed system call only say "system lib".
+unsigned long peek_ssl_error() {
+    const unsigned long first = ERR_peek_error();
+    return ERR_SYSTEM_ERROR(first) ? first : ERR_peek_last_error();
+}
+
 std::string last_ssl_error() {
-    const unsigned long last = ERR_peek_last_error();
+    const unsigned long last = peek_ssl_error();
     if (ERR_SYSTEM_ERROR(last)) return std::strerror(ERR_GET_REASON(last));
     const char* text = ERR_reason_error_string(last);
     return text == nullptr ? "not a PEM file of the expected type" : text;
@@ -37,7 +43,7 @@ Error bad_file_error(const std::string& path, const std::string& problem) {
 
 /// Returns the error for a file that OpenSSL has just failed to load.
 Error load_error(const std::string& path) {
-    const unsigned long last = ERR_peek_last_error();
+    const unsigned long last = peek_ssl_error();
     Error result = bad_file_error(path, last_ssl_error());
     if (ERR_SYSTEM_ERROR(last)) result.reason = reason_of_errno(ERR_GET_REASON(last));
     return result;
