@@ -273,9 +273,12 @@ void Bootstrap::end_turn(Instant now) {
             result_ = outcome;
             return;
         }
-        if (std::exchange(waiting_reason_, outcome.error()).message != waiting_reason_.message)
-            LogLine(world_.log, waiting_reason_.hint.empty() ? LogLevel::info : LogLevel::warn, "join_waiting")(
-                "message", waiting_reason_.message)("hint", waiting_reason_.hint);
+        if (std::exchange(waiting_reason_, outcome.error()).message != waiting_reason_.message) {
+            const bool has_hint = !waiting_reason_.hint.empty();
+            LogLine line(world_.log, has_hint ? LogLevel::warn : LogLevel::info, "join_waiting");
+            line("message", waiting_reason_.message);
+            if (has_hint) line("hint", waiting_reason_.hint);
+        }
         round_deadline_ = now + kRoundInterval;
     }
     world_.clock.wake_at(round_deadline_);

@@ -567,9 +567,13 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
         if (peer->rejects_us && must_exit(*peer, *refusal))
             fatal(ExitCode::directory_in_use, "the cluster rejected this member: " + refusal->message, refusal->hint);
         peer->backoff = kBackoffMax;
-        if (peer->last_refusal != refusal->message)
-            context_.log(LogLevel::error, "refused_by_peer")("peer", raw(peer->id))("message", refusal->message)(
-                "hint", refusal->hint);
+        if (peer->last_refusal != refusal->message) {
+            // The successor of a replaced member sends no hint, because the operator has nothing to do.
+            const bool is_replaced = refusal->code == HandshakeError::Code::other_node && refusal->hint.empty();
+            LogLine line = context_.log(is_replaced ? LogLevel::info : LogLevel::error, "refused_by_peer");
+            line("peer", raw(peer->id))("message", refusal->message);
+            if (!is_replaced) line("hint", refusal->hint);
+        }
         peer->last_refusal = refusal->message;
         peer->last_failure = {"refused: " + refusal->message, refusal->hint};
     }
