@@ -415,7 +415,9 @@ private:
                     access_denied_hint(member.reason)};
         if (member.reason == Reason::name_unresolved && (!process.is_local || process.is_running))
             return {"name_unresolved", name, fmt::format("cannot reach {} at {}: {}", name, member.client, failure),
-                    "check the host name, the DNS server and /etc/hosts"};
+                    "check the host name, the DNS server and /etc/hosts, and that the member's container, if any, is "
+                    "running; if the member is permanently gone, run raftctl member remove " +
+                        name};
         if (!process.is_local) {
             // After a timeout, the process may be hung. `raftctl start` would leave it running, so suggest a
             // restart.

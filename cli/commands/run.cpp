@@ -134,6 +134,13 @@ Result<ExitCode> run_from_files(const Context& context, Environment environment)
 
 // --- a volume that the environment configures
 
+/// Returns the error for a file that `variable` names. Replaces `hint` if this user may not read the file.
+Error named_file_error(const std::string& variable, const Error& cause, std::string hint) {
+    if (cause.reason == Reason::permission_denied)
+        hint = fmt::format("make the file readable for user {}", ::geteuid());
+    return wrap_error(cause, Errc::bad_input, variable + ": " + cause.message, std::move(hint));
+}
+
 /// Loads the member's keys, or returns null without TLS. Fails unless they are valid for the member's host.
 Result<std::shared_ptr<const io::asio::TlsKeys>> load_run_keys(const RunSettings& settings) {
     const auto keys = daemon::load_member_keys(settings.node, false);
@@ -141,10 +148,10 @@ Result<std::shared_ptr<const io::asio::TlsKeys>> load_run_keys(const RunSettings
     const std::string host = conf::parse_host_port(settings.self.peer)->host;
     const Result<void> usable = keys ? check_own_host((*keys)->principal(), host, settings.node.tls.dir) : keys.error();
     if (usable) return keys;
-    return wrap_error(usable.error(), Errc::bad_input, "RAFTD_TLS_DIR: " + usable.error().message,
-                      "mount a directory with tls.crt, tls.key and ca.crt; the certificate must allow server and "
-                      "client authentication for " +
-                          host + ", which must match RAFTD_TLS_MEMBERS");
+    return named_file_error("RAFTD_TLS_DIR", usable.error(),
+                            "mount a directory with tls.crt, tls.key and ca.crt; the certificate must allow server and "
+                            "client authentication for " +
+                                host + ", which must match RAFTD_TLS_MEMBERS");
 }
 
 /// Checks the files that the settings name, so that a missing one fails the start instead of only the gateway.
@@ -156,8 +163,7 @@ Result<void> check_named_files(const RunSettings& settings) {
                      "create a file with openssl rand -hex 32, and mount the same file in every container");
     if (!gateway.signing_secret_file.empty())
         if (const auto read = conf::read_signing_secret(gateway.signing_secret_file); !read)
-            return error(Errc::bad_input, "RAFTD_GATEWAY_SIGNING_SECRET_FILE: " + read.error().message,
-                         read.error().hint);
+            return named_file_error("RAFTD_GATEWAY_SIGNING_SECRET_FILE", read.error(), read.error().hint);
     if (!gateway.certificate.empty())
         if (const auto loaded = io::asio::ServerCertificate::load(gateway.certificate, gateway.key); !loaded)
             return error(Errc::bad_input, "RAFTD_GATEWAY_CERTIFICATE: " + loaded.error().message);

@@ -86,9 +86,12 @@ Result<ClusterPath> search_parent_dirs() {
                             "run the command as the owner of that directory or as root");
         if (dir == dir.parent_path()) break;
     }
+    const bool has_run_dir = fs::exists(fs::path("cluster") / kClusterFileName, ec);  // the default of raftctl run
     return error(Errc::not_found, "no cluster found: there is no cluster.toml in this directory or its parents",
-                 "create a cluster with raftctl init DIR, or select an existing one with --cluster PATH or "
-                 "--endpoint HOST:PORT");
+                 has_run_dir
+                     ? "cd cluster"
+                     : "create a cluster with raftctl init DIR, or select an existing one with --cluster PATH or "
+                       "--endpoint HOST:PORT");
 }
 
 /// Returns the path from --cluster or $RAFTCTL_CLUSTER, or else the nearest cluster.toml.

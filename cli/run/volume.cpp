@@ -1,5 +1,7 @@
 #include "cli/run/volume.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <filesystem>
 
@@ -58,7 +60,7 @@ Result<void> Volume::open() {
     const std::string writable = may_exist(dir_) ? dir_ : parent_dir(dir_);
     if (const auto checked = check_writable_dir(writable); !checked)
         return wrap_error(checked.error(), checked.error().code, checked.error().message,
-                          fmt::format("mount a volume at {} to which this user can write", writable));
+                          fmt::format("mount a volume at {} to which user {} can write", writable, ::geteuid()));
     DirectoryBuilder builder;  // removes the new directories if the volume is refused
     TRY_VOID(builder.create_dir(dir_));
     TRY(cluster_lock, ClusterDirLock::acquire(dir_, seconds(10)));
@@ -126,7 +128,8 @@ Result<void> Volume::check_identity() const {
     return error(Errc::conflict,
                  fmt::format("{} is a member at {} and {}, but the settings put it at {} and {}", listed->name,
                              listed->peer, listed->client, member_.spec.peer, member_.spec.client),
-                 "correct RAFTD_INITIAL_MEMBERS, RAFTD_DOMAIN or RAFTD_ADDRESS; to move a cluster, restore a backup");
+                 "correct RAFTD_INITIAL_MEMBERS, RAFTD_DOMAIN or RAFTD_ADDRESS; to move a cluster, restore a backup "
+                 "with a --config that has the new addresses");
 }
 
 /// Takes over a directory that another command has created, such as a restored cluster.

@@ -172,7 +172,8 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, c
     const bool is_own = conf::is_loopback(host + ":1") || (settings.is_exposed && is_own_host(host, settings));
     if (!is_own && !is_allowed_host(host, settings.hosts))
         return HttpError{421, error(Errc::denied, fmt::format("the host `{}` is not allowed", host.substr(0, 200)),
-                                    "add the name to `hosts` in gateway.toml, or pass --host NAME")};
+                                    "add the name to `hosts` in gateway.toml (in a container, to RAFTD_GATEWAY_HOSTS), "
+                                    "or pass --host NAME")};
     const std::string_view origin = request.header("origin");
     if (is_allowed_origin(origin, settings.hosts, settings.origins)) return std::nullopt;
     // An image or a link on another site causes a GET without an Origin header. A producer query is not a

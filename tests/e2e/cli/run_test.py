@@ -172,6 +172,9 @@ class OneMember(RunTest):
         for command in ("stop", "restart", "member set n1 --kafka off", "member add n2 --local", "tls init"):
             self.assertIn("raftctl run manages", one.run(*command.split(), check=7).stderr)
         self.assertIn("another raftctl run", one.refusal(7))
+        outside = subprocess.run(["raftctl", "status"], cwd=one.volume, env=BASE_ENVIRONMENT, text=True,
+                                 capture_output=True, timeout=TIMEOUT, check=False)
+        self.assertIn("hint: cd cluster", outside.stderr)
         gateway = one.pid("raftgate")
         os.kill(gateway, signal.SIGKILL)
         until(lambda: one.pid("raftgate") not in (None, gateway), "the gateway is restarted")
@@ -243,7 +246,7 @@ class OneMember(RunTest):
             self.skipTest("NOT TESTED: raftctl run as process 1 (cannot create namespaces)")
         one = self.container("n1")
         one.volume.chmod(0o555)
-        self.assertIn(f"mount a volume at {one.volume}", one.refusal(9, *prefix))
+        self.assertIn(f"mount a volume at {one.volume} to which user 54321", one.refusal(9, *prefix))
         one.volume.chmod(0o755)
         # The shell leaves a child behind, which raftctl inherits without knowing it.
         one.start(*prefix, "sh", "-c", 'tail -f /dev/null & exec "$@"', "sh").ready()
@@ -276,6 +279,8 @@ class SeveralMembers(RunTest):
         self.assertEqual(n3.ids(), {"n1": 4, "n2": 2, "n3": 3})
         self.assertEqual(n1.records("n1"), [(1, "one"), (2, "two")])
         until(lambda: "\nid = 4\n" in (n2.dir / "cluster.toml").read_text(), "cluster.toml follows the cluster")
+        for member in (n1, n2, n3):
+            self.assertNotRegex(member.log(), 'error +refused_by_peer.*previous incarnation|join_waiting.*hint=""')
 
     @long_tier
     def test_readiness_under_load_and_without_the_others(self):
@@ -381,6 +386,15 @@ class SeveralMembers(RunTest):
 @long_tier
 @requires_openssl
 class AnotherCa(RunTest):
+    def test_an_unreadable_key_names_the_user(self):
+        prefix = ["unshare", "--map-user=54321", "--map-group=54321"]
+        if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
+            self.skipTest("NOT TESTED: raftctl run with an unreadable key (cannot create namespaces)")
+        tls = install(self.work / "tls", Authority(self.work).issue("n1.test"))
+        (tls / "tls.key").chmod(0)
+        self.assertRegex(self.container("n1", TLS_DIR=tls, ADDRESS="n1.test:7101").refusal(9, *prefix),
+                         "tls.key: Permission denied\n.*readable for user 54321")
+
     def test_members_form_a_cluster_and_a_wiped_one_rejoins(self):
         hosts, authority = self.work / "hosts", Authority(self.work)
         hosts.mkdir()

@@ -109,6 +109,7 @@ TEST(RunEnvironment, ErrorsNameTheVariable) {
         {"ADDRESS", {{"INITIAL_MEMBERS", "a,b"}, {"ADDRESS", "c:1"}}},
         {"ADDRESS", {{"ADDRESS", "127.0.0.1:65400"}}},
         {"NAME", {{"NAME", "../a"}}},
+        {"NAME", {{"INITIAL_MEMBERS", "n1=127.0.0.1:7101,n2=127.0.0.1:7102"}}},
         {"CLUSTER_NAME", {{"CLUSTER_NAME", "a b"}}},
         {"CLUSTER_ID", {{"CLUSTER_ID", "12"}}},
         {"RECOVER", {{"RECOVER", id}}},

@@ -335,6 +335,7 @@ TEST(Diagnosis, AdviceDependsOnTheReasonAndNotOnTheMessage) {
         return diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), absent}).at(0);
     };
     EXPECT_EQ(finding_for(Reason::name_unresolved).cause, "name_unresolved");
+    EXPECT_TRUE(finding_for(Reason::name_unresolved).hint.ends_with("raftctl member remove n3"));
     EXPECT_EQ(finding_for(Reason::response_timeout).members_to_restart, std::vector<std::string>{"n3"});
     EXPECT_TRUE(finding_for(Reason::none).members_to_restart.empty());
     const std::string general = finding_for(Reason::none, true).hint;
