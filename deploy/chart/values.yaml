@@ -18,6 +18,7 @@ initialMembers: 3
 # It is required if replicas is more than twice initialMembers.
 clusterId: ""
 # POD:OLD_CLUSTER_ID. After the loss of a majority of the volumes, creates a new cluster from the volume of this pod.
+# The pods receive it as RAFTD_RECOVER.
 recover: ""
 
 tls:
@@ -30,6 +31,8 @@ tls:
   signingSecretName: ""
 # Runs without TLS. Anyone who can reach the pods then has all permissions.
 unencrypted: false
+# Without TLS, the DNS names that HTTP clients may use in addition to those of the Service, such as that of an Ingress.
+hosts: []
 
 kafka:
   enabled: true
@@ -42,6 +45,7 @@ kafka:
     annotations: {}
 
 storage:
+  # It cannot be changed after the installation. Enlarge each PersistentVolumeClaim instead.
   size: 10Gi
   # The default is the default storage class.
   className: ""

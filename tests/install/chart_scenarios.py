@@ -89,6 +89,8 @@ class Chart(Scenarios):
         output = self.shell(f"helm template raftd deploy/chart {PLAIN},env.RAFTD_KAFKA=off,env.RAFTD_A=33554432")
         assert '{name: RAFTD_KAFKA, value: "off"}' in output and '{name: RAFTD_A, value: "33554432"}' in output, output
         assert "requiredDuringScheduling" in output
+        output = self.shell(f"helm template raftd deploy/chart {PLAIN} --set 'hosts={{a.test,b.test}}'")
+        assert f'{SERVICE},a.test,b.test"' in output, output
 
     # --- helpers
 

@@ -56,7 +56,8 @@ RAFTD_GATEWAY_SIGNING_SECRET_FILE: /etc/raftd/signing/signing-secret
 {{- else if .Values.unencrypted }}
 {{- $service := printf "%s.%s" $name .Release.Namespace }}
 RAFTD_LISTEN_EXPOSURE: unencrypted
-RAFTD_GATEWAY_HOSTS: {{ printf "%s,%s.svc,%s.svc.%s" $service $service $service .Values.clusterDomain }}
+{{- $hosts := printf "%s,%s.svc,%s.svc.%s" $service $service $service .Values.clusterDomain }}
+RAFTD_GATEWAY_HOSTS: {{ prepend (.Values.hosts | default list) $hosts | join "," | quote }}
 {{- end }}
 {{- end }}
 
