@@ -70,6 +70,20 @@ class OneContainer(Scenarios):
         addresses = {line.split()[3] for line in sockets.splitlines()}
         assert addresses == {f"127.0.0.1:{port}" for port in (7101, 7201, 7301, 9092)}, sockets
         self.shell("docker rm --force --volumes raftd")
+        if self.is_full:
+            self.run_with_tls()
+
+    def run_with_tls(self):
+        step("one container with TLS")
+        self.create_authority()
+        self.issue("tls", "DNS:log.example.org")
+        self.follow("tls-files", {"sudo ": ""})
+        self.follow("run-tls")
+        self.wait_ready("raftd")
+        token = self.shell("docker exec raftd raftctl token create alice --permissions append 2>/dev/null").strip()
+        assert "first_lsn" in self.shell(f"""curl -sS --cacert ca.crt --resolve log.example.org:7301:127.0.0.1 \\
+            --oauth2-bearer {token} --data-binary hello https://log.example.org:7301/v1/records""")
+        self.shell("docker rm --force raftd && rm -r tls")
 
 
 class Compose(Scenarios):
@@ -104,6 +118,7 @@ class Compose(Scenarios):
             step(load.verify())
             if self.is_full:
                 self.lose_majority(load)
+                self.restore(load)
         if self.is_full:
             self.enable_tls()
         self.shell("docker compose down --volumes")
@@ -121,11 +136,22 @@ class Compose(Scenarios):
         self.follow("compose-recover")
         step(load.verify())
 
+    def restore(self, load):
+        step("compose: restore a backup")
+        load.pause()
+        self.follow("compose-backup")
+        self.shell("docker compose down --volumes")
+        self.follow("compose-restore")
+        self.shell("docker compose exec n1 raftctl wait members-stable --timeout 5m")
+        load.resume()
+        step(load.verify())
+
     def enable_tls(self):
         step("compose: enable TLS")
         self.create_authority()
         self.issue("tls", "DNS:n1,DNS:n2,DNS:n3,IP:127.0.0.1")
-        self.follow("compose-tls", {"sudo ": ""})
+        self.follow("tls-files", {"sudo ": ""})
+        self.follow("compose-tls")
         token = self.shell("docker compose exec n1 raftctl token create alice --permissions read 2>/dev/null").strip()
         curl = "curl -sS --cacert ca.crt 'https://127.0.0.1:7302/v1/records?from=first'"
         assert '"data":"hello"' in self.shell(f"{curl} --oauth2-bearer {token}")
