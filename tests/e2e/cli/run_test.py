@@ -155,8 +155,10 @@ class RunTest(unittest.TestCase):
         return [member.ready() for member in members]
 
     def assert_healthy(self, *members):
+        for member in members:  # The cluster is also healthy before a member has joined it.
+            member.ready()
         for member in members:
-            member.ready().run("wait", "healthy", "--timeout", f"{TIMEOUT}s")
+            member.run("wait", "healthy", "--timeout", f"{TIMEOUT}s")
             self.assertEqual(member.run("status", "--check").stderr, "")
 
 
