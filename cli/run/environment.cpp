@@ -184,8 +184,7 @@ private:
         survivor.name = name;
         if (at_default && !is_initial) survivor.peer = at_default->peer;
         settings_.survivor = std::move(survivor);
-        if (name != settings_.self.name) return {};
-        settings_.recover_from = old_id;
+        (name == settings_.self.name ? settings_.recover_from : settings_.abandoned) = old_id;
         if (old_id != settings_.cluster_id) return {};
         return variable_error("RAFTD_RECOVER", "a recovery changes the cluster's ID, which RAFTD_CLUSTER_ID forbids",
                               "unset RAFTD_CLUSTER_ID on all members, and set it to the new ID after the recovery");

@@ -26,6 +26,7 @@ struct RunSettings {
     std::string cluster_name;
     std::optional<ClusterId> cluster_id;
     std::optional<ClusterId> recover_from;  // set only if RAFTD_RECOVER names this member
+    std::optional<ClusterId> abandoned;     // the same ID, set only if RAFTD_RECOVER names another member
     /// The member that RAFTD_RECOVER names. `peer` is its default address, or empty if it is an initial member.
     std::optional<conf::MemberSpec> survivor;
     conf::NodeSettings node;

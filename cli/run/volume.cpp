@@ -122,6 +122,12 @@ Result<void> Volume::check_identity() const {
                      fmt::format("{} belongs to cluster {}, but RAFTD_CLUSTER_ID is {}", dir_,
                                  to_hex(identity_->cluster_id), to_hex(*settings_.cluster_id)),
                      "correct RAFTD_CLUSTER_ID, or mount this member's volume");
+    // A quorum of such volumes would continue the old cluster next to the recovered one.
+    if (settings_.abandoned == identity_->cluster_id)
+        return error(Errc::conflict,
+                     fmt::format("{} belongs to cluster {}, which RAFTD_RECOVER replaces with the data of {}", dir_,
+                                 to_hex(identity_->cluster_id), settings_.survivor->name),
+                     "delete this volume; to keep the old cluster instead, unset RAFTD_RECOVER on all members");
     const auto spec = conf::load_cluster_spec(dir_ + "/cluster.toml");
     const conf::MemberSpec* listed = spec ? conf::find_member(*spec, member_.spec.name) : nullptr;
     if (listed == nullptr || (listed->peer == member_.spec.peer && listed->client == member_.spec.client)) return {};

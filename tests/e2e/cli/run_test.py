@@ -451,6 +451,9 @@ class Recovery(RunTest):
         n1.run("retention", "set", "--records", "1000", "--yes")
         old_id = n1.status()["cluster_id"]
         setting = f"n2:{old_id}"
+        n1.stop()
+        self.assertIn("which RAFTD_RECOVER replaces with the data of n2", n1.refusal(7, RECOVER=setting))
+        n1.start().ready()
         n2.stop()
         n1.ready(), n3.ready()
         self.assertIn("the original cluster is still available", n2.refusal(7, RECOVER=setting))
