@@ -15,7 +15,7 @@ replicas: 3
 # The number of members that create the cluster. It cannot be changed after the installation.
 initialMembers: 3
 # The ID of the existing cluster, from `raftctl status -o json`. If it is set, blank volumes never create a new cluster.
-# It is required if replicas is more than twice initialMembers.
+# It is required if replicas is more than twice initialMembers, and to grow from a single initial member.
 clusterId: ""
 # POD:OLD_CLUSTER_ID. After the loss of a majority of the volumes, creates a new cluster from the volume of this pod.
 # The pods receive it as RAFTD_RECOVER.

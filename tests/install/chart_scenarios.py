@@ -26,6 +26,7 @@ INVALID_VALUES = {
     f"{PLAIN},tls.clients.shop=read": "tls.clients has no effect",
     f"{PLAIN},replicas=2": "less than initialMembers",
     f"{PLAIN},replicas=7": "set clusterId",
+    f"{PLAIN},initialMembers=1,replicas=2": "set clusterId",
     f"{PLAIN},replica=5": "replica",
     f"{PLAIN},clusterId=demo": "clusterId",
     f"{PLAIN},recover=n1:{ID}": "the name of a pod",

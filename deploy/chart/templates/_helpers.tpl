@@ -94,6 +94,9 @@ RAFTD_GATEWAY_HOSTS: {{ prepend (.Values.hosts | default list) $hosts | join ","
 {{- if and (gt $replicas (mul 2 $initial)) (not .Values.clusterId) (not .Values.recover) }}
   {{- fail (printf "%d members have a quorum without the %d initial members, whose blank volumes could then create a second cluster; install at most %d members, and then set clusterId" $replicas $initial (mul 2 $initial)) }}
 {{- end }}
+{{- if and (eq $initial 1) (gt $replicas 1) (not .Values.clusterId) (not .Values.recover) }}
+  {{- fail "a single initial member would create a second cluster if it lost its volume; install one member, and then set clusterId" }}
+{{- end }}
 {{- if and .Values.recover (not (regexMatch (printf "^%s-[0-9]+:" $name) .Values.recover)) }}
   {{- fail (printf "recover must start with the name of a pod, such as %s-0" $name) }}
 {{- end }}
