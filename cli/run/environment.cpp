@@ -152,6 +152,13 @@ private:
         const auto listed = std::ranges::find(initial, name, &conf::MemberSpec::name);
         std::string fallback = listed != initial.end() ? listed->peer : "";
         if (initial.empty() && domain_.empty()) fallback = conf::format_host_port({"127.0.0.1", kDefaultPeerPort});
+        const auto is_local = [](const conf::MemberSpec& member) { return conf::is_loopback(member.peer); };
+        if (fallback.empty() && !unread_.contains("RAFTD_ADDRESS") && !initial.empty() &&
+            std::ranges::all_of(initial, is_local))
+            return variable_error("RAFTD_NAME", name + " is not in RAFTD_INITIAL_MEMBERS",
+                                  fmt::format("set RAFTD_NAME, or name the member as in raftctl run {}; an additional "
+                                              "member needs a loopback address in RAFTD_ADDRESS",
+                                              initial.front().name));
         TRY(self, make_member("RAFTD_ADDRESS", name, read("RAFTD_ADDRESS", fallback)));
         if (listed == initial.end()) TRY_VOID(check_new_member("RAFTD_ADDRESS", self));
         if (listed != initial.end() && listed->peer != self.peer)
@@ -195,13 +202,6 @@ private:
         is_exposed_ =
             unread_.contains("RAFTD_TLS_DIR") || (exposure != unread_.end() && exposure->second != "loopback");
         const bool is_loopback = conf::is_loopback(settings_.self.peer);
-        const std::vector<conf::MemberSpec>& initial = settings_.initial_members;
-        const auto is_local = [](const conf::MemberSpec& member) { return conf::is_loopback(member.peer); };
-        if (!is_exposed_ && !is_loopback && !initial.empty() && std::ranges::all_of(initial, is_local))
-            return variable_error("RAFTD_NAME", settings_.self.name + " is not in RAFTD_INITIAL_MEMBERS",
-                                  fmt::format("set RAFTD_NAME, or name the member as in raftctl run {}; an additional "
-                                              "member needs a loopback address in RAFTD_ADDRESS",
-                                              initial.front().name));
         bind_host_ = peer_.host;
         if (is_exposed_ && (is_alone_ || !is_loopback))
             bind_host_ = peer_.host.find(':') == std::string::npos ? "0.0.0.0" : "::";
