@@ -56,7 +56,7 @@ struct GatewayService::Lease {
     GatewayInfo row;
     Instant expires_at;
     GatewayInfo::State state_after_expiry = GatewayInfo::SILENT;
-    io::ConnId conn = io::kNoConn;  // of the latest heartbeat, while that connection is open
+    io::ConnId conn = io::kNoConn;  // of the latest heartbeat, while that connection is open; IDs increase over time
     std::vector<std::string> alarms = {};
     std::optional<Waiter> waiter = {};
     bool is_responding = false;  // the gateway cannot send a heartbeat, because the leader's read is in progress
@@ -197,6 +197,9 @@ void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& 
     std::unique_ptr<Lease>& lease = leases_[row->id()];
     if (lease && lease->holder.value_or(holder) != holder)
         return send_error(clients_, from, error(Errc::denied, "the lease belongs to another gateway's certificate"));
+    // After a partition, TCP still delivers what a gateway sent on a connection that it has since abandoned. Closing is
+    // safer than an error, which a gateway that does use the older connection would get until its lease expires.
+    if (lease && from.conn < lease->conn) return clients_.close(from.conn);
     if (lease) refuse_waiter(*lease, error(Errc::conflict, "the gateway has sent a newer heartbeat"));
     // A heartbeat on a new connection is a retry, so little of the gateway's lease may be left.
     const uint64_t wait_ms = lease && lease->conn == from.conn ? params.wait_ms() : 0;

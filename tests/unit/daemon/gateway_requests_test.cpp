@@ -153,6 +153,27 @@ TEST_F(GatewayRequests, SilenceEndsALease) {
     for (const int row : {0, 1}) EXPECT_EQ(table().gateways(row).state(), pb::GatewayInfo::SILENT);
 }
 
+// After a partition, TCP still delivers the last heartbeat and the end of a connection that the gateway has abandoned.
+TEST_F(GatewayRequests, LateHeartbeatOnAnAbandonedConnectionDoesNotAffectTheLease) {
+    const Principal gateway{harness.genesis.cluster_id, {}, {.read = true, .append = true}, "n1", true};
+    const io::ConnId abandoned = harness.connect_client(gateway);
+    harness.reconnect_client(gateway);
+    const std::string self = "name: 'n1' incarnation: 1 listeners {}";
+    const pb::GatewayLease lease = heartbeat(self).gateway_lease();
+    ASSERT_EQ(lease.table().coordinator(), 1u);
+    const pb::Request request = parse_gateway_request(
+        fmt::format("gateway_heartbeat {{ gateway {{ {} }} table_version: {} tokens_version: {} wait_ms: 500 }}", self,
+                    lease.table().version(), lease.tokens().version()));
+    const uint32_t waiting = harness.send_request(request);
+
+    harness.deliver(abandoned, message_frame(proto::FrameType::request, 1000, request), false);
+    EXPECT_TRUE(harness.closed.contains(abandoned)) << "a gateway that still uses the connection must leave it";
+    harness.post_as_client(io::Closed{abandoned, io::CloseReason::remote});
+    harness.run_for(seconds(1));
+    EXPECT_TRUE(harness.responses.control[waiting].has_gateway_lease());
+    EXPECT_EQ(table().ShortDebugString(), lease.table().ShortDebugString());
+}
+
 TEST_F(GatewayRequests, FailedStandaloneGatewayIsForgottenUnlessNoBrokerIsLive) {
     heartbeat("name: 'n1' incarnation: 1");
     heartbeat("name: 'http' is_standalone: true incarnation: 1");
