@@ -52,6 +52,7 @@ struct ServerConnection : std::enable_shared_from_this<ServerConnection> {
     Instant wait_started_at{};                                      // start of the current phase or read
     Instant last_write_at{};                                        // when the socket last accepted data
     size_t read_bytes = kSmallReadBytes;                            // limit of the next read from the socket
+    Instant deferred_at{};     // if `is_deferred`; the timeouts of Phase::idle are paused from then on
     bool is_deferred = false;  // the server resumes this connection in the next turn
     bool is_read_due = false;  // the socket was readable when the connection was deferred
     bool is_abortive = false;  // closing the socket resets the connection

@@ -391,7 +391,9 @@ void StreamServer::wait_to_read(const Ptr& conn) {
 }
 
 void StreamServer::defer(const Ptr& conn) {
-    if (!std::exchange(conn->is_deferred, true)) deferred_.push_back(conn);
+    if (std::exchange(conn->is_deferred, true)) return;
+    conn->deferred_at = now();
+    deferred_.push_back(conn);
 }
 
 void StreamServer::start_turn() {
@@ -400,6 +402,10 @@ void StreamServer::start_turn() {
     if (std::exchange(accepts_this_turn_, 0) >= kAcceptsPerTurn)
         for (const auto& acceptor : acceptors_) wait_to_accept(acceptor);
     for (const Ptr& conn : std::exchange(deferred_, {})) {
+        // A flood from the same address can delay a connection for longer than its handshake or headers may take.
+        if (conn->phase == Phase::idle)
+            conn->wait_started_at =
+                conn->wait_started_at + (now() - std::max(conn->deferred_at, conn->wait_started_at));
         conn->is_deferred = false;
         if (conn->phase != Phase::closed) serve(conn);
     }
@@ -542,6 +548,7 @@ void StreamServer::schedule_sweep() {
 void StreamServer::check_timeouts(const Ptr& conn, Instant at) {
     if (conn->tls && conn->tls->is_peer_expired()) return close_connection(conn);
     if (!conn->is_flushed() && at > conn->last_write_at + options_.write_timeout) return drop(conn, "not_reading");
+    if (conn->phase == Phase::idle && conn->is_deferred) at = conn->deferred_at;  // the client waits for the server
     const Duration waited = at - conn->wait_started_at;
     if (conn->phase == Phase::idle && conn->tls && !conn->tls->is_established()) {
         if (waited > options_.handshake_timeout) drop(conn, "handshake_timeout");

@@ -318,6 +318,30 @@ TEST_F(HttpOverTls, IncompleteHandshakeTimesOut) {
     EXPECT_TRUE(requests.empty());
 }
 
+// Behind a proxy, a client shares its address with a flood, and waits for the server through no fault of its own.
+TEST_F(HttpOverTls, WaitingForATurnDoesNotCountTowardTheHandshakeTimeout) {
+    open({.header_timeout = seconds(2), .linger = seconds(60)});
+    server->streams().set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    const auto keys = make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca);
+    // Only run() takes events and thereby starts a turn, so the address has no time left after this flood.
+    const RawSocket flood(server->address());
+    const std::string garbage(4096, 'x');
+    ASSERT_TRUE(run_until({&world}, [&] {
+        ::send(flood.descriptor, garbage.data(), garbage.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+        return server->streams().has_events();
+    }));
+    const std::string request = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+    TlsClient client(server->address(), keys);
+    client.pump(request);
+    const RawSocket silent(server->address());
+    std::string ignored;
+    ASSERT_TRUE(run_until({&world}, [&] { return !receive(silent, ignored); })) << "the younger one did not time out";
+    ASSERT_FALSE(client.session.is_established());
+    EXPECT_TRUE(run([&] { return !client.pump(request) || !requests.empty(); }));
+    EXPECT_EQ(requests.size(), 1u);
+    EXPECT_EQ(std::ranges::count(dropped, "handshake_timeout"), 1);
+}
+
 // Replacing the CA revokes a stolen certificate, even during a stream. Reloading the same CA keeps streams
 // open.
 TEST_F(HttpOverTls, ReplacingCaClosesStreams) {
