@@ -218,9 +218,10 @@ class HostileClients(GatewayCase):
 
     def unfinished_handshake(self):
         """Returns a ClientHello, followed by most of a TLS record of the maximum size."""
-        hello = ssl.MemoryBIO()
+        hello, tls = ssl.MemoryBIO(), ssl.create_default_context()
+        tls.set_ecdh_curve("prime256v1")  # some systems prefer P-384, which takes the gateway ten times as long
         with contextlib.suppress(ssl.SSLWantReadError):
-            self.tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname=ADDRESS[0]).do_handshake()
+            tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname=ADDRESS[0]).do_handshake()
         return hello.read() + b"\x17\3\3\x40\0" + bytes(16_000)
 
     def test_unauthenticated_connections_do_not_displace_callers(self):
