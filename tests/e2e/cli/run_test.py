@@ -273,6 +273,7 @@ class SeveralMembers(RunTest):
         n2.start(), n3.start()
         n1.run("wait", "healthy", "--timeout", f"{TIMEOUT}s")
         n2.ready().run("append", "one")
+        n3.ready()  # The cluster is also healthy before n3 has joined it.
         n1.wipe()
         until(lambda: "n1's container" in n2.run("why", check=False).stderr, "why has a hint for a container")
         (n1.dir / "n1/data.unfinished/wal").mkdir(parents=True)  # from a kill or a full disk during the join
@@ -296,7 +297,8 @@ class SeveralMembers(RunTest):
         members[0].run("transfer-leader")
         for member in members:
             self.assertRegex(member.probe("ready"), "^ready: ")
-        leader = next(member for member in members if member.name == members[0].status()["leader"])
+        name = until(lambda: members[0].status()["leader"], "a leader")
+        leader = next(member for member in members if member.name == name)
         first, second = (member for member in members if member is not leader)
         os.kill(first.pid("raftd"), signal.SIGSTOP)
         self.assertRegex(first.probe("live"), "^not live: ")
@@ -314,7 +316,7 @@ class SeveralMembers(RunTest):
     @long_tier
     def test_followers_stay_ready_if_the_leader_has_too_many_clients(self):
         members = self.three(LIMITS_CONNECTIONS_MAX=16)
-        name = members[0].status()["leader"]
+        name = until(lambda: members[0].status()["leader"], "a leader")
         follower = next(member for member in members if member.name != name)
         for _ in range(20):
             tail = self.enterContext(subprocess.Popen(

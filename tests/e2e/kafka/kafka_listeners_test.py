@@ -246,7 +246,7 @@ class Operations(unittest.TestCase):
             for address in (FIRST, SECOND):
                 self.assertIn(f"gateway_down: the standalone gateway {address}", why)
                 self.assertIn(f'raftd_gateway_up{{cluster="demo",member="{address}"}} 0\n', metrics)
-            self.assertEqual(brokers(cluster.bootstrap()), {1: cluster.bootstrap()})
+            until(lambda: brokers(cluster.bootstrap()) == {1: cluster.bootstrap()}, "the gateway has the new table")
             cluster.run("restart", "--rolling")
             cluster.run("wait", "healthy")
             for item in flags:
