@@ -16,6 +16,7 @@ import sys
 import tempfile
 import threading
 import time
+import traceback
 import unittest
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -116,15 +117,22 @@ class Cluster:
         return self
 
     def __exit__(self, kind, error, trace):
-        stop_processes_in(self.work, self.dir)
+        try:
+            if kind not in (None, KeyboardInterrupt):
+                traceback.print_exception(error)  # unittest prints it only at the end, which truncated output lacks
+                for log in sorted(self.logs_to_print()):
+                    print(f"--- end of {log} ---", *log.read_text(errors="replace").splitlines()[-15:], sep="\n",
+                          file=sys.stderr)
+        finally:
+            stop_processes_in(self.work, self.dir)
         bugs = list(self.bugs())
-        if kind not in (None, KeyboardInterrupt):
-            for log in sorted(self.dir.glob("n*/raftd.log")):
-                print(f"--- end of {log.parent.name}/raftd.log ---", file=sys.stderr)
-                print("\n".join(log.read_text(errors="replace").splitlines()[-15:]), file=sys.stderr)
         shutil.rmtree(self.work, ignore_errors=True)
         if bugs:
             raise AssertionError("\n".join(bugs))
+
+    def logs_to_print(self):
+        """Returns the logs whose last lines explain a failure."""
+        return self.dir.glob("n*/raftd.log")
 
     def bugs(self):
         """Yields the failed checks and sanitizer reports in the logs. Failover would otherwise hide a crash."""

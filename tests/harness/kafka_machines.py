@@ -55,12 +55,12 @@ class KafkaMachines(Cluster):
 
     def __exit__(self, kind, error, trace):
         try:
-            if kind is not None:
-                for log in sorted(self.work.glob("*/*/raft*.log")):
-                    print(f"--- {log}", *log.read_text(errors="replace").splitlines()[-15:], sep="\n", file=sys.stderr)
             super().__exit__(kind, error, trace)
         finally:
             self.hosts.__exit__(kind, error, trace)
+
+    def logs_to_print(self):
+        return self.work.glob("*/*/raft*.log")
 
     def on(self, host, *arguments):
         """Runs raftctl on `host`, in that host's directory, and expects it to succeed."""
