@@ -7,6 +7,7 @@ raftd_add_library(raftd_base PCH raftd_std_pch
         entry.cpp
         features.cpp
         log.cpp
+        pattern.cpp
         principal.cpp
         record_metadata.cpp
         text.cpp

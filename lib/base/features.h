@@ -23,6 +23,9 @@ inline constexpr uint32_t kGatewayFeatureLevel = 3;
 /// From this level on, properties of a producer replace the rules that depended on its name
 /// (docs/decisions/0041-producer-properties.md).
 inline constexpr uint32_t kProducerPropertiesFeatureLevel = 3;
+/// From this level on, the state has retention rules, kept files, the details of topics, cursors of patterns and the
+/// progress of erasure (docs/decisions/0046-kept-files.md).
+inline constexpr uint32_t kTopicRetentionFeatureLevel = 3;
 
 /// Returns the highest feature level that this build supports. Tests simulate other versions by compiling
 /// features.cpp with a different RAFTD_FEATURE_LEVEL.

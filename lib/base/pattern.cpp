@@ -1,0 +1,32 @@
+#include "base/pattern.h"
+
+#include "base/topic.h"
+
+namespace raftd {
+
+Result<Pattern> Pattern::parse(std::string_view text) {
+    const char* const hint = "use a topic name, a prefix followed by * (such as 'order/*'), or * for all topics";
+    if (text.empty()) return error(Errc::bad_input, "invalid pattern: the pattern is empty", hint);
+    Pattern pattern{std::string(text)};
+    if (pattern.literal().find('*') != std::string_view::npos)
+        return error(Errc::bad_input, "invalid pattern: * is allowed only at the end", hint);
+    // A prefix, such as `..`, need not be a valid name itself.
+    std::string name(pattern.literal());
+    if (pattern.is_prefix() && name.size() < kTopicNameBytesMax) name += 'a';
+    TRY_VOID(check_topic_name(name));
+    return pattern;
+}
+
+bool Pattern::covers(std::string_view name) const {
+    if (!name.starts_with(literal())) return false;
+    const std::string_view rest = name.substr(literal().size());
+    if (is_prefix() || rest.empty()) return true;
+    return rest.size() > 1 && rest[0] == ':' && rest[1] != '0' &&
+           rest.find_first_not_of("0123456789", 1) == std::string_view::npos;
+}
+
+Pattern Pattern::covering(std::string_view name, uint32_t specificity) {
+    return Pattern(std::string(name.substr(0, (specificity - 1) / 2)) + (specificity % 2 == 1 ? "*" : ""));
+}
+
+}  // namespace raftd
