@@ -11,7 +11,7 @@
 
 namespace raftd::io {
 
-/// Identifies a connection. IDs are never reused.
+/// Identifies a connection. IDs are never reused, and a later connection has a higher ID.
 enum class ConnId : uint64_t {};
 inline constexpr ConnId kNoConn{0};
 
