@@ -15,6 +15,7 @@ raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
         fetched_file.cpp
         file_names.cpp
         incoming.cpp
+        kept_file.cpp
         snapshot_dir.cpp
         state/leveldb_store.cpp
         state/state_format.cpp

@@ -29,6 +29,7 @@ constexpr uint64_t kFlushThresholdBytes = 1u << 20;
 
 constexpr char kHexDigits[] = "0123456789abcdef";
 constexpr size_t kNameHashDigits = 32;
+constexpr std::string_view kKeptInfix = ".kept";
 
 /// Writes the skippable frame with the topic rows, if there are any, and returns the records of their blocks.
 Result<std::vector<TopicBlockRecord>> write_topic_blocks(std::deque<TopicRow>& rows,
@@ -60,13 +61,41 @@ std::string to_hex(const ContentHash& hash) {
 }
 
 std::string ArchiveInfo::name() const {
-    return fmt::format("{}-{}-{}.zst", first(), last(), to_hex(hash).substr(0, kNameHashDigits));
+    return fmt::format("{}-{}-{}{}.zst", first(), last(), to_hex(hash).substr(0, kNameHashDigits),
+                       kind == ArchiveKind::kept ? kKeptInfix : "");
+}
+
+EntryHeader make_gap(const LogPoint& after) {
+    EntryHeader gap{};
+    gap.term = raw(after.term);
+    gap.index = raw(after.index);
+    gap.lsn_first = raw(after.lsn_next);
+    gap.timestamp_ms = after.timestamp_ms;
+    gap.chain = after.chain;
+    return gap;
+}
+
+bool can_precede(const LogPoint& earlier, const LogPoint& later) {
+    return later.index > earlier.index && later.term >= earlier.term && later.lsn_next >= earlier.lsn_next &&
+           later.timestamp_ms >= earlier.timestamp_ms;
+}
+
+EntryError check_archive_item(ArchiveKind kind, const LogPoint& previous, const EntryHeader& header, ByteView body) {
+    if (kind == ArchiveKind::kept && is_gap(header)) {
+        const EntryHeader expected = make_gap(point_after(header));
+        if (std::memcmp(&header, &expected, sizeof header) != 0) return EntryError::invalid_header;
+        return can_precede(previous, point_after(header)) ? EntryError::none : EntryError::out_of_sequence;
+    }
+    EntryError entry_error = check_continuity(previous, header);
+    if (entry_error == EntryError::none) entry_error = check_header_format(header);
+    return entry_error == EntryError::none ? check_body(header, body) : entry_error;
 }
 
 bool is_archive_name(std::string_view name) {
     constexpr std::string_view kSuffix = ".zst", kDigits = "0123456789";
     if (!name.ends_with(kSuffix)) return false;
     name.remove_suffix(kSuffix.size());
+    if (name.ends_with(kKeptInfix)) name.remove_suffix(kKeptInfix.size());
     for (int i = 0; i < 2; ++i) {
         const size_t digits = std::min(name.find_first_not_of(kDigits), name.size());
         if (digits == 0 || digits == name.size() || name[digits] != '-') return false;
@@ -86,6 +115,16 @@ const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, std::s
     std::from_chars(name.data(), name.data() + name.size(), first);
     const ArchiveInfo* found = find_archive(archives, Index{first});
     return found != nullptr && found->name() == name ? found : nullptr;
+}
+
+bool contains_archive(const std::vector<ArchiveInfo>& archives, const ArchiveInfo& archive) {
+    const ArchiveInfo* found = find_archive(archives, archive.first());
+    return found != nullptr && *found == archive;
+}
+
+std::span<const ArchiveInfo> find_overlapping(std::span<const ArchiveInfo> archives, Index first, Index last) {
+    const auto begin = std::ranges::lower_bound(archives, first, {}, &ArchiveInfo::last);
+    return {begin, std::ranges::upper_bound(begin, archives.end(), last, {}, &ArchiveInfo::first)};
 }
 
 /// Keeps the unfinished archive file open for the duration of one call.
@@ -175,22 +214,25 @@ struct ArchiveWriter::Encoder {
     }
 };
 
-ArchiveWriter::ArchiveWriter(std::string dir, const LogPoint& before, int level)
-    : dir_(std::move(dir)), before_(before), end_(before), level_(level), encoder_(std::make_unique<Encoder>()) {}
+ArchiveWriter::ArchiveWriter(std::string dir, const LogPoint& before, int level, ArchiveKind kind)
+    : dir_(std::move(dir)),
+      kind_(kind),
+      before_(before),
+      end_(before),
+      level_(level),
+      encoder_(std::make_unique<Encoder>()) {}
 ArchiveWriter::~ArchiveWriter() = default;
 ArchiveWriter::ArchiveWriter(ArchiveWriter&&) noexcept = default;
 ArchiveWriter& ArchiveWriter::operator=(ArchiveWriter&&) noexcept = default;
 
 Result<void> ArchiveWriter::add(io::Files& files, ByteView entries) {
-    TempFile file(files, dir_ + "/" + kTempName, is_started_);
+    TempFile file(files, temp_path(), is_started_);
     TRY_VOID(file.check_open());
     is_started_ = true;
     EntryCursor cursor(entries);
     uint64_t framed_bytes = 0;  // prefix of `entries` that is already written to frames
     while (const EntryHeader* header = cursor.next()) {
-        EntryError entry_error = check_continuity(end_, *header);
-        if (entry_error == EntryError::none) entry_error = check_header_format(*header);
-        if (entry_error == EntryError::none) entry_error = check_body(*header, cursor.body());
+        const EntryError entry_error = check_archive_item(kind_, end_, *header, cursor.body());
         if (entry_error != EntryError::none)
             return error(Errc::damaged,
                          fmt::format("cannot archive entry {}: {}", header->index, text_of(entry_error)));
@@ -236,7 +278,8 @@ Result<void> ArchiveWriter::write_bytes(TempFile& file, ByteView bytes) {
 Result<void> write_archive_index(const ArchiveInfo& info, std::span<const FrameRecord> frames,
                                  std::deque<TopicRow>& rows, const std::function<Result<void>(ByteView)>& write) {
     const uint64_t frames_bytes = frames.back().offset + frames.back().compressed_bytes;
-    const uint64_t magic = rows.empty() ? kArchiveMagic : kTopicArchiveMagic;
+    const uint64_t topic_magic = info.kind == ArchiveKind::kept ? kKeptArchiveMagic : kTopicArchiveMagic;
+    const uint64_t magic = rows.empty() ? kArchiveMagic : topic_magic;
     TRY(blocks, write_topic_blocks(rows, write));
     ByteWriter index;
     index.put(ArchiveHeader{magic, info.before, info.end, info.content_bytes, frames_bytes, info.hash,
@@ -256,10 +299,10 @@ Result<void> write_archive_index(const ArchiveInfo& info, std::span<const FrameR
 
 Result<ArchiveInfo> ArchiveWriter::finish(io::Files& files) {
     CHECK(is_started_ && end_.index > before_.index);
-    TempFile file(files, dir_ + "/" + kTempName, true);
+    TempFile file(files, temp_path(), true);
     TRY_VOID(file.check_open());
     if (!frame_.empty()) TRY_VOID(write_frame(file, {}));
-    ArchiveInfo info{before_, end_, content_bytes_, 0, std::bit_cast<ContentHash>(encoder_->hasher.finish())};
+    ArchiveInfo info{before_, end_, content_bytes_, 0, std::bit_cast<ContentHash>(encoder_->hasher.finish()), kind_};
     const auto write = [&](ByteView bytes) { return write_bytes(file, bytes); };
     TRY_VOID(write_archive_index(info, frame_records_, topic_rows_, write));
     TRY_VOID(encoder_->output.flush(file, file_bytes_ - encoder_->output.bytes(), true));

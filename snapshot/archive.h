@@ -28,29 +28,47 @@ inline constexpr uint64_t kFrameContentBytes = 256u << 10;
 inline constexpr uint64_t kFrameContentBytesMax = 32u << 20;  // a single entry may exceed the target size
 inline constexpr uint64_t kArchiveContentBytesMax = 128u << 20;
 inline constexpr uint64_t kArchiveEntriesMax = 1u << 20;
+/// The maximum length of a kept file's range of entries, which TopicRow::entry_count must be able to hold.
+inline constexpr uint64_t kKeptRangeMax = UINT32_MAX;
 inline constexpr uint64_t kArchiveFramesMax = 65'536;  // leaves headroom for future versions
 
 using ContentHash = std::array<uint8_t, 32>;  // SHA-256
+
+/// An archive of the log has every entry in its range. A kept file has only some batches (snapshot/kept_file.h).
+enum class ArchiveKind : uint8_t { log, kept };
+
+/// In a kept file, a *gap* stands for a run of omitted entries. A gap is an entry header whose kind no entry can have,
+/// and for which point_after() returns the log point after the run. It never occurs in the log or on the wire.
+constexpr bool is_gap(const EntryHeader& header) { return header.kind == EntryKind{}; }
+/// Returns the gap that ends at `after`.
+EntryHeader make_gap(const LogPoint& after);
+/// Checks that the entry or gap `header` with `body` may follow `previous` in an archive of the given kind.
+EntryError check_archive_item(ArchiveKind kind, const LogPoint& previous, const EntryHeader& header, ByteView body);
+/// Returns true if `later` could be a position at least one entry after `earlier` in the same log.
+bool can_precede(const LogPoint& earlier, const LogPoint& later);
 
 /// Metadata of an archive, available without reading its entries.
 struct ArchiveInfo {
     LogPoint before, end;  // log position before the first entry and after the last entry
     uint64_t content_bytes = 0, file_bytes = 0;
     ContentHash hash{};  // hash of the uncompressed content
+    ArchiveKind kind = ArchiveKind::log;
 
     Index first() const { return before.index + 1; }
     Index last() const { return end.index; }
     uint64_t record_count() const { return end.lsn_next - before.lsn_next; }
-    /// Returns the file name, `FIRST-LAST-HASH.zst`, where HASH is the first 32 hex digits of the hash.
+    /// Returns the file name, `FIRST-LAST-HASH.zst`, where HASH is the first 32 hex digits of the hash. The name of a
+    /// kept file ends with `.kept.zst`.
     std::string name() const;
     /// Compares archives by content. Ignores the file size, which depends on the zstd version and level.
     bool operator==(const ArchiveInfo& other) const {
-        return before == other.before && end == other.end && content_bytes == other.content_bytes && hash == other.hash;
+        return before == other.before && end == other.end && content_bytes == other.content_bytes &&
+               hash == other.hash && kind == other.kind;
     }
 };
 using raftd::to_hex;
 std::string to_hex(const ContentHash& hash);
-/// Returns true if `name` has the form of an archive file name, `FIRST-LAST-HASH.zst`.
+/// Returns true if `name` has the form of ArchiveInfo::name(), for an archive of either kind.
 bool is_archive_name(std::string_view name);
 /// Returns the archive that contains entry `index`, or nullptr if there is none. `archives` must be in log
 /// order. Uses binary search, because there may be tens of thousands of archives.
@@ -58,16 +76,23 @@ const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, Index 
 /// Returns the archive with the file name `name`, or nullptr if there is none. `archives` must be in log
 /// order.
 const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, std::string_view name);
+/// Returns true if `archives`, which must be in log order, contain `archive`.
+bool contains_archive(const std::vector<ArchiveInfo>& archives, const ArchiveInfo& archive);
+/// Returns the archives whose ranges overlap the entries from `first` to `last`. `archives` must be in log order. An
+/// empty result points to where such an archive would be inserted.
+std::span<const ArchiveInfo> find_overlapping(std::span<const ArchiveInfo> archives, Index first, Index last);
 
 // --- File layout: data frames, then one skippable frame with the header, the frame records and the footer.
 // An archive that contains topics has format 2. Its sorted TopicRows are in another skippable frame after the data
-// frames, and one TopicBlockRecord per block of rows follows the frame records.
+// frames, and one TopicBlockRecord per block of rows follows the frame records. A kept file has the same layout and
+// format 3.
 
 /// The first of zstd's 16 magic numbers for skippable frames. The size of the frame's content follows it.
 inline constexpr uint32_t kSkippableMagic = 0x184D2A50;
 inline constexpr uint64_t kSkippableHeaderBytes = 8;
 inline constexpr uint64_t kArchiveMagic = 0x0176'6968'6372'6172;       // "rarchiv" and format version 1
 inline constexpr uint64_t kTopicArchiveMagic = 0x0276'6968'6372'6172;  // "rarchiv" and format version 2
+inline constexpr uint64_t kKeptArchiveMagic = 0x0376'6968'6372'6172;   // "rarchiv" and format version 3
 inline constexpr uint64_t kTopicRowsPerBlock = 256;
 /// Returns the number of blocks that hold `rows` topic rows.
 constexpr uint64_t topic_block_count(uint64_t rows) { return (rows + kTopicRowsPerBlock - 1) / kTopicRowsPerBlock; }
@@ -106,15 +131,16 @@ struct ArchiveFooter {
 };
 static_assert(sizeof(ArchiveFooter) == 24);
 
-/// Writes one archive, buffering only a few frames in memory. The file is named kTempName until finish() has
+/// Writes one archive, buffering only a few frames in memory. The file has a temporary name until finish() has
 /// completed and synced it. After an error, the archive must be written again from the start.
 class ArchiveWriter {
 public:
     static constexpr const char* kTempName = "archive.tmp";
+    static constexpr const char* kKeptTempName = "kept.tmp";
 
     /// Prepares to write an archive in `dir` whose first entry follows `before`. `level` is the zstd
     /// compression level (1 to 19) and does not affect the content hash.
-    ArchiveWriter(std::string dir, const LogPoint& before, int level);
+    ArchiveWriter(std::string dir, const LogPoint& before, int level, ArchiveKind kind = ArchiveKind::log);
     ~ArchiveWriter();
     ArchiveWriter(ArchiveWriter&&) noexcept;
     ArchiveWriter& operator=(ArchiveWriter&&) noexcept;
@@ -136,7 +162,10 @@ private:
     Result<void> write_frame(TempFile& file, ByteView tail);
     Result<void> write_bytes(TempFile& file, ByteView bytes);
 
+    std::string temp_path() const { return dir_ + "/" + (kind_ == ArchiveKind::kept ? kKeptTempName : kTempName); }
+
     std::string dir_;
+    ArchiveKind kind_;
     LogPoint before_, end_;
     int level_;
     int frame_level_ = 0;  // level_, or a faster level if the data compresses poorly

@@ -35,12 +35,6 @@ uint64_t sum_of_checksums(std::span<const TopicRow> rows) {
     return sum;
 }
 
-/// Returns true if `later` could be a position at least one entry after `earlier` in the same log.
-bool can_precede(const LogPoint& earlier, const LogPoint& later) {
-    return later.index > earlier.index && later.term >= earlier.term && later.lsn_next >= earlier.lsn_next &&
-           later.timestamp_ms >= earlier.timestamp_ms;
-}
-
 }  // namespace
 
 Error ArchiveReader::corruption_error(uint64_t offset, std::string_view reason) const {
@@ -61,6 +55,13 @@ Result<ArchiveReader> ArchiveReader::open_file(io::Files& files, const std::stri
 Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& path) {
     TRY(reader, open_file(files, path));
     TRY_VOID(reader.read_index());
+    return reader;
+}
+
+Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& dir, const ArchiveInfo& expected) {
+    TRY(reader, open(files, dir + "/" + expected.name()));
+    if (reader.info() != expected)
+        return reader.corruption_error(0, "the archive does not match the snapshot manifest");
     return reader;
 }
 
@@ -90,6 +91,7 @@ Result<FrameRecord> ArchiveReader::locate_frame(const LogPoint& before) {
 Result<void> ArchiveReader::scan_frames(const ArchiveInfo& expected) {
     Sha256Hasher hasher;
     info_.before = info_.end = expected.before;
+    info_.kind = expected.kind;
     while (info_.content_bytes < std::min(expected.content_bytes, kArchiveContentBytesMax)) {
         TRY(frame, locate_frame(info_.end));
         frames_.push_back(frame);
@@ -155,17 +157,18 @@ Result<ArchiveFooter> ArchiveReader::read_footer() {
     TRY_VOID(read_at(footer_offset, {reinterpret_cast<std::byte*>(&footer), sizeof footer}, "the footer"));
     if ((footer.magic_version & ~kVersionMask) != (kArchiveMagic & ~kVersionMask))
         return corruption_error(footer_offset, "invalid archive footer");
-    if (footer.magic_version == kArchiveMagic || footer.magic_version == kTopicArchiveMagic) return footer;
+    constexpr uint64_t kKnownMagics[] = {kArchiveMagic, kTopicArchiveMagic, kKeptArchiveMagic};
+    if (std::ranges::count(kKnownMagics, footer.magic_version) != 0) return footer;
     // A bit flip in the version must not be mistaken for a newer format.
     const uint64_t format = footer.magic_version >> 56;
-    for (const uint64_t known : {kArchiveMagic, kTopicArchiveMagic})
+    for (const uint64_t known : kKnownMagics)
         if (read_index_bytes({known, footer.index_bytes, footer.checksum}))
             return corruption_error(
                 footer_offset,
                 fmt::format("the footer specifies format {}, but the checksum matches format {}", format, known >> 56));
     return error_in_file(
         Errc::too_new,
-        {path_, {}, fmt::format("the archive has format {}, but this version supports only formats 1 and 2", format)});
+        {path_, {}, fmt::format("the archive has format {}, but this version supports only formats 1 to 3", format)});
 }
 
 Result<void> ArchiveReader::read_index() {
@@ -178,9 +181,10 @@ Result<void> ArchiveReader::read_index() {
     const auto header = reader.get<ArchiveHeader>();
     frames_bytes_ = header.frames_bytes;
     topic_row_count_ = header.topic_row_count;
+    info_.kind = footer.magic_version == kKeptArchiveMagic ? ArchiveKind::kept : ArchiveKind::log;
     const bool has_topics = topic_row_count_ != 0;
     const uint64_t rows_bytes = has_topics ? kSkippableHeaderBytes + topic_row_count_ * sizeof(TopicRow) : 0;
-    if (header.magic_version != footer.magic_version || has_topics != (footer.magic_version == kTopicArchiveMagic) ||
+    if (header.magic_version != footer.magic_version || has_topics == (footer.magic_version == kArchiveMagic) ||
         rows_bytes > index_offset || frames_bytes_ != index_offset - rows_bytes)
         return corruption_error(index_offset + kSkippableHeaderBytes, "invalid index header");
     if (footer.index_bytes != index_bytes_for(header.frame_count, topic_row_count_))
@@ -195,7 +199,7 @@ Result<void> ArchiveReader::read_index() {
 Result<void> ArchiveReader::check_frames(const ArchiveHeader& header) {
     const uint64_t index_offset = header.frames_bytes + kSkippableHeaderBytes;
     if (header.content_bytes > kArchiveContentBytesMax || !can_precede(header.before, header.end) ||
-        header.end.index - header.before.index > kArchiveEntriesMax)
+        header.end.index - header.before.index > (info_.kind == ArchiveKind::kept ? kKeptRangeMax : kArchiveEntriesMax))
         return corruption_error(index_offset, "the index exceeds the limits of the archive format");
     uint64_t offset = 0, content = 0;
     for (size_t i = 0; i < frames_.size(); ++i) {
@@ -252,9 +256,7 @@ Result<LogPoint> ArchiveReader::decode_frame(size_t frame_number) {
     LogPoint point = frame.before;
     EntryCursor cursor(content_);
     while (const EntryHeader* header = cursor.next()) {
-        EntryError entry_error = check_continuity(point, *header);
-        if (entry_error == EntryError::none) entry_error = check_header_format(*header);
-        if (entry_error == EntryError::none) entry_error = check_body(*header, cursor.body());
+        const EntryError entry_error = check_archive_item(info_.kind, point, *header, cursor.body());
         if (entry_error != EntryError::none)
             return corruption_error(frame.offset, fmt::format("entry {} in the frame is corrupt: {}", point.index + 1,
                                                               text_of(entry_error)));
@@ -335,6 +337,15 @@ Result<std::vector<TopicRow>> ArchiveReader::find_topic_rows(const TopicQuery& q
     TRY(rows, read_topic_block(static_cast<size_t>(block - topic_blocks_.begin())));
     const std::span<const TopicRow> selected = query.select(rows);
     return std::vector(selected.begin(), selected.end());
+}
+
+Result<std::vector<TopicRow>> ArchiveReader::read_topic_rows() {
+    std::vector<TopicRow> all;
+    for (size_t block = 0; block < topic_blocks_.size(); ++block) {
+        TRY(rows, read_topic_block(block));
+        all.insert(all.end(), rows.begin(), rows.end());
+    }
+    return all;
 }
 
 Result<uint64_t> ArchiveReader::verify_topic_rows() {

@@ -36,6 +36,8 @@ class ArchiveReader {
 public:
     /// Opens the archive at `path` and verifies its index. Errors: not_found, damaged, too_new, io.
     static Result<ArchiveReader> open(io::Files& files, const std::string& path);
+    /// Opens the archive `expected` in `dir`, and also verifies that its index matches `expected`.
+    static Result<ArchiveReader> open(io::Files& files, const std::string& dir, const ArchiveInfo& expected);
     /// Opens the archive at `path` without using its index or topic rows, which may be corrupt or missing. Reads the
     /// entire archive to locate the frames, and verifies the entries against `expected`. The reader has no topic rows.
     /// Errors: not_found, damaged, io.
@@ -66,6 +68,8 @@ public:
     /// Returns the first topic rows that `query` selects, up to one block. The result is empty only if no row matches.
     /// Errors: damaged, io.
     Result<std::vector<TopicRow>> find_topic_rows(const TopicQuery& query);
+    /// Returns all topic rows in sort order. Errors: damaged, io.
+    Result<std::vector<TopicRow>> read_topic_rows();
     /// Reads all topic rows and verifies their checksums and order. Returns the sum of the rows' individual checksums.
     /// Errors: damaged, io.
     Result<uint64_t> verify_topic_rows();

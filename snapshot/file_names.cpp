@@ -22,7 +22,7 @@ std::string_view strip_partial_suffix(std::string_view name) {
 }
 
 bool is_snapshot_file_name(std::string_view name) {
-    if (name == ArchiveWriter::kTempName) return true;
+    if (name == ArchiveWriter::kTempName || name == ArchiveWriter::kKeptTempName) return true;
     if (name.ends_with(".tmp"))
         name.remove_suffix(4);
     else if (name.ends_with(".part"))

@@ -23,7 +23,7 @@ std::set<std::string> list_incoming_files(io::Files& files, const std::string& s
     Result<SnapshotManifest> manifest = parse_snapshot_manifest(text);
     if (!manifest) return {};
     std::set<std::string> names{manifest->state.name};
-    for (const ArchiveInfo& archive : manifest->archives) names.insert(archive.name());
+    for (size_t i = 0; i < manifest->file_count(); ++i) names.insert(manifest->file(i).name());
     int err = 0;
     for (const std::string& name : files.list(snapshot_dir, err))
         if (names.contains(std::string(strip_partial_suffix(name)))) names.insert(name);

@@ -85,8 +85,13 @@ std::optional<std::string> correct_current_line(io::Files& files, const std::str
 
 }  // namespace
 
+const ArchiveInfo* SnapshotManifest::find_file(std::string_view name) const {
+    const ArchiveInfo* archive = find_archive(archives, name);
+    return archive != nullptr ? archive : find_archive(kept, name);
+}
+
 bool SnapshotManifest::needs_file(std::string_view file) const {
-    return file == state.name || find_archive(archives, file) != nullptr || file == name();
+    return file == state.name || find_file(file) != nullptr || file == name();
 }
 
 Result<CurrentManifest> read_current(io::Files& files, const std::string& snapshot_dir) {
@@ -120,7 +125,8 @@ Result<void> publish(io::Files& files, const std::string& snapshot_dir, const Sn
 }
 
 void update_archive_sizes(io::Files& files, const std::string& snapshot_dir, SnapshotManifest& manifest) {
-    for (ArchiveInfo& archive : manifest.archives) {
+    for (size_t number = 0; number < manifest.file_count(); ++number) {
+        ArchiveInfo& archive = manifest.file(number);
         const io::ScopedFile file(files, snapshot_dir + "/" + archive.name(), io::OpenMode::read);
         if (!file) continue;
         if (const io::FileResult size = files.size(file.id()); size.error == 0) archive.file_bytes = size.bytes;
@@ -133,7 +139,7 @@ Result<std::vector<std::string>> find_leftovers(io::Files& files, const std::str
     needed.insert({std::string(kCurrentName), current.name, current.genesis_name});
     if (current.snapshot) {
         needed.insert(current.snapshot->state.name);
-        for (const ArchiveInfo& archive : current.snapshot->archives) needed.insert(archive.name());
+        for (size_t i = 0; i < current.snapshot->file_count(); ++i) needed.insert(current.snapshot->file(i).name());
     }
     int err = 0;
     std::vector<std::string> names = files.list(snapshot_dir, err);

@@ -1,5 +1,5 @@
 // Manages the `snapshot/` directory. A snapshot at index S, which is always an archive boundary, consists of
-// the log archives up to S, the replicated state at S and a manifest that lists these files.
+// the log archives up to S, the replicated state at S, that state's kept files and a manifest that lists these files.
 //
 // Renaming CURRENT is the commit point that replaces the previous snapshot (or the genesis) with the new one.
 // Files that CURRENT does not reference are leftovers (H11). The daemon's Compaction class removes obsolete
@@ -41,6 +41,7 @@ struct SnapshotManifest {
     std::set<NodeId> used_ids;
     StateFileInfo state;
     std::vector<ArchiveInfo> archives;  // contiguous and in log order; the last archive ends at S
+    std::vector<ArchiveInfo> kept;      // the kept files of the state at S, in log order
 
     /// Returns the manifest's file name: `manifest-S.json`, or `manifest-S-REVISION.json` if the revision is
     /// not 0.
@@ -56,7 +57,16 @@ struct SnapshotManifest {
     }
     /// Returns the log position before the first archived entry.
     const LogPoint& log_start() const { return archives.front().before; }
-    /// Returns true if `file` names this manifest, its state file or one of its archives.
+    /// Returns the number of kept files and archives.
+    size_t file_count() const { return kept.size() + archives.size(); }
+    /// Returns a kept file or an archive by its number. The kept files come first.
+    const ArchiveInfo& file(size_t number) const {
+        return number < kept.size() ? kept[number] : archives[number - kept.size()];
+    }
+    ArchiveInfo& file(size_t number) { return number < kept.size() ? kept[number] : archives[number - kept.size()]; }
+    /// Returns the kept file or archive called `name`, or nullptr if there is none.
+    const ArchiveInfo* find_file(std::string_view name) const;
+    /// Returns true if `file` names this manifest, its state file, one of its archives or one of its kept files.
     bool needs_file(std::string_view file) const;
 };
 /// Maximum size of a manifest, enough for 13 million archives or 800 TiB of log. The limit only prevents a

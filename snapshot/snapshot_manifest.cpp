@@ -13,7 +13,8 @@ namespace raftd::snapshot {
 namespace {
 
 constexpr uint64_t kSnapshotFormat = 1;
-constexpr std::string_view kArchivesKey = "{\"archives\":";  // sorts before all other keys
+constexpr std::string_view kArchivesKey = "{\"archives\":";   // sorts before all other keys
+constexpr std::string_view kKeptKey = ",\"archives_kept\":";  // sorts next; omitted if there are no kept files
 
 Error corrupt_manifest_error(std::string_view reason) {
     return error(Errc::damaged, "snapshot manifest: " + std::string(reason));
@@ -97,6 +98,14 @@ std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) 
         if (archive.end.index <= archive.before.index || (i != 0 && manifest.archives[i - 1].end != archive.before))
             return "the archives are not contiguous";
     }
+    Index kept_upto{};
+    for (const ArchiveInfo& file : manifest.kept) {
+        if (file.before.index < kept_upto || file.end.index <= file.before.index || file.last() > manifest.at.index)
+            return "the kept files are out of order";
+        kept_upto = file.last();
+    }
+    if (!manifest.kept.empty() && manifest.feature_level < kTopicRetentionFeatureLevel)
+        return "the feature level does not allow kept files";
     if (manifest.configs.empty() || manifest.configs.back().index > manifest.at.index)
         return "there is no cluster configuration at the snapshot position";
     for (size_t i = 1; i < manifest.configs.size(); ++i)
@@ -106,7 +115,18 @@ std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) 
     return std::nullopt;
 }
 
-/// Encodes the part of the manifest that follows the archive list.
+/// Parses the list of kept files at the start of `text`, if there is one, and advances `text` past it. Returns
+/// std::nullopt if the list is not canonical.
+std::optional<std::vector<ArchiveInfo>> parse_kept_files(std::string_view& text) {
+    if (!text.starts_with(kKeptKey)) return std::vector<ArchiveInfo>();
+    text.remove_prefix(kKeptKey.size());
+    std::optional<std::vector<ArchiveInfo>> kept = parse_archives(text);
+    if (!kept || kept->empty()) return std::nullopt;
+    for (ArchiveInfo& file : *kept) file.kind = ArchiveKind::kept;
+    return kept;
+}
+
+/// Encodes the part of the manifest that follows the lists of files.
 std::string encode_after_archives(const SnapshotManifest& manifest) {
     Json configs = Json::array(), ids = Json::array();
     for (const SnapshotConfig& config : manifest.configs) configs.push_back(encode_json(config));
@@ -135,6 +155,7 @@ std::string SnapshotManifest::name() const {
 std::string encode_snapshot_manifest(const SnapshotManifest& manifest) {
     std::string text(kArchivesKey);
     append_archives(text, manifest.archives);
+    if (!manifest.kept.empty()) append_archives(text.append(kKeptKey), manifest.kept);
     return text + encode_after_archives(manifest);
 }
 
@@ -142,7 +163,8 @@ Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
     try {
         std::string_view rest = text.substr(std::min(text.size(), kArchivesKey.size()));
         auto archives = text.starts_with(kArchivesKey) ? parse_archives(rest) : std::nullopt;
-        const bool has_archives = archives && rest.starts_with(',');
+        auto kept = archives ? parse_kept_files(rest) : std::nullopt;
+        const bool has_archives = kept && rest.starts_with(',');
         const Json json = has_archives ? Json::parse("{" + std::string(rest.substr(1))) : Json::parse(text);
         const auto format = number_from_json<uint64_t>(json.at("format"));
         if (format > kSnapshotFormat)
@@ -152,6 +174,7 @@ Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
         if (!has_archives) return corrupt_manifest_error("the manifest is not in canonical form");
         SnapshotManifest manifest = manifest_from_json(json);
         manifest.archives = std::move(*archives);
+        manifest.kept = std::move(*kept);
         if (manifest.feature_level > feature_level_max())
             return error(Errc::too_new,
                          fmt::format("the snapshot requires feature level {}, but this version supports only up to {}",

@@ -16,7 +16,8 @@ std::vector<TopicRow> make_topic_rows(ByteView entries) {
         if (header->topic != kNoTopic) batches.push_back(TopicRow::of(*header));
     std::sort(batches.begin(), batches.end());
     for (const TopicRow& batch : batches)
-        if (!rows.empty() && rows.back().topic == batch.topic)
+        if (!rows.empty() && rows.back().topic == batch.topic &&
+            rows.back().position + rows.back().record_count == batch.position)
             rows.back().extend(batch);
         else
             rows.push_back(batch);

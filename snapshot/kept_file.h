@@ -1,0 +1,83 @@
+// Kept files, which hold the batches that retention rules keep beyond the log's trim point
+// (docs/decisions/0046-kept-files.md). A kept file is an archive in which each run of omitted entries is replaced by a
+// gap (snapshot/archive.h). It starts and ends with a batch.
+//
+// File I/O blocks, so the daemon runs it in background jobs. See also daemon/storage/keeper.h.
+#pragma once
+
+#include <optional>
+#include <span>
+#include <vector>
+
+#include "snapshot/archive.h"
+
+namespace raftd::snapshot {
+
+/// The start of a topic's live records. A record is live if both its position and its LSN are at least these values.
+struct TopicFloor {
+    TopicId topic = kNoTopic;
+    Position position{};
+    Lsn lsn{};
+
+    /// Returns how many of the first records of `batch` are not live, which is at most the batch's record count.
+    uint32_t count_dead(const EntryHeader& batch) const;
+};
+
+/// The topics that rules keep, with their floors. This is a copy of the replicated state for use in a background job.
+class KeptTopics {
+public:
+    /// Adds a topic. Topics must be added in order of ID.
+    void add(const TopicFloor& floor) { floors_.push_back(floor); }
+    bool empty() const { return floors_.empty(); }
+    /// Returns the floor of `topic`, or nullptr if no rule keeps the topic.
+    const TopicFloor* find(TopicId topic) const;
+    /// Returns true if the entry is a batch with a live record.
+    bool is_live(const EntryHeader& header) const;
+
+private:
+    std::vector<TopicFloor> floors_;
+};
+
+/// Writes the live batches among a sequence of entries to a kept file. After an error, the file must be written again
+/// from the start.
+class KeptFileWriter {
+public:
+    /// Prepares to write a file in `dir` with the zstd compression `level`. The file is full as soon as its content has
+    /// `bytes_max` bytes.
+    KeptFileWriter(std::string dir, KeptTopics topics, int level, uint64_t bytes_max)
+        : dir_(std::move(dir)), topics_(std::move(topics)), level_(level), bytes_max_(bytes_max) {}
+
+    /// Adds the live batches among `entries` until the file is full. The entries follow the log point `before`, which
+    /// must not precede those of earlier calls, and may contain gaps. Returns the index of the last entry that was
+    /// consumed. Errors: damaged, io.
+    Result<Index> add(io::Files& files, LogPoint before, ByteView entries);
+    bool is_full() const { return bytes_ >= bytes_max_; }
+    /// Syncs the file, gives it its final name and returns its metadata. Returns std::nullopt if no batch was live, in
+    /// which case there is no file. The caller must sync the directory before relying on the name. Errors: io.
+    Result<std::optional<ArchiveInfo>> finish(io::Files& files);
+
+private:
+    std::string dir_;
+    KeptTopics topics_;
+    int level_;
+    uint64_t bytes_max_, bytes_ = 0;
+    std::optional<ArchiveWriter> writer_;  // created for the first live batch
+    Index last_kept_{};
+};
+
+/// The number of records in a file's live batches and in its other batches that have a topic.
+struct LiveCounts {
+    uint64_t live = 0, dead = 0;
+};
+/// Counts the records of the file `file` in `dir`. Reads the topic index, and only those frames that contain a topic's
+/// floor. Errors: not_found, damaged, io.
+Result<LiveCounts> count_live_records(io::Files& files, const std::string& dir, const ArchiveInfo& file,
+                                      const KeptTopics& topics);
+
+/// Verifies that the files in `kept`, which must be in log order, contain every live batch of `source`. All files are
+/// in `dir`. Succeeds if `source` is unreadable, because deleting it then loses nothing. Errors: failed, with the
+/// first missing record; not_found, damaged or io for a file in `kept`.
+Result<void> check_replacement(io::Files& files, const std::string& dir, const ArchiveInfo& source,
+                               std::span<const ArchiveInfo> kept, const KeptTopics& topics);
+
+}  // namespace raftd::snapshot
