@@ -1,6 +1,7 @@
 // Client: the requests to the leader for cursors, topics, retention and checkpoints.
 #include <algorithm>
 
+#include "base/pattern.h"
 #include "client/checkpoint_parts.h"
 #include "client/client_impl.h"
 #include "client/locate.h"
@@ -17,18 +18,45 @@ Error unexpected_response_error() {
 }
 
 Cursor decode_cursor(const pb::CursorInfo& source) {
-    return {source.name(),        Position{source.lsn()},
-            source.hold(),        source.hold_bytes_max() == 0 ? std::nullopt : std::optional(source.hold_bytes_max()),
-            source.updated_ms(),  source.hold_expired(),
-            source.lag_records(), source.has_lag_ms() ? std::optional(source.lag_ms()) : std::nullopt,
-            source.is_trimmed(),  source.topic_name()};
+    return {source.name(),
+            Position{source.lsn()},
+            source.hold(),
+            source.hold_bytes_max() == 0 ? std::nullopt : std::optional(source.hold_bytes_max()),
+            source.updated_ms(),
+            source.hold_expired(),
+            source.lag_records(),
+            source.has_lag_ms() ? std::optional(source.lag_ms()) : std::nullopt,
+            source.is_trimmed(),
+            source.topic_name(),
+            Lsn{source.accepted_loss()}};
+}
+
+std::optional<std::chrono::milliseconds> decode_age(uint64_t age_ms) {
+    return client::unless_zero(std::chrono::milliseconds(static_cast<int64_t>(std::min<uint64_t>(age_ms, INT64_MAX))));
+}
+
+RetentionRule decode_rule(const pb::RuleInfo& rule) {
+    return {rule.pattern(), decode_age(rule.age_ms()), rule.topics(), rule.bytes()};
 }
 
 std::vector<TopicInfo> decode_topics(const pb::Topics& source) {
     std::vector<TopicInfo> topics;
     for (const pb::TopicInfo& topic : source.topics())
-        topics.push_back({TopicId{topic.id()}, topic.name(), Position{topic.next_position()}, topic.is_new()});
+        topics.push_back({TopicId{topic.id()}, topic.name(), Position{topic.next_position()}, topic.is_new(),
+                          topic.has_rule() ? std::optional(decode_rule(topic.rule())) : std::nullopt, topic.bytes(),
+                          topic.appended_bytes(), client::unless_zero(topic.last_write_ms())});
     return topics;
+}
+
+Result<RetentionInfo> change_rule(Client::Impl& impl, pb::RuleChange::Op op, std::string_view pattern,
+                                  uint64_t age_ms = 0) {
+    if (op != pb::RuleChange::RESUME) TRY_VOID(Pattern::parse(pattern));
+    pb::Request request;
+    request.mutable_change_rule()->set_op(op);
+    request.mutable_change_rule()->set_pattern(std::string(pattern));
+    request.mutable_change_rule()->set_age_ms(age_ms);
+    TRY(state, impl.call_retention(request));
+    return client::decode_retention(*state);
 }
 
 Result<void> check_cursor_name(std::string_view name) {
@@ -273,24 +301,42 @@ Result<void> Client::delete_topics(const std::vector<std::string>& names) {
 // Retention.
 
 RetentionInfo client::decode_retention(const pb::RetentionInfo& source) {
-    const std::chrono::milliseconds age(static_cast<int64_t>(std::min<uint64_t>(source.age_ms(), INT64_MAX)));
-    const RetentionPolicy policy{unless_zero(source.bytes()), unless_zero(age), unless_zero(source.records())};
-    return {policy, Lsn{source.first_lsn()}, Lsn{source.last_lsn() + 1}, source.kept_bytes()};
+    const RetentionPolicy policy{unless_zero(source.bytes()), decode_age(source.age_ms()),
+                                 unless_zero(source.records())};
+    RetentionInfo info{policy, Lsn{source.first_lsn()}, Lsn{source.last_lsn() + 1}, source.kept_bytes()};
+    for (const pb::RuleInfo& rule : source.rules()) info.rules.push_back(decode_rule(rule));
+    info.is_expiry_paused = source.is_expiry_paused();
+    info.kept_file_bytes = source.kept_file_bytes();
+    return info;
 }
 
-Result<TrimResult> Client::trim(Location before) {
-    TRY(position, locate(before));
+Result<TrimResult> Client::trim(Location before, const Scope& topic) {
+    if (topic.is_pattern()) return error(Errc::bad_input, "a trim applies to one topic, not to a pattern");
+    // If the topic is replaced between these two calls, the leader rejects the trim.
+    TRY(id, find_topic_id(*this, topic));
+    TRY(position, locate(before, topic));
     pb::Request request;
-    request.mutable_trim()->set_before(raw(as_lsn(position)));
+    if (topic.is_topic()) {
+        request.mutable_trim_topic()->set_topic(raw(id));
+        request.mutable_trim_topic()->set_before(raw(position));
+    } else {
+        request.mutable_trim()->set_before(raw(as_lsn(position)));
+    }
     TRY(state, impl_->call_retention(request));
-    TrimResult trimmed{Lsn{state->first_lsn()}, {}, state->held_by()};
-    if (state->held_at() != 0) trimmed.held_at = Lsn{state->held_at()};
-    return trimmed;
+    return TrimResult{Lsn{state->first_lsn()}, client::unless_zero(Lsn{state->held_at()}), state->held_by(),
+                      client::unless_zero(Lsn{state->erasable_before()}), client::decode_retention(*state).rules};
+}
+
+Result<void> Client::erase() {
+    pb::Request request;
+    request.mutable_erase();
+    TRY_VOID(impl_->call_retention(request));
+    return {};
 }
 
 Result<RetentionInfo> Client::retention() {
     pb::Request request;
-    request.mutable_retention();
+    request.mutable_retention()->set_with_rules(true);
     TRY(state, impl_->call_retention(request));
     return client::decode_retention(*state);
 }
@@ -306,6 +352,19 @@ Result<RetentionInfo> Client::set_retention(const RetentionPolicy& policy) {
     TRY(state, impl_->call_retention(request));
     return client::decode_retention(*state);
 }
+
+Result<RetentionInfo> Client::set_retention_rule(std::string_view pattern,
+                                                 std::optional<std::chrono::milliseconds> age) {
+    if (age && age->count() <= 0)
+        return error(Errc::bad_input, "the age of a rule must be positive", "leave the age unset to keep forever");
+    return change_rule(*impl_, pb::RuleChange::SET, pattern, age ? static_cast<uint64_t>(age->count()) : 0);
+}
+
+Result<RetentionInfo> Client::delete_retention_rule(std::string_view pattern) {
+    return change_rule(*impl_, pb::RuleChange::REMOVE, pattern);
+}
+
+Result<RetentionInfo> Client::resume_retention_rules() { return change_rule(*impl_, pb::RuleChange::RESUME, {}); }
 
 // Checkpoints. An upload sends one part at a time and waits until it is committed, so that other
 // clients' appends can interleave. A part is resent if its response is lost.

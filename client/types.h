@@ -196,6 +196,9 @@ struct TailRequest {
     /// If not 0, the tail ignores `from` and returns the raw commands from this entry on instead of records. Their LSNs
     /// are 0.
     Index commands_from{};
+    /// In the tail of a pattern, the loss of records before this LSN is not an error. A tail that does not start at an
+    /// LSN accepts all losses that precede its start.
+    Lsn accepted_loss{};
 };
 
 /// A record read from the log. The views are valid until the next call to TailStream::next().

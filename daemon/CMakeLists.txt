@@ -19,6 +19,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         clients/request_router.cpp
         clients/responses.cpp
         clients/retention_requests.cpp
+        clients/rule_requests.cpp
         clients/snapshot_requests.cpp
         clients/status_requests.cpp
         clients/tail_service.cpp
@@ -61,6 +62,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         storage/file_fetcher.cpp
         storage/file_repair.cpp
         storage/file_server.cpp
+        storage/keeper.cpp
         storage/range_search.cpp
         storage/repair.cpp
         storage/scrubber.cpp

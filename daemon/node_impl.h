@@ -10,8 +10,8 @@
 #include "daemon/pump.h"
 #include "daemon/shutdown.h"
 #include "daemon/startup.h"
-#include "daemon/storage/auto_trimmer.h"
 #include "daemon/storage/file_server.h"
+#include "daemon/storage/keeper.h"
 #include "daemon/storage/repair.h"
 
 namespace raftd::daemon {
@@ -53,6 +53,7 @@ struct Node::Impl {
     VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, scrubber};
     FeatureRequests feature_requests{context, replica, applier.state(), peers, clients, pending};
     AutoTrimmer auto_trimmer{context, replica, applier.state(), peers, compaction};
+    Keeper keeper{context, replica, applier.state(), peers, reader, compaction, auto_trimmer};
     CursorLag cursor_lag{context, replica, applier.state(), reader, topic_index};
     RetentionRequests retention_requests{context, replica, applier.state(), clients, pending, cursor_lag};
     SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, compaction};

@@ -20,6 +20,7 @@ raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
         state/leveldb_store.cpp
         state/state_format.cpp
         state/store.cpp
+        state/topic_retention.cpp
         state/topic_table.cpp
         state_file.cpp
         topic_rows.cpp

@@ -86,6 +86,8 @@ constexpr CounterInfo kCounters[] = {
     {"peer_messages_out", "raftd_peer_messages_out_total", "Messages sent to other members."},
     {"peer_frames_bad", "raftd_peer_frames_bad_total", "Invalid frames received from other members."},
     {"archived_bytes", "raftd_archived_bytes_total", "Bytes of the log that were archived."},
+    {"kept_bytes_written", "raftd_kept_bytes_written_total",
+     "Bytes that the leader wrote to kept files, uncompressed."},
     {"archive_yields", "raftd_archive_yields_total", "Number of times archiving paused to give priority to appends."},
     {"files_sent_bytes", "raftd_files_sent_bytes_total", "Bytes of snapshot files sent to other members."},
     {"scrub_passes", "raftd_scrub_passes_total", "Completed scrub passes over all of the member's files."},

@@ -24,6 +24,12 @@ bool decode_state_entry(StoredState& state, std::string_view key, std::string_vi
         if (value.size() % sizeof(uint64_t) != 0) return false;
     } else if (auto first_topic = snapshot::parse_state_key(key, snapshot::kTopicKeys)) {
         if (!state.topics.decode_block(TopicId{*first_topic}, value)) return false;
+    } else if (auto first_detailed = snapshot::parse_state_key(key, snapshot::kTopicDetailKeys)) {
+        return state.topics.decode_details(TopicId{*first_detailed}, value);
+    } else if (snapshot::TopicRetention::owns_key(key)) {
+        return state.keeping.decode_entry(key, value);
+    } else if (key.starts_with(snapshot::kCursorPatternPrefix)) {
+        return value.size() > sizeof(Lsn);
     } else if (auto used = snapshot::parse_state_key(key, snapshot::kUsedIdKeys)) {
         state.used_ids.push_back(*used);
     } else if (auto index = snapshot::parse_state_key(key, snapshot::kConfigKeys)) {

@@ -8,7 +8,7 @@
 #include "proto/control.pb.h"
 #include "snapshot/state/state_format.h"
 #include "snapshot/state/store.h"
-#include "snapshot/state/topic_table.h"
+#include "snapshot/state/topic_retention.h"
 
 namespace raftd::cli {
 
@@ -27,6 +27,7 @@ struct StoredState {
     std::vector<uint64_t> used_ids, configs;  // member IDs ever used; log indexes of configurations
     std::vector<std::pair<uint64_t, snapshot::ArchiveMarkRecord>> marks;
     snapshot::TopicTable topics;
+    snapshot::TopicRetention keeping;
     std::vector<std::pair<TopicId, std::string>> cursors;  // topics and names
     std::vector<uint64_t> checkpoints;                     // checkpoint IDs
     pb::GatewayState gateways;                             // may belong to the cluster from which this one was restored

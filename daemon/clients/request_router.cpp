@@ -66,6 +66,9 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kRetention, Permission::read, RunsOn::leader, dispatch<&RetentionRequests::handle_get_policy>},
     {ControlRequest::kChangeRetention, Permission::admin, RunsOn::leader,
      dispatch<&RetentionRequests::handle_set_policy>},
+    {ControlRequest::kChangeRule, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_change_rule>},
+    {ControlRequest::kTrimTopic, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_trim_topic>},
+    {ControlRequest::kErase, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_erase>},
     {ControlRequest::kCursors, Permission::read, RunsOn::leader, dispatch<&RetentionRequests::handle_list_cursors>},
     // The handler also requires the admin permission if a hold is involved.
     {ControlRequest::kChangeCursor, Permission::read, RunsOn::leader,

@@ -105,6 +105,9 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
                          "raftctl cursor delete NAME");
         case Rejection::held:
             return error(Errc::denied, "cursor " + cursor.name + " has a hold, so only an admin may change it");
+        case Rejection::other_pattern:
+            return error(Errc::conflict, "cursor " + cursor.name + " belongs to a reader of other topics",
+                         "use another name, or see raftctl cursor list");
         case Rejection::trimmed:
             return error(Errc::not_found, Reason::trimmed,
                          fmt::format("the requested LSN was trimmed; the oldest available LSN is {}", first));
@@ -121,16 +124,22 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
     return error(Errc::failed, "the request was committed but had no effect");
 }
 
+/// Returns true unless a member is known to have diverged. Otherwise responds with an error.
+bool RetentionRequests::check_not_divergent(const Requester& from) {
+    const std::string divergent = context_.divergent_member();
+    if (divergent.empty()) return true;
+    send_error(clients_, from,
+               error(Errc::conflict,
+                     fmt::format("cannot trim the log: the data on {} is inconsistent with the data on {}, so the "
+                                 "records are being kept for diagnosis",
+                                 divergent, context_.dir.identity.name),
+                     "run raftctl verify --deep to find the faulty member, then raftctl member replace to replace it"));
+    return false;
+}
+
 void RetentionRequests::handle_trim(const Requester& from, const pb::Request& request) {
     const Lsn before{request.trim().before()};
-    if (const std::string divergent = context_.divergent_member(); !divergent.empty())
-        return send_error(clients_, from,
-                          error(Errc::conflict,
-                                fmt::format("cannot trim the log: the data on {} is inconsistent with the "
-                                            "data on {}, so the records are being kept for diagnosis",
-                                            divergent, context_.dir.identity.name),
-                                "run raftctl verify --deep to find the faulty member, then raftctl member "
-                                "replace to replace it"));
+    if (!check_not_divergent(from)) return;
     if (before == Lsn{}) return send_error(clients_, from, error(Errc::bad_input, "LSNs start at 1"));
     if (before > replica_.buffer().end().lsn_next) return send_error(clients_, from, error_of(Rejection::beyond_end));
     if (!pending_.check_precondition(from, request, "trim")) return;
@@ -138,6 +147,8 @@ void RetentionRequests::handle_trim(const Requester& from, const pb::Request& re
         pb::Response response = make_response();
         response.mutable_retained()->set_held_at(raw(effects.retention->floor.lsn));
         response.mutable_retained()->set_held_by(effects.retention->floor.cursor);
+        response.mutable_retained()->set_erasable_before(raw(find_erasable_before(state_.first_lsn())));
+        add_rule_infos(state_, *response.mutable_retained());
         send_response(clients_, to, response);
     };
     pending_.propose(from, command_of(request), on_applied);
@@ -154,7 +165,7 @@ void RetentionRequests::handle_get_policy(const Requester& from, const pb::Reque
 void RetentionRequests::handle_set_policy(const Requester& from, const pb::Request& request) {
     if (!pending_.check_precondition(from, request, "policy", state_.retention().policy_changed_by())) return;
     pending_.propose(from, identified_command_of(state_, request),
-                     [this](const Requester& to, const ApplyResult&) { send_policy(to, {}); });
+                     [this](const Requester& to, const ApplyResult&) { send_policy(to, query_with_rules()); });
 }
 
 void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequest& query) const {
@@ -169,6 +180,8 @@ void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequ
     info.set_kept_bytes(retained_record_bytes(state_));
     info.set_below_bytes(bytes_below(state_, std::max(Lsn{query.before()}, state_.first_lsn())) - trimmed_bytes);
     if (query.keep_bytes() != 0) info.set_keep_lsn(raw(lsn_of_newest(state_, query.keep_bytes())));
+    if (query.with_rules()) add_rule_infos(state_, info);
+    describe_keeping(info);
     send_response(clients_, to, response);
 }
 

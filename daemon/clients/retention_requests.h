@@ -9,12 +9,13 @@
 #include "daemon/clients/pending_requests.h"
 
 namespace raftd::pb {
+class RetentionInfo;
 class RetentionRequest;
 }  // namespace raftd::pb
 
 namespace raftd::daemon {
 
-/// Handles the requests for trims, the retention policy, cursors and checkpoints.
+/// Handles the requests for trims, the retention policy and its rules, erasure, cursors and checkpoints.
 class RetentionRequests {
 public:
     RetentionRequests(Context& context, const Replica& replica, const State& state, Clients& clients,
@@ -29,6 +30,13 @@ public:
     void handle_get_policy(const Requester& from, const pb::Request& request);
     /// Changes the retention policy and responds with the new policy.
     void handle_set_policy(const Requester& from, const pb::Request& request);
+    /// Sets or removes a rule, or resumes expiry, and responds with the policy and the rules. Responds with
+    /// Reason::rule_limit if there is no room for a new rule.
+    void handle_change_rule(const Requester& from, const pb::Request& request);
+    /// Trims one topic. Responds with Reason::beyond_end if the position is after the topic's next one.
+    void handle_trim_topic(const Requester& from, const pb::Request& request);
+    /// Requests a round of erasure, and responds without waiting for the round.
+    void handle_erase(const Requester& from, const pb::Request& request);
     /// Responds with the requested cursor, or with all cursors of the cluster or of a topic if the request has no
     /// name. An unknown name yields an empty list, not an error.
     void handle_list_cursors(const Requester& from, const pb::Request& request);
@@ -46,6 +54,13 @@ public:
     void handle_put_checkpoint(const Requester& from, const pb::Request& request);
 
 private:
+    bool check_not_divergent(const Requester& from);
+    bool check_rule_state(const Requester& from, std::optional<TopicId> topic);
+    void propose_change_of(TopicId topic, const Requester& from, const pb::Command& command,
+                           std::function<void(const Requester&, bool is_rejected)> respond);
+    Lsn find_erasable_before(Lsn end) const;
+    static pb::RetentionRequest query_with_rules();
+    void describe_keeping(pb::RetentionInfo& info) const;
     bool has_applied_all_holds() const;
     bool has_applied_all_changes(const CursorId& cursor) const;
     void mark_changing(const CursorId& cursor, const EntryHeader& entry);
@@ -75,7 +90,11 @@ private:
     EntryId last_hold_;  // the last proposed entry that sets a hold
     /// The last proposed entry of each cursor that has a change in flight. All entries are from the same term.
     std::map<CursorId, EntryId> changing_cursors_;
+    std::map<TopicId, EntryId> changing_topics_;  // see propose_change_of()
 };
+
+/// Adds each rule to `info`, with the number and size of its topics. Takes time for each of those topics.
+void add_rule_infos(const State& state, pb::RetentionInfo& info);
 
 /// Returns the approximate encoded size of the records that have been applied and not trimmed.
 uint64_t retained_record_bytes(const State& state);

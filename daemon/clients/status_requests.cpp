@@ -39,6 +39,7 @@ std::vector<std::pair<const char*, uint64_t>> named_counters(const Counters& c, 
             {"peer_messages_out", c.peer_messages_out},
             {"peer_frames_bad", c.peer_frames_bad},
             {"archived_bytes", c.archived_bytes},
+            {"kept_bytes_written", c.kept_bytes_written},
             {"archive_yields", c.archive_yields},
             {"files_sent_bytes", c.files_sent_bytes},
             {"scrub_passes", c.scrub_passes},
@@ -173,6 +174,8 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_data_bytes(retained_record_bytes(state));
     status.set_wal_bytes(wal_.total_bytes());
     status.set_archive_bytes(reader_.archive_bytes());
+    status.set_kept_files(reader_.kept_files().size());
+    status.set_kept_file_bytes(reader_.kept_bytes());
     if (const auto& snapshot = compaction_.current()) {
         status.set_snapshot_lsn(raw(snapshot->at.lsn_next) - 1);
         status.set_state_file_bytes(snapshot->state.bytes);

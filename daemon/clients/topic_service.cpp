@@ -16,20 +16,32 @@ constexpr size_t kSuggestionDistance = 64, kSuggestedNameBytesMax = 64;
 /// Each name that a suggestion considers delays the next suggestion by this long, which limits their CPU time.
 constexpr Duration kSuggestionPausePerName = microseconds(50);
 
-pb::TopicInfo& add_topic_info(pb::Response& response, const snapshot::TopicRecord& topic, std::string_view name) {
+/// Describes the topic `id`, which must exist.
+pb::TopicInfo& add_topic_info(pb::Response& response, const State& state, TopicId id) {
+    const snapshot::NamedTopic topic = state.topics().describe(id).value();
     pb::TopicInfo& info = *response.mutable_topics()->add_topics();
-    info.set_id(raw(topic.id));
-    info.set_name(std::string(name));
-    info.set_next_position(raw(topic.next_position));
+    info.set_id(raw(id));
+    info.set_name(std::string(topic.name));
+    info.set_next_position(raw(topic.record.next_position));
+    if (state.feature_level() < kTopicRetentionFeatureLevel) return info;
+    if (const auto* rule = state.keeping().rule_of(topic)) {
+        info.mutable_rule()->set_pattern(rule->first.text());
+        info.mutable_rule()->set_age_ms(rule->second);
+    }
+    info.set_bytes(estimate_live_bytes(topic, state.first_lsn()));
+    info.set_appended_bytes(topic.details.bytes);
+    info.set_last_write_ms(topic.details.last_write_ms);
+    const snapshot::TopicFloor floor = floor_of(topic, state.first_lsn());
+    info.set_position_floor(raw(floor.position));
+    info.set_lsn_floor(raw(floor.lsn));
     return info;
 }
 
-void add_partitions(pb::Response& response, const snapshot::TopicTable& topics, std::string_view name) {
+void add_partitions(pb::Response& response, const State& state, std::string_view name) {
     for (uint64_t partition = 1; partition < kTopicsPerCommandMax; ++partition) {
-        const std::string full_name = partition_name(name, partition);
-        const snapshot::TopicRecord* topic = topics.find(full_name);
+        const snapshot::TopicRecord* topic = state.topics().find(partition_name(name, partition));
         if (topic == nullptr) return;
-        add_topic_info(response, *topic, full_name);
+        add_topic_info(response, state, topic->id);
     }
 }
 
@@ -115,7 +127,7 @@ void TopicService::send_created(const Requester& to, const pb::CreateTopics& par
             return refuse(to,
                           valid ? error(Errc::unavailable, "the topics changed during the request") : valid.error());
         }
-        add_topic_info(response, *topic, name).set_is_new(creation_index(topic->id) == created_at);
+        add_topic_info(response, state_, topic->id).set_is_new(creation_index(topic->id) == created_at);
     }
     send_response(clients_, to, response);
 }
@@ -134,7 +146,7 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
         if (end->next_position == Position{})
             depends_on = std::max(depends_on, end->depends_on);
         else
-            add_topic_info(response, {id, end->next_position}, name);
+            add_topic_info(response, state_, id).set_next_position(raw(end->next_position));
     }
     // Another request's deletion must be committed before this request reports that the topic is gone.
     if (depends_on > state_.applied()) return refuse(from, error(Errc::unavailable, "the topic is being deleted"));
@@ -143,6 +155,9 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
                              [this, response](const Requester& to, Index) { send_response(clients_, to, response); });
     pb::Command command;
     *command.mutable_request()->mutable_delete_topics()->mutable_topics() = response.topics().topics();
+    // A restore derives the rules from their own commands, and their patterns could double the size of this one.
+    for (pb::TopicInfo& deleted : *command.mutable_request()->mutable_delete_topics()->mutable_topics())
+        deleted.clear_rule();
     pending_.propose(from, command, [this, response](const Requester& to, const ApplyResult&) mutable {
         response.mutable_topics()->set_total(state_.topics().size());
         send_response(clients_, to, response);
@@ -173,8 +188,8 @@ void TopicService::send_named(const Requester& to, const pb::GetTopics& query, b
             break;
         }
         if (const snapshot::TopicRecord* topic = state_.topics().find(name)) {
-            add_topic_info(response, *topic, name);
-            if (query.with_partitions()) add_partitions(response, state_.topics(), name);
+            add_topic_info(response, state_, topic->id);
+            if (query.with_partitions()) add_partitions(response, state_, name);
         } else if (std::exchange(needs_suggestion, false)) {
             response.mutable_topics()->set_closest(find_closest_topic(state_.topics(), name));
             const auto considered = static_cast<int64_t>(std::min(state_.topics().size(), 2 * kSuggestionDistance));
@@ -195,7 +210,7 @@ void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
             response.mutable_topics()->set_more(true);
             break;
         }
-        add_topic_info(response, topic.record, topic.name);
+        add_topic_info(response, state_, topic.record.id);
     }
     send_response(clients_, to, response);
 }

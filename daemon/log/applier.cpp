@@ -210,8 +210,8 @@ void Applier::continue_encoding() {
     if (!encoding_->is_complete()) return;
     const auto& marks = state_.archives().marks();
     CHECK_GE(marks.size(), 2u);
-    queue_save({{state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(), state_.first_index(),
-                 marks[marks.size() - 2].first},
+    queue_save({{state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(),
+                 state_.first_needed_index(), marks[marks.size() - 2].first, state_.keeping().files()},
                 with_identity(std::move(encoding_->content))});
     encoding_.reset();
 }

@@ -55,8 +55,9 @@ struct SnapshotPoint {
     uint32_t feature_level = 1;
     std::map<Index, std::string> configs;  // bodies of the most recent membership entries
     std::set<NodeId> used_ids;
-    Index first_index{};    // entries before this index were trimmed
+    Index first_index{};    // the state's first_needed_index()
     Index archive_first{};  // first index of the archive that ends here, or of an earlier archive
+    std::vector<snapshot::ArchiveInfo> kept{};
 };
 /// The result of writing the state file for a snapshot. `file` holds the error if the write failed.
 struct SavedState {

@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "base/format.h"
 #include "snapshot/archive_reader.h"
 
 namespace raftd::daemon {
@@ -45,10 +44,7 @@ struct LogReader::ArchiveJob {
 
     void run(io::Files& files) noexcept { result = read(files); }
     raftd::Result<snapshot::ArchiveReadResult> read(io::Files& files) {
-        TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
-        if (reader.info() != archive)
-            return error(Errc::damaged, fmt::format("{}/{} at byte 0: the archive does not match the snapshot manifest",
-                                                    dir, archive.name()));
+        TRY(reader, snapshot::ArchiveReader::open(files, dir, archive));
         return reader.read(seek, buffer.writable());
     }
 };
@@ -67,9 +63,11 @@ std::optional<Index> LogReader::read_from_memory(Index first, Index upto, uint64
 
 LogPoint LogReader::base() const { return archives_.empty() ? wal_.base() : archives_.front().before; }
 
-void LogReader::set_archives(std::vector<snapshot::ArchiveInfo> archives) {
-    archives_ = std::move(archives);
-    archive_bytes_ = 0;
+void LogReader::set_files(const snapshot::SnapshotManifest& manifest) {
+    archives_ = manifest.archives;
+    kept_ = manifest.kept;
+    archive_bytes_ = kept_bytes_ = 0;
+    for (const auto& file : kept_) kept_bytes_ += file.file_bytes;
     for (const auto& archive : archives_) archive_bytes_ += archive.file_bytes;
 }
 
@@ -89,12 +87,22 @@ const snapshot::ArchiveInfo* LogReader::archive_containing(const wal::ReadReques
 
 void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, Callback callback) {
     ++context_.counters.log_reads;
-    const snapshot::ArchiveInfo* archive = from == ReadFrom::segments_or_archives ? choose_archive(request) : nullptr;
+    const snapshot::ArchiveInfo* archive = from != ReadFrom::segments ? choose_archive(request) : nullptr;
     PendingRead pending{request, from, std::move(callback)};
+    if (from == ReadFrom::any_file && !archives_.empty() && is_below(request, base()))
+        return read_before_base(std::move(pending));
     if (archive != nullptr) return read_archive(*archive, std::move(pending), 0);
     if (in_flight_.empty()) last_progress_at_ = context_.now;
     in_flight_.emplace(++last_cookie_, std::move(pending));
     wal_.read(request, last_cookie_);
+}
+
+/// Reads from the first kept file that does not end before the start, or else from the start of the oldest archive.
+void LogReader::read_before_base(PendingRead pending) {
+    const auto file =
+        std::ranges::partition_point(kept_, [&](const auto& each) { return !is_below(pending.request, each.end); });
+    const bool is_kept = file != kept_.end() && file->first() <= base().index;
+    read_archive(is_kept ? *file : archives_.front(), std::move(pending), 0);
 }
 
 void LogReader::read_archive(const snapshot::ArchiveInfo& archive, PendingRead pending, uint32_t buffer_bytes) {
@@ -149,7 +157,7 @@ void LogReader::collect_segment_reads() {
             context_.log(LogLevel::error, "log_corrupt")("message", result->message);
         // If the segment was deleted or is unreadable, fall back to an archive with the same entries.
         const bool try_archive = result->code != wal::ReadCode::ok && result->code != wal::ReadCode::past_end &&
-                                 pending.from == ReadFrom::segments_or_archives;
+                                 pending.from != ReadFrom::segments;
         if (const auto* archive = try_archive ? archive_containing(pending.request) : nullptr)
             read_archive(*archive, std::move(pending), 0);
         else

@@ -11,14 +11,18 @@
 
 #include "daemon/context.h"
 #include "daemon/log/replica.h"
-#include "snapshot/archive.h"
+#include "snapshot/snapshot_dir.h"
 #include "wal/wal.h"
 
 namespace raftd::daemon {
 
 /// The files that a read may use. Replication uses only segments: a follower that needs older entries
 /// receives a snapshot instead.
-enum class ReadFrom : uint8_t { segments, segments_or_archives };
+///
+/// With `any_file`, a read that starts at or before LogReader::base() uses the kept files. It then starts at the first
+/// stored item that qualifies, which may be a gap (snapshot/archive.h) or in a later file. The result is `past_end` if
+/// no item ends within the requested range, and `discarded` if a snapshot has just replaced the file.
+enum class ReadFrom : uint8_t { segments, segments_or_archives, any_file };
 
 /// Reads log entries synchronously from the in-memory buffer, or asynchronously from segments and archives.
 class LogReader {
@@ -48,10 +52,13 @@ public:
     /// Returns the names of the archives and other snapshot files that were found corrupt and await repair.
     std::set<std::string>& corrupt_files() { return corrupt_files_; }
 
-    /// Sets the archives of the current snapshot, which must be contiguous and in log order.
-    void set_archives(std::vector<snapshot::ArchiveInfo> archives);
+    /// Sets the archives and the kept files of the current snapshot.
+    void set_files(const snapshot::SnapshotManifest& manifest);
     const std::vector<snapshot::ArchiveInfo>& archives() const { return archives_; }
     uint64_t archive_bytes() const { return archive_bytes_; }  // total file size
+    /// Returns the kept files in log order. They contain every live batch up to base(), and may overlap the archives.
+    const std::vector<snapshot::ArchiveInfo>& kept_files() const { return kept_; }
+    uint64_t kept_bytes() const { return kept_bytes_; }  // total file size
     /// Returns true if the named file is still part of the snapshot, which distinguishes a lost archive from
     /// a trimmed archive. Set by Compaction.
     std::function<bool(const std::string& name)> is_live_file;
@@ -69,6 +76,7 @@ private:
     };
     const snapshot::ArchiveInfo* choose_archive(const wal::ReadRequest& request) const;
     const snapshot::ArchiveInfo* archive_containing(const wal::ReadRequest& request) const;
+    void read_before_base(PendingRead pending);
     void read_archive(const snapshot::ArchiveInfo& archive, PendingRead pending, uint32_t buffer_bytes);
     void on_archive_read(const ArchiveJob& job, PendingRead pending);
     void collect_segment_reads();
@@ -76,8 +84,8 @@ private:
     Context& context_;
     Replica& replica_;
     wal::Wal& wal_;
-    std::vector<snapshot::ArchiveInfo> archives_;
-    uint64_t archive_bytes_ = 0;
+    std::vector<snapshot::ArchiveInfo> archives_, kept_;
+    uint64_t archive_bytes_ = 0, kept_bytes_ = 0;
     uint64_t last_cookie_ = 0;
     std::unordered_map<uint64_t, PendingRead> in_flight_;  // segment reads, by cookie
     Instant last_progress_at_{};  // when a segment read last completed, or in_flight_ became nonempty

@@ -49,8 +49,7 @@ struct TopicIndex::ArchiveSearch {
         }
     }
     Result<std::vector<TopicRow>> read_rows(io::Files& files, const snapshot::ArchiveInfo& archive) const {
-        TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
-        if (reader.info() != archive) return error(Errc::damaged, "the archive does not match the snapshot manifest");
+        TRY(reader, snapshot::ArchiveReader::open(files, dir, archive));
         return reader.find_topic_rows(query);
     }
 };

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "daemon/state/command.h"
+#include "proto/control.pb.h"
 
 namespace raftd::daemon {
 namespace {
@@ -24,7 +25,7 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     if (!requested && header.kind != EntryKind::noop) ++open_.changes;
     // Ignore a boundary request if nothing has changed. Cursors and checkpoints count as changes, because a
     // backup should include everything that was committed.
-    const bool ends_early = requested && open_.changes != 0;
+    const bool ends_early = requested && (open_.changes != 0 || decode_command(body).is_forced());
     if (open_.bytes < limits_.bytes && open_.entries < limits_.entries && !ends_early) return false;
     marks_.push_back({after.index + 1, after.lsn_next, after.timestamp_ms, bytes_total(), record_bytes_total()});
     open_ = {};

@@ -1,5 +1,6 @@
 #include "daemon/state/command.h"
 
+#include "base/features.h"
 #include "base/format.h"
 #include "base/topic.h"
 #include "proto/control.pb.h"
@@ -38,6 +39,14 @@ Result<void> check_topics_supported(uint32_t feature_level) {
         Errc::conflict, Reason::feature_level,
         fmt::format("topics need feature level {}, but the cluster is at level {}", kTopicsFeatureLevel, feature_level),
         "raftctl feature raise");
+}
+
+Result<void> check_topic_retention_supported(uint32_t feature_level) {
+    if (feature_level >= kTopicRetentionFeatureLevel) return {};
+    return error(Errc::conflict, Reason::feature_level,
+                 fmt::format("the request needs feature level {}, but the cluster is at level {}",
+                             kTopicRetentionFeatureLevel, feature_level),
+                 "raftctl feature raise");
 }
 
 Result<void> check_topic_count(int count) {

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <cstring>
 
+#include "base/codec.h"
+#include "base/pattern.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -237,7 +239,13 @@ Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, c
     const bool is_set = change.op() == pb::CursorChange::SET;
     if ((!is_set && change.op() != pb::CursorChange::ADVANCE) || (scope.is_topic() && change.hold()))
         return Rejection::malformed;
-    const Position first = scope.position_of(first_lsn_, Position{1});
+    const std::string_view pattern =
+        feature_level_ >= kTopicRetentionFeatureLevel ? change.pattern() : std::string_view();
+    if (!pattern.empty() &&
+        (scope.is_topic() || change.hold() || !Scope(pattern).is_pattern() || !Pattern::parse(pattern)))
+        return Rejection::malformed;
+    if (!is_set && existing != nullptr && existing->pattern != pattern) return Rejection::other_pattern;
+    const Position first = scope.is_topic() || !pattern.empty() ? Position{1} : as_position(first_lsn_);
     // Ignore an outdated advance, which comes from a slower consumer or is a delayed request.
     if (!is_set && existing != nullptr && position < first && position <= existing->position) return Rejection::none;
     if (position < first) return Rejection::trimmed;
@@ -252,6 +260,9 @@ Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, c
         cursor.negative_offset = 0;
     }
     cursor.changed_by = id;
+    cursor.pattern = pattern;
+    if (!pattern.empty())
+        cursor.accepted_loss = std::max(cursor.accepted_loss, Lsn{std::min(change.accepted_loss(), raw(end))});
     return Rejection::none;
 }
 
@@ -373,7 +384,7 @@ uint64_t RetentionState::memory_bytes() const {
 }
 
 uint64_t RetentionState::memory_bytes_max(const RetentionLimits& limits) {
-    constexpr uint64_t kCursor = sizeof(Cursor) + 2 * kNodeBytes + kCursorNameBytesMax;
+    constexpr uint64_t kCursor = sizeof(Cursor) + 2 * kNodeBytes + kCursorNameBytesMax + kTopicNameBytesMax;
     return limits.cursors_max * kCursor +
            (limits.checkpoints_max + limits.uploads_max) * (sizeof(Checkpoint) + kNodeBytes) + (64u << 10);
 }
@@ -385,14 +396,29 @@ void RetentionState::encode_into(StoreBatch& content) const {
     content.keys[std::string(kRetentionKey)] = encode_retention_record(
         {raw(first_lsn_), policy_.bytes, policy_.age_ms, policy_.records, policy_changed_by_, cursor_removed_by_});
     for (const auto& [topic, named] : cursors_)
-        for (const auto& [name, cursor] : named)
+        for (const auto& [name, cursor] : named) {
             content.keys[cursor_key(name, topic)] = encode_cursor_record(record_of(cursor));
+            if (cursor.pattern.empty()) continue;
+            const std::string_view loss = as_text(std::as_bytes(std::span(&cursor.accepted_loss, 1)));
+            content.keys[std::string(kCursorPatternPrefix) + name] = std::string(loss) + cursor.pattern;
+        }
     for (const auto& [id, checkpoint] : checkpoints_)
         content.keys[state_key(kCheckpointKeys, id)] = encode_checkpoint_record(record_of(checkpoint));
 }
 
 bool RetentionState::owns_key(std::string_view key) {
-    return key == kRetentionKey || parse_cursor_key(key) || parse_state_key(key, kCheckpointKeys);
+    return key == kRetentionKey || parse_cursor_key(key) || key.starts_with(kCursorPatternPrefix) ||
+           parse_state_key(key, kCheckpointKeys);
+}
+
+/// Relies on the key of a cursor sorting before the key of its pattern.
+bool RetentionState::decode_pattern(std::string_view name, std::string_view value) {
+    if (find_cursor(kNoTopic, name) == nullptr) return false;
+    Cursor& cursor = add_cursor(kNoTopic, name);
+    ByteReader reader(as_bytes(value));
+    cursor.accepted_loss = reader.get<Lsn>();
+    cursor.pattern = as_text(reader.remaining());
+    return !cursor.hold && Scope(cursor.pattern).is_pattern() && Pattern::parse(cursor.pattern);
 }
 
 bool RetentionState::decode_entry(std::string_view key, std::string_view value) {
@@ -405,6 +431,7 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
         cursor_removed_by_ = record->cursor_removed_by;
         return true;
     }
+    if (key.starts_with(kCursorPatternPrefix)) return decode_pattern(key.substr(kCursorPatternPrefix.size()), value);
     if (auto parsed = parse_cursor_key(key)) {
         auto record = decode_cursor_record(value);
         const auto [name, topic] = *parsed;

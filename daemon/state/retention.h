@@ -66,6 +66,9 @@ struct Cursor {
     uint64_t updated_ms = 0;      // the log time of the last update
     ChangeId changed_by{};        // the request that made the last update
     int64_t negative_offset = 0;  // if nonzero, a consumer group committed this value instead of a position
+    /// If not empty, the cursor belongs to a reader of this pattern. `position` is then an LSN that may be trimmed.
+    std::string pattern{};
+    Lsn accepted_loss{};  // the reader of `pattern` accepts that records before this LSN are lost
     /// Returns the first LSN that the hold protects. Requires `hold`, which only a cursor of the entire log can have.
     Lsn held_from() const { return as_lsn(position); }
     bool operator==(const Cursor&) const = default;
@@ -107,6 +110,7 @@ struct RetentionResult {
         no_topic,          // the cursor's topic does not exist
         full,              // the limit on the number of cursors has been reached
         held,              // a consumer group cannot change a cursor that has a hold
+        other_pattern,     // the cursor to advance belongs to another pattern, or to the entire log
         trimmed,           // below the first LSN
         beyond_end,        // past the end of the log
         stale_checkpoint,  // an existing checkpoint covers at least the same LSN
@@ -148,6 +152,8 @@ public:
     /// Returns the ID of the last change of a cursor. If the cursor does not exist, returns the greatest ID among all
     /// removals of cursors, which is at least the ID of this cursor's removal.
     ChangeId cursor_changed_by(TopicId topic, std::string_view name) const;
+    /// Returns the ID of the change that the entry makes.
+    ChangeId change_id_of(const EntryHeader& header, const pb::Command& command) const;
     /// Returns the cursors of `topic`, or those of the entire log for kNoTopic.
     const CursorMap& cursors(TopicId topic = kNoTopic) const;
     /// Returns the cursor `name` of `topic`, or nullptr if the cursor does not exist.
@@ -205,7 +211,7 @@ private:
                                             const snapshot::TopicTable& topics);
     RetentionResult::Rejection apply_commit(const EntryHeader& header, ChangeId id, const pb::CommitOffsets& commit,
                                             const snapshot::TopicTable& topics);
-    ChangeId change_id_of(const EntryHeader& header, const pb::Command& command) const;
+    bool decode_pattern(std::string_view name, std::string_view value);
     Cursor& add_cursor(TopicId topic, std::string_view name);
     void remove_cursor(TopicId topic, const std::string& name, ChangeId id);
     RetentionResult put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk, uint64_t bytes_total);

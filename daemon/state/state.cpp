@@ -23,7 +23,7 @@ constexpr uint64_t kProxiedBytes =
 constexpr uint64_t kUseSecondBytes = 96;
 
 // Costs in the unit of ApplyResult::work. `scripts/bench state` shows whether they are accurate.
-constexpr uint64_t kEntryWork = 6, kTopicBatchWork = 3, kProducerBatchWork = 2, kProxiedUseWork = 10;
+constexpr uint64_t kEntryWork = 6, kTopicBatchWork = 4, kProducerBatchWork = 2, kProxiedUseWork = 10;
 constexpr uint64_t kCommandWork = 100;  // includes a response and a log line
 constexpr uint64_t kProducerWork = 2, kCursorWork = 6, kResultsPerWork = 4;
 constexpr uint64_t kKeyWork = 4, kEncodedBytesPerWork = 48;
@@ -82,6 +82,7 @@ State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_l
       feature_level_(feature_level),
       archives_(limits.archive, base),
       retention_(limits.retention, base.lsn_next, feature_level),
+      keeping_(limits.keep),
       evicted_(limits.evicted_max) {
     if (genesis.membership.current.empty()) return;
     EntryHeader header{};
@@ -107,7 +108,9 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     }
     effects.work += (results_before - std::min(results_before, result_count_)) / kResultsPerWork +
                     (cursors_before - std::min(cursors_before, retention_.cursor_count())) * kCursorWork;
+    const bool is_open_archive_trimmed = first_lsn() == point_.lsn_next && archives_.open_records(point_) != 0;
     effects.ends_archive = archives_.add(header, body, point_);
+    if (effects.ends_archive && is_open_archive_trimmed && has_topic_retention()) keeping_.note_death(header);
     if (effects.ends_archive && archives_.marks().size() > limits_.archive.marks_max) {
         effects.work += archives_.marks().size();
         limit_marks();
@@ -128,6 +131,7 @@ void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
     if (header.topic != kNoTopic)
         effects.has_invalid_position =
             !topics_.add_batch(header.topic, header.position, header.record_count, Index{header.index});
+    if (header.topic != kNoTopic && !effects.has_invalid_position && has_topic_retention()) add_to_details(header);
     if (header.producer == 0) return;
     Producer* producer = find_mutable(header.producer);
     const bool is_proxied = producer != nullptr && producer->is_proxied;
@@ -146,6 +150,14 @@ void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
     add_result(*producer, {{header.index, header.lsn_first, header.term, header.timestamp_ms, fingerprint,
                             header.record_count, static_cast<uint32_t>(sequence)},
                            header.position});
+}
+
+void State::add_to_details(const EntryHeader& batch) {
+    TopicDetails& details = *topics_.find_details(batch.topic);
+    if (details.end_lsn == Lsn{}) details.begin_lsn = Lsn{batch.lsn_first};
+    details.end_lsn = point_after(batch).lsn_next;
+    details.bytes += encoded_bytes(batch);
+    details.last_write_ms = batch.timestamp_ms;
 }
 
 void State::add_result(Producer& producer, const BatchResult& result) {
@@ -196,23 +208,54 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
         evicted_.enforce_limit();
         effects.work += effects.evicted.size() * kCommandWork;
     }
-    if (request.raise_feature().to() > feature_level_) {
-        if (feature_level_ < kProducerPropertiesFeatureLevel &&
-            request.raise_feature().to() >= kProducerPropertiesFeatureLevel)
-            effects.work += convert_kafka_producers();
-        effects.feature_level = feature_level_ = request.raise_feature().to();
-        retention_.set_feature_level(feature_level_);
-    }
+    if (request.raise_feature().to() > feature_level_)
+        raise_feature_level(header, request.raise_feature().to(), effects);
     if (request.has_create_topics()) create_topics(header, request.create_topics(), effects);
-    if (request.has_delete_topics()) delete_topics(request.delete_topics(), effects);
+    if (request.has_delete_topics()) delete_topics(header, request.delete_topics(), effects);
+    if (header.kind == EntryKind::command && has_topic_retention()) apply_keeping(header, command, effects);
     if (command.has_cluster_id() && feature_level_ >= kGatewayFeatureLevel)
         effects.work += gateways_.apply(Index{header.index}, command);
     if (request.has_commit_offsets() && !can_commit(request.commit_offsets())) return;
     if (!retention_.is_affected_by(request)) return;
     effects.retention = retention_.apply(header, command, archives_, point_, topics_);
     if (request.has_trim()) effects.work += retention_.cursors().size() * kCursorWork;
-    if (effects.retention->trimmed_to != Lsn{} || !effects.retention->dropped.empty())
-        archives_.drop_below(retention_.first_index(archives_));
+    if (effects.retention->trimmed_to == Lsn{} && effects.retention->dropped.empty()) return;
+    const Index first_mark = archives_.marks().front().first;
+    archives_.drop_below(first_index());
+    const bool frees_records = effects.retention->trimmed_to != Lsn{} || archives_.marks().front().first != first_mark;
+    if (frees_records && has_topic_retention()) keeping_.note_death(header);
+}
+
+void State::raise_feature_level(const EntryHeader& header, uint32_t level, ApplyResult& effects) {
+    if (feature_level_ < kProducerPropertiesFeatureLevel && level >= kProducerPropertiesFeatureLevel)
+        effects.work += convert_kafka_producers();
+    if (!has_topic_retention() && level >= kTopicRetentionFeatureLevel) {
+        // The extent of the existing topics is unknown, and records that were trimmed earlier may still be on disk.
+        effects.work += topics_.edit({}, [&](NamedTopic& topic) {
+            if (topic.record.next_position > Position{1}) topic.details = {Lsn{1}, point_.lsn_next};
+        });
+        if (first_lsn() > Lsn{1}) keeping_.note_death(header);
+    }
+    effects.feature_level = feature_level_ = level;
+    retention_.set_feature_level(level);
+}
+
+void State::apply_keeping(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
+    const pb::Request& request = command.request();
+    const auto log = [this] { return LogStart{first_lsn(), first_index()}; };
+    if (request.has_change_rule()) {
+        const ChangeId id = retention_.change_id_of(header, command);
+        effects.keeping = keeping_.change_rule(header, id, request.change_rule(), log(), topics_);
+    } else if (request.has_trim_topic()) {
+        const pb::TrimTopic& trim = request.trim_topic();
+        effects.keeping = keeping_.trim_topic(header, TopicId{trim.topic()}, Position{trim.before()}, log(), topics_);
+    } else if (request.has_keep()) {
+        effects.keeping = keeping_.apply_step(header, request.keep(), log(), topics_);
+    } else if (request.has_erase()) {
+        keeping_.request_erasure(Index{header.index});
+        effects.keeping.emplace();
+    }
+    if (effects.keeping) effects.work += effects.keeping->work;
 }
 
 bool State::can_commit(const pb::CommitOffsets& commit) const {
@@ -347,15 +390,22 @@ void State::create_topics(const EntryHeader& header, const pb::CreateTopics& par
     const auto names = plan_creation(params);
     if (!names) return;
     std::vector<NamedTopic> added;
-    for (std::string_view name : *names) added.push_back({{make_topic_id(Index{header.index}, added.size())}, name});
+    for (std::string_view name : *names)
+        added.push_back(
+            {{make_topic_id(Index{header.index}, added.size())}, name, {.rule = keeping_.choose_rule(name)}});
+    effects.work += added.size() * keeping_.rules().size() / 8;
     effects.work += 3 * topics_.add(added);  // the plan and the response also search for each name
 }
 
-void State::delete_topics(const pb::DeleteTopics& params, ApplyResult& effects) {
+void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& params, ApplyResult& effects) {
     std::set<TopicId> ids;
     for (const pb::TopicInfo& topic : params.topics())
         if (const TopicId id{topic.id()}; topics_.find(id) != nullptr) ids.insert(id);
     effects.deleted_topics.assign(ids.begin(), ids.end());
+    if (!keeping_.rules().empty()) {
+        LsnRange& died = effects.keeping.emplace().died;
+        for (TopicId id : ids) died.extend(keeping_.on_deletion(header, *topics_.describe(id), first_lsn()));
+    }
     effects.work += topics_.remove(effects.deleted_topics);
     for (TopicId id : ids) retention_.remove_cursors_of(id);
 }
@@ -471,7 +521,7 @@ uint64_t State::memory_bytes() const {
            producer_count(true) * kProxiedBytes + proxied_by_use_.size() * kUseSecondBytes +
            by_id_.bucket_count() * sizeof(void*) + used_ids_.size() * kSetEntryBytes + configs +
            archives_.memory_bytes() + retention_.memory_bytes() + evicted_.memory_bytes() + topics_.memory_bytes() +
-           gateways_.memory_bytes();
+           gateways_.memory_bytes() + keeping_.memory_bytes();
 }
 
 uint64_t State::memory_bytes_max(const StateLimits& limits) {
@@ -484,7 +534,7 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
            ArchiveBounds::memory_bytes_max(limits.archive) + RetentionState::memory_bytes_max(limits.retention) +
            EvictedProducers::memory_bytes_max(limits.evicted_max) +
            TopicTable::memory_bytes_max(limits.topics.topics_max, limits.topics.name_bytes_max) +
-           GatewayRegistry::memory_bytes_max();
+           GatewayRegistry::memory_bytes_max() + TopicRetention::memory_bytes_max(limits.keep);
 }
 
 // Serialization. The store's contents are untrusted: invalid values are treated as corruption, and the state
@@ -524,6 +574,7 @@ StoreBatch State::encode() const {
 uint64_t State::encode_step(StateEncoding& encoding) const {
     using Part = StateEncoding::Part;
     StoreBatch& content = encoding.content;
+    const auto store = [&](std::string key, std::string value) { content.keys[std::move(key)] = std::move(value); };
     switch (encoding.next_part) {
         case Part::header:
             content.marker.applied = point_;
@@ -536,15 +587,15 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             return content.keys.size() * kKeyWork + gateways_.memory_bytes() / kEncodedBytesPerWork;
         case Part::retention:
             retention_.encode_into(content);
+            keeping_.encode(store);
             encoding.next_part = Part::evicted;
-            return retention_.cursor_count() * 2 * kKeyWork;
+            return retention_.cursor_count() * 2 * kKeyWork + keeping_.memory_bytes() / kEncodedBytesPerWork;
         case Part::evicted:
             evicted_.encode_into(content);
             encoding.next_part = Part::topics;
             return evicted_.size() * kKeyWork;
         case Part::topics:
-            topics_.encode(
-                [&](std::string key, std::string value) { content.keys[std::move(key)] = std::move(value); });
+            topics_.encode(store);
             encoding.next_part = Part::producers;
             return topics_.memory_bytes() / kEncodedBytesPerWork;
         case Part::producers:
@@ -573,6 +624,8 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
 /// Decodes the store's keys in order, then validates them and assembles a State.
 class State::Loader {
 public:
+    explicit Loader(const StateLimits& limits) : keeping_(limits.keep) {}
+
     bool decode_entry(std::string_view key, std::string_view value) {
         if (key == kStateHeaderKey) {
             header_ = decode_state_header(value);
@@ -583,6 +636,8 @@ public:
         if (auto id = parse_results_key(key)) return decode_result_block(*id, key, value);
         if (auto id = parse_results_key(key, kPositionKeys)) return decode_positions(*id, key, value);
         if (auto first = parse_state_key(key, kTopicKeys)) return topics_.decode_block(TopicId{*first}, value);
+        if (auto first = parse_state_key(key, kTopicDetailKeys)) return topics_.decode_details(TopicId{*first}, value);
+        if (TopicRetention::owns_key(key)) return keeping_.decode_entry(key, value);
         if (auto id = parse_state_key(key, kUsedIdKeys)) return used_ids_.insert(NodeId{*id}).second && value.empty();
         if (auto index = parse_state_key(key, kConfigKeys)) {
             configs_[Index{*index}] = value;
@@ -603,12 +658,14 @@ public:
     /// Returns the assembled state, or std::nullopt if the decoded values are inconsistent.
     std::optional<State> finish(const StateLimits& limits, const LogPoint& applied) {
         if (!header_ || !(limits_of(*header_, limits) == limits) || !topics_.is_consistent(applied.index) ||
-            configs_.size() > kConfigsKept || (!configs_.empty() && configs_.rbegin()->first > applied.index))
+            !keeping_.is_consistent(applied.index, topics_) || configs_.size() > kConfigsKept ||
+            (!configs_.empty() && configs_.rbegin()->first > applied.index))
             return std::nullopt;
         State state(limits, applied, header_->feature_level);
         state.used_ids_ = std::move(used_ids_);
         state.configs_ = std::move(configs_);
         state.topics_ = std::move(topics_);
+        state.keeping_ = std::move(keeping_);
         state.gateways_ = std::move(gateways_);
         if (!restore_archives(state) || !restore_retention(state) || !restore_producers(state) ||
             !state.evicted_.load(*header_, evicted_))
@@ -629,7 +686,8 @@ private:
                 header.evicted_max,
                 defaults.topics,
                 defaults.proxied_max,
-                defaults.proxied_idle_ms};
+                defaults.proxied_idle_ms,
+                defaults.keep};
     }
 
     bool decode_result_block(uint64_t id, std::string_view key, std::string_view value) {
@@ -720,6 +778,7 @@ private:
     /// The start and size of each block within results_, by its key without the kind.
     std::map<std::string, std::pair<size_t, size_t>, std::less<>> result_blocks_;
     TopicTable topics_;
+    TopicRetention keeping_;
     GatewayRegistry gateways_;
     std::set<NodeId> used_ids_;
     std::map<Index, std::string> configs_;
@@ -731,7 +790,7 @@ private:
 Result<State> State::load(const StateLimits& limits, const Store& store) {
     TRY(mark, store.marker());
     if (!mark) return error(Errc::not_found, "the state store is empty");
-    Loader loader;
+    Loader loader(limits);
     std::optional<std::string> bad_key;
     TRY_VOID(store.for_each([&](std::string_view key, std::string_view value) {
         if (!bad_key && !loader.decode_entry(key, value)) bad_key = key;

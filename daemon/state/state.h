@@ -26,7 +26,7 @@
 #include "daemon/state/retention.h"
 #include "snapshot/state/state_format.h"
 #include "snapshot/state/store.h"
-#include "snapshot/state/topic_table.h"
+#include "snapshot/state/topic_retention.h"
 
 namespace raftd::pb {
 class CloseProducer;
@@ -60,6 +60,7 @@ struct StateLimits {
     TopicLimits topics{};
     uint64_t proxied_max = 100'000;      // proxied producers, which do not count toward `producers_max`
     uint64_t proxied_idle_ms = 300'000;  // replaces `producer_idle_ms` for proxied producers
+    snapshot::KeepLimits keep{};
     bool operator==(const StateLimits&) const = default;
 };
 
@@ -125,11 +126,12 @@ struct ApplyResult {
     ProducerChange producer = ProducerChange::none;
     uint64_t producer_id = 0;
     std::vector<uint64_t> evicted;
-    std::optional<uint32_t> feature_level;     // the new level, if the entry raised it
-    bool ends_archive = false;                 // the entry is the last of an archive
-    std::optional<RetentionResult> retention;  // set if the entry could affect retention
-    std::vector<TopicId> deleted_topics;       // sorted
-    bool has_invalid_position = false;         // the batch does not continue its topic; a leader never appends one
+    std::optional<uint32_t> feature_level;        // the new level, if the entry raised it
+    bool ends_archive = false;                    // the entry is the last of an archive
+    std::optional<RetentionResult> retention;     // set if the entry could affect retention
+    std::optional<snapshot::KeepResult> keeping;  // set if the entry could affect retention per topic
+    std::vector<TopicId> deleted_topics;          // sorted
+    bool has_invalid_position = false;            // the batch does not continue its topic; a leader never appends one
     /// The cost of the entry for the state and the listeners, in random memory accesses of about 0.1 microseconds. Any
     /// step that loops over a table must add to it, because the applier limits its turns by this count.
     uint64_t work = 0;
@@ -207,12 +209,17 @@ public:
     const ArchiveBounds& archives() const { return archives_; }
     /// Returns the trim point, retention policy, cursors and checkpoints.
     const RetentionState& retention() const { return retention_; }
+    /// Returns the retention rules, the kept files and the progress of erasure.
+    const snapshot::TopicRetention& keeping() const { return keeping_; }
     /// Returns the gateways, their tokens and their consumer groups.
     const GatewayRegistry& gateways() const { return gateways_; }
     /// Returns the oldest readable LSN. Reads of lower LSNs fail with TRIMMED.
     Lsn first_lsn() const { return retention_.first_lsn(); }
-    /// Returns the index of the oldest entry to keep. Files that contain only older entries may be deleted.
+    /// Returns the index of the oldest entry of the log. Of earlier entries, only kept batches can be read.
     Index first_index() const { return retention_.first_index(archives_); }
+    /// Returns the index of the oldest entry that archives must keep. It is below first_index() until the leader has
+    /// copied the live batches in between to kept files.
+    Index first_needed_index() const { return keeping_.first_needed(first_index()); }
     /// Returns the highest LSN to which the log can be trimmed, and the cursor that sets this limit, if any.
     TrimFloor trim_floor() const { return retention_.trim_floor(archives_, point_.lsn_next); }
     /// Returns the estimated memory usage in bytes. Apart from used_ids(), it never exceeds
@@ -238,7 +245,11 @@ private:
     void restore_history(Producer& added);
     void close_producer(const pb::CloseProducer& params, ApplyResult& effects);
     void create_topics(const EntryHeader& header, const pb::CreateTopics& params, ApplyResult& effects);
-    void delete_topics(const pb::DeleteTopics& params, ApplyResult& effects);
+    void delete_topics(const EntryHeader& header, const pb::DeleteTopics& params, ApplyResult& effects);
+    void add_to_details(const EntryHeader& batch);
+    void raise_feature_level(const EntryHeader& header, uint32_t level, ApplyResult& effects);
+    void apply_keeping(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
+    bool has_topic_retention() const { return feature_level_ >= kTopicRetentionFeatureLevel; }
     /// Returns true if nothing is remembered about a producer with this name after its removal.
     bool is_disposable(std::string_view producer_name) const;
     Producer* find_mutable(uint64_t id);
@@ -259,6 +270,7 @@ private:
     ArchiveBounds archives_;
     RetentionState retention_;
     snapshot::TopicTable topics_;
+    snapshot::TopicRetention keeping_;
     GatewayRegistry gateways_;
     std::array<std::map<uint64_t, Producer>, 2> producers_;  // by Producer::is_proxied, and then by ID
     std::unordered_map<uint64_t, Producer*> by_id_;

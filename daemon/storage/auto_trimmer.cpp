@@ -68,8 +68,11 @@ void AutoTrimmer::detect_clock_jump() {
     const int64_t wall_ms = context_.world.clock.wall_ms();
     const int64_t ahead_ms = wall_ms - wall_ms_ - (context_.now - clock_checked_at_).ns / 1'000'000;
     if (wall_ms_ != 0 && ahead_ms > kClockJumpMinMs) jumps_.push_back({context_.now, ahead_ms});
-    const auto age_ms = static_cast<int64_t>(state_.retention().policy().age_ms);
-    std::erase_if(jumps_, [&](const ClockJump& jump) { return (context_.now - jump.at).ns / 1'000'000 > age_ms; });
+    std::erase_if(jumps_, [&](const ClockJump& jump) {
+        const auto elapsed_ms = static_cast<uint64_t>((context_.now - jump.at).ns / 1'000'000);
+        return elapsed_ms > state_.retention().policy().age_ms &&
+               std::ranges::all_of(state_.keeping().rules(), [&](auto& rule) { return elapsed_ms > rule.second; });
+    });
 
     clock_checked_at_ = context_.now;
     wall_ms_ = wall_ms;
@@ -107,17 +110,20 @@ void AutoTrimmer::end_oversized_archive() {
     proposed_ = id_of(replica_.propose(context_, command));
 }
 
-void AutoTrimmer::enforce_policy() {
-    if (is_proposing()) return;
+uint64_t AutoTrimmer::age_clock_ms() {
+    detect_clock_jump();
     // Do not trim by age while the members' clocks disagree.
     const bool time_is_reliable = context_.log_clock.clocks_agree() && !context_.log_clock.alarm();
     const uint64_t log_ms = time_is_reliable ? raw(context_.next_timestamp(replica_.buffer().end().timestamp_ms)) : 0;
 
     int64_t jumped_ms = 0;
     for (const ClockJump& jump : jumps_) jumped_ms += jump.ms;
-    const uint64_t now_ms = log_ms - std::min(log_ms, static_cast<uint64_t>(jumped_ms));
+    return log_ms - std::min(log_ms, static_cast<uint64_t>(jumped_ms));
+}
 
-    TrimTarget target = state_.retention().policy_trim_target(state_.archives(), state_.point(), now_ms);
+void AutoTrimmer::enforce_policy() {
+    if (is_proposing()) return;
+    TrimTarget target = state_.retention().policy_trim_target(state_.archives(), state_.point(), age_clock_ms());
     const TrimFloor floor = state_.trim_floor();
     const bool full = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_min;
     if (!floor.cursor.empty() && (floor.lsn < target.before || full)) held_by_ = floor.cursor;

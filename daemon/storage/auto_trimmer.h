@@ -28,6 +28,8 @@ public:
     /// Adds `retention_held cursor=NAME` if a cursor's hold blocks a trim by the policy or retains records
     /// while the disk is full.
     void add_alarms(std::vector<std::string>& alarms) const override;
+    /// Returns the log time from which the leader computes the ages of records, or 0 while that time is unreliable.
+    uint64_t age_clock_ms();
 
 private:
     bool is_check_due() const;

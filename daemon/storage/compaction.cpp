@@ -12,7 +12,8 @@ namespace {
 constexpr Duration kCompactRetryDelay = seconds(1);
 constexpr uint32_t kCompactRetryDoublings = 6;  // 1 s to 64 s between attempts
 constexpr size_t kDigestsKept = 64;
-constexpr size_t kQueuedStatesMax = 8;  // beyond this, one snapshot covers several archives
+constexpr uint32_t kUnavailableReportedAfter = 3;  // attempts to fetch a kept file
+constexpr size_t kQueuedStatesMax = 8;             // beyond this, one snapshot covers several archives
 
 snapshot::SnapshotConfig config_of(Index index, std::string_view body) {
     std::optional<ClusterConfig> config = decode_cluster_config(index, as_bytes(body));
@@ -35,7 +36,7 @@ Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogRea
       current_(context.dir.current.snapshot),
       current_name_(context.dir.current.name) {
     reader_.is_live_file = [this](const std::string& name) { return is_live_file(name); };
-    if (current_) reader_.set_archives(current_->archives);
+    if (current_) reader_.set_files(*current_);
     if (current_) pruned_ = was_pruned(*current_);
     if (current_) record_digest(current_->at.index, current_->state);
 }
@@ -44,11 +45,17 @@ Compaction::~Compaction() = default;
 void Compaction::end_turn() {
     // Trimmed archives are not needed. The exception is a requested snapshot, which may become a backup and therefore
     // ignores later trims.
-    if (!is_awaited()) needed_from_ = std::max(applier_.state().archives().marks().front().first, trimmed_before_);
+    const State& state = applier_.state();
+    const Index trimmed = state.archives().marks().front().first;
+    if (!is_awaited() && state.keeping().rules().empty())
+        needed_from_ = std::max(trimmed, trimmed_before_);
+    else if (!is_awaited() && trimmed <= first_retained())
+        needed_from_ = trimmed;
     poll_saved_state();
+    update_kept_files();
     // Free disk space first. Otherwise the following steps could keep failing for lack of space.
     if (can_prune()) prune_archives();
-    if (is_idle() && !paused_ && target_ && context_.now >= next_run_at()) resume();
+    if (is_idle() && !paused_ && target_ && !is_blocked() && context_.now >= next_run_at()) resume();
     if (is_idle() && !paused_ && sweep_due_) sweep();
     limit_log_size();
     DCHECK(check_invariants());
@@ -66,6 +73,78 @@ bool Compaction::is_live_file(const std::string& name) const {
 void Compaction::on_file_restored(std::string name) {
     restored_.push_back(std::move(name));
     sweep_due_ = true;
+}
+
+/// Returns the first entry that the current snapshot must keep in archives. Archives with live batches stay until a
+/// snapshot lists the kept files that replace them.
+Index Compaction::first_retained() const {
+    const State& state = applier_.state();
+    if (state.keeping().rules().empty()) return std::max(state.first_index(), trimmed_before_);
+    const Index first = state.first_needed_index();
+    for (const auto& file : snapshot::find_overlapping(state.keeping().files(), reader_.base().index + 1, first))
+        if (!current_ || !snapshot::contains_archive(current_->kept, file)) return std::min(first, file.first());
+    return first;
+}
+
+/// Determines which kept files the target lacks, and discards the unlisted files that no snapshot will need.
+void Compaction::update_kept_files() {
+    const snapshot::TopicRetention& keeping = applier_.state().keeping();
+    const std::pair checked(target_ ? target_->point.at.index : Index{}, keeping.record().files_changed);
+    if (std::exchange(kept_checked_, checked) == checked) return;
+    missing_.clear();
+    if (target_)
+        std::ranges::remove_copy_if(target_->point.kept, std::back_inserter(missing_),
+                                    [this](const auto& file) { return has_kept_file(file); });
+    std::erase_if(unlisted_, [&](const auto& item) {
+        const auto lists_file = [&](const Target& saved) { return contains_archive(saved.point.kept, item.second); };
+        if (current_ && contains_archive(current_->kept, item.second)) return true;
+        if (contains_archive(keeping.files(), item.second) || (target_ && lists_file(*target_)) ||
+            std::ranges::any_of(queued_, lists_file))
+            return false;
+        superseded_.push_back(item.first);
+        return sweep_due_ = true;
+    });
+}
+
+bool Compaction::has_kept_file(const snapshot::ArchiveInfo& file) const {
+    return (current_ && contains_archive(current_->kept, file)) || unlisted_.contains(file.name());
+}
+
+bool Compaction::has_same_kept_files() const {
+    const std::vector<snapshot::ArchiveInfo>& files = applier_.state().keeping().files();
+    return snapshot_end().index + 1 == applier_.state().archives().open_first() && reader_.kept_files() == files;
+}
+
+uint64_t Compaction::unlisted_kept_bytes() const {
+    uint64_t bytes = 0;
+    for (const auto& [name, file] : unlisted_) bytes += file.content_bytes;
+    return bytes;
+}
+
+void Compaction::on_kept_file_stored(const snapshot::ArchiveInfo& file) {
+    unlisted_[file.name()] = file;
+    unavailable_count_ = 0;
+    kept_checked_.reset();
+    update_kept_files();
+}
+
+void Compaction::on_kept_file_corrupt(const snapshot::ArchiveInfo& file) {
+    if (is_live_file(file.name())) reader_.corrupt_files().insert(file.name());
+    if (unlisted_.erase(file.name()) == 0) return;
+    on_file_restored(file.name());
+    kept_checked_.reset();
+}
+
+void Compaction::on_kept_file_unavailable(const std::string& reason) {
+    if (missing_.empty()) return;
+    if (queued_.empty() || !is_idle()) {
+        // A new leader needs a moment to write the file again.
+        if (++unavailable_count_ >= kUnavailableReportedAfter) report_error(reason);
+        return;
+    }
+    limit_queued_states(1);
+    discard_state(*target_);
+    select_next_target();
 }
 
 /// Submits a job that only deletes superseded files. Other jobs delete such files too, because separate jobs
@@ -140,10 +219,12 @@ void Compaction::select_next_target() {
         else
             target_ = std::move(queued_.front());
     started_at_ = context_.now;
+    kept_checked_.reset();
+    update_kept_files();
 }
 
 Instant Compaction::deadline() const {
-    const bool is_waiting = target_ && is_idle() && !paused_;
+    const bool is_waiting = target_ && is_idle() && !paused_ && !is_blocked();
     const Instant prune_at = prune_retry_at_ > context_.now ? prune_retry_at_ : kNever;
     return std::min({next_drop_at_, prune_at, is_waiting ? std::max(next_run_at(), context_.now) : kNever});
 }
@@ -218,7 +299,11 @@ void Compaction::commit() {
     if (current_) {
         job->superseded.push_back(current_->state.name);
         job->superseded.push_back(current_name_);
+        for (const snapshot::ArchiveInfo& file : current_->kept)
+            if (!contains_archive(job->manifest->kept, file)) job->drop(file);
     }
+    for (const snapshot::ArchiveInfo& file : job->manifest->kept)
+        if (!current_ || !contains_archive(current_->kept, file)) job->new_kept.push_back(file);
     drop_trimmed(*job, std::max(target_->point.first_index, progress_.skipped_upto.index + 1));
     // A later trim has removed archives that this state refers to, so mark the manifest as pruned.
     if (job->manifest->log_start().index + 1 > target_->point.first_index) ++job->manifest->revision;
@@ -241,15 +326,20 @@ Compaction::PinnedManifest Compaction::pin(uint64_t holder) {
     return pinned_[holder] = std::make_shared<snapshot::SnapshotManifest>(*current_);
 }
 
-std::optional<snapshot::StateFileInfo> Compaction::pin_state(io::ConnId holder, const std::string& name) {
-    const auto it = pinned_.find(holder_of(holder));
-    if (it != pinned_.end() && it->second->state.name == name) return it->second->state;
-    if (!current_ || current_->state.name != name) return std::nullopt;
-    unpin(holder);
-    snapshot::SnapshotManifest state;  // pins no archives, because only a trim deletes those
-    state.state = current_->state;
-    pinned_[holder_of(holder)] = std::make_shared<snapshot::SnapshotManifest>(std::move(state));
-    return current_->state;
+std::optional<snapshot::StateFileInfo> Compaction::pin_transfer(io::ConnId holder, const std::string& name) {
+    const auto has_file = [&](const snapshot::SnapshotManifest& manifest) {
+        return manifest.state.name == name || snapshot::find_archive(manifest.kept, name) != nullptr;
+    };
+    if (const auto it = pinned_.find(holder_of(holder)); it == pinned_.end() || !has_file(*it->second)) {
+        if (!current_ || !has_file(*current_)) return std::nullopt;
+        unpin(holder);
+        snapshot::SnapshotManifest files;  // pins no archives, because only a trim deletes those
+        files.state = current_->state;
+        files.kept = current_->kept;
+        pinned_[holder_of(holder)] = std::make_shared<snapshot::SnapshotManifest>(std::move(files));
+    }
+    const snapshot::StateFileInfo& state = pinned_.at(holder_of(holder))->state;
+    return state.name == name ? std::optional(state) : std::nullopt;
 }
 
 void Compaction::unpin(uint64_t holder) {
@@ -262,17 +352,16 @@ void Compaction::unpin(uint64_t holder) {
 void Compaction::drop_trimmed(Job& job, Index first_index) {
     std::vector<snapshot::ArchiveInfo>& archives = job.manifest->archives;
     auto kept = archives.begin();
-    while (kept + 1 < archives.end() && kept->last() < first_index) {
-        job.superseded.push_back(kept->name());
-        ++kept;
-    }
+    while (kept + 1 < archives.end() && kept->last() < first_index) job.drop(*kept++);
     archives.erase(archives.begin(), kept);
+    const State& state = applier_.state();
+    if (!job.sources.empty() && !state.keeping().rules().empty()) job.kept_topics = collect_kept_topics(state.topics());
 }
 
 /// Returns true if a trim has freed archives and no snapshot in progress will delete them. A snapshot that is
 /// failing or runs on an almost full disk does not count, because it may need the space first.
 bool Compaction::can_prune() const {
-    const bool snapshot_in_progress = target_ && failures_ == 0 && !is_disk_low();
+    const bool snapshot_in_progress = target_ && failures_ == 0 && !is_blocked() && !is_disk_low();
     if (!is_idle() || paused_ || snapshot_in_progress || !current_ || context_.now < prune_retry_at_) return false;
     return current_->archives.size() > 1 && current_->archives.front().last() < first_retained();
 }
@@ -304,6 +393,11 @@ snapshot::SnapshotManifest Compaction::build_manifest() const {
     for (const auto& [index, body] : target_->point.configs) result.configs.push_back(config_of(index, body));
     result.used_ids = target_->point.used_ids;
     result.state = *target_->file;
+    result.kept = target_->point.kept;
+    for (snapshot::ArchiveInfo& file : result.kept)  // the local size may differ from the leader's
+        file = current_ && contains_archive(current_->kept, file)
+                   ? *snapshot::find_archive(current_->kept, file.first())
+                   : unlisted_.at(file.name());
     if (current_) result.archives = current_->archives;
     result.archives.insert(result.archives.end(), progress_.archives.begin(), progress_.archives.end());
     return result;
@@ -348,6 +442,7 @@ void Compaction::on_commit_done(Job& job, const Work& work) {
         next_revision_ = job.manifest->revision + 1;
         superseded_.insert(superseded_.end(), job.superseded.begin(), job.superseded.end());
         pruned_ |= job.is_disk_full;
+        if (job.unreadable) on_kept_file_corrupt(*job.unreadable);
         if (is_prune) prune_retry_at_ = context_.now + kCompactRetryDelay;
         return retry_later(job.error->message);
     }
@@ -357,7 +452,7 @@ void Compaction::on_commit_done(Job& job, const Work& work) {
     current_name_ = current_->name();
     next_revision_ = 0;
     pruned_ = was_pruned(*current_);
-    reader_.set_archives(current_->archives);
+    reader_.set_files(*current_);
     if (failures_ != 0) context_.log(LogLevel::info, "snapshot_recovered")("failures", failures_);
     failures_ = 0;
     last_error_.clear();
@@ -380,15 +475,18 @@ void Compaction::on_commit_done(Job& job, const Work& work) {
 /// Returns true if an upcoming snapshot may include the file.
 bool Compaction::is_planned(const std::string& name) const {
     const auto sort_key = [](const std::string& state) { return std::pair(state.size(), state); };
+    if (unlisted_.contains(name)) return true;
     if (snapshot::is_state_file_name(name)) return !current_ || sort_key(name) > sort_key(current_->state.name);
     return std::ranges::any_of(progress_.archives, [&](const auto& archive) { return archive.name() == name; });
 }
 
-/// Removes duplicates and the files of the current snapshot from superseded_.
+/// Removes duplicates, the files of the current snapshot and the kept files for later snapshots from superseded_.
 void Compaction::exclude_live_files() {
     std::sort(superseded_.begin(), superseded_.end());
     superseded_.erase(std::unique(superseded_.begin(), superseded_.end()), superseded_.end());
-    if (current_) std::erase_if(superseded_, [this](const std::string& name) { return current_->needs_file(name); });
+    std::erase_if(superseded_, [this](const std::string& name) {
+        return (current_ && current_->needs_file(name)) || unlisted_.contains(name);
+    });
 }
 
 void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifest) {
@@ -402,7 +500,7 @@ void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifes
     if (current_) {  // the installer reports these too, unless it cannot list the directory
         superseded_.push_back(current_->state.name);
         superseded_.push_back(current_name_);
-        progress_.archives.insert(progress_.archives.end(), current_->archives.begin(), current_->archives.end());
+        for (size_t i = 0; i < current_->file_count(); ++i) superseded_.push_back(current_->file(i).name());
     }
     for (const snapshot::ArchiveInfo& archive : progress_.archives) superseded_.push_back(archive.name());
     if (progress_.builder) superseded_.push_back(snapshot::ArchiveWriter::kTempName);
@@ -412,9 +510,11 @@ void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifes
     next_revision_ = 0;
     pruned_ = was_pruned(manifest);
     record_digest(current_->at.index, current_->state);
+    kept_checked_.reset();
+    update_kept_files();
     exclude_live_files();
     sweep_due_ = !superseded_.empty() || !restored_.empty();
-    reader_.set_archives(current_->archives);
+    reader_.set_files(*current_);
     drop_due_ = std::max(drop_due_, Drop::beyond_keep_bytes);
 }
 
@@ -423,14 +523,14 @@ void Compaction::on_archive_repaired(const snapshot::ArchiveInfo& archive) {
     if (!current_) return;
     if (is_replacing_manifest()) work_.resized.push_back(archive);
     update_file_size(archive);
-    reader_.set_archives(current_->archives);
+    reader_.set_files(*current_);
     ++repair_count_;
 }
 
 void Compaction::update_file_size(const snapshot::ArchiveInfo& archive) {
-    const auto* existing = snapshot::find_archive(current_->archives, archive.first());
-    if (existing != nullptr && *existing == archive)
-        current_->archives[static_cast<size_t>(existing - current_->archives.data())] = archive;
+    auto& files = archive.kind == snapshot::ArchiveKind::kept ? current_->kept : current_->archives;
+    const auto* existing = snapshot::find_archive(files, archive.first());
+    if (existing != nullptr && *existing == archive) files[static_cast<size_t>(existing - files.data())] = archive;
 }
 
 void Compaction::retry_later(const std::string& reason) {
@@ -460,7 +560,7 @@ bool Compaction::check_invariants() const {
     CHECK_IMPLIES(!work_.resized.empty(), is_replacing_manifest());
     CHECK_IMPLIES(pruned_ || !pinned_.empty() || drop_due_ == Drop::all, current_.has_value());
     if (!target_) {
-        CHECK(queued_.empty() && progress_.archives.empty());
+        CHECK(queued_.empty() && progress_.archives.empty() && missing_.empty());
         return true;
     }
     Index previous = target_->point.at.index;
@@ -521,7 +621,7 @@ bool Compaction::needs_remaining_space() const {
 }
 
 void Compaction::update_backpressure() {
-    const bool is_archiving = target_ && !paused_ && context_.now >= retry_at_;
+    const bool is_archiving = target_ && !paused_ && !is_blocked() && context_.now >= retry_at_;
     throttle_.update_backpressure(context_.now, wal_.counters().bytes_written, is_archiving ? backlog_bytes() : 0,
                                   backlog_limit());
 }

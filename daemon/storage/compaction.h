@@ -7,6 +7,10 @@
 // compaction still takes a snapshot at each boundary, so that segments are freed along the way, and skips
 // archives that have been trimmed.
 //
+// This is the only place that deletes archives and kept files. A snapshot waits until its kept files are on disk
+// (daemon/storage/file_repair.h fetches them), and a file leaves the manifest only if those files have its live
+// batches.
+//
 // A disk error or a full disk raises an alarm, and the snapshot is retried. After a crash at any point before
 // the rename, the previous snapshot is still current, and startup removes the unfinished files.
 //
@@ -93,6 +97,22 @@ public:
     void on_archive_repaired(const snapshot::ArchiveInfo& archive);
     /// Returns the number of archives repaired since startup.
     uint64_t repair_count() const { return repair_count_; }
+    /// Returns the kept files that the snapshot in progress needs and this member lacks, in log order.
+    const std::vector<snapshot::ArchiveInfo>& missing_kept_files() const { return missing_; }
+    /// Returns true if the kept file is on disk, whether or not the current snapshot lists it.
+    bool has_kept_file(const snapshot::ArchiveInfo& file) const;
+    /// Returns true if the current snapshot is the latest and has the same kept files as the applied state.
+    bool has_same_kept_files() const;
+    /// Returns the uncompressed size of the kept files that are on disk for a future snapshot.
+    uint64_t unlisted_kept_bytes() const;
+    /// Reports a kept file that is verified, synced and has its final name. The file is deleted unless the applied
+    /// state or an upcoming snapshot has it.
+    void on_kept_file_stored(const snapshot::ArchiveInfo& file);
+    /// Reports that a kept file is unreadable, so that it is repaired or obtained again.
+    void on_kept_file_corrupt(const snapshot::ArchiveInfo& file);
+    /// Reports that one of missing_kept_files() could not be fetched. The cluster may have replaced the file, so
+    /// compaction continues with the newest snapshot if there is a later one.
+    void on_kept_file_unavailable(const std::string& reason);
     /// Reports a file that another component placed in the snapshot directory. The file is deleted unless a
     /// snapshot needs it.
     void on_file_restored(std::string name);
@@ -105,10 +125,9 @@ public:
     /// `holder` is an id chosen by the caller. Returns nullptr if there is no snapshot, a new manifest is
     /// being committed, or is_pruned() is true.
     PinnedManifest pin(uint64_t holder);
-    /// Protects the state file `name` from deletion while a member fetches it over the connection `holder`,
-    /// and returns its metadata. Returns std::nullopt unless `name` is the current state file or is already
-    /// pinned by `holder`.
-    std::optional<snapshot::StateFileInfo> pin_state(io::ConnId holder, const std::string& name);
+    /// Protects the current state file and kept files from deletion while a member fetches one of them, `name`, over
+    /// the connection `holder`. Returns the file's metadata if it is a state file that `holder` has pinned.
+    std::optional<snapshot::StateFileInfo> pin_transfer(io::ConnId holder, const std::string& name);
     /// Releases the files that `holder` pinned, if any.
     void unpin(uint64_t holder);
     void unpin(io::ConnId holder) { unpin(holder_of(holder)); }
@@ -163,7 +182,9 @@ private:
     void limit_log_size();
     void check_open_archive();
     void drop_segments();
-    Index first_retained() const { return std::max(applier_.state().first_index(), trimmed_before_); }
+    Index first_retained() const;
+    void update_kept_files();
+    bool is_blocked() const { return !missing_.empty() && position().index == target_->point.at.index; }
     void retry_later(const std::string& reason);
     void report_error(const std::string& reason);
     snapshot::SnapshotManifest build_manifest() const;
@@ -217,6 +238,13 @@ private:
     Progress progress_;
     Index needed_from_{};     // first entry of the oldest needed archive
     Index trimmed_before_{};  // see note_trim()
+
+    // Kept files
+    std::map<std::string, snapshot::ArchiveInfo> unlisted_;  // by name; on disk, but not in the current snapshot
+    std::vector<snapshot::ArchiveInfo> missing_;             // see missing_kept_files()
+    /// The target and the state's last change of the kept files when those two were updated; unset if they are stale.
+    std::optional<std::pair<Index, Index>> kept_checked_;
+    uint32_t unavailable_count_ = 0;  // failed attempts to fetch a file for the target
 
     // Scheduling
     Work work_;

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "daemon/storage/compaction.h"
+#include "snapshot/archive_reader.h"
 
 namespace raftd::daemon {
 
@@ -46,12 +47,22 @@ struct Compaction::Job {
     std::vector<snapshot::ArchiveInfo> new_archives;
     // For committing:
     std::optional<snapshot::SnapshotManifest> manifest;
-    bool is_disk_full = false;  // allows deleting trimmed archives before the manifest is written
+    bool is_disk_full = false;                        // allows deleting trimmed archives before the manifest is written
+    std::vector<snapshot::ArchiveInfo> sources;       // the archives and kept files that `manifest` omits
+    std::vector<snapshot::ArchiveInfo> new_kept;      // the kept files that only `manifest` lists
+    snapshot::KeptTopics kept_topics;                 // as of the applied state
+    std::optional<snapshot::ArchiveInfo> unreadable;  // set if the job failed because of this file in `new_kept`
     // For all jobs:
     std::string dir;
     std::vector<std::string> superseded;  // deleted after a commit, or before archiving
 
     std::optional<Error> error;
+
+    /// Deletes `file` after the commit, provided that the manifest's kept files have its live batches.
+    void drop(const snapshot::ArchiveInfo& file) {
+        sources.push_back(file);
+        superseded.push_back(file.name());
+    }
 
     void run(io::Files& files) noexcept {
         Result<void> result = builder ? archive(files) : commit(files);
@@ -64,12 +75,25 @@ struct Compaction::Job {
         for (const Slice& slice : entries) TRY_VOID(builder->add(files, slice.view(), new_archives));
         return {};
     }
+    /// Verifies that the manifest loses no live batch. The leader's word is not enough, because its copy may be wrong.
+    Result<void> check_replacements(io::Files& files) {
+        for (const snapshot::ArchiveInfo& file : new_kept)
+            if (const auto reader = snapshot::ArchiveReader::open(files, dir, file); !reader) {
+                unreadable = file;
+                return reader.error();
+            }
+        for (const snapshot::ArchiveInfo& source : sources)
+            TRY_VOID(check_replacement(files, dir, source, manifest->kept, kept_topics));
+        return {};
+    }
     /// Publishes the manifest, if there is one, and then deletes the superseded files.
     Result<void> commit(io::Files& files) {
+        TRY_VOID(check_replacements(files));
         Result<void> result = manifest ? snapshot::publish(files, dir, *manifest) : Result<void>();
         if (!result && is_disk_full) {
-            // Without any free space, only the trimmed archives can make room for the manifest. No reader
-            // needs them, and if the member crashes now, it repeats the pruning when it applies the trim.
+            // Without any free space, only the trimmed archives can make room for the manifest. The current snapshot's
+            // kept files have their live batches, and if the member crashes now, it repeats the pruning when it applies
+            // the trim.
             for (const std::string& name : superseded)
                 if (snapshot::is_archive_name(name)) (void)files.remove(dir + "/" + name);
             result = snapshot::publish(files, dir, *manifest);

@@ -9,7 +9,8 @@ namespace raftd::daemon {
 namespace {
 
 constexpr Duration kFileRetryDelay = milliseconds(500);
-constexpr uint32_t kFileRetryDoublings = 7;  // 0.5 s to 64 s between rounds over all members
+constexpr uint32_t kFileRetryDoublings = 7;     // 0.5 s to 64 s between rounds over all members
+constexpr uint32_t kMissingRetryDoublings = 3;  // a missing file delays a snapshot
 
 }  // namespace
 
@@ -61,6 +62,10 @@ bool FileRepair::is_needed(const std::string& name) const {
     return newest && newest->needs_file(name);
 }
 
+const snapshot::ArchiveInfo* FileRepair::find_missing(const std::string& name) const {
+    return snapshot::find_archive(compaction_.missing_kept_files(), name);
+}
+
 /// Adds the corrupt files that readers have found, and forgets files that the current snapshot no longer
 /// needs.
 void FileRepair::update_corrupt_files() {
@@ -80,27 +85,47 @@ void FileRepair::turn() {
         stage_ = Stage::fetching;
         fetcher_.fetch(name_, {});
     }
-    if (stage_ == Stage::idle && !corrupt_.empty() && context_.now >= retry_at_ && !context_.stopping) begin();
+    const auto& missing = compaction_.missing_kept_files();
+    if (missing.empty()) next_missing_.clear();
+    if (!missing.empty() && std::exchange(next_missing_, missing.front().name()) != missing.front().name()) {
+        rounds_ = 0;
+        retry_at_ = context_.now;
+    }
+    if (stage_ == Stage::idle && has_work() && context_.now >= retry_at_ && !context_.stopping) begin();
 }
 
 Instant FileRepair::deadline() const {
     const Instant at = fetcher_.deadline();
-    const bool is_waiting = stage_ == Stage::idle && !corrupt_.empty();
+    const bool is_waiting = stage_ == Stage::idle && has_work();
+    if (is_waiting && next_missing_.empty() && !compaction_.missing_kept_files().empty()) return context_.now;
     if (!is_waiting && reader_.corrupt_files().empty()) return at;
     return std::min(at, std::max(retry_at_, context_.now + milliseconds(20)));
 }
 
 void FileRepair::begin() {
     // Rotate through the files, so that an unavailable file does not block the others.
-    auto next = corrupt_.upper_bound(name_);
-    name_ = next != corrupt_.end() ? *next : *corrupt_.begin();
+    std::set<std::string> names = corrupt_;
+    if (!next_missing_.empty()) names.insert(next_missing_);
+    const auto next = names.upper_bound(name_);
+    name_ = next != names.end() ? *next : *names.begin();
     tried_.clear();
-    try_next_source();
+    last_refusal_ = "no other member is connected";
+    // The other half of the reserve is for the snapshot that frees the file's sources.
+    const uint64_t reserve = context_.options.settings.log.disk_free_reserve / 2;
+    const snapshot::ArchiveInfo* missing = find_missing(name_);
+    if (missing == nullptr || context_.world.disk.free_bytes() >= missing->file_bytes + reserve)
+        return try_next_source();
+    last_refusal_ = "not enough disk space";
+    end_round();
 }
 
 void FileRepair::try_next_source() {
     const NodeId self = context_.dir.identity.id;
-    for (const auto& [id, info] : context_.members) {
+    std::vector<NodeId> sources;
+    if (find_missing(name_) != nullptr && context_.members.contains(context_.leader))
+        sources.push_back(context_.leader);  // probably wrote the file
+    for (const auto& [id, info] : context_.members) sources.push_back(id);
+    for (const NodeId id : sources) {
         if (id == self || tried_.contains(id) || !peers_.is_connected(id) || tried_.contains(self)) continue;
         tried_.insert(id);
         stage_ = Stage::dialing;
@@ -109,9 +134,16 @@ void FileRepair::try_next_source() {
     // The last source is this member itself, because only the archive's index may be corrupt.
     if (snapshot::is_archive_name(name_) && is_needed(name_) && tried_.insert(self).second)
         return verify(context_.dir.path + "/snapshot/" + name_ + "." + to_hex(uint64_t{0}) + ".part");
+    end_round();
+}
+
+void FileRepair::end_round() {
     stage_ = Stage::idle;
-    retry_at_ = context_.now + kFileRetryDelay * (1 << std::min(rounds_++, kFileRetryDoublings));
+    const uint32_t doublings_max = next_missing_.empty() ? kFileRetryDoublings : kMissingRetryDoublings;
+    retry_at_ = context_.now + kFileRetryDelay * (1 << std::min(rounds_++, doublings_max));
     fetcher_.disconnect();
+    if (find_missing(name_) != nullptr)
+        compaction_.on_kept_file_unavailable("cannot fetch the kept file " + name_ + ": " + last_refusal_);
 }
 
 /// Returns the member whose copy is being used.
@@ -140,14 +172,19 @@ void FileRepair::verify(std::string path) {
     job->path = std::move(path);
     job->name = name_;
     const auto& newest = compaction_.current();
-    if (!is_needed(name_)) {
+    const snapshot::ArchiveInfo* missing = find_missing(name_);
+    if (!is_needed(name_) && missing == nullptr) {
         stage_ = Stage::idle;
         compaction_.on_file_restored(job->path.substr(job->dir.size() + 1));
         return update_corrupt_files();  // otherwise this turn would fetch the file again
     }
     snapshot::FetchedFile::Expected expected{.name = name_};
-    if (newest->state.name == name_) expected.state = newest->state;
-    if (const auto* archive = snapshot::find_archive(newest->archives, name_)) expected.archive = *archive;
+    if (missing != nullptr)
+        expected.archive = *missing;
+    else if (const snapshot::ArchiveInfo* archive = newest->find_file(name_))
+        expected.archive = *archive;
+    else if (newest->state.name == name_)
+        expected.state = newest->state;
     job->needs_rebuild = source() == context_.dir.identity.id;
     job->fetched.emplace(job->path, std::move(expected));
     submit(std::move(job));
@@ -164,20 +201,22 @@ void FileRepair::on_job_done(std::unique_ptr<Job> done) {
     const Job& job = *done;
     stage_ = Stage::idle;
     if (job.error) return on_source_failed(job.error->message);
-    compaction_.on_file_restored(job.name);
-    if (job.fetched->archive()) compaction_.on_archive_repaired(*job.fetched->archive());
-    corrupt_.erase(job.name);
-    repaired_.push_back(job.name);
-    ++context_.counters.repaired_files;
     rounds_ = 0;
     retry_at_ = context_.now;
+    if (corrupt_.erase(job.name) == 0) return compaction_.on_kept_file_stored(job.fetched->archive().value());
+    compaction_.on_file_restored(job.name);
+    if (job.fetched->archive()) compaction_.on_archive_repaired(*job.fetched->archive());
+    repaired_.push_back(job.name);
+    ++context_.counters.repaired_files;
     auto from = context_.members.find(source());
     context_.log(LogLevel::info, "repaired")("file", "snapshot/" + job.name)(
         "from", from != context_.members.end() ? from->second.name : "a member");
 }
 
 void FileRepair::on_source_failed(std::string_view reason) {
-    context_.log(LogLevel::info, "repair_refused")("by", raw(source()))("message", reason)("file", "snapshot/" + name_);
+    last_refusal_ = reason;
+    context_.log(corrupt_.contains(name_) ? LogLevel::info : LogLevel::debug, "repair_refused")("by", raw(source()))(
+        "message", reason)("file", "snapshot/" + name_);
     fetcher_.disconnect();
     try_next_source();
 }

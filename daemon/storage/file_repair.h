@@ -1,8 +1,8 @@
 // Repairs snapshot files (P5). An archive or state file can be fetched from any member that has a file with
 // the same content hash. If no member supplies an archive whose entries are intact, its index is rebuilt locally.
 // The new copy is verified, synced and renamed over the corrupt file. The alarm stays until the file is repaired
-// or a later snapshot makes it obsolete. Loop thread only; verification runs in worker jobs. See also
-// daemon/storage/repair.h.
+// or a later snapshot makes it obsolete. The kept files that the next snapshot needs are fetched in the same way, but
+// without an alarm. Loop thread only; verification runs in worker jobs. See also daemon/storage/repair.h.
 #pragma once
 
 #include <memory>
@@ -16,7 +16,7 @@
 
 namespace raftd::daemon {
 
-/// Replaces corrupt archives and state files with copies from other members.
+/// Replaces corrupt archives and state files with copies from other members, and fetches missing kept files.
 class FileRepair {
 public:
     FileRepair(Context& context, Peers& peers, LogReader& reader, Compaction& compaction);
@@ -39,7 +39,10 @@ private:
     enum class Stage : uint8_t { idle, dialing, fetching, checking };
     void update_corrupt_files();
     bool is_needed(const std::string& name) const;
+    const snapshot::ArchiveInfo* find_missing(const std::string& name) const;
+    bool has_work() const { return !corrupt_.empty() || !compaction_.missing_kept_files().empty(); }
     void begin();
+    void end_round();
     void try_next_source();
     NodeId source() const;
     void on_fetch_done(FileFetcher::Outcome&& outcome);
@@ -55,8 +58,10 @@ private:
     FileFetcher fetcher_;
     Stage stage_ = Stage::idle;
     std::set<std::string> corrupt_;
-    std::string name_;        // the file being repaired
-    std::set<NodeId> tried_;  // sources tried in this round
+    std::string name_;          // the file being repaired
+    std::set<NodeId> tried_;    // sources tried in this round
+    std::string last_refusal_;  // why the last source in this round failed
+    std::string next_missing_;  // the first missing kept file as of the last turn
     uint32_t rounds_ = 0;
     Instant retry_at_{};
     std::vector<std::string> repaired_;

@@ -141,9 +141,9 @@ void FileServer::read_file(io::ConnId conn, const proto::FileRequest& request, T
 /// Returns a verifier for the file `name`, reusing the previous chunk's verifier if the file is the same.
 std::unique_ptr<snapshot::ChunkVerifier> FileServer::checker_for(io::ConnId conn, const std::string& name,
                                                                  Transfer& transfer) {
-    // Pin the state file, because the next snapshot would delete it. If snapshots are taken faster than the
-    // file can be transferred, no transfer would ever finish.
-    std::optional<snapshot::StateFileInfo> state = compaction_.pin_state(conn, name);
+    // Pin the files that the next snapshot could delete. If snapshots are taken faster than a file can be transferred,
+    // no transfer would ever finish.
+    std::optional<snapshot::StateFileInfo> state = compaction_.pin_transfer(conn, name);
     if (transfer.checker && transfer.checker->is_for_file(name, state)) return std::move(transfer.checker);
     using Depth = snapshot::ChunkVerifier::Depth;
     const bool is_repeat = served_.contains({peers_.bulk_peer(conn).value_or(NodeId{}), name});

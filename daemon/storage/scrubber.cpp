@@ -37,10 +37,7 @@ struct Scrubber::ArchiveJob {
         error = result.error();
     }
     Result<void> read(io::Files& files) {
-        const std::string path = dir + "/" + archive.name();
-        TRY(reader, snapshot::ArchiveReader::open(files, path));
-        if (reader.info() != archive)
-            return raftd::error(Errc::damaged, path + " at byte 0: the archive does not match the snapshot manifest");
+        TRY(reader, snapshot::ArchiveReader::open(files, dir, archive));
         for (; frame < reader.frames().size() && bytes < kVerifyStepBytes; ++frame) {
             at = reader.frames()[frame].before;
             TRY(content, reader.read_frame(frame));
@@ -131,8 +128,8 @@ void Scrubber::start(Lsn from, Index upto) {
     archives_.clear();
     archive_job_.reset();
     if (const auto& newest = compaction_.current())
-        for (auto archive = newest->archives.rbegin(); archive != newest->archives.rend(); ++archive)
-            if (archive->end.lsn_next > from) archives_.push_back(*archive);
+        for (size_t number = newest->file_count(); number-- > 0;)
+            if (newest->file(number).end.lsn_next > from) archives_.push_back(newest->file(number));
     for (const auto& archive : archives_) report_.entries_total += archive.last() - archive.before.index;
     if (upto > wal_.base().index) report_.entries_total += upto - wal_.base().index;
     stage_ = Stage::archives;

@@ -80,8 +80,8 @@ struct SnapshotInstaller::Job {
             files.close(file);
         }
         // Archives from an earlier attempt may have become corrupt, and no other component checks them.
-        for (size_t file = manifest.archives.size(); file-- > 0;) {
-            const std::string archive = manifest.archives[file].name();
+        for (size_t file = manifest.file_count(); file-- > 0;) {
+            const std::string archive = manifest.file(file).name();
             if (!present.contains(archive) || !snapshot::ArchiveReader::open(files, dir + "/" + archive))
                 missing.push_back(file);
         }
@@ -117,7 +117,8 @@ struct SnapshotInstaller::Job {
         if (loaded.point() != manifest.at)
             return raftd::error(Errc::damaged, fmt::format("{}/{}: the state does not match the snapshot's last entry",
                                                            dir, manifest.state.name));
-        for (snapshot::ArchiveInfo& archive : manifest.archives) {
+        for (size_t number = 0; number < manifest.file_count(); ++number) {
+            snapshot::ArchiveInfo& archive = manifest.file(number);
             TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
             archive.file_bytes = reader.info().file_bytes;  // the local size may differ
         }
@@ -228,7 +229,8 @@ void SnapshotInstaller::on_manifest_parsed(Job& job) {
     if (is_obsolete()) return cancel("the log has already caught up");
     if (!divergence_.check_snapshot(fetcher_.source(), manifest_))
         return retry_later("the source's archives differ from the local archives");
-    compaction_.note_trim(manifest_.log_start().index + 1);
+    // Otherwise this member's archives may have live batches, of which it has no other copy yet.
+    if (manifest_.kept.empty()) compaction_.note_trim(manifest_.log_start().index + 1);
     manifest_.genesis_name = context_.dir.current.genesis_name;
     auto list = std::make_unique<Job>();
     list->kind = Job::Kind::list;
@@ -294,7 +296,7 @@ void SnapshotInstaller::on_file_fetched(std::string path) {
     if (job->is_state)
         expected.state = manifest_.state;
     else
-        expected.archive = manifest_.archives[file];
+        expected.archive = manifest_.file(file);
     job->fetched.emplace(job->path, std::move(expected));
     submit(std::move(job), Stage::checking);
     if (++unchecked_ < kUncheckedMax) fetch_next_file();
@@ -351,12 +353,12 @@ void SnapshotInstaller::on_commit_done(Job& job) {
 }
 
 std::string SnapshotInstaller::name_of(size_t file) const {
-    return file == kStateFile ? manifest_.state.name : manifest_.archives[file].name();
+    return file == kStateFile ? manifest_.state.name : manifest_.file(file).name();
 }
 
 /// Returns the size of the file on the source.
 uint64_t SnapshotInstaller::bytes_of(size_t file) const {
-    return file == kStateFile ? manifest_.state.bytes : manifest_.archives[file].file_bytes;
+    return file == kStateFile ? manifest_.state.bytes : manifest_.file(file).file_bytes;
 }
 
 /// Returns the size of the file, less the part of it that an earlier attempt has fetched.

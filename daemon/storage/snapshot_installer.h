@@ -47,8 +47,8 @@ public:
     std::optional<Progress> progress() const;
 
 private:
-    /// Files are identified by their position in manifest_.archives, or by this value for the state file.
-    /// Positions avoid lookups by name among tens of thousands of archives.
+    /// Files are identified by their number in SnapshotManifest::file(), or by this value for the state file.
+    /// Numbers avoid lookups by name among tens of thousands of archives.
     static constexpr size_t kStateFile = SIZE_MAX;
     enum class Stage : uint8_t {
         idle,

@@ -331,10 +331,13 @@ struct RetentionPolicy {
 
 /// The retention policy and the extent of the log. The available records are those in [first_lsn, next_lsn).
 struct RetentionInfo {
-    RetentionPolicy policy;   // the active limits
-    Lsn first_lsn{};          // the oldest record that has not been trimmed
-    Lsn next_lsn{};           // the LSN that the next appended record will get
-    uint64_t kept_bytes = 0;  // approximate encoded size of the available records
+    RetentionPolicy policy;                 // the active limits
+    Lsn first_lsn{};                        // the oldest record that has not been trimmed
+    Lsn next_lsn{};                         // the LSN that the next appended record will get
+    uint64_t kept_bytes = 0;                // approximate encoded size of the available records
+    std::vector<RetentionRule> rules = {};  // in order of pattern
+    bool is_expiry_paused = false;          // the cluster was restored, and its rules delete nothing yet
+    uint64_t kept_file_bytes = 0;           // disk space per member for the records that only the rules keep
 };
 
 /// A client of one cluster. The client finds the leader, follows leader changes and reconnects automatically. It is
@@ -468,12 +471,30 @@ public:
 
     /// Removes the records of the entire log that precede locate(`before`), stopping at the first cursor that has a
     /// hold. Returns the new start of the log. Fails with `not_found` if `before` is after the log's next LSN.
-    [[nodiscard]] Result<TrimResult> trim(Location before);
+    /// Topics with a retention rule keep their records.
+    ///
+    /// If `topic` is a topic, removes only its records before that position, regardless of rules and holds. They remain
+    /// visible to readers of the entire log until the log is trimmed. Fails with `not_found` if `before` is after the
+    /// topic's next position.
+    [[nodiscard]] Result<TrimResult> trim(Location before, const Scope& topic = {});
+    /// Makes all members erase the trimmed, expired and deleted records from their disks now instead of within a day.
+    /// Returns once the request is committed; `raftctl retention show` reports the progress.
+    [[nodiscard]] Result<void> erase();
     /// Returns the retention policy and the extent of the log.
     [[nodiscard]] Result<RetentionInfo> retention();
     /// Replaces the entire retention policy and returns the resulting state. Fails with `bad_input` if a limit is set
     /// but not positive.
     [[nodiscard]] Result<RetentionInfo> set_retention(const RetentionPolicy& policy);
+    /// Creates or replaces the rule for `pattern`, which keeps the matching topics for `age`, or forever if `age` is
+    /// not set. The rule does not bring back trimmed records. Fails with `bad_input` if the pattern is invalid or `age`
+    /// is not positive, and with `conflict` and Reason::rule_limit if the cluster has 1,024 other rules.
+    [[nodiscard]] Result<RetentionInfo> set_retention_rule(std::string_view pattern,
+                                                           std::optional<std::chrono::milliseconds> age);
+    /// Removes the rule for `pattern`, if there is one. Unless another rule covers them, its topics immediately lose
+    /// the records that precede the start of the log. Fails with `bad_input` if the pattern is invalid.
+    [[nodiscard]] Result<RetentionInfo> delete_retention_rule(std::string_view pattern);
+    /// Lets the rules of a restored cluster delete records again (see RetentionInfo::is_expiry_paused).
+    [[nodiscard]] Result<RetentionInfo> resume_retention_rules();
 
     /// Uploads a checkpoint of `size` bytes that covers the records through `upto`. Each call to `read` must fill its
     /// argument with the next bytes of the data, whose hash is `sha256`. `read` must not use this client.

@@ -3,10 +3,12 @@
 #pragma once
 
 #include <array>
+#include <chrono>
 #include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "raftd/types.h"
 
@@ -46,11 +48,23 @@ struct ProducerInfo {
     bool is_uncertain = false;
 };
 
+/// Keeps the topics that match a pattern for longer than the log. The most specific matching rule applies to a topic.
+struct RetentionRule {
+    std::string pattern;  // a topic name, which also covers its partitions, or a prefix followed by `*`
+    std::optional<std::chrono::milliseconds> age = {};  // how long to keep a record; forever if not set
+    uint64_t topics = 0;                                // the number of topics to which the rule applies
+    uint64_t bytes = 0;                                 // approximate encoded size of their available records
+};
+
 /// The result of Client::trim().
 struct TrimResult {
     Lsn first_lsn{};               // the oldest available record after the trim
     std::optional<Lsn> held_at{};  // set if a hold at this LSN stopped the trim early
     std::string held_by;           // name of the cursor with that hold
+    /// Records are erased one archive at a time. If this is set, some of the trimmed records stay on disk until the
+    /// entire log is trimmed before this LSN.
+    std::optional<Lsn> erasable_before = {};
+    std::vector<RetentionRule> rules = {};  // after a trim of the entire log, the rules that still keep their topics
 };
 
 /// A named stream of records within the log. Its records have the positions 1, 2, 3 and so on.
@@ -59,6 +73,12 @@ struct TopicInfo {
     std::string name;
     Position next_position{1};  // the position that the next appended record will get
     bool is_new = false;        // the call that returned this value created the topic
+    /// The retention rule that applies to the topic, without its counts. Is empty if the log's policy applies.
+    std::optional<RetentionRule> rule = {};
+    /// The approximate encoded size of the available records, and of all records that were ever appended. Neither
+    /// includes records from before feature level 3.
+    uint64_t bytes = 0, appended_bytes = 0;
+    std::optional<uint64_t> last_write_ms = {};  // by the log's clock, in Unix milliseconds; empty if unknown
 
     /// Returns a scope that selects this topic, and never a newer one with the same name.
     [[nodiscard]] Scope scope() const { return {name, id}; }
@@ -80,7 +100,9 @@ struct Cursor {
     /// True if the next record to read was trimmed. For the cursor of a topic, the leader finds this out in the
     /// background, so the first request after the cursor has moved may report false.
     bool is_trimmed = false;
-    std::string topic = {};  // empty for a cursor of the entire log
+    std::string topic = {};  // a topic name or a pattern; empty for a cursor of the entire log
+    /// For the cursor of a pattern, its consumer accepts the loss of records before this LSN.
+    Lsn accepted_loss{};
 
     /// Returns the scope in which `position` counts.
     [[nodiscard]] Scope scope() const { return topic.empty() ? Scope() : Scope(topic); }

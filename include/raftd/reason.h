@@ -24,6 +24,7 @@ enum class Reason : uint32_t {
     feature_level = 10,      // the request needs a higher feature level
     topic_exists = 11,       // a topic with the name already exists
     cursor_limit = 12,       // the cluster cannot hold more cursors
+    rule_limit = 13,         // the cluster cannot hold more retention rules
 
     // Appends and conditional changes
     condition_failed = 20,      // the next LSN or position is not the expected one

@@ -69,23 +69,30 @@ constexpr Position as_position(Lsn lsn) { return Position{raw(lsn)}; }
 /// Returns the LSN of the record at `position`, which must be a position in the entire log.
 constexpr Lsn as_lsn(Position position) { return Lsn{raw(position)}; }
 
-/// The records to which a read, a cursor or a condition refers: the entire log or one topic. A topic is selected by
-/// its name, its ID or both. With an ID, a scope never refers to a newer topic of the same name.
+/// The records to which a read, a cursor or a condition refers: the entire log, one topic, or all topics that match a
+/// pattern. A topic is selected by its name, its ID or both. With an ID, a scope never refers to a newer topic of the
+/// same name. The records of a pattern are in log order and are numbered by their LSNs. Only reads and cursors accept a
+/// pattern.
 class Scope {
 public:
     /// Selects the entire log.
     Scope() = default;
     /// Selects the topic `name`, which must have the ID `id` unless that is kNoTopic. The constructor is implicit, so a
     /// name can be passed wherever a Scope is expected. An empty name is invalid, and never selects the entire log.
+    /// A name that ends with `*` is a pattern, which selects the topics whose names start with the rest of it.
     template <class Name>
     requires std::is_convertible_v<const Name&, std::string_view> Scope(const Name& name, TopicId id = kNoTopic)
-        : name_(std::string_view(name)), id_(id), is_topic_(true) {}
+        : name_(std::string_view(name)), id_(id), is_topic_(!name_.ends_with('*')) {}
     /// Selects the topic `id`, or the entire log if `id` is kNoTopic. Client accepts a topic only with its name.
     explicit Scope(TopicId id) : id_(id), is_topic_(id != kNoTopic) {}
 
     /// Returns true if the scope is one topic.
     [[nodiscard]] bool is_topic() const { return is_topic_; }
-    /// Returns the topic's name, or an empty string if the scope has none.
+    /// Returns true if the scope is a pattern.
+    [[nodiscard]] bool is_pattern() const { return !is_topic_ && !name_.empty(); }
+    /// Returns true if the scope is the entire log.
+    [[nodiscard]] bool is_log() const { return !is_topic_ && name_.empty(); }
+    /// Returns the topic's name or the pattern, or an empty string if the scope has neither.
     [[nodiscard]] const std::string& name() const { return name_; }
     /// Returns the topic's ID, or kNoTopic if the scope has none.
     [[nodiscard]] TopicId id() const { return id_; }

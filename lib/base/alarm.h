@@ -28,6 +28,8 @@ enum class AlarmKind : uint8_t {
     state_mismatch,
     quorum_lost,
     retention_held,
+    keeping_failed,
+    erasure_overdue,
     producers_full,
     limit_near,
     limit_reached,
@@ -59,6 +61,8 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
         case AlarmKind::state_mismatch: return "state_mismatch";
         case AlarmKind::quorum_lost: return "quorum_lost";
         case AlarmKind::retention_held: return "retention_held";
+        case AlarmKind::keeping_failed: return "keeping_failed";
+        case AlarmKind::erasure_overdue: return "erasure_overdue";
         case AlarmKind::producers_full: return "producers_full";
         case AlarmKind::limit_near: return "limit_near";
         case AlarmKind::limit_reached: return "limit_reached";

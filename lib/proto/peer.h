@@ -35,6 +35,9 @@ inline constexpr uint32_t kTrailerDirRemoved = 128;   // the sender's data direc
 /// Trailer flag: the entries after `archive_end` use too much of the sender's log files, so the leader should
 /// end the archive.
 inline constexpr uint32_t kTrailerEndArchive = 256;
+/// Trailer flag, with kTrailerEndArchive: the sender needs a snapshot to finish an erasure, so the leader should end
+/// the archive even if nothing has changed.
+inline constexpr uint32_t kTrailerErasing = 512;
 /// The flags that make the sender ineligible for leadership.
 inline constexpr uint32_t kTrailerCannotLead =
     kTrailerDiskFull | kTrailerDiskStalled | kTrailerCorrupt | kTrailerStopping | kTrailerDirRemoved;

@@ -14,10 +14,15 @@ RequestProperties properties_of(const pb::Request& request) {
             const bool acquires_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
             return {.is_command = true, .needs_precondition = acquires_name};
         }
-        case Kind::kCreateTopics:
-        case Kind::kDeleteTopics: return {.is_command = true, .may_be_large = true, .needs_topics = true};
+        case Kind::kCreateTopics: return {.is_command = true, .may_be_large = true, .needs_topics = true};
+        case Kind::kDeleteTopics:
+            return {.is_command = true, .may_be_large = true, .is_essential = true, .needs_topics = true};
         case Kind::kGetTopics: return {.needs_topics = true};
         case Kind::kTrim: return {.is_command = true, .is_essential = true, .needs_precondition = true};
+        case Kind::kTrimTopic:
+        case Kind::kErase:
+        case Kind::kKeep: return {.is_command = true, .is_essential = true};
+        case Kind::kChangeRule:
         case Kind::kChangeRetention:
         case Kind::kCommitOffsets:
             return {.is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = true};

@@ -53,7 +53,7 @@ Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uin
         // It is unknown how much each named producer had appended at the restore point.
         if (is_named_producer(key, value) || is_key_kind(key, kEvictedProducerKeys)) header->evicted_incomplete = 1;
         if (is_key_kind(key, kProducerKeys) || is_key_kind(key, kResultKeys) || is_key_kind(key, kPositionKeys) ||
-            is_key_kind(key, kEvictedProducerKeys) || parse_cursor_key(key))
+            is_key_kind(key, kEvictedProducerKeys) || parse_cursor_key(key) || key.starts_with(kCursorPatternPrefix))
             return true;
         if (auto first = parse_state_key(key, kArchiveMarkKeys)) {
             if (*first > raw(at.index)) return true;

@@ -9,6 +9,10 @@
 //                n * kResultsPerBlock: BatchResultRecords
 //   b/<id><n>    topic positions of the results in a/<id><n>, as u64s; absent if all are 0
 //   o/<id>       a block of topics, starting with topic <id> (see snapshot/state/topic_table.h)
+//   r/<id>       TopicDetails of the topics in o/<id>; absent if all are 0
+//   v            retention rules and the progress of erasure (see snapshot/state/topic_retention.h)
+//   y/<n>        block number n of the kept files
+//   x/<name>     if the cursor n/<name> has a pattern: its accepted loss as a u64, followed by the pattern
 //   q/<id><name> cursor of topic <id>: CursorRecord
 //   u/<id>       member ID that has been used; the value is empty
 //   c/<index>    body of a configuration entry
@@ -33,8 +37,8 @@ namespace raftd::snapshot {
 inline constexpr std::string_view kStateHeaderKey = "f";
 inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u', kConfigKeys = 'c',
                       kArchiveMarkKeys = 'm', kCheckpointKeys = 'k', kEvictedProducerKeys = 'g', kPositionKeys = 'b',
-                      kTopicKeys = 'o', kTopicCursorKeys = 'q';
-inline constexpr std::string_view kRetentionKey = "t";
+                      kTopicKeys = 'o', kTopicCursorKeys = 'q', kTopicDetailKeys = 'r', kKeptFileKeys = 'y';
+inline constexpr std::string_view kRetentionKey = "t", kRulesKey = "v", kCursorPatternPrefix = "x/";
 inline constexpr std::string_view kGatewaysKey = "w";  // holds a pb::GatewayState
 
 /// Returns the store key of the cursor `name` of `topic`, or of the entire log for kNoTopic.

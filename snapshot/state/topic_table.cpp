@@ -49,6 +49,44 @@ const TopicRecord* TopicTable::find(std::string_view name) const {
     return slot.offset < page.size() && name_at(page[slot.offset]) == name ? &rows_[page[slot.offset]].record : nullptr;
 }
 
+std::optional<NamedTopic> TopicTable::describe(TopicId id) const {
+    const size_t row = row_of(id);
+    return row == rows_.size() ? std::nullopt : std::optional(topic_at(row));
+}
+
+TopicDetails* TopicTable::find_details(TopicId id) {
+    const size_t row = row_of(id);
+    return row == rows_.size() ? nullptr : &details_[row];
+}
+
+uint64_t TopicTable::for_each_row(std::string_view prefix, const std::function<void(size_t row)>& action) const {
+    if (prefix.empty() || size_ == 0) {
+        for (size_t row = 0; row < rows_.size(); ++row)
+            if (!rows_[row].is_removed()) action(row);
+        return rows_.size();
+    }
+    uint64_t cost = std::bit_width(rows_.size());
+    for (Slot slot = slot_of(prefix); slot.page < by_name_.size(); slot = {slot.page + 1, 0})
+        for (uint32_t row : std::span(by_name_[slot.page]).subspan(slot.offset)) {
+            if (!name_at(row).starts_with(prefix)) return cost;
+            action(row);
+            cost += 2;
+        }
+    return cost;
+}
+
+uint64_t TopicTable::visit(std::string_view prefix, const std::function<void(const NamedTopic&)>& visitor) const {
+    return for_each_row(prefix, [&](size_t row) { visitor(topic_at(row)); });
+}
+
+uint64_t TopicTable::edit(std::string_view prefix, const std::function<void(NamedTopic&)>& editor) {
+    return for_each_row(prefix, [&](size_t row) {
+        NamedTopic topic = topic_at(row);
+        editor(topic);
+        details_[row] = topic.details;
+    });
+}
+
 std::string_view TopicTable::name_of(TopicId id) const {
     const size_t row = row_of(id);
     return row == rows_.size() ? std::string_view() : name_at(row);
@@ -65,7 +103,7 @@ size_t TopicTable::rank_of(std::string_view name) const {
 NamedTopic TopicTable::at_rank(size_t rank) const {
     auto page = by_name_.begin();
     for (; rank >= page->size(); ++page) rank -= page->size();
-    return {rows_[(*page)[rank]].record, name_at((*page)[rank])};
+    return topic_at((*page)[rank]);
 }
 
 uint64_t TopicTable::add(std::span<const NamedTopic> topics) {
@@ -75,6 +113,7 @@ uint64_t TopicTable::add(std::span<const NamedTopic> topics) {
         std::vector<uint32_t>& page = by_name_[slot.page];
         page.insert(page.begin() + static_cast<ptrdiff_t>(slot.offset), static_cast<uint32_t>(rows_.size()));
         rows_.push_back({topic.record, static_cast<uint32_t>(topic.name.size()), static_cast<uint32_t>(names_.size())});
+        details_.push_back(topic.details);
         names_.append(topic.name);
         ++size_;
         name_bytes_ += topic.name.size();
@@ -115,10 +154,12 @@ void TopicTable::compact() {
         if (row.is_removed()) continue;
         std::memmove(names_.data() + name_end, names_.data() + row.name_offset, row.name_size);
         new_rows[i] = kept;
+        details_[kept] = details_[i];
         rows_[kept++] = {row.record, row.name_size, name_end};
         name_end += row.name_size;
     }
     rows_.resize(kept);
+    details_.resize(kept);
     names_.resize(name_end);
     for (const std::vector<uint32_t>& page : std::exchange(by_name_, {}))
         for (uint32_t row : page) {
@@ -135,7 +176,8 @@ bool TopicTable::add_batch(TopicId id, Position position, uint32_t count, Index 
 }
 
 void TopicTable::encode(const std::function<void(std::string key, std::string value)>& store) const {
-    std::string block;  // reused, so that it grows only once
+    std::string block, details;  // reused, so that they grow only once
+    bool has_details = false;
     TopicId first = kNoTopic;
     size_t count = 0;
     for (size_t row = 0; row < rows_.size(); ++row) {
@@ -144,9 +186,13 @@ void TopicTable::encode(const std::function<void(std::string key, std::string va
         static_assert(offsetof(Row, name_size) == sizeof(TopicRecord));
         block.append(reinterpret_cast<const char*>(&rows_[row]), sizeof(TopicRecord) + sizeof(Row::name_size));
         block.append(name_at(row));
+        details.append(reinterpret_cast<const char*>(&details_[row]), sizeof(TopicDetails));
+        has_details = has_details || details_[row] != TopicDetails{};
         if (count % kTopicsPerBlock != 0 && count != size_) continue;
         store(state_key(kTopicKeys, raw(first)), block);
+        if (std::exchange(has_details, false)) store(state_key(kTopicDetailKeys, raw(first)), details);
         block.clear();
+        details.clear();
     }
 }
 
@@ -165,6 +211,18 @@ bool TopicTable::decode_block(TopicId first, std::string_view value) {
     } while (!reader.is_at_end());
     add(topics);
     return topics.front().record.id == first;
+}
+
+bool TopicTable::decode_details(TopicId first, std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    for (size_t row = row_of(first); row < rows_.size() && !reader.is_at_end(); ++row) {
+        const TopicDetails& details = details_[row] = reader.get<TopicDetails>();
+        const TopicRecord& record = rows_[row].record;
+        const bool has_valid_extent =
+            details.end_lsn == Lsn{} || (details.begin_lsn < details.end_lsn && record.next_position > Position{1});
+        if (!reader.ok() || !has_valid_extent || details.first_position > record.next_position) return false;
+    }
+    return reader.is_at_end();
 }
 
 bool TopicTable::is_consistent(Index applied) const {

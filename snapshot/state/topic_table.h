@@ -5,6 +5,7 @@
 #pragma once
 
 #include <functional>
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
@@ -24,10 +25,26 @@ struct TopicRecord {
 };
 static_assert(sizeof(TopicRecord) == 24);
 
+/// The part of a topic's replicated state that exists from feature level 3 on. It is all zeros before that level. See
+/// snapshot/state/topic_retention.h for the functions that interpret it.
+struct TopicDetails {
+    Lsn begin_lsn{}, end_lsn{};  // all records of the topic are within [begin_lsn, end_lsn)
+    uint64_t bytes = 0;          // encoded size of the batches that were appended at level 3
+    uint64_t last_write_ms = 0;  // log time of the latest of those batches
+    Position first_position{};   // earlier positions were removed by a trim of the topic; only rises
+    Lsn trimmed_end{};           // those positions have lower LSNs than this
+    Lsn first_lsn{};             // earlier records have expired, or were trimmed while no rule applied; only rises
+    uint32_t rule = 0;           // Pattern::specificity() of the retention rule that applies, or 0 if none does
+    uint32_t reserved = 0;
+    bool operator==(const TopicDetails&) const = default;
+};
+static_assert(sizeof(TopicDetails) == 64);
+
 /// A topic and its name, which points into the table or into the caller's memory.
 struct NamedTopic {
     TopicRecord record;
     std::string_view name;
+    TopicDetails details{};
 };
 
 /// Finds topics by ID or by name. Adding or removing topics invalidates all pointers and views into the table.
@@ -47,6 +64,15 @@ public:
     const TopicRecord* find(TopicId id) const;
     /// Returns the topic with this name, or nullptr if the topic does not exist.
     const TopicRecord* find(std::string_view name) const;
+    /// Returns a copy of the topic with this ID, or std::nullopt if the topic does not exist.
+    std::optional<NamedTopic> describe(TopicId id) const;
+    /// Returns the details of the topic for modification, or nullptr if the topic does not exist.
+    TopicDetails* find_details(TopicId id);
+    /// Calls `visitor` for each topic whose name starts with `prefix`, in order of name. If `prefix` is empty, the
+    /// topics are in order of ID instead. Returns the cost, as add() does.
+    uint64_t visit(std::string_view prefix, const std::function<void(const NamedTopic&)>& visitor) const;
+    /// Visits topics like visit(), and stores the changes that `editor` makes to their details.
+    uint64_t edit(std::string_view prefix, const std::function<void(NamedTopic&)>& editor);
     /// Returns the name of the topic, or an empty view if no topic has this ID.
     std::string_view name_of(TopicId id) const;
     /// Returns the number of topics whose names sort before `name`.
@@ -64,11 +90,14 @@ public:
     bool add_batch(TopicId id, Position position, uint32_t count, Index index);
 
     /// Passes the table to `store` as keys and values for the state store. A value is a block of topics in order of
-    /// ID, each encoded as a TopicRecord, a u32 length and the name.
+    /// ID, each encoded as a TopicRecord, a u32 length and the name. The details of each block have a separate key.
     void encode(const std::function<void(std::string key, std::string value)>& store) const;
     /// Adds the block `value`, which was stored under the ID `first`. Blocks must be passed in key order. Returns false
     /// if the block is invalid, in which case the table must be discarded.
     bool decode_block(TopicId first, std::string_view value);
+    /// Adds the details `value` for the block that starts with the topic `first`. Call this after decoding all blocks.
+    /// Returns false if the details are invalid.
+    bool decode_details(TopicId first, std::string_view value);
     /// Returns true if the names are distinct and no topic refers to an entry after `applied`. Call this after decoding
     /// all blocks.
     bool is_consistent(Index applied) const;
@@ -79,7 +108,7 @@ private:
         uint32_t name_size, name_offset;
         bool is_removed() const { return record.next_position == Position{}; }
     };
-    static constexpr uint64_t kRowBytes = sizeof(Row) + sizeof(uint32_t);
+    static constexpr uint64_t kRowBytes = sizeof(Row) + sizeof(TopicDetails) + sizeof(uint32_t);
     /// A position in by_name_.
     struct Slot {
         size_t page, offset;
@@ -87,12 +116,15 @@ private:
     std::string_view name_at(size_t row) const {
         return {names_.data() + rows_[row].name_offset, rows_[row].name_size};
     }
+    NamedTopic topic_at(size_t row) const { return {rows_[row].record, name_at(row), details_[row]}; }
+    uint64_t for_each_row(std::string_view prefix, const std::function<void(size_t row)>& action) const;
     size_t row_of(TopicId id) const;
     Slot slot_of(std::string_view name) const;
     void compact();
 
-    std::vector<Row> rows_;  // in order of ID; a removed topic keeps its row until compact()
-    std::string names_;      // concatenated in the order of rows_
+    std::vector<Row> rows_;              // in order of ID; a removed topic keeps its row until compact()
+    std::vector<TopicDetails> details_;  // one for each row
+    std::string names_;                  // concatenated in the order of rows_
     /// The row numbers of the existing topics in order of name, divided into pages so that a change moves only a few
     /// of them. Invariant: no page is empty.
     std::vector<std::vector<uint32_t>> by_name_;

@@ -15,7 +15,9 @@ struct LogReaderArchiveTest : testing::Test, LogComponents {
     void SetUp() override {
         log.now_ms = 10;
         write(log.records(1, 4));
-        reader->set_archives({make_archive(10), make_archive(100'000)});
+        snapshot::SnapshotManifest manifest;
+        manifest.archives = {make_archive(10), make_archive(100'000)};
+        reader->set_files(manifest);
         rig.wal->reset(end);
         log.now_ms += 10;
         write(log.records(1, 4));
@@ -87,7 +89,9 @@ TEST(LogReader, ReadsTimeZeroFromSegmentsIfTheyHoldEntireLog) {
     LogComponents parts;
     snapshot::ArchiveInfo never_opened;
     never_opened.end = parts.write_archive();
-    parts.reader->set_archives({never_opened});
+    snapshot::SnapshotManifest manifest;
+    manifest.archives = {never_opened};
+    parts.reader->set_files(manifest);
     parts.reader->is_live_file = [](const std::string&) { return true; };
     Index first{};
     parts.reader->read_from_files({wal::ReadRequest::By::time_ms, 0, 1, parts.end.index},

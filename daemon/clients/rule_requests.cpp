@@ -1,0 +1,131 @@
+// The parts of RetentionRequests that concern retention per topic: rules, trims of one topic, and erasure.
+#include "base/format.h"
+#include "daemon/clients/retention_requests.h"
+#include "proto/control.pb.h"
+
+namespace raftd::daemon {
+
+void add_rule_infos(const State& state, pb::RetentionInfo& info) {
+    for (const auto& rule : state.keeping().rules()) {
+        pb::RuleInfo& added = *info.add_rules();
+        added.set_pattern(rule.first.text());
+        added.set_age_ms(rule.second);
+        state.topics().visit(rule.first.literal(), [&](const snapshot::NamedTopic& topic) {
+            if (!is_governed_by(topic, rule.first)) return;
+            added.set_topics(added.topics() + 1);
+            added.set_bytes(added.bytes() + estimate_live_bytes(topic, state.first_lsn()));
+        });
+    }
+}
+
+/// Returns true if the cluster supports retention per topic and this leader has applied all earlier changes of `topic`,
+/// or of the rules if that is kNoTopic. Otherwise responds with an error.
+bool RetentionRequests::check_rule_state(const Requester& from, std::optional<TopicId> topic) {
+    const bool is_current = state_.point().term == replica_.core().term();
+    const auto last = topic ? changing_topics_.find(*topic) : changing_topics_.end();
+    if (!is_current || (last != changing_topics_.end() && last->second.term == replica_.core().term())) {
+        send_error(clients_, from,
+                   error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"),
+                   context_.dir.identity.id);
+        return false;
+    }
+    const Result<void> supported = check_topic_retention_supported(state_.feature_level());
+    if (!supported) send_error(clients_, from, supported.error());
+    return supported.has_value();
+}
+
+/// Proposes a command that names the previous value of `topic`, or of a rule if that is kNoTopic. The next such command
+/// must wait until this one is applied.
+void RetentionRequests::propose_change_of(TopicId topic, const Requester& from, const pb::Command& command,
+                                          std::function<void(const Requester&, bool is_rejected)> respond) {
+    const auto entry = pending_.propose(from, command, [=, this](const Requester& to, const ApplyResult& effects) {
+        changing_topics_.erase(topic);
+        respond(to, effects.keeping->is_rejected);
+    });
+    if (!entry) return;
+    std::erase_if(changing_topics_, [&](const auto& item) { return item.second.term != Term{entry->term}; });
+    changing_topics_[topic] = id_of(*entry);
+}
+
+void RetentionRequests::handle_change_rule(const Requester& from, const pb::Request& request) {
+    const pb::RuleChange& params = request.change_rule();
+    const Result<Pattern> pattern = Pattern::parse(params.op() == pb::RuleChange::RESUME ? "*" : params.pattern());
+    if (!pattern) return send_error(clients_, from, pattern.error());
+    if (!pb::RuleChange::Op_IsValid(params.op()))
+        return send_error(clients_, from, error(Errc::bad_input, "this member does not support the operation"));
+    if (!check_rule_state(from, kNoTopic)) return;
+    // A change of one rule can shorten the retention of another rule's topics, so all rules are one subject.
+    if (!pending_.check_precondition(from, request, "rules", state_.keeping().record().rules_changed_by)) return;
+    pb::Command command = command_of(request);
+    command.set_precondition_serial(request.precondition().serial());
+    pb::RuleChange& change = *command.mutable_request()->mutable_change_rule();
+    change.clear_previous_age_ms();
+    const auto& rules = state_.keeping().rules();
+    if (const auto rule = rules.find(*pattern); rule != rules.end() && params.op() != pb::RuleChange::RESUME)
+        change.set_previous_age_ms(rule->second);
+    propose_change_of(kNoTopic, from, command, [this](const Requester& to, bool is_rejected) {
+        if (!is_rejected) return send_policy(to, query_with_rules());
+        send_error(clients_, to,
+                   error(Errc::conflict, Reason::rule_limit,
+                         fmt::format("cannot add a retention rule: the cluster has {} rules, which is the limit",
+                                     state_.keeping().rules().size()),
+                         "combine rules with a pattern, such as 'order/*'"));
+    });
+}
+
+void RetentionRequests::handle_trim_topic(const Requester& from, const pb::Request& request) {
+    const TopicId id{request.trim_topic().topic()};
+    if (request.trim_topic().before() == 0 || id == kNoTopic)
+        return send_error(clients_, from, error(Errc::bad_input, "the trim needs a topic and a position above 0"));
+    if (!check_not_divergent(from) || !check_rule_state(from, id)) return;
+    // A client learns only committed topic IDs, but this leader may not have applied the creation yet.
+    const std::optional<snapshot::NamedTopic> topic = state_.topics().describe(id);
+    pb::Command command = command_of(request);
+    command.mutable_request()->mutable_trim_topic()->set_previous(topic ? raw(topic->details.first_position) : 0);
+    propose_change_of(id, from, command, [this, id](const Requester& to, bool is_rejected) {
+        const std::optional<snapshot::NamedTopic> trimmed = state_.topics().describe(id);
+        if (!trimmed) return send_error(clients_, to, deleted_topic_error({}));
+        if (is_rejected)
+            return send_error(clients_, to, beyond_end_error(Scope(id), trimmed->record.next_position - 1));
+        pb::Response response = make_response();
+        response.mutable_retained()->set_erasable_before(raw(find_erasable_before(trimmed->details.trimmed_end)));
+        send_response(clients_, to, response);
+    });
+}
+
+void RetentionRequests::handle_erase(const Requester& from, const pb::Request& request) {
+    if (!check_not_divergent(from) || !check_rule_state(from, std::nullopt)) return;
+    pending_.propose(from, command_of(request),
+                     [this](const Requester& to, const ApplyResult&) { send_policy(to, {}); });
+}
+
+/// Returns the lowest LSN before which the log must be trimmed so that the records before `end` can be erased. Returns
+/// 0 if the log has been trimmed that far.
+Lsn RetentionRequests::find_erasable_before(Lsn end) const {
+    const auto& marks = state_.archives().marks();
+    const auto after = std::ranges::lower_bound(marks, end, {}, &ArchiveMark::lsn_first);
+    const Lsn archive_end = after != marks.end() ? after->lsn_first : state_.point().lsn_next;
+    return archive_end > state_.first_lsn() ? archive_end : Lsn{};
+}
+
+pb::RetentionRequest RetentionRequests::query_with_rules() {
+    pb::RetentionRequest query;
+    query.set_with_rules(true);
+    return query;
+}
+
+/// Sets the fields of `info` that describe the kept files and the progress of erasure.
+void RetentionRequests::describe_keeping(pb::RetentionInfo& info) const {
+    const snapshot::KeepRecord& record = state_.keeping().record();
+    info.set_is_expiry_paused(record.is_expiry_paused != 0);
+    info.set_kept_files(state_.keeping().files().size());
+    for (const snapshot::ArchiveInfo& file : state_.keeping().files())
+        info.set_kept_file_bytes(info.kept_file_bytes() + file.file_bytes);
+    info.set_erase_index(raw(std::max(record.last_death, record.erase_requested)));
+    if (record.erase_requested > record.purged_upto)
+        info.set_erase_start_ms(info.time_ms());
+    else if (record.death_ms != 0)
+        info.set_erase_start_ms(record.death_ms + state_.limits().keep.erase_delay_ms);
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,514 @@
+#include "daemon/storage/keeper.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "proto/control.pb.h"
+
+namespace raftd::daemon {
+namespace {
+
+using snapshot::ArchiveInfo;
+
+constexpr Duration kKeepCheckInterval = seconds(1), kKeepRetryDelay = milliseconds(500);
+constexpr uint32_t kKeepRetryDoublings = 5;  // 0.5 s to 16 s between attempts
+constexpr uint64_t kCopyStepBytes = 2u << 20;
+constexpr size_t kFilesPerSurvey = 16;
+constexpr int64_t kSurveyPauseFactor = 20;  // limits the share of time that surveys take outside of erasure
+/// A record stays readable for up to this fraction of its age limit after it has reached the limit.
+constexpr uint64_t kSearchesPerMaxAge = 64, kSearchIntervalMaxMs = 3'600'000;
+constexpr uint64_t kMergeGrowth = 8;
+constexpr size_t kMergedFilesMax = 64;
+
+struct RemoveTempFileJob {
+    std::string path;
+    void run(io::Files& files) noexcept { (void)files.remove(path); }
+};
+
+}  // namespace
+
+std::span<const ArchiveInfo> choose_merge(std::span<const ArchiveInfo> files, uint64_t bytes_max) {
+    for (size_t first = 0; first < files.size(); ++first) {
+        uint64_t total = 0, largest = 0;
+        size_t count = 0, best_count = 0;
+        for (const ArchiveInfo& file : files.subspan(first, std::min(files.size() - first, kMergedFilesMax))) {
+            total += file.content_bytes;
+            largest = std::max(largest, file.content_bytes);
+            if (total > bytes_max || largest > bytes_max / 4 ||
+                file.last() - files[first].before.index > snapshot::kKeptRangeMax)
+                break;
+            ++count;
+            if (total >= largest * kMergeGrowth || total > bytes_max / 4 * 3) best_count = count;
+        }
+        if (best_count != 0) return files.subspan(first, best_count);
+    }
+    return {};
+}
+
+/// Writes a kept file for the entries from `first` to `last`. The job is submitted once for each read.
+struct Keeper::CopyJob {
+    Task task;
+    Term term;
+    Index first, last, files_changed;
+    snapshot::KeptFileWriter writer;
+    Index next = first;  // the next entry to read
+    // The input of one step:
+    LogPoint before{};
+    Slice entries{};
+    // The result:
+    bool is_finished = false;
+    std::optional<ArchiveInfo> file{};
+    std::optional<Error> error{};
+
+    void run(io::Files& files) noexcept {
+        if (const Result<void> result = write(files); !result) error = result.error();
+    }
+    Result<void> write(io::Files& files) {
+        if (!entries.empty()) {
+            TRY(consumed, writer.add(files, before, entries.view()));
+            next = consumed + 1;
+        }
+        if (next <= last && !writer.is_full()) return {};
+        last = std::min(last, next - 1);
+        TRY(written, writer.finish(files));
+        file = written;
+        is_finished = true;
+        return {};
+    }
+};
+
+/// Counts the live and dead records of some kept files.
+struct Keeper::SurveyJob {
+    std::string dir;
+    Term term;
+    Instant started_at;
+    std::vector<ArchiveInfo> surveyed;
+    snapshot::KeptTopics topics;
+    std::vector<Result<snapshot::LiveCounts>> results{};
+
+    void run(io::Files& files) noexcept {
+        for (const ArchiveInfo& file : surveyed) results.push_back(count_live_records(files, dir, file, topics));
+    }
+};
+
+Keeper::Keeper(Context& context, Replica& replica, const State& state, const Peers& peers, LogReader& reader,
+               Compaction& compaction, AutoTrimmer& trimmer)
+    : Component(context),
+      LogListener(context),
+      replica_(replica),
+      state_(state),
+      peers_(peers),
+      reader_(reader),
+      compaction_(compaction),
+      trimmer_(trimmer) {}
+Keeper::~Keeper() = default;
+
+/// Returns true if this member leads and has applied all entries of earlier leaders. Like trims, rewrites wait during a
+/// divergence, because an operator may need the records to find the cause.
+bool Keeper::can_decide() const {
+    const raft::Core& core = replica_.core();
+    return core.role() == raft::Role::leader && state_.point().term == core.term() && !context_.stopping &&
+           state_.feature_level() >= kTopicRetentionFeatureLevel && context_.divergent_member().empty();
+}
+
+bool Keeper::is_proposing() const {
+    return proposed_.index > state_.applied() && replica_.core().term_at(proposed_.index) == proposed_.term;
+}
+
+void Keeper::end_turn() {
+    if (is_waiting_ || is_proposing()) return;
+    if (written_) compaction_.on_kept_file_stored(*std::exchange(written_, std::nullopt));
+    const Term term = can_decide() ? replica_.core().term() : Term{};
+    if (plan_.term != term) {
+        abandon_copy();
+        plan_ = {.term = term};
+    }
+    if (term == Term{} || context_.now < next_check_at_) return;
+    next_check_at_ = context_.now + kKeepCheckInterval;
+    if (!replica_.core().accepts_proposals()) return;
+    if (copy_ && copy_->is_finished) {
+        const std::unique_ptr<CopyJob> done = std::move(copy_);
+        propose_copy(done->first, done->last, done->files_changed, done->file);
+    } else if (!decide()) {
+        return;
+    }
+    next_check_at_ = context_.now;  // continue as soon as this step is complete
+}
+
+Instant Keeper::deadline() const {
+    const snapshot::KeepRecord& record = keeping().record();
+    const bool has_work = !keeping().rules().empty() || record.death_ms != 0 ||
+                          record.erase_requested > record.purged_upto || plan_.snapshot_at != kNever || copy_;
+    if (is_waiting_ || is_proposing() || plan_.term == Term{} || !has_work) return kNever;
+    return std::max(next_check_at_, context_.now);
+}
+
+void Keeper::on_applied(const EntryHeader& header, const ApplyResult& effects) {
+    if (effects.ends_archive || (effects.retention && effects.retention->trimmed_to != Lsn{})) next_check_at_ = {};
+    if (!effects.keeping) return;
+    next_check_at_ = {};
+    plan_.died.extend(effects.keeping->died);
+    if (effects.keeping->changed_rules) plan_.expiries.clear();
+    if (keeping().record().files_changed == Index{header.index})
+        context_.log(LogLevel::debug, "kept_files_changed")("index", header.index)("files", keeping().files().size());
+}
+
+/// Starts the most urgent step. Expiry precedes copying, so that expired records are not copied.
+bool Keeper::decide() {
+    // A task that has had no reason to try again no longer fails.
+    std::erase_if(plan_.failures,
+                  [this](const auto& item) { return context_.now > item.second.retry_at + kKeepCheckInterval * 10; });
+    return rebuild() || request_snapshot() || begin_round() || expire() || survey() || finish_round() || rewrite() ||
+           copy() || merge();
+}
+
+/// Ends the archive if the kept files have changed, because members delete replaced files only with a snapshot.
+bool Keeper::request_snapshot() {
+    const snapshot::KeepRecord& record = keeping().record();
+    const Index open_first = state_.archives().open_first();
+    if (std::max(record.files_changed, record.purged_at) < open_first || state_.archives().open().changes == 0 ||
+        (record.purged_at < open_first && compaction_.has_same_kept_files())) {
+        plan_.snapshot_at = kNever;
+        return false;
+    }
+    const auto delay = milliseconds(static_cast<int64_t>(state_.limits().keep.snapshot_delay_ms));
+    plan_.snapshot_at = std::min(plan_.snapshot_at, context_.now + delay);
+    const bool is_urgent = record.purged_at >= open_first || !has_room();
+    return (is_urgent || context_.now >= plan_.snapshot_at) && end_archive();
+}
+
+bool Keeper::end_archive() {
+    if (raw(context_.log_time(replica_.buffer().end().timestamp_ms)) < state_.archives().next_boundary_ms())
+        return false;
+    pb::Command command;
+    command.mutable_request()->mutable_take_snapshot();
+    command.set_trim_reason(pb::Command::BYTES);  // no client waits for this snapshot
+    propose(command);
+    return true;
+}
+
+bool Keeper::begin_round() {
+    const snapshot::KeepRecord& record = keeping().record();
+    const uint64_t now_ms = raw(context_.log_time(replica_.buffer().end().timestamp_ms));
+    const bool is_due = record.death_ms != 0 && now_ms >= record.death_ms + state_.limits().keep.erase_delay_ms;
+    if (plan_.round || (!is_due && record.erase_requested <= record.purged_upto)) return false;
+    // If all records of the open archive are trimmed, ending the archive makes them erasable.
+    if (state_.first_lsn() == state_.point().lsn_next && state_.archives().open_records(state_.point()) != 0)
+        return end_archive();
+    plan_.round = {state_.applied(), state_.first_index(), state_.point().timestamp_ms};
+    queue_surveys();
+    return false;
+}
+
+bool Keeper::finish_round() {
+    if (!plan_.round || state_.first_needed_index() < plan_.round->first_index || !plan_.unsurveyed.empty() ||
+        !plan_.wasteful.empty())
+        return false;
+    pb::Command command;
+    pb::KeepStep::Purge& purge = *command.mutable_request()->mutable_keep()->mutable_purge();
+    purge.set_upto(raw(plan_.round->upto));
+    purge.set_first_index(raw(plan_.round->first_index));
+    purge.set_time_ms(plan_.round->time_ms);
+    plan_.round.reset();
+    propose(command);
+    return true;
+}
+
+// Expiry. Timestamps never decrease along the log, so an age limit corresponds to one LSN for all topics.
+
+bool Keeper::expire() {
+    if (keeping().rules().empty() || keeping().record().is_expiry_paused != 0) return false;
+    const uint64_t now_ms = trimmer_.age_clock_ms();
+    for (const auto& [pattern, age_ms] : keeping().rules()) {
+        if (age_ms == 0 || age_ms >= now_ms) continue;
+        Expiry& expiry = plan_.expiries[age_ms];
+        const bool is_search_due = context_.now >= expiry.next_search_at;
+        if (is_search_due || has_uncopied()) expiry.found = std::max(expiry.found, find_older_than(now_ms - age_ms));
+        if (is_search_due) {
+            const uint64_t interval_ms = std::min(age_ms / kSearchesPerMaxAge, kSearchIntervalMaxMs);
+            expiry.next_search_at =
+                context_.now + std::max(milliseconds(static_cast<int64_t>(interval_ms)), kKeepCheckInterval);
+        }
+        if (is_search_due && expiry.found < state_.first_lsn()) {
+            search_by_time(age_ms, now_ms - age_ms);
+            return true;
+        }
+        expiry.found = std::min(expiry.found, state_.first_lsn());
+        if (std::exchange(expiry.handled, expiry.found) == expiry.found ||
+            !keeping().can_expire(state_.topics(), age_ms, expiry.found))
+            continue;
+        pb::Command command;
+        command.mutable_request()->mutable_keep()->mutable_expire()->set_age_ms(age_ms);
+        command.mutable_request()->mutable_keep()->mutable_expire()->set_before(raw(expiry.found));
+        propose(command);
+        return true;
+    }
+    return false;
+}
+
+/// Returns an LSN before which all records are older than `time_ms`, as far as the state tells without a read.
+Lsn Keeper::find_older_than(uint64_t time_ms) const {
+    if (state_.point().timestamp_ms < time_ms) return state_.point().lsn_next;
+    const auto& marks = state_.archives().marks();
+    if (const auto newer = std::ranges::lower_bound(marks, time_ms, {}, &ArchiveMark::timestamp_ms);
+        newer != marks.begin())
+        return std::prev(newer)->lsn_first;
+    const std::vector<ArchiveInfo>& files = keeping().files();
+    const auto newer = std::ranges::partition_point(files, [&](auto& file) { return file.end.timestamp_ms < time_ms; });
+    return newer == files.begin() ? Lsn{} : std::prev(newer)->end.lsn_next;
+}
+
+/// A failed read only delays the expiry until the next search.
+void Keeper::search_by_time(uint64_t age_ms, uint64_t time_ms) {
+    is_waiting_ = true;
+    reader_.read_from_files({wal::ReadRequest::By::time_ms, time_ms, 1, state_.applied()}, ReadFrom::any_file,
+                            [this, age_ms, time_ms](const wal::ReadResult& result) {
+                                is_waiting_ = false;
+                                if (result.code != wal::ReadCode::ok || result.before.timestamp_ms >= time_ms) return;
+                                Lsn& found = plan_.expiries[age_ms].found;
+                                found = std::max(found, result.before.lsn_next);
+                            });
+}
+
+// Surveys find the kept files that have dead batches.
+
+void Keeper::queue_surveys() {
+    const snapshot::LsnRange died = std::exchange(plan_.died, {});
+    if (died.empty()) return;
+    const std::vector<ArchiveInfo>& files = keeping().files();
+    auto file = std::ranges::partition_point(files, [&](auto& each) { return each.end.lsn_next <= died.begin; });
+    for (; file != files.end() && file->before.lsn_next < died.end; ++file) plan_.unsurveyed.insert(file->first());
+}
+
+bool Keeper::survey() {
+    // A round ignores later deaths, so that it ends.
+    if (!plan_.round && context_.now >= plan_.next_survey_at) queue_surveys();
+    if (!can_try(Task::survey)) return false;
+    std::vector<ArchiveInfo> chosen;
+    auto next = plan_.unsurveyed.upper_bound(plan_.last_surveyed);
+    if (next == plan_.unsurveyed.end()) next = plan_.unsurveyed.begin();
+    plan_.last_surveyed = {};
+    while (next != plan_.unsurveyed.end() && chosen.size() < kFilesPerSurvey) {
+        const ArchiveInfo* file = snapshot::find_archive(keeping().files(), *next);
+        const bool exists = file != nullptr && file->first() == *next;
+        if (exists && compaction_.has_kept_file(*file)) chosen.push_back(*file);
+        next = exists ? std::next(next) : plan_.unsurveyed.erase(next);
+    }
+    if (chosen.empty()) return false;
+    plan_.last_surveyed = chosen.back().first();
+    snapshot::KeptTopics topics = collect_kept_topics(state_.topics(), chosen.front().first(), chosen.back().last());
+    auto job = std::make_unique<SurveyJob>(
+        SurveyJob{context_.dir.path + "/snapshot", plan_.term, context_.now, std::move(chosen), std::move(topics)});
+    is_waiting_ = true;
+    context_.world.worker.submit(io::WorkQueue::compact, std::move(job),
+                                 [this](std::unique_ptr<SurveyJob> done) { on_survey_done(*done); });
+    return true;
+}
+
+void Keeper::on_survey_done(const SurveyJob& job) {
+    is_waiting_ = false;
+    plan_.next_survey_at =
+        std::max(plan_.next_survey_at, context_.now) + (context_.now - job.started_at) * kSurveyPauseFactor;
+    for (size_t i = 0; i < job.surveyed.size(); ++i) {
+        const ArchiveInfo& file = job.surveyed[i];
+        const Result<snapshot::LiveCounts>& counts = job.results[i];
+        if (!counts) {
+            if (counts.error().code != Errc::io) compaction_.on_kept_file_corrupt(file);
+            fail(Task::survey, counts.error().message);
+            continue;
+        }
+        plan_.unsurveyed.erase(file.first());
+        if (counts->dead != 0) plan_.wasteful[file.first()] = *counts;
+    }
+}
+
+// Writing files
+
+/// Returns the disk space above `disk_free_min` on the connected member that has the least.
+uint64_t Keeper::available_bytes() const {
+    const uint64_t free = context_.world.disk.free_bytes();
+    uint64_t available = free - std::min(free, context_.options.settings.log.disk_free_min);
+    for (const auto& [id, info] : context_.members)
+        if (const auto& trailer = peers_.trailer(id); trailer && peers_.is_connected(id))
+            available = std::min(available, trailer->disk_available_bytes);
+    return available;
+}
+
+/// Returns true if another file may be written before a snapshot frees the sources of the earlier files. On a full
+/// disk, one file at a time uses `disk_free_reserve`.
+bool Keeper::has_room() const {
+    const uint64_t unlisted = compaction_.unlisted_kept_bytes();
+    return unlisted == 0 || 4 * (unlisted + state_.limits().archive.bytes) <= available_bytes();
+}
+
+/// Writes a committed file again that this member's snapshot waits for. Perhaps no other member has the file.
+bool Keeper::rebuild() {
+    if (!can_try(Task::rebuild)) return false;
+    for (const ArchiveInfo& file : compaction_.missing_kept_files())
+        if (snapshot::contains_archive(keeping().files(), file)) {
+            begin_copy(Task::rebuild, file.first(), file.last());
+            return true;
+        }
+    return false;
+}
+
+bool Keeper::rewrite() {
+    std::erase_if(plan_.wasteful, [this](const auto& item) {  // removing the last rule removes all files
+        return snapshot::find_archive(keeping().files(), item.first) == nullptr;
+    });
+    const bool can_write = can_try(Task::rewrite) && has_room(), is_eager = plan_.round || is_space_tight();
+    const auto is_worthwhile = [&](const auto& item) {
+        return item.second.live == 0 || (can_write && (is_eager || item.second.dead >= item.second.live));
+    };
+    auto chosen = std::find_if(plan_.wasteful.upper_bound(plan_.last_rewritten), plan_.wasteful.end(), is_worthwhile);
+    if (chosen == plan_.wasteful.end()) chosen = std::ranges::find_if(plan_.wasteful, is_worthwhile);
+    if (chosen == plan_.wasteful.end()) return false;
+    const ArchiveInfo& file = *snapshot::find_archive(keeping().files(), plan_.last_rewritten = chosen->first);
+    if (chosen->second.live == 0)
+        propose_copy(file.first(), file.last(), keeping().record().files_changed, std::nullopt);
+    else
+        begin_copy(Task::rewrite, file.first(), file.last());
+    return true;
+}
+
+bool Keeper::copy() {
+    if (!has_uncopied() || !can_try(Task::copy) || !has_room()) return false;
+    if (keeping().files().size() >= state_.limits().keep.files_max) return false;
+    const Index first = state_.first_needed_index();
+    Index last = std::min(state_.first_index() - 1, first + (snapshot::kKeptRangeMax - 1));
+    if (is_space_tight()) {  // free the sources after about one archive
+        uint64_t bytes = 0;
+        for (const ArchiveInfo& source : snapshot::find_overlapping(reader_.archives(), first, last))
+            if ((bytes += source.content_bytes) >= state_.limits().archive.bytes) {
+                last = std::min(last, source.last());
+                break;
+            }
+    }
+    begin_copy(Task::copy, first, last);
+    return true;
+}
+
+/// Merges only files that the current snapshot lists, because reads of other files go to their larger sources.
+bool Keeper::merge() {
+    const auto& current = compaction_.current();
+    if (!current || current->at.index == plan_.merge_checked || !can_try(Task::merge)) return false;
+    const bool is_full = keeping().files().size() >= state_.limits().keep.files_max;
+    if (!has_room() || (is_space_tight() && !is_full)) return false;
+    const std::vector<ArchiveInfo>& files = keeping().files();
+    const auto is_listed = [&](const ArchiveInfo& file) { return snapshot::contains_archive(current->kept, file); };
+    for (std::span<const ArchiveInfo> rest(files);;) {
+        const std::span<const ArchiveInfo> run = choose_merge(rest, state_.limits().archive.bytes);
+        if (run.empty()) break;
+        const std::span<const ArchiveInfo> listed(run.begin(), std::ranges::find_if_not(run, is_listed));
+        if (const auto chosen = choose_merge(listed, state_.limits().archive.bytes); !chosen.empty()) {
+            begin_copy(Task::merge, chosen.front().first(), chosen.back().last());
+            return true;
+        }
+        rest = {run.begin() + std::min(std::ssize(listed) + 1, std::ssize(run)), rest.end()};
+    }
+    plan_.merge_checked = current->at.index;
+    return false;
+}
+
+/// Starts writing the live batches among the entries from `first` to `last` to a kept file. Only Task::copy may stop
+/// before `last`, because the other tasks replace files.
+void Keeper::begin_copy(Task task, Index first, Index last) {
+    snapshot::KeptTopics topics = collect_kept_topics(state_.topics(), first, last);
+    const Index files_changed = keeping().record().files_changed;
+    if (topics.empty()) return propose_copy(first, last, files_changed, std::nullopt);
+    snapshot::KeptFileWriter writer(context_.dir.path + "/snapshot", std::move(topics),
+                                    static_cast<int>(context_.options.settings.snapshot.compression),
+                                    task == Task::copy ? state_.limits().archive.bytes : UINT64_MAX);
+    copy_ = std::make_unique<CopyJob>(CopyJob{task, plan_.term, first, last, files_changed, std::move(writer)});
+    read_next();
+}
+
+void Keeper::read_next() {
+    is_waiting_ = true;
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(copy_->next), kCopyStepBytes, copy_->last},
+                            ReadFrom::any_file, [this](const wal::ReadResult& result) { on_read_done(result); });
+}
+
+void Keeper::on_read_done(const wal::ReadResult& result) {
+    is_waiting_ = false;
+    copy_->before = result.before;
+    copy_->entries = result.entries;
+    // Before the oldest archive, only live batches exist.
+    const bool is_at_end = result.code == wal::ReadCode::past_end && copy_->next <= reader_.base().index;
+    if (is_at_end) copy_->next = copy_->last + 1;
+    // The other half of the reserve is for the snapshot that frees the sources.
+    const bool has_space = context_.world.disk.free_bytes() >= context_.options.settings.log.disk_free_reserve / 2;
+    if ((result.code == wal::ReadCode::ok || is_at_end) && has_space) return submit_copy();
+    if (!has_space)
+        fail(copy_->task, "not enough disk space");
+    else if (result.code != wal::ReadCode::discarded)  // a snapshot has just replaced the file, so simply start over
+        fail(copy_->task, result.message.empty() ? "the log is temporarily unreadable" : result.message);
+    else
+        next_check_at_ = context_.now + kKeepRetryDelay;
+    abandon_copy();
+}
+
+void Keeper::submit_copy() {
+    is_waiting_ = true;
+    context_.world.worker.submit(io::WorkQueue::compact, std::move(copy_),
+                                 [this](std::unique_ptr<CopyJob> done) { on_copy_done(std::move(done)); });
+}
+
+void Keeper::on_copy_done(std::unique_ptr<CopyJob> job) {
+    is_waiting_ = false;
+    copy_ = std::move(job);
+    copy_->entries = {};
+    if (copy_->error) fail(copy_->task, copy_->error->message);
+    if (copy_->error || !can_decide() || copy_->term != replica_.core().term()) return abandon_copy();
+    if (!copy_->is_finished) return read_next();
+    plan_.failures.erase(copy_->task);
+    if (copy_->file) context_.counters.kept_bytes_written += copy_->file->content_bytes;
+}
+
+void Keeper::propose_copy(Index first, Index last, Index files_changed, const std::optional<ArchiveInfo>& file) {
+    written_ = file;
+    // Later deaths are in `plan_.died`, because no survey was queued during the copy.
+    plan_.unsurveyed.erase(plan_.unsurveyed.lower_bound(first), plan_.unsurveyed.upper_bound(last));
+    plan_.wasteful.erase(plan_.wasteful.lower_bound(first), plan_.wasteful.upper_bound(last));
+    if (file && snapshot::contains_archive(keeping().files(), *file)) return;  // a rebuild gave the same content
+    pb::Command command;
+    pb::KeepStep::Copy& step = *command.mutable_request()->mutable_keep()->mutable_copy();
+    step.set_first(raw(first));
+    step.set_last(raw(last));
+    step.set_files_changed(raw(files_changed));
+    if (file) step.set_file(snapshot::encode_kept_file(*file));
+    propose(command);
+}
+
+/// Deletes what the current copy has written, if there is one.
+void Keeper::abandon_copy() {
+    const std::unique_ptr<CopyJob> job = std::move(copy_);
+    if (!job) return;
+    if (job->file) return compaction_.on_kept_file_stored(*job->file);  // which deletes it unless the state has it
+    const std::string path = context_.dir.path + "/snapshot/" + snapshot::ArchiveWriter::kKeptTempName;
+    context_.world.worker.submit(io::WorkQueue::compact, std::make_unique<RemoveTempFileJob>(RemoveTempFileJob{path}),
+                                 [](std::unique_ptr<RemoveTempFileJob>) {});
+}
+
+void Keeper::propose(const pb::Command& command) {
+    CHECK(can_decide() && !is_proposing());
+    proposed_ = id_of(replica_.propose(context_, command));
+}
+
+bool Keeper::can_try(Task task) const {
+    const auto failure = plan_.failures.find(task);
+    return failure == plan_.failures.end() || context_.now >= failure->second.retry_at;
+}
+
+void Keeper::fail(Task task, std::string_view reason) {
+    Failure& failure = plan_.failures[task];
+    failure.retry_at = context_.now + kKeepRetryDelay * (1 << std::min(failure.count++, kKeepRetryDoublings));
+    context_.log(LogLevel::warn, "keeping_failed")("message", reason)("failures", failure.count)(
+        "hint", "no data was lost; the sources are kept and the copy will be retried");
+}
+
+void Keeper::add_alarms(std::vector<std::string>& alarms) const {
+    if (!plan_.failures.empty()) alarms.push_back(format_alarm(AlarmKind::keeping_failed));
+}
+
+}  // namespace raftd::daemon

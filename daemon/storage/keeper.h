@@ -1,0 +1,123 @@
+// The leader's work for retention per topic (docs/decisions/0046-kept-files.md). The leader expires records by age,
+// copies the live batches of trimmed archives into kept files, rewrites and merges those files, and runs the rounds of
+// erasure. Each decision is a command, and other members fetch the files when a snapshot needs them.
+//
+// Nothing is deleted here. Compaction deletes a source once its snapshot lists the replacement, so every member always
+// has one of the two. If a committed file is lost with its leader, the next leader therefore writes it again.
+//
+// Loop thread only. Files are read through LogReader and written on WorkQueue::compact. See also
+// snapshot/state/topic_retention.h.
+#pragma once
+
+#include <map>
+#include <set>
+
+#include "daemon/storage/auto_trimmer.h"
+
+namespace raftd::daemon {
+
+/// Returns the first run of adjacent `files` that is worth merging into a file of at most `bytes_max`, or an empty
+/// span. A merge either makes a file eight times as large or makes it final, so few merges rewrite each byte.
+std::span<const snapshot::ArchiveInfo> choose_merge(std::span<const snapshot::ArchiveInfo> files, uint64_t bytes_max);
+
+/// On the leader, maintains the kept files and the floors of the topics that have a rule. At most one read, job or
+/// command is in progress, so each decision sees the effect of the previous one.
+class Keeper final : public Component, public LogListener {
+public:
+    Keeper(Context& context, Replica& replica, const State& state, const Peers& peers, LogReader& reader,
+           Compaction& compaction, AutoTrimmer& trimmer);
+    ~Keeper() override;
+
+    void end_turn() override;
+    Instant deadline() const override;
+    void on_applied(const EntryHeader& header, const ApplyResult& effects) override;
+    void add_alarms(std::vector<std::string>& alarms) const override;
+
+private:
+    struct CopyJob;
+    struct SurveyJob;
+    /// The kinds of work that can fail. Each has its own retry delay, so that one cannot block the others.
+    enum class Task : uint8_t { rebuild, survey, rewrite, copy, merge };
+    struct Failure {
+        uint32_t count = 0;
+        Instant retry_at{};
+    };
+    /// The progress of expiry for the rules with one age limit.
+    struct Expiry {
+        Lsn found{}, handled{};  // the records before these LSNs are known to be older, and were expired
+        Instant next_search_at{};
+    };
+    /// A round of erasure, which removes everything that was due as of the entry `upto`.
+    struct Round {
+        Index upto{}, first_index{};
+        uint64_t time_ms = 0;
+    };
+    /// What a leader has found out. A new leader starts from the replicated state alone.
+    struct Plan {
+        Term term{};
+        std::map<uint64_t, Expiry> expiries{};  // by age limit
+        /// Contains the records that have died since their files were last queued for a survey.
+        snapshot::LsnRange died{Lsn{}, Lsn{UINT64_MAX}};
+        Instant next_survey_at{};
+        // Kept files are identified by their first entry.
+        std::set<Index> unsurveyed{};
+        std::map<Index, snapshot::LiveCounts> wasteful{};  // the files with dead batches
+        Index last_surveyed{}, last_rewritten{};           // a file that fails must not block the next ones
+        Index merge_checked{};                             // the snapshot in which nothing was found to merge
+        std::optional<Round> round{};
+        Instant snapshot_at = kNever;  // when to end the archive, so that members can delete replaced files
+        std::map<Task, Failure> failures{};
+    };
+
+    const snapshot::TopicRetention& keeping() const { return state_.keeping(); }
+    bool can_decide() const;
+    bool is_proposing() const;
+    bool can_try(Task task) const;
+    bool has_uncopied() const { return state_.first_needed_index() < state_.first_index(); }
+    uint64_t available_bytes() const;
+    bool is_space_tight() const { return available_bytes() < 4 * state_.limits().archive.bytes; }
+    bool has_room() const;
+
+    // Each of these returns true if it has started a read, a job or a command.
+    bool decide();
+    bool request_snapshot();
+    bool end_archive();
+    bool begin_round();
+    bool finish_round();
+    bool expire();
+    bool survey();
+    bool rebuild();
+    bool rewrite();
+    bool copy();
+    bool merge();
+
+    Lsn find_older_than(uint64_t time_ms) const;
+    void search_by_time(uint64_t age_ms, uint64_t time_ms);
+    void queue_surveys();
+    void on_survey_done(const SurveyJob& job);
+    void begin_copy(Task task, Index first, Index last);
+    void read_next();
+    void on_read_done(const wal::ReadResult& result);
+    void submit_copy();
+    void on_copy_done(std::unique_ptr<CopyJob> job);
+    void propose_copy(Index first, Index last, Index files_changed, const std::optional<snapshot::ArchiveInfo>& file);
+    void abandon_copy();
+    void propose(const pb::Command& command);
+    void fail(Task task, std::string_view reason);
+
+    Replica& replica_;
+    const State& state_;
+    const Peers& peers_;
+    LogReader& reader_;
+    Compaction& compaction_;
+    AutoTrimmer& trimmer_;
+    Plan plan_;
+    Instant next_check_at_{};
+    bool is_waiting_ = false;        // for a read or a job
+    std::unique_ptr<CopyJob> copy_;  // the file that is being written; null while a worker thread has it
+    EntryId proposed_{};
+    /// The file that `proposed_` names. Compaction gets it once that entry is applied or lost.
+    std::optional<snapshot::ArchiveInfo> written_;
+};
+
+}  // namespace raftd::daemon

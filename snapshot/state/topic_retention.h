@@ -1,0 +1,152 @@
+// The part of the replicated state that keeps topics longer than the log: the rules, the table of kept files, and the
+// progress of erasure (docs/decisions/0046-kept-files.md). It exists from feature level 3 on. A restore edits it as
+// well. Performs no I/O. Not thread-safe.
+//
+// A topic's records are *live* from its floor on. Floors only rise, so a record that is dead stays dead. No file may
+// lose a live batch. Read next: daemon/storage/keeper.h, which proposes the commands that maintain the kept files.
+#pragma once
+
+#include <map>
+
+#include "base/pattern.h"
+#include "snapshot/kept_file.h"
+#include "snapshot/state/state_format.h"
+#include "snapshot/state/topic_table.h"
+
+namespace raftd::pb {
+class KeepStep;
+class RuleChange;
+}  // namespace raftd::pb
+
+namespace raftd::snapshot {
+
+/// The limits and delays of retention per topic. `rules_max` and `files_max` must be identical on all members.
+struct KeepLimits {
+    uint64_t rules_max = 1024;
+    uint64_t files_max = 262'144;
+    /// Erasure starts this long after a record has died, and must be complete after twice this time.
+    uint64_t erase_delay_ms = 12 * 3'600'000;
+    /// How long the leader waits for an archive to end by itself after the kept files have changed.
+    uint64_t snapshot_delay_ms = 5000;
+    bool operator==(const KeepLimits&) const = default;
+};
+
+/// The oldest record of the log, and the oldest entry that the log needs (see State::first_index()).
+struct LogStart {
+    Lsn lsn{};
+    Index index{};
+};
+
+/// The LSNs in [begin, end).
+struct LsnRange {
+    Lsn begin{}, end{};
+    bool empty() const { return begin >= end; }
+    /// Grows to the smallest range that also contains `other`.
+    void extend(const LsnRange& other);
+};
+
+/// Returns true if the rule with `pattern`, which must exist, is the one that applies to `topic`.
+bool is_governed_by(const NamedTopic& topic, const Pattern& pattern);
+/// Returns the floor of `topic` in a log whose oldest record is `log_first`.
+TopicFloor floor_of(const NamedTopic& topic, Lsn log_first);
+/// Returns an LSN such that `topic` has lost no record at or after it. Returns 0 if the topic has lost nothing.
+Lsn loss_end_of(const NamedTopic& topic, Lsn log_first);
+/// Estimates the encoded size of the topic's live records. Assumes that records are of equal size and evenly spread.
+uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn log_first);
+/// Returns the topics that rules keep and that may have a batch among the entries from `first` to `last`.
+KeptTopics collect_kept_topics(const TopicTable& topics, Index first = {}, Index last = Index{UINT64_MAX});
+
+/// Returns the encoding of a kept file's metadata in a command or in the state.
+std::string encode_kept_file(const ArchiveInfo& file);
+
+/// The effect of a command on TopicRetention.
+struct KeepResult {
+    bool is_rejected = false;  // the command had no effect, because it is invalid or outdated
+    bool changed_rules = false;
+    LsnRange died{};    // contains the records below the log's trim point that died
+    uint64_t work = 0;  // see ApplyResult::work
+};
+
+/// The stored counters of TopicRetention. All of them are 0 until the log is trimmed or has a rule.
+struct KeepRecord {
+    Index uncopied{};       // if there are rules, the first entry whose live batches are not in a kept file yet
+    Index files_changed{};  // the entry that last changed the kept files
+    ChangeId rules_changed_by{};
+    uint64_t is_expiry_paused = 0;  // 1 after a restore, until an operator resumes retention
+    Index last_death{};             // the last entry that made records due for erasure
+    uint64_t death_ms = 0;          // the log time of the first such entry after `purged_upto`, or 0 if there is none
+    Index erase_requested{};        // the last request for immediate erasure
+    /// The last round of erasure. From the entry `purged_at` on, a snapshot has no record that was due for erasure as
+    /// of the entry `purged_upto`. Each member must then remove the entries before `purged_first` from all its files.
+    Index purged_at{}, purged_upto{}, purged_first{};
+    uint64_t purged_death_ms = 0;  // `death_ms` before that round
+    bool operator==(const KeepRecord&) const = default;
+};
+static_assert(sizeof(KeepRecord) == 96);
+
+/// Holds the rules and the kept files, and maintains the floors in the topic table. Updates are deterministic.
+class TopicRetention {
+public:
+    /// The age limit of each rule in milliseconds, or 0 if the rule keeps records forever.
+    using Rules = std::map<Pattern, uint64_t>;
+
+    explicit TopicRetention(const KeepLimits& limits = {}) : limits_(limits) {}
+
+    const Rules& rules() const { return rules_; }
+    /// Returns the rule that applies to `topic`, or nullptr if the topic follows the log's policy.
+    const Rules::value_type* rule_of(const NamedTopic& topic) const;
+    /// Returns the Pattern::specificity() of the rule for a new topic called `name`, or 0 if no rule covers the name.
+    uint32_t choose_rule(std::string_view name) const;
+    /// Returns the kept files in log order. Their ranges do not overlap, and their file sizes are those on the leader.
+    const std::vector<ArchiveInfo>& files() const { return files_; }
+    const KeepRecord& record() const { return record_; }
+    /// Returns the first entry that a snapshot needs in archives, given that the log starts at `log_first`.
+    Index first_needed(Index log_first) const {
+        return rules_.empty() ? log_first : std::min(log_first, record_.uncopied);
+    }
+    /// Returns true if expiring the records before `before` for the rules with an age limit of at most `age_ms` would
+    /// raise the floor of a topic.
+    bool can_expire(const TopicTable& topics, uint64_t age_ms, Lsn before) const;
+
+    /// Sets or removes a rule, or resumes expiry. A topic that gains a rule keeps only its records from `log.lsn` on.
+    KeepResult change_rule(const EntryHeader& header, ChangeId id, const pb::RuleChange& change, const LogStart& log,
+                           TopicTable& topics);
+    /// Makes the records of `topic` before the position `before` dead. Rejects a position beyond the topic's next one.
+    KeepResult trim_topic(const EntryHeader& header, TopicId topic, Position before, const LogStart& log,
+                          TopicTable& topics);
+    /// Takes note of a topic that is about to be deleted, and returns the range of its records that die.
+    LsnRange on_deletion(const EntryHeader& header, const NamedTopic& topic, Lsn log_first);
+    /// Applies a decision of the leader.
+    KeepResult apply_step(const EntryHeader& header, const pb::KeepStep& step, const LogStart& log, TopicTable& topics);
+    /// Records that the entry has made records due for erasure.
+    void note_death(const EntryHeader& header);
+    void request_erasure(Index at) { record_.erase_requested = at; }
+    /// Stops expiry by age until change_rule() resumes it.
+    void pause_expiry() { record_.is_expiry_paused = 1; }
+
+    uint64_t memory_bytes() const;  // estimated
+    /// Returns an upper bound on memory_bytes() under `limits`.
+    static uint64_t memory_bytes_max(const KeepLimits& limits);
+
+    /// Passes this state to `store` as keys and values for the state store. An unused state has no keys.
+    void encode(const std::function<void(std::string key, std::string value)>& store) const;
+    /// Returns true if `key` is a state store key that decode_entry() handles.
+    static bool owns_key(std::string_view key);
+    /// Loads one key and value. Keys must be passed in order. Returns false if either is invalid.
+    bool decode_entry(std::string_view key, std::string_view value);
+    /// Returns true if the loaded values respect `limits` and agree with `topics` and with a log that ends at
+    /// `applied`. Call this after decoding all keys.
+    bool is_consistent(Index applied, const TopicTable& topics) const;
+
+private:
+    KeepResult reassign_topics(const Pattern& changed, const LogStart& log, TopicTable& topics) const;
+    KeepResult expire(uint64_t age_ms, Lsn before, TopicTable& topics) const;
+    bool replace_files(Index at, const pb::KeepStep& step, const LogStart& log);
+
+    KeepLimits limits_;
+    Rules rules_;
+    std::vector<ArchiveInfo> files_;
+    KeepRecord record_;
+};
+
+}  // namespace raftd::snapshot
