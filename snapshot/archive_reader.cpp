@@ -280,7 +280,7 @@ Result<ArchiveReadResult> ArchiveReader::read(const ArchiveReadRequest& request,
     ArchiveReadResult result;
     size_t frame = 0;
     while (frame < frames_.size() && is_before_start(frame_end(frame), request)) ++frame;
-    for (; frame < frames_.size(); ++frame) {
+    for (; frame < frames_.size() && frames_[frame].before.index < request.last_index; ++frame) {
         LogPoint point = frames_[frame].before;
         TRY(bytes, read_frame(frame));
         EntryCursor cursor(bytes);

@@ -12,8 +12,28 @@ constexpr Duration kLagReadInterval = seconds(1);
 /// How long a sample remains in use after its cursor has advanced. Longer than common scrape intervals.
 constexpr Duration kLagSampleLifetime = seconds(120);
 constexpr uint64_t kTopicLagReadBytes = 256u << 10;
+constexpr uint64_t kTopicWorkPerLookup = 256;  // one turn visits about 30,000 topics, or those of one pattern
 
 }  // namespace
+
+/// Requires that the topic exists, which it does as long as it has a cursor.
+snapshot::TopicFloor CursorLag::floor_of(TopicId topic) const {
+    return snapshot::floor_of(state_.topics().describe(topic).value(), state_.first_lsn());
+}
+
+/// Returns true if a read from the cursor is known to fail.
+bool CursorLag::is_trimmed(const CursorId& id, const Cursor& cursor) const {
+    if (id.topic != kNoTopic) {
+        const snapshot::TopicFloor floor = floor_of(id.topic);
+        const Sample* sample = find_sample(id, cursor.position);
+        return cursor.position < floor.position ||
+               (sample != nullptr && sample->at == cursor.position && sample->record_lsn < std::max(floor.lsn, Lsn{1}));
+    }
+    const Lsn next = as_lsn(cursor.position);
+    if (cursor.pattern.empty() || next >= state_.first_lsn()) return next < state_.first_lsn();
+    const auto loss = losses_.find(cursor.pattern);
+    return loss != losses_.end() && loss->second.end > std::max(next, cursor.accepted_loss);
+}
 
 uint64_t CursorLag::lag_of(TopicId topic, const Cursor& cursor) const {
     const Position end = end_of(Scope(topic), state_.point().lsn_next, state_.topics());
@@ -29,19 +49,14 @@ void CursorLag::describe(const CursorId& id, const Cursor& cursor, pb::CursorInf
     info.set_updated_ms(cursor.updated_ms);
     info.set_hold_expired(state_.retention().is_hold_exceeded(cursor, state_.archives()));
     info.set_topic(raw(id.topic));
-    info.set_topic_name(std::string(state_.topics().name_of(id.topic)));
+    info.set_topic_name(id.topic == kNoTopic ? cursor.pattern : std::string(state_.topics().name_of(id.topic)));
+    info.set_accepted_loss(raw(cursor.accepted_loss));
     info.set_lag_records(lag_of(id.topic, cursor));
     if (info.lag_records() == 0) return info.set_lag_ms(0);
     const Sample* sample = find_sample(id, cursor.position);
     const LogBuffer& buffer = replica_.buffer();
-    std::optional<Index> index;
-    if (id.scope().is_topic()) {
-        info.set_is_trimmed(sample != nullptr && sample->at == cursor.position &&
-                            sample->record_lsn < state_.first_lsn());
-    } else {
-        info.set_is_trimmed(as_lsn(cursor.position) < state_.first_lsn());
-        index = buffer.index_of(as_lsn(cursor.position));
-    }
+    const std::optional<Index> index = id.topic == kNoTopic ? buffer.index_of(as_lsn(cursor.position)) : std::nullopt;
+    info.set_is_trimmed(is_trimmed(id, cursor));
     if (info.is_trimmed() || (!index && (sample == nullptr || sample->record_lsn == Lsn{}))) return;
     const uint64_t now_ms = raw(context_.log_time(buffer.end().timestamp_ms));
     info.set_lag_ms(now_ms - std::min(now_ms, index ? buffer.header(*index).timestamp_ms : sample->timestamp_ms));
@@ -60,13 +75,14 @@ const CursorLag::Sample* CursorLag::find_sample(const CursorId& id, Position at)
 
 bool CursorLag::needs_sample(TopicId topic, const Cursor& cursor) const {
     if (lag_of(topic, cursor) == 0) return false;
-    if (topic != kNoTopic) return true;
+    if (topic != kNoTopic) return cursor.position >= floor_of(topic).position;
     const Lsn lsn = as_lsn(cursor.position);
     return lsn >= std::max(state_.first_lsn(), reader_.base().lsn_next) && !replica_.buffer().index_of(lsn);
 }
 
 void CursorLag::refresh(const CursorId& id, const Cursor& cursor) {
     if (std::exchange(lookup_turn_, context_.counters.turns) != context_.counters.turns) lookups_in_turn_ = 0;
+    if (!cursor.pattern.empty() && as_lsn(cursor.position) < state_.first_lsn()) refresh_loss(cursor.pattern);
     if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax || !needs_sample(id.topic, cursor)) return;
     const RetentionState& retention = state_.retention();
     if (samples_.size() > 2 * retention.cursor_count())
@@ -80,6 +96,16 @@ void CursorLag::refresh(const CursorId& id, const Cursor& cursor) {
     read_next();
 }
 
+/// Visits the topics of `pattern`, unless that was done within the last second or this turn has visited too many.
+void CursorLag::refresh_loss(const std::string& pattern) {
+    if (losses_.size() > 2 * state_.retention().cursor_count()) losses_.clear();
+    Loss& loss = losses_[pattern];
+    if (lookups_in_turn_ >= kQueuedLagReadsMax || context_.now < loss.found_at + kLagReadInterval) return;
+    const PatternExtent extent = find_extent(state_, Pattern::parse(pattern).value(), state_.first_lsn());
+    loss = {extent.loss_end, context_.now};
+    lookups_in_turn_ += extent.work / kTopicWorkPerLookup;
+}
+
 /// Starts the queued lookups, until one of them has to wait for the disk.
 void CursorLag::read_next() {
     if (std::exchange(is_draining_, true)) return;
@@ -89,7 +115,7 @@ void CursorLag::read_next() {
         if (cursor == nullptr || !needs_sample(id.topic, *cursor)) continue;
         is_reading_ = true;
         if (id.topic != kNoTopic) {
-            search_topic(id, topic_index_.make_query(id.topic, cursor->position));
+            search_topic(id, {id.topic, cursor->position, creation_index(id.topic) + 1});
             continue;
         }
         auto on_read = [this, id, at = cursor->position](wal::ReadResult& result) {
@@ -109,9 +135,10 @@ void CursorLag::finish_read() {
 }
 
 /// Searches for the topic's first batch that has a position of at least `query.position`.
-void CursorLag::search_topic(const CursorId& id, const snapshot::TopicQuery& query) {
+void CursorLag::search_topic(const CursorId& id, snapshot::TopicQuery query) {
     const snapshot::TopicRecord* topic = state_.topics().find(id.topic);
-    if (topic == nullptr || query.from <= reader_.base().index || context_.stopping) return finish_read();
+    if (topic == nullptr || context_.stopping) return finish_read();
+    query.from = topic_index_.skip_files(query.from, floor_of(id.topic).lsn);
     if (query.from > topic->last_index) {
         samples_[id] = {query.position, {}, 0, context_.now, samples_[id].requested_at};
         return finish_read();
@@ -131,7 +158,7 @@ void CursorLag::read_range(const CursorId& id, const snapshot::TopicQuery& query
         return search_topic(id, {query.topic, query.position, *last + 1});
     }
     reader_.read_from_files({wal::ReadRequest::By::index, raw(range.first), kTopicLagReadBytes, range.last},
-                            ReadFrom::segments_or_archives, [this, id, query, at](const wal::ReadResult& result) {
+                            ReadFrom::any_file, [this, id, query, at](const wal::ReadResult& result) {
                                 if (result.code != wal::ReadCode::ok || sample_batch(id, at, result.entries.view()))
                                     return finish_read();
                                 search_topic(id, {query.topic, query.position, result.last + 1});

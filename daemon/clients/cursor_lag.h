@@ -47,11 +47,19 @@ private:
         uint64_t timestamp_ms = 0;
         Instant read_at = kDistantPast, requested_at = kDistantPast;
     };
+    /// The latest known PatternExtent::loss_end of a pattern.
+    struct Loss {
+        Lsn end{};
+        Instant found_at = kDistantPast;
+    };
+    snapshot::TopicFloor floor_of(TopicId topic) const;
+    bool is_trimmed(const CursorId& id, const Cursor& cursor) const;
     uint64_t lag_of(TopicId topic, const Cursor& cursor) const;
     const Sample* find_sample(const CursorId& id, Position at) const;
     bool needs_sample(TopicId topic, const Cursor& cursor) const;
+    void refresh_loss(const std::string& pattern);
     void read_next();
-    void search_topic(const CursorId& id, const snapshot::TopicQuery& query);
+    void search_topic(const CursorId& id, snapshot::TopicQuery query);
     void read_range(const CursorId& id, const snapshot::TopicQuery& query, IndexRange range);
     bool sample_batch(const CursorId& id, Position at, ByteView entries);
     void finish_read();
@@ -62,6 +70,7 @@ private:
     LogReader& reader_;
     TopicIndex& topic_index_;
     std::map<CursorId, Sample> samples_;
+    std::map<std::string, Loss> losses_;
     std::deque<CursorId> queue_;  // cursors that are waiting for a read
     bool is_reading_ = false;
     bool is_draining_ = false;  // read_next() is running

@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "daemon/clients/new_names.h"
 #include "proto/control.pb.h"
+#include "proto/requests.h"
 
 namespace raftd::daemon {
 namespace {
@@ -106,8 +107,8 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
         case Rejection::held:
             return error(Errc::denied, "cursor " + cursor.name + " has a hold, so only an admin may change it");
         case Rejection::other_pattern:
-            return error(Errc::conflict, "cursor " + cursor.name + " belongs to a reader of other topics",
-                         "use another name, or see raftctl cursor list");
+            return proto::other_pattern_error(cursor.name,
+                                              state_.retention().find_cursor(kNoTopic, cursor.name)->pattern);
         case Rejection::trimmed:
             return error(Errc::not_found, Reason::trimmed,
                          fmt::format("the requested LSN was trimmed; the oldest available LSN is {}", first));
@@ -280,13 +281,37 @@ Result<void> RetentionRequests::check_cursor_name(const std::string& name) const
     return error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet");
 }
 
-/// Checks the parts of a cursor change that do not depend on earlier changes.
+/// Fails if the change has an invalid pattern, or if the cursor belongs to other topics. A removal needs no pattern.
+Result<void> RetentionRequests::check_cursor_pattern(const pb::CursorChange& params) const {
+    const std::string& pattern = params.pattern();
+    if (!pattern.empty()) {
+        TRY(parsed, Pattern::parse(pattern));
+        if (!parsed.is_prefix() || params.topic() != 0)
+            return error(Errc::bad_input,
+                         "the pattern of a cursor must end with * and cannot be combined with a topic");
+        if (params.hold())
+            return error(Errc::bad_input, "the cursor of a pattern cannot have a hold",
+                         "set the hold on a cursor without a topic");
+    } else if (params.op() == pb::CursorChange::REMOVE) {
+        return {};
+    }
+    const Cursor* cursor = state_.retention().find_cursor(TopicId{params.topic()}, params.name());
+    Result<void> result;
+    if (!pattern.empty()) result = check_topic_retention_supported(state_.feature_level());
+    if (result && cursor != nullptr && cursor->pattern != pattern)
+        result = proto::other_pattern_error(params.name(), cursor->pattern);
+    if (result || has_applied_all_changes(id_of_cursor(params))) return result;
+    return error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet");
+}
+
+/// Checks the parts of a cursor change other than its position and preconditions.
 Result<void> RetentionRequests::check_cursor_change(const pb::CursorChange& params) const {
     if (params.name().empty() || params.name().size() > kCursorNameBytesMax)
         return error(Errc::bad_input, fmt::format("a cursor name must be 1 to {} bytes long", kCursorNameBytesMax));
     if (params.op() != pb::CursorChange::REMOVE && params.lsn() == 0)
         return error(Errc::bad_input, fmt::format("{}s start at 1", id_of_cursor(params).scope().unit()));
     if (params.op() != pb::CursorChange::REMOVE) TRY_VOID(check_cursor_name(params.name()));
+    TRY_VOID(check_cursor_pattern(params));
     if (params.topic() == 0) return {};
     if (params.hold())
         return error(Errc::bad_input,

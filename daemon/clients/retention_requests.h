@@ -68,6 +68,7 @@ private:
     bool is_unchanged(const pb::CommitOffsets& commit) const;
     void send_commit_result(const Requester& to, const pb::CommitOffsets& commit, const ApplyResult& effects);
     Result<void> check_cursor_name(const std::string& name) const;
+    Result<void> check_cursor_pattern(const pb::CursorChange& params) const;
     Result<void> check_cursor_change(const pb::CursorChange& params) const;
     bool check_expected_position(const Requester& from, const pb::Request& request);
     bool has_made_last_change(const pb::Request& request) const;

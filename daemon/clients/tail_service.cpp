@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/features.h"
 #include "proto/frame.h"
 
 namespace raftd::daemon {
@@ -22,7 +23,10 @@ constexpr int64_t kLagMsMax = int64_t{UINT32_MAX} * 2;  // larger than any max_l
 
 bool is_well_formed(const proto::TailOpen& open) {
     bool needs_value = open.from == TailFrom::lsn || open.from == TailFrom::index;
-    uint32_t known_flags = proto::kTailFollow | proto::kTailLinearizable | proto::kTailTopic;
+    uint32_t known_flags = proto::kTailFollow | proto::kTailLinearizable | proto::kTailTopic | proto::kTailPattern;
+    if ((open.flags & proto::kTailPattern) != 0 &&
+        ((open.flags & proto::kTailTopic) != 0 || open.from == TailFrom::index || open.from == TailFrom::last_n))
+        return false;
     if ((open.flags & proto::kTailTopic) != 0 && open.from == TailFrom::index) return false;
     if (open.max_lag_ms != 0 && (open.flags & proto::kTailLinearizable) != 0) return false;
     return open.from <= TailFrom::time_ms && (open.flags & ~known_flags) == 0 && !(needs_value && open.value == 0);
@@ -68,18 +72,15 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
         tail.can_wait = (extended.options & proto::kTailCanWait) != 0;
         tail.wants_names = (extended.options & proto::kTailTopicNames) != 0;
     }
-    if ((open.flags & proto::kTailTopic) != 0) {
-        proto::TopicTailOpen with_topic;
-        if (!proto::read_fixed(frame.bytes.view(), with_topic)) return false;
-        tail.topic = TopicTail{.id = with_topic.topic, .to = Position{std::exchange(tail.to_lsn, 0)}};
-    }
+    if (!read_selection(frame.bytes.view(), open.flags, tail)) return false;
     ++conn.tails;
     ++conn.usage->tails;
     Tail& added = tails_.emplace(key, tail).first->second;
-    if (!is_well_formed(open)) {
+    if (!is_well_formed(open) || ((open.flags & proto::kTailPattern) != 0 && !tail.pattern)) {
         end(added, TailCode::bad_request);
-    } else if (linearizable || (tail.topic && creation_index(tail.topic->id) > state_.applied())) {
-        // A client learns only committed topic IDs, so the read index tells a new topic from an invalid ID.
+    } else if (linearizable || (tail.topic && creation_index(tail.topic->id) > state_.applied()) ||
+               (tail.pattern && state_.feature_level() < kTopicRetentionFeatureLevel)) {
+        // This member may not have applied the topic's creation or the feature level yet.
         start_read_index(added);
     } else if (tail.max_lag > Duration{} && last_confirmed_) {
         added.read_started = last_confirmed_->read_started;  // serve_one() checks the age
@@ -87,6 +88,22 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     } else if (tail.max_lag > Duration{}) {
         start_read_index(added);
     }
+    return true;
+}
+
+/// Reads the topic or the pattern of a request. Ignores an invalid pattern. Returns false if the frame is too short.
+bool TailService::read_selection(ByteView request, uint32_t flags, Tail& tail) {
+    if ((flags & (proto::kTailTopic | proto::kTailPattern)) == 0) return true;
+    tail.topic = TopicTail{.to = Position{std::exchange(tail.to_lsn, 0)}};
+    if (proto::TopicTailOpen open; (flags & proto::kTailTopic) != 0) {
+        if (!proto::read_fixed(request, open)) return false;
+        tail.topic->id = open.topic;
+        return true;
+    }
+    proto::PatternTailOpen open;
+    if (!proto::read_fixed(request, open)) return false;
+    const Result<Pattern> pattern = Pattern::parse(as_text(request.first(open.request.open.size).subspan(sizeof open)));
+    if (pattern && pattern->is_prefix()) tail.pattern = PatternTail{*pattern, open.accepted_loss};
     return true;
 }
 
@@ -119,6 +136,8 @@ Instant TailService::deadline() const {
     for (const auto& [key, tail] : tails_) {
         if (tail.phase == Phase::streaming && context_.now < tail.linger_until && tail.next <= committed_.index)
             at = std::min(at, tail.linger_until);
+        if (tail.pattern && context_.now < tail.pattern->report_at && tail.pattern->reported != tail.topic->position)
+            at = std::min(at, tail.pattern->report_at);
         if (tail.phase != Phase::catching_up) continue;
         at = std::min(at, catch_up_deadline(tail));
         if (tail.max_lag > Duration{}) at = std::min(at, tail.read_started.at + tail.max_lag + milliseconds(1));
@@ -233,6 +252,7 @@ bool TailService::serve_one(Tail& tail, uint64_t& budget) {
         end(tail, TailCode::lagging);
         return false;
     }
+    if (tail.pattern) return serve_pattern(tail, budget);
     if (tail.topic) return serve_topic(tail, budget);
     while (tail.phase == Phase::streaming && !tail.done && tail.awaited_creation <= state_.applied()) {
         if (!tail.announced) {
@@ -355,7 +375,7 @@ void TailService::read(Tail& tail, wal::ReadRequest request) {
     request.bytes_max = std::min({request.bytes_max, tail.read_bytes, share});
     request.last_lsn = tail.to_lsn;
     tail.read_bytes = std::min(tail.read_bytes * kReadGrowth, kReadBytesMax);
-    reader_.read_from_files(request, ReadFrom::segments_or_archives,
+    reader_.read_from_files(request, tail.topic ? ReadFrom::any_file : ReadFrom::segments_or_archives,
                             [this, key = tail.key, generation = tail.generation](const wal::ReadResult& result) {
                                 on_read_done(key, generation, result);
                             });
@@ -446,16 +466,20 @@ bool TailService::add_topic_names(Tail& tail, const std::vector<Slice>& entries,
         for (EntryCursor cursor(slice.view()); const EntryHeader* header = cursor.next();)
             if (header->topic != kNoTopic && (topics.empty() || topics.back() != header->topic))
                 topics.push_back(header->topic);
+    if (!topics.empty()) tail.awaited_creation = creation_index(std::ranges::max(topics));
+    put_topic_names(std::move(topics), out);
+    return tail.awaited_creation <= state_.applied();
+}
+
+void TailService::put_topic_names(std::vector<TopicId> topics, ByteWriter& out) const {
     std::sort(topics.begin(), topics.end());
     topics.erase(std::unique(topics.begin(), topics.end()), topics.end());
-    if (!topics.empty()) tail.awaited_creation = creation_index(topics.back());
     for (TopicId topic : topics) {
         const std::string_view name = state_.topics().name_of(topic);
         if (name.empty()) continue;
         out.put(topic);
         out.put_text(name);
     }
-    return tail.awaited_creation <= state_.applied();
 }
 
 void TailService::on_sent(Tail& tail, uint64_t bytes, bool is_caught_up) {

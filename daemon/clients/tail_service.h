@@ -3,7 +3,8 @@
 // are limited, and only data in flight is buffered. Entries are sent in their log format.
 //
 // A tail of one topic filters the applied entries in the ranges that the topic index returns
-// (daemon/clients/topic_tail.cpp). Loop thread only.
+// (daemon/clients/topic_tail.cpp). A tail of a pattern uses the same filter, but scans the log
+// (daemon/clients/pattern_tail.cpp). Loop thread only.
 #pragma once
 
 #include <algorithm>
@@ -37,12 +38,13 @@ public:
 
     void on_read_confirmed(ReadId read, Index index) override;
     void on_read_failed(ReadId read) override;
+    void on_applied(const EntryHeader& header, const ApplyResult& effects) override;
 
     /// Sends entries up to the commit point `committed` to all tails, within a per-turn byte limit. Returns
     /// true if a tail can make more progress immediately, so that another turn is needed.
     bool serve(const LogPoint& committed);
-    /// Returns the earliest time at which a waiting tail times out, exceeds its maximum lag or stops
-    /// lingering.
+    /// Returns the earliest time at which a waiting tail times out, exceeds its maximum lag, stops
+    /// lingering or reports its progress.
     Instant deadline() const override;
     /// Returns true if a tail is waiting for the commit index to advance.
     bool has_waiters() const { return has_waiters_; }
@@ -64,7 +66,19 @@ private:
         streaming,
         reading,  // reading entries from files
     };
-    /// The part of a tail's state that concerns its topic.
+    /// The part of a tail's state that concerns its pattern.
+    struct PatternTail {
+        Pattern pattern;
+        Lsn accepted_loss{};
+        PatternExtent extent{};
+        std::pair<Index, Lsn> extent_as_of{};  // floors_changed() and first_lsn() when `extent` was computed
+        Lsn start_min{1};                      // all earlier records precede the requested time
+        bool is_located = false;               // files have been searched for the start
+        Position reported{};                   // the position as of the latest frame
+        bool was_caught_up = false;            // as of the latest frame
+        Instant report_at{};                   // progress alone is not reported before this time
+    };
+    /// The part of a tail's state that concerns its topic or pattern. The positions of a pattern are LSNs.
     struct TopicTail {
         TopicId id = kNoTopic;
         Position to{};               // the last requested position, or 0 for no limit
@@ -76,13 +90,16 @@ private:
         Index index_min{};           // and is in this entry or a later one
         bool uses_index = true;      // false once the index has proven wrong
         TopicRanges found{};
+        snapshot::TopicFloor floor{};  // as of the latest call to find_topic()
+        Index after_empty_read{};      // where the tail continues if the pending read finds no entries
     };
     /// The batches for one frame of a topic tail. The views point into `owners`.
     struct TopicFrame {
         Position position{};
-        std::vector<uint64_t> previous_chains;
-        std::vector<ByteView> batches;
-        std::vector<Slice> owners;
+        ByteWriter descriptions{};      // of each batch: the previous chain, or a proto::PatternBatch
+        std::vector<TopicId> topics{};  // of each batch, for a pattern
+        std::vector<ByteView> batches{};
+        std::vector<Slice> owners{};
         uint64_t bytes = 0;
     };
     struct Tail {
@@ -108,9 +125,11 @@ private:
         bool wants_names = false;      // the client sent kTailTopicNames
         Index awaited_creation{};      // no entries are sent until this entry, which names a topic, is applied
         bool done = false;
-        std::optional<TopicTail> topic{};
+        std::optional<TopicTail> topic{};  // also set for a pattern
+        std::optional<PatternTail> pattern{};
     };
 
+    static bool read_selection(ByteView request, uint32_t flags, Tail& tail);
     void start_read_index(Tail& tail);
     bool serve_one(Tail& tail, uint64_t& budget);
     bool exceeds_max_lag(const Tail& tail) const;
@@ -129,21 +148,38 @@ private:
     /// Sends `entries`, which lie between the log points `before` and `after`.
     void send(Tail& tail, const LogPoint& before, const LogPoint& after, const std::vector<Slice>& entries);
     bool add_topic_names(Tail& tail, const std::vector<Slice>& entries, ByteWriter& out) const;
+    void put_topic_names(std::vector<TopicId> topics, ByteWriter& out) const;
     void on_sent(Tail& tail, uint64_t bytes, bool is_caught_up);
 
     // Topic tails
     void seek_topic(Tail& tail);
+    std::optional<snapshot::NamedTopic> find_topic(Tail& tail);
     bool serve_topic(Tail& tail, uint64_t& budget);
     void wait_or_end_topic(Tail& tail, const snapshot::TopicRecord& topic);
     bool select_topic_range(Tail& tail);
     void find_topic_ranges(Tail& tail);
     void read_topic(Tail& tail, uint64_t& budget);
     void on_topic_read(Tail& tail, const wal::ReadResult& result);
-    bool filter_topic(Tail& tail, uint64_t previous_chain, const std::vector<Slice>& entries, TopicFrame& frame);
+    bool filter_topic(Tail& tail, const LogPoint& before, const std::vector<Slice>& entries, TopicFrame& frame);
     bool add_topic_batch(Tail& tail, const EntryHeader& header, uint64_t previous_chain, ByteView entry,
                          TopicFrame& frame);
     bool skip_topic_gap(Tail& tail, Position available);
     void send_topic(Tail& tail, const TopicFrame& frame);
+    void send_batches(const Tail& tail, ByteView fixed, const TopicFrame& frame);
+    bool lacks_needed_files() const;
+
+    // Pattern tails
+    void seek_pattern(Tail& tail);
+    bool serve_pattern(Tail& tail, uint64_t& budget);
+    Index floors_changed() const;
+    Lsn find_loss_end(PatternTail& read, uint64_t& budget) const;
+    bool check_losses(Tail& tail, uint64_t& budget);
+    void skip_to_extent(Tail& tail);
+    void advance_pattern(Tail& tail, const LogPoint& point);
+    bool add_pattern_batch(Tail& tail, const EntryHeader& header, uint64_t previous_chain, ByteView entry,
+                           TopicFrame& frame);
+    void report_progress(Tail& tail);
+    void send_pattern(Tail& tail, const TopicFrame& frame);
 
     void end(Tail& tail, proto::TailCode code, Position position = {});
     void send_end(const Key& key, proto::TailCode code, Position position = {});
@@ -163,6 +199,7 @@ private:
     std::map<Key, Tail> tails_;
     std::map<ReadId, std::pair<Key, uint64_t>> reads_;
     LogPoint committed_;
+    Index last_applied_{}, floors_changed_{};  // as reported to on_applied()
     uint64_t last_generation_ = 0;
     uint64_t reads_in_flight_ = 0;  // file reads, including those of ended tails
     /// The result of a ReadIndex round. Every append acknowledged before `read_started` is at or below

@@ -1,8 +1,8 @@
-// The parts of TailService that serve a tail of one topic (P11).
+// The parts of TailService that serve a tail of one topic (P11). A tail of a pattern shares the reading and filtering.
 //
-// Such a tail reads only applied entries, so the state always tells which positions exist. The state does not tell
-// which positions were trimmed. The tail finds that out when the first untrimmed record has a higher position than
-// expected.
+// Such a tail reads only applied entries, so the state always tells which positions exist. It delivers the records at
+// or above the topic's floor, whichever files still contain others. The floor does not tell which position is the first
+// live one. The tail finds that out when the first live record has a higher position than expected.
 #include "daemon/clients/tail_service.h"
 #include "proto/frame.h"
 
@@ -13,6 +13,7 @@ void TailService::seek_topic(Tail& tail) {
     using proto::TailFrom;
     TopicTail& read = *tail.topic;
     if (tail.read_index > state_.applied()) return;
+    if (tail.pattern) return seek_pattern(tail);
     const snapshot::TopicRecord* topic = state_.topics().find(read.id);
     if (topic == nullptr) return end(tail, proto::TailCode::no_topic);
     const Position next = tail.initial_end = topic->next_position;
@@ -29,30 +30,53 @@ void TailService::seek_topic(Tail& tail) {
     if (read.time_ms != 0) read.lsn_min = {};
     if (!tail.follow) read.stop = next;
     if (read.to != Position{} && read.to < read.stop) read.stop = read.to + 1;
-    read.index_min = topic_index_.make_query(read.id, read.position, read.time_ms).from;
+    read.index_min = creation_index(read.id) + 1;
     start_streaming(tail, read.index_min);
+}
+
+/// Returns the tail's topic and applies its current floor to the tail. Ends the tail if the topic was deleted.
+std::optional<snapshot::NamedTopic> TailService::find_topic(Tail& tail) {
+    TopicTail& read = *tail.topic;
+    const std::optional<snapshot::NamedTopic> topic = state_.topics().describe(read.id);
+    if (!topic) {
+        end(tail, proto::TailCode::no_topic);
+        return topic;
+    }
+    read.floor = floor_of(*topic, first_lsn());
+    read.floor.lsn = std::max(read.floor.lsn, Lsn{1});
+    if (read.is_start_open) read.position = std::max(read.position, read.floor.position);
+    return topic;
+}
+
+/// Returns true if this member has deleted archives because of entries that it has yet to apply, for example after a
+/// restart. Its floors then do not tell which records are gone.
+bool TailService::lacks_needed_files() const {
+    return !state_.keeping().rules().empty() && reader_.base().index >= state_.first_needed_index();
 }
 
 /// Returns true if the tail could make more progress with more `budget`.
 bool TailService::serve_topic(Tail& tail, uint64_t& budget) {
     TopicTail& read = *tail.topic;
     while (tail.phase == Phase::streaming && !tail.done) {
-        const snapshot::TopicRecord* topic = state_.topics().find(read.id);
-        if (topic == nullptr) {
-            end(tail, proto::TailCode::no_topic);
-        } else if (read.position >= std::min(read.stop, topic->next_position)) {
-            wait_or_end_topic(tail, *topic);
+        const std::optional<snapshot::NamedTopic> topic = find_topic(tail);
+        if (!topic) return false;
+        const snapshot::TopicRecord& record = topic->record;
+        tail.next = topic_index_.skip_files(tail.next, read.floor.lsn, read.time_ms);
+        if (read.position >= std::min(read.stop, record.next_position)) {
+            wait_or_end_topic(tail, record);
             return false;
-        } else if (std::max(tail.next, reader_.base().index + 1) > topic->last_index) {
-            skip_topic_gap(tail, topic->next_position);
+        } else if (topic->details.rule != 0 && lacks_needed_files()) {
+            end(tail, proto::TailCode::lagging);
+        } else if (tail.next > record.last_index) {
+            skip_topic_gap(tail, record.next_position);
         } else if (tail.credit == 0 || !can_send(tail) || context_.now < tail.linger_until) {
             return false;
         } else if (budget == 0) {
             return true;
+        } else if (tail.next > read.found.upto) {
+            find_topic_ranges(tail);
         } else if (select_topic_range(tail)) {
             read_topic(tail, budget);
-        } else if (tail.next <= topic->last_index) {
-            find_topic_ranges(tail);
         }
     }
     return false;
@@ -62,7 +86,7 @@ bool TailService::serve_topic(Tail& tail, uint64_t& budget) {
 void TailService::wait_or_end_topic(Tail& tail, const snapshot::TopicRecord& topic) {
     TopicTail& read = *tail.topic;
     if (read.time_ms == 0) read.is_start_open = false;
-    if (!tail.announced) send_topic(tail, {read.is_start_open ? Position{} : read.position, {}, {}, {}});
+    if (!tail.announced) send_topic(tail, {read.is_start_open ? Position{} : read.position});
     if (read.position >= read.stop) return end(tail, proto::TailCode::end, topic.next_position - 1);
     tail.next = read.index_min = state_.applied() + 1;
     if (read.time_ms == 0) read.lsn_min = state_.point().lsn_next;
@@ -71,7 +95,6 @@ void TailService::wait_or_end_topic(Tail& tail, const snapshot::TopicRecord& top
 /// Advances the tail to the next range that the index has returned. Returns false if no range remains.
 bool TailService::select_topic_range(Tail& tail) {
     TopicRanges& found = tail.topic->found;
-    tail.next = std::max(tail.next, reader_.base().index + 1);
     while (!found.ranges.empty() && found.ranges.front().last < tail.next) found.ranges.pop_front();
     tail.next = std::max(tail.next, found.ranges.empty() ? found.upto + 1 : found.ranges.front().first);
     return !found.ranges.empty();
@@ -79,12 +102,12 @@ bool TailService::select_topic_range(Tail& tail) {
 
 void TailService::find_topic_ranges(Tail& tail) {
     TopicTail& read = *tail.topic;
-    if (!read.uses_index) {
+    if (tail.pattern || !read.uses_index) {
         read.found = {{{tail.next, state_.applied()}}, state_.applied()};
         return;
     }
     tail.phase = Phase::reading;
-    topic_index_.find({read.id, read.position, tail.next},
+    topic_index_.find({read.id, std::max(read.position, read.floor.position), tail.next},
                       [this, key = tail.key, generation = tail.generation](TopicRanges found) {
                           Tail* waiting = find(key, generation);
                           if (waiting == nullptr) return;
@@ -100,38 +123,54 @@ void TailService::read_topic(Tail& tail, uint64_t& budget) {
         tail.phase = Phase::reading;
         // The read may stop short of the range's end. The credit does not limit it, because most entries may be
         // filtered out; filter_topic() enforces the credit instead.
-        return read(tail, {wal::ReadRequest::By::index, raw(tail.next), UINT64_MAX, ranges.front().last});
+        using By = wal::ReadRequest::By;
+        const Index last = ranges.front().last;
+        tail.topic->after_empty_read = tail.next;
+        if (tail.pattern && !std::exchange(tail.pattern->is_located, true)) {
+            if (tail.topic->time_ms != 0) return read(tail, {By::time_ms, tail.topic->time_ms, UINT64_MAX, last});
+            return read(tail, {By::lsn, raw(tail.topic->position), UINT64_MAX, last});
+        }
+        if (tail.next <= reader_.base().index) tail.topic->after_empty_read = last + 1;
+        return read(tail, {By::index, raw(tail.next), UINT64_MAX, last});
     }
     TopicFrame frame;
     for (bool has_room = true; has_room && budget != 0 && select_topic_range(tail);) {
         std::vector<Slice> entries;
         if (!reader_.read_from_memory(tail.next, ranges.front().last, kFrameBytesMax, entries)) break;
         for (const Slice& slice : entries) budget -= std::min<uint64_t>(budget, slice.size());
-        has_room = filter_topic(tail, replica_.buffer().point_at(tail.next - 1)->chain, entries, frame) &&
+        has_room = filter_topic(tail, replica_.buffer().point_at(tail.next - 1).value(), entries, frame) &&
                    frame.bytes < kFrameBytesMax;
     }
     if (!frame.batches.empty()) send_topic(tail, frame);
 }
 
-/// After a read that found no entries, serve_topic() tries again or discovers that the entries were trimmed.
+/// If the file was replaced or the entries are only in memory, the tail tries again. If the kept files have no entries
+/// in the range, a rewrite has removed them since the search.
 void TailService::on_topic_read(Tail& tail, const wal::ReadResult& result) {
     tail.phase = Phase::streaming;
+    if (uint64_t budget = 0; tail.pattern ? !check_losses(tail, budget) : !find_topic(tail)) return;
+    if (result.code == wal::ReadCode::past_end) tail.next = tail.topic->after_empty_read;
     if (result.code != wal::ReadCode::ok) return;
     TopicFrame frame;
-    filter_topic(tail, result.before.chain, {result.entries}, frame);
+    filter_topic(tail, result.before, {result.entries}, frame);
     if (!frame.batches.empty()) send_topic(tail, frame);
 }
 
-/// Adds the requested batches among `entries` to `frame` and advances the tail. The entries start at `tail.next` and
-/// follow an entry with `previous_chain`. Returns false if no more batches may be added to the frame.
-bool TailService::filter_topic(Tail& tail, uint64_t previous_chain, const std::vector<Slice>& entries,
+/// Adds the requested batches among `entries` to `frame` and advances the tail. The entries follow `before` and may
+/// include gaps. Returns false if no more batches may be added to the frame.
+bool TailService::filter_topic(Tail& tail, const LogPoint& before, const std::vector<Slice>& entries,
                                TopicFrame& frame) {
+    uint64_t previous_chain = before.chain;
+    if (tail.pattern) advance_pattern(tail, before);
     frame.owners.insert(frame.owners.end(), entries.begin(), entries.end());
     for (const Slice& slice : entries)
         for (EntryCursor cursor(slice.view()); const EntryHeader* header = cursor.next();) {
-            if (header->topic == tail.topic->id &&
-                !add_topic_batch(tail, *header, previous_chain, cursor.entry(), frame))
-                return false;
+            if (tail.pattern) {
+                if (!add_pattern_batch(tail, *header, previous_chain, cursor.entry(), frame)) return false;
+                advance_pattern(tail, point_after(*header));
+            } else if (header->topic == tail.topic->id) {
+                if (!add_topic_batch(tail, *header, previous_chain, cursor.entry(), frame)) return false;
+            }
             previous_chain = header->chain;
             tail.next = Index{header->index} + 1;
             if (tail.topic->position >= tail.topic->stop || frame.bytes >= tail.credit) return false;
@@ -145,14 +184,14 @@ bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_
                                   TopicFrame& frame) {
     TopicTail& read = *tail.topic;
     const Position end_position = header.position + header.record_count;
-    const uint64_t trimmed = raw(first_lsn()) - std::min(raw(first_lsn()), header.lsn_first);
+    const uint64_t trimmed = read.floor.count_dead(header);
     if (end_position <= read.position || trimmed >= header.record_count || header.timestamp_ms < read.time_ms)
         return true;
     const Position available = header.position + trimmed;
     if (available > read.position && (!frame.batches.empty() || !skip_topic_gap(tail, available))) return false;
     if (read.position >= read.stop) return false;
     if (frame.batches.empty()) frame.position = read.position;
-    frame.previous_chains.push_back(previous_chain);
+    frame.descriptions.put(previous_chain);
     frame.batches.push_back(entry);
     frame.bytes += entry.size();
     read.position = end_position;
@@ -167,7 +206,7 @@ bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_
 /// continues at `available`. Otherwise the tail has ended or will search again.
 bool TailService::skip_topic_gap(Tail& tail, Position available) {
     TopicTail& read = *tail.topic;
-    const bool is_untrimmed = read.lsn_min >= first_lsn();
+    const bool is_untrimmed = read.lsn_min >= read.floor.lsn && read.position >= read.floor.position;
     if (is_untrimmed && std::exchange(read.uses_index, false)) {
         // The index lacks a row. Filter the log instead; the scrubber finds and repairs the archive.
         context_.log(LogLevel::error, "topic_index_wrong")("topic", read.id)("position", read.position);
@@ -186,27 +225,32 @@ bool TailService::skip_topic_gap(Tail& tail, Position available) {
 }
 
 void TailService::send_topic(Tail& tail, const TopicFrame& frame) {
+    if (tail.pattern) return send_pattern(tail, frame);
     const TopicTail& read = *tail.topic;
     const snapshot::TopicRecord* topic = state_.topics().find(read.id);
     if (topic == nullptr) return end(tail, proto::TailCode::no_topic);
     const bool is_caught_up = read.position >= topic->next_position;
     // The first frame of a tail without `follow` reports the end as of seek_topic(), like that of any other tail.
     const Position last_position = (tail.announced || tail.follow ? topic->next_position : tail.initial_end) - 1;
-    const ByteView chains = std::as_bytes(std::span(frame.previous_chains));
+    const ByteView chains = frame.descriptions.view();
     ByteWriter fixed;
     fixed.put(proto::TopicData{static_cast<uint32_t>(sizeof(proto::TopicData) + chains.size()),
                                is_caught_up ? proto::kTailCaughtUp : 0, frame.position, last_position,
                                raw(state_.point().lsn_next) - 1});
     fixed.put_bytes(chains);
+    send_batches(tail, fixed.view(), frame);
+    on_sent(tail, frame.bytes, is_caught_up);
+}
+
+void TailService::send_batches(const Tail& tail, ByteView fixed, const TopicFrame& frame) {
     clients_.send(tail.key.first,
-                  proto::make_frame_prefix(proto::FrameType::tail_data, tail.key.second, fixed.view(), frame.bytes));
+                  proto::make_frame_prefix(proto::FrameType::tail_data, tail.key.second, fixed, frame.bytes));
     if (frame.bytes != 0) {
         const Slice batches = Chunk::allocate(static_cast<uint32_t>(frame.bytes));
         std::byte* out = batches.data();
         for (ByteView batch : frame.batches) out = std::ranges::copy(batch, out).out;
         clients_.send(tail.key.first, batches);
     }
-    on_sent(tail, frame.bytes, is_caught_up);
 }
 
 }  // namespace raftd::daemon

@@ -17,15 +17,33 @@ constexpr uint64_t kMergeDistance = 64;
 constexpr size_t kRangesPerSearch = 256, kArchivesPerSearch = 32;
 constexpr uint64_t kRebuildReadBytes = 1u << 20;
 
-void add_range(TopicRanges& found, const TopicRow& row) {
-    if (!found.ranges.empty() && row.first <= found.ranges.back().last + kMergeDistance)
+void add_range(TopicRanges& found, const TopicRow& row, uint64_t merge_distance = kMergeDistance) {
+    if (!found.ranges.empty() && row.first <= found.ranges.back().last + merge_distance)
         found.ranges.back().last = row.last();
     else
         found.ranges.push_back({row.first, row.last()});
     found.upto = row.last();
 }
 
+/// Most entries in the range of a kept file are omitted, so its rows are read together if they are about a frame apart.
+uint64_t merge_distance_of(const snapshot::ArchiveInfo& file) {
+    if (file.kind != snapshot::ArchiveKind::kept) return kMergeDistance;
+    return (file.last() - file.first()) / (file.content_bytes / snapshot::kFrameContentBytes + 1) + kMergeDistance;
+}
+
 }  // namespace
+
+PatternExtent find_extent(const State& state, const Pattern& pattern, Lsn log_first) {
+    PatternExtent extent{.begin = state.point().lsn_next};
+    extent.work = state.topics().visit(pattern.literal(), [&](const snapshot::NamedTopic& topic) {
+        extent.loss_end = std::max(extent.loss_end, loss_end_of(topic, log_first));
+        const Lsn begin = std::max(floor_of(topic, log_first).lsn, topic.details.begin_lsn);
+        if (begin >= topic.details.end_lsn) return;
+        extent.begin = std::min(extent.begin, begin);
+        extent.last_index = std::max(extent.last_index, topic.record.last_index);
+    });
+    return extent;
+}
 
 /// A background job for io::WorkQueue::read that searches archives until one of them has selected rows.
 struct TopicIndex::ArchiveSearch {
@@ -44,7 +62,7 @@ struct TopicIndex::ArchiveSearch {
                 if (rows.error().code == Errc::damaged) corrupt_archive = archive.name();
                 return;
             }
-            for (const TopicRow& row : *rows) add_range(found, row);
+            for (const TopicRow& row : *rows) add_range(found, row, merge_distance_of(archive));
             if (!rows->empty()) return;
         }
     }
@@ -128,23 +146,33 @@ void TopicIndex::on_rebuild_read(const wal::ReadResult& result) {
     while (const EntryHeader* header = cursor.next()) rebuilt_->add(*header);
 }
 
-TopicQuery TopicIndex::make_query(TopicId topic, Position position, uint64_t time_ms) const {
+Index TopicIndex::skip_files(Index from, Lsn lsn, uint64_t time_ms) const {
     const auto& marks = state_.archives().marks();
     const auto after = std::partition_point(marks.begin(), marks.end(), [&](const ArchiveMark& mark) {
-        return mark.lsn_first <= state_.first_lsn() || mark.timestamp_ms < time_ms;
+        return mark.lsn_first <= lsn || mark.timestamp_ms < time_ms;
     });
-    const Index first = after == marks.begin() ? Index{} : std::prev(after)->first;
-    return {topic, position, std::max({first, creation_index(topic) + 1, reader_.base().index + 1})};
+    if (after != marks.begin()) from = std::max(from, std::prev(after)->first);
+    const Index log_first = reader_.base().index + 1;
+    if (from >= log_first) return from;
+    const auto file = std::ranges::partition_point(reader_.kept_files(), [&](const snapshot::ArchiveInfo& each) {
+        return each.last() < from || each.end.lsn_next <= lsn || each.end.timestamp_ms < time_ms;
+    });
+    return file == reader_.kept_files().end() ? log_first : std::clamp(file->first(), from, log_first);
 }
 
 void TopicIndex::find(const TopicQuery& query, std::function<void(TopicRanges)> callback) {
     reset_if_state_replaced();
+    const Index base = reader_.base().index;
     if (query.from > recent_.after) {
         ++counts.in_memory;
         callback(find_in_memory(query));
-    } else if (snapshot::find_archive(reader_.archives(), query.from) != nullptr) {
+    } else if (query.from <= base) {
+        ++counts.in_kept_files;
+        find_in_files(snapshot::find_overlapping(reader_.kept_files(), query.from, base), query, std::move(callback));
+    } else if (query.from <= archived_upto()) {
         ++counts.in_archives;
-        find_in_archives(query, std::move(callback));
+        find_in_files(snapshot::find_overlapping(reader_.archives(), query.from, archived_upto()), query,
+                      std::move(callback));
     } else {
         ++counts.scans;
         callback({{{query.from, recent_.after}}, recent_.after});
@@ -170,10 +198,9 @@ TopicRanges TopicIndex::find_in_memory(const TopicQuery& query) const {
     return found;
 }
 
-void TopicIndex::find_in_archives(const TopicQuery& query, std::function<void(TopicRanges)> callback) {
-    const std::vector<snapshot::ArchiveInfo>& archives = reader_.archives();
-    const std::span remaining(snapshot::find_archive(archives, query.from), archives.data() + archives.size());
-    const std::span searched = remaining.first(std::min(remaining.size(), kArchivesPerSearch));
+void TopicIndex::find_in_files(std::span<const snapshot::ArchiveInfo> files, const TopicQuery& query,
+                               std::function<void(TopicRanges)> callback) {
+    const std::span searched = files.first(std::min(files.size(), kArchivesPerSearch));
     auto job = std::make_unique<ArchiveSearch>();
     job->dir = context_.dir.path + "/snapshot";
     job->archives.assign(searched.begin(), searched.end());

@@ -1,8 +1,9 @@
 // Finds the parts of the log that contain a topic's records (docs/decisions/0032-topics.md).
 //
-// Archives contain their own index. For the applied entries that are not archived yet, this class keeps rows in memory
-// and rebuilds them in the background after a restart. If no rows cover a part of the log, a search returns that entire
-// part, so the index only saves time: readers always filter the entries themselves. Loop thread only.
+// Archives and kept files contain their own index. For the applied entries that are not archived yet, this class keeps
+// rows in memory and rebuilds them in the background after a restart. If no rows cover a part of the log, a search
+// returns that entire part, so the index only saves time: readers always filter the entries themselves. Loop thread
+// only.
 #pragma once
 
 #include <deque>
@@ -26,9 +27,20 @@ struct TopicRanges {
     Index upto{};
 };
 
+/// Summarizes the existing topics that match a pattern.
+struct PatternExtent {
+    Lsn loss_end{};      // the maximum snapshot::loss_end_of()
+    Lsn begin{};         // no live record has a lower LSN; at most the log's next LSN
+    Index last_index{};  // no live record is in a later entry
+    uint64_t work = 0;   // see ApplyResult::work
+};
+/// Visits the topics that match the prefix `pattern`, in a log whose oldest record is `log_first`. Requires feature
+/// level 3.
+PatternExtent find_extent(const State& state, const Pattern& pattern, Lsn log_first);
+
 /// The number of searches since startup, by source. The simulator uses these counts.
 struct TopicSearchCounts {
-    uint64_t in_memory = 0, in_archives = 0, scans = 0;
+    uint64_t in_memory = 0, in_archives = 0, in_kept_files = 0, scans = 0;
     uint64_t misses = 0;  // a reader found that the index lacks a row
 };
 
@@ -38,10 +50,10 @@ public:
     TopicIndex(Context& context, const State& state, LogReader& reader)
         : Component(context), LogListener(context), state_(state), reader_(reader), recent_(state.applied()) {}
 
-    /// Returns a query for the untrimmed records of `topic` from `position` on that have a timestamp of at least
-    /// `time_ms`. The query may also select some earlier records.
-    snapshot::TopicQuery make_query(TopicId topic, Position position, uint64_t time_ms = 0) const;
-    /// Searches the log from `query.from` on, which must be an applied entry that the log still contains. Calls
+    /// Returns where a search continues from the entry `from` for records that have at least the LSN `lsn` and the
+    /// timestamp `time_ms`. Skips the files that have only earlier records, and the entries that no file has anymore.
+    Index skip_files(Index from, Lsn lsn, uint64_t time_ms = 0) const;
+    /// Searches the log from `query.from` on, which must be an applied entry and a result of skip_files(). Calls
     /// `callback` immediately if no file has to be read, and otherwise in a later turn. Each call searches at least
     /// one entry.
     void find(const snapshot::TopicQuery& query, std::function<void(TopicRanges)> callback);
@@ -74,7 +86,8 @@ private:
     Index archived_upto() const;
     void reset_if_state_replaced();
     TopicRanges find_in_memory(const snapshot::TopicQuery& query) const;
-    void find_in_archives(const snapshot::TopicQuery& query, std::function<void(TopicRanges)> callback);
+    void find_in_files(std::span<const snapshot::ArchiveInfo> files, const snapshot::TopicQuery& query,
+                       std::function<void(TopicRanges)> callback);
     void rebuild();
     void on_rebuild_read(const wal::ReadResult& result);
 

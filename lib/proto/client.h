@@ -96,6 +96,9 @@ inline constexpr uint32_t kTailLinearizable = 2;
 /// TailOpen flag: read only one topic. The request is a TopicTailOpen, and the data frames start with TopicData. The
 /// request and TailEnd then number the records by their positions in the topic. TailFrom::index is not allowed.
 inline constexpr uint32_t kTailTopic = 4;
+/// TailOpen flag: read the topics that match a pattern, in log order. The request is a PatternTailOpen, and the data
+/// frames start with PatternData. Needs feature level 3. TailFrom::index and TailFrom::last_n are not allowed.
+inline constexpr uint32_t kTailPattern = 8;
 
 /// Opens a stream of committed entries, identified by the frame's `stream`. The member sends data as long as
 /// the stream has flow-control credit.
@@ -122,6 +125,11 @@ struct TopicTailOpen {
     TailOpenWithOptions request;  // `size` includes the topic
     TopicId topic;
 };
+/// The request for a tail with kTailPattern. The pattern, which ends with `*`, follows within `size`.
+struct PatternTailOpen {
+    TailOpenWithOptions request;
+    Lsn accepted_loss;  // the loss of records before this LSN is not an error
+};
 /// Grants a tail additional flow-control credit.
 struct TailCredit {
     uint32_t size;
@@ -137,6 +145,8 @@ inline constexpr uint32_t kTailCaughtUp = 1;  // TailData flag: all locally comm
 /// TailData flag: the requested LSN or time is in the future, and the entries before it will not be sent. The
 /// frame has no entries and does not set the stream's position, so the next frame counts as the first.
 inline constexpr uint32_t kTailWaiting = 2;
+/// PatternData flag: the tail started at the first record or at a time, and lost records may belong to that range.
+inline constexpr uint32_t kTailClipped = 4;
 
 /// Carries complete log entries, including internal entries, so that the client can verify the chain starting
 /// from `prev_chain`. A batch that contains the requested LSN is sent in full.
@@ -163,18 +173,35 @@ struct TopicData {
     Position last_position;  // the topic's last position, as known to the sender
     uint64_t last_lsn;       // the log's last LSN; with kTailCaughtUp, the topic has no unsent record up to this LSN
 };
+/// Carries batches of the topics that match a pattern. The struct is followed, within `size`, by one PatternBatch per
+/// entry and then by the names of the entries' topics, as for kTailTopicNames. Everything after the struct consumes
+/// credit. A frame without entries reports the start, or progress through other records.
+struct PatternData {
+    uint32_t size;
+    uint32_t flags;  // kTailCaughtUp and kTailClipped
+    uint64_t batch_count;
+    Lsn next;           // all requested records before this LSN were sent; 0 until the requested time is reached
+    Lsn last;           // the log's last LSN
+    Lsn accepted_loss;  // to present when resuming at `next`
+};
+/// Describes one entry of a PatternData frame.
+struct PatternBatch {
+    uint64_t previous_chain;  // the chain of the entry that precedes it in the log
+    uint64_t skipped;         // the number of leading records that were trimmed or precede the start
+};
 /// The reason why a tail ended.
 enum class TailCode : uint32_t {
     end = 0,          // all requested records were sent
-    trimmed = 1,      // the records were trimmed; `lsn` is the oldest available LSN
+    trimmed = 1,      // the records were trimmed; `lsn` is the oldest available LSN, or a pattern's loss to accept
     beyond_end = 2,   // without kTailFollow, the LSN does not exist yet; `lsn` is the last LSN
     unavailable = 3,  // no leader could confirm the read
     busy = 4,
     bad_request = 5,
     damaged = 6,
-    lagging = 7,   // the member has lagged for a long time or by more than max_lag_ms
-    denied = 8,    // the client lacks the read permission
-    no_topic = 9,  // the topic was deleted
+    lagging = 7,         // the member has lagged for a long time or by more than max_lag_ms
+    denied = 8,          // the client lacks the read permission
+    no_topic = 9,        // the topic was deleted
+    feature_level = 10,  // the cluster's feature level is too low for patterns
 };
 /// The last frame of a tail. The meaning of `lsn` depends on `code`.
 struct TailEnd {

@@ -73,4 +73,11 @@ RequestProperties properties_of(const pb::Request& request) {
 }
 #pragma GCC diagnostic pop
 
+Error other_pattern_error(std::string_view name, std::string_view pattern) {
+    const std::string owner = pattern.empty() ? "the entire log" : "the pattern " + std::string(pattern);
+    return error(Errc::conflict, "cursor " + std::string(name) + " belongs to " + owner,
+                 pattern.empty() ? "omit the pattern, or use another cursor name"
+                                 : "pass that pattern as the topic, or use another cursor name");
+}
+
 }  // namespace raftd::proto

@@ -4,6 +4,8 @@
 // Read next: daemon/clients/request_router.cpp, which assigns each request its handler and its permission.
 #pragma once
 
+#include "base/result.h"
+
 namespace raftd::pb {
 class Request;
 }
@@ -29,5 +31,9 @@ struct RequestProperties {
 
 /// Returns the properties of `request`. All of them are false if the request is empty or unknown to this version.
 RequestProperties properties_of(const pb::Request& request);
+
+/// Returns the `conflict` error for using the cursor `name` with other topics than its own. `pattern` is the cursor's
+/// pattern, or empty if the cursor belongs to the entire log.
+Error other_pattern_error(std::string_view name, std::string_view pattern);
 
 }  // namespace raftd::proto
