@@ -50,6 +50,7 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
 const char* find_problem(const EncodedBatch& batch) {
     if (batch.problem != nullptr) return batch.problem;
     if (batch.count == 0) return "a batch must have at least one record and be smaller than 4 GiB";
+    if (batch.topic.ends_with('*')) return "an append needs the name of one topic, not a pattern";
     if (batch.expected_topic_id != kNoTopic && batch.topic.empty()) return "a topic ID requires a topic";
     if (batch.expected_position == Position{}) return nullptr;
     if (batch.topic.empty() && batch.topic_id == kNoTopic) return "an expected position requires a topic";

@@ -12,6 +12,7 @@
 #include <string>
 #include <vector>
 
+#include "client/locate.h"
 #include "client/runner.h"
 #include "client/session.h"
 #include "client/use_check.h"
@@ -89,11 +90,13 @@ struct Client::Impl {
     Result<client::LeaderResponse> call_leader(std::string request, bool accept_any = false);
     /// Sends a retention or cursor request with call_leader(). Fails with `failed` if the response has another type.
     Result<std::shared_ptr<const pb::RetentionInfo>> call_retention(const pb::Request& request);
-    /// Returns the cursor `name` of the topic with the ID `topic`, or of the entire log for kNoTopic.
-    Result<Cursor> read_cursor(TopicId topic, std::string_view name);
+    /// Returns the cursor `name` of `scope`, which must have an ID if it is a topic. Fails with `conflict` if the
+    /// cursor belongs to another pattern or to the entire log.
+    Result<Cursor> read_cursor(const Scope& scope, std::string_view name);
     /// Creates that cursor or moves it forward to `next`. An `expected` value of 0 means that the cursor must not
     /// exist.
-    Result<void> advance_cursor(TopicId topic, std::string_view name, Position next, std::optional<Position> expected);
+    Result<void> advance_cursor(const Scope& scope, std::string_view name, const client::Start& next,
+                                std::optional<Position> expected);
 
     client::UseCheck use_check;
     std::unique_ptr<client::Runner> runner;  // declared first because the session uses its network

@@ -2,9 +2,11 @@
 // which client/python/raftd/_consumer.py shares.
 //
 // The consumer of a topic names the topic by its ID in every request, so it never continues in a newer topic of the
-// same name.
+// same name. The consumer of a pattern also moves its cursor past the records of other topics, because a trim of those
+// could otherwise look like a loss. Saving a cursor consumes no LSN, so an idle consumer writes nothing.
 #include <set>
 
+#include "base/pattern.h"
 #include "client/client_impl.h"
 #include "client/locate.h"
 
@@ -22,7 +24,12 @@ public:
     using Handler = std::function<Result<void>(const Record&)>;
 
     Consumer(Client& client, std::string_view name, const Handler& handler, const ConsumeOptions& options)
-        : client_(client), impl_(*client::Internals::of(client)), name_(name), handler_(handler), options_(options) {}
+        : client_(client),
+          impl_(*client::Internals::of(client)),
+          name_(name),
+          handler_(handler),
+          options_(options),
+          scope_(options.topic.is_pattern() ? options.topic : Scope()) {}
 
     Result<void> run() {
         for (;;) {
@@ -62,8 +69,9 @@ private:
             TRY(topic, client::find_topic(client_, options_.topic));
             scope_ = topic.scope();
         }
-        const Result<Cursor> cursor = impl_.read_cursor(scope_.id(), name_);
+        const Result<Cursor> cursor = impl_.read_cursor(scope_, name_);
         if (cursor) {
+            accepted_loss_ = saved_loss_ = cursor->accepted_loss;
             next_ = saved_ = cursor->position;
             return {};
         }
@@ -76,19 +84,23 @@ private:
     }
 
     Result<void> process_records() {
-        Tail tail = client_.tail(client::in_scope(next_, scope_), {.follow = options_.follow, .topic = scope_});
-        Position attempted = next_;  // the position that the last save tried to store
+        Tail tail = client_.tail(client::in_scope(next_, scope_),
+                                 {.follow = options_.follow, .topic = scope_, .accepted_loss = accepted_loss_});
+        uint64_t unsaved = 0;  // records since the last attempt to save
         while (!tail.has_ended() && !should_stop()) {
-            TRY(record, tail.next(kStopPollInterval));
-            if (record) {
-                const Result<void> handled = handler_(*record);
+            const Result<std::optional<Record>> record = tail.next(kStopPollInterval);
+            if (record && *record) {
+                const Result<void> handled = handler_(**record);
                 has_handler_failed_ = !handled;
                 if (!handled) return handled;
-                next_ = record->position_in(scope_) + 1;
+                ++unsaved;
             }
-            const bool is_due = next_ - attempted >= kUnsavedRecordsMax || impl_.now() - saved_at_ >= kUnsavedTimeMax;
-            if (!is_due && !tail.is_caught_up()) continue;
-            attempted = next_;
+            next_ = tail.next_position().value_or(next_);
+            reported_loss_ = tail.accepted_loss();
+            if (!record) return record.error();
+            const bool is_due = unsaved >= kUnsavedRecordsMax || impl_.now() - saved_at_ >= kUnsavedTimeMax;
+            if (!is_due && (unsaved == 0 || !tail.is_caught_up())) continue;
+            unsaved = 0;
             // The tail may already have received records that were trimmed since. Otherwise the tail reports the gap.
             if (const Result<void> saved = save(); !saved && saved.error().reason != Reason::trimmed) return saved;
         }
@@ -110,15 +122,16 @@ private:
     }
 
     Result<void> advance_cursor() {
-        while (saved_ != next_) {
-            const Result<void> result = impl_.advance_cursor(scope_.id(), name_, next_, saved_);
+        while (saved_ != next_ || saved_loss_ != accepted_loss_) {
+            const Result<void> result = impl_.advance_cursor(scope_, name_, {next_, accepted_loss_}, saved_);
             if (result) {
+                saved_loss_ = accepted_loss_;
                 saved_ = next_;
             } else {
                 if (result.error().code == Errc::unknown) unconfirmed_.insert(next_);
                 if (result.error().reason != Reason::cursor_moved || unconfirmed_.empty()) return result;
                 // An earlier attempt that got no response may have moved the cursor.
-                const Result<Cursor> cursor = impl_.read_cursor(scope_.id(), name_);
+                const Result<Cursor> cursor = impl_.read_cursor(scope_, name_);
                 if (!cursor && cursor.error().code != Errc::not_found) return cursor.error();
                 if (!cursor || !unconfirmed_.contains(cursor->position)) return result;
                 saved_ = cursor->position;
@@ -128,8 +141,20 @@ private:
         return {};
     }
 
+    /// Accepts the loss that the tail of a pattern has reported. Moving ahead would skip the records of other topics.
+    Result<void> accept_loss(Error cause) {
+        if (reported_loss_ <= accepted_loss_) return cause;
+        cause.message = "cannot continue at " + describe(next_) + " for cursor " + name_ + ": " + cause.message;
+        cause.hint = options_.skip_trimmed ? "" : "set skip_trimmed to continue with the remaining records";
+        if (!options_.skip_trimmed) return cause;
+        warn(cause);
+        accepted_loss_ = reported_loss_;
+        return {};
+    }
+
     /// Moves next_ to the oldest available record. Fails if that would skip records and the options do not allow it.
     Result<void> skip_trimmed(Error cause) {
+        if (scope_.is_pattern()) return accept_loss(std::move(cause));
         TRY(first, client_.locate(Location::first(), scope_));
         if (first <= next_) return cause;
         Error gap =
@@ -178,10 +203,12 @@ private:
     const std::string name_;
     const Handler& handler_;
     const ConsumeOptions& options_;
-    Scope scope_;       // the entire log until the consumer's topic, if any, is found
+    Scope scope_;       // for a topic, this is the entire log until the topic is found
     Position next_{};   // the first record that has not been processed; 0 until find_start() has succeeded
     Position saved_{};  // where this consumer last read or wrote the cursor; 0 until the cursor exists
     std::set<Position> unconfirmed_;  // the targets of later saves whose outcome is unknown
+    /// For a pattern: the loss that the consumer accepts, that the cursor has stored, and that the tail last reported.
+    Lsn accepted_loss_{}, saved_loss_{}, reported_loss_{};
     Instant saved_at_{};
     bool has_handler_failed_ = false;
     bool has_save_failed_ = false;
@@ -194,6 +221,7 @@ Result<void> Client::consume(std::string_view name, const std::function<Result<v
                              const ConsumeOptions& options) {
     if (!handler) return error(Errc::bad_input, "consume() needs a handler");
     if (name.empty()) return error(Errc::bad_input, "a cursor name must not be empty");
+    if (options.topic.is_pattern()) TRY_VOID(Pattern::parse(options.topic.name()));
     return Consumer(*this, name, handler, options).run();
 }
 

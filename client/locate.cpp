@@ -6,23 +6,8 @@
 namespace raftd {
 
 Result<Position> Client::locate(Location location, const Scope& topic) {
-    TRY_VOID(client::check_location(location, topic));
-    if (location.number()) return *location.number();
-    Scope found;
-    client::Locator::Extent extent;
-    if (topic.is_topic()) {
-        TRY(info, client::find_topic(*this, topic));
-        found = info.scope();
-        extent.end = info.next_position;
-    } else {
-        TRY(log, retention());
-        extent = {as_position(log.first_lsn), as_position(log.next_lsn)};
-    }
-    const auto scope = impl_->use_check.enter();
-    client::Locator locator(impl_->session, found, location, extent);
-    while (!locator.poll() && !impl_->is_canceled())
-        impl_->pump_until(client::kCancelPollInterval, [&] { return locator.poll().has_value(); });
-    return locator.poll().value_or(error(Errc::unavailable, "the request was canceled"));
+    TRY(start, client::find_start(*this, location, topic));
+    return start.position;
 }
 
 }  // namespace raftd
@@ -33,6 +18,28 @@ Result<TopicInfo> find_topic(Client& client, const Scope& scope) {
     TRY(topic, client.topic(scope.name()));
     if (scope.id() != kNoTopic && scope.id() != topic.id) return wrong_topic_id_error(scope.name(), scope.id());
     return topic;
+}
+
+Result<Start> find_start(Client& client, const Location& location, const Scope& scope) {
+    TRY_VOID(check_location(location, scope));
+    if (location.number() && !scope.is_pattern()) return Start{*location.number()};
+    Scope found = scope;
+    Locator::Extent extent;
+    if (scope.is_topic()) {
+        TRY(info, find_topic(client, scope));
+        found = info.scope();
+        extent.end = info.next_position;
+    } else {
+        TRY(log, client.retention());
+        extent = {as_position(log.first_lsn), as_position(log.next_lsn)};
+    }
+    Client::Impl& impl = *Internals::of(client);
+    const auto use = impl.use_check.enter();
+    Locator locator(impl.session, found, location, extent);
+    while (!locator.poll() && !impl.is_canceled())
+        impl.pump_until(kCancelPollInterval, [&] { return locator.poll().has_value(); });
+    TRY(position, locator.poll().value_or(error(Errc::unavailable, "the request was canceled")));
+    return Start{position, locator.accepted_loss()};
 }
 
 Result<FoundRecord> find_record(Client& client, const Scope& scope, Position position) {
@@ -54,6 +61,7 @@ Result<std::string> find_topic_of_cursor(Client& client, std::string_view name) 
 
 Result<Position> find_new_cursor_start(Client& client, const Scope& scope, const std::string& name, std::string hint) {
     if (scope.is_topic()) return Position{1};
+    if (scope.is_pattern()) return client.locate(Lsn{1}, scope);
     TRY(owner, find_topic_of_cursor(client, name));
     if (owner.empty()) return client.locate(Location::first());
     return error(

@@ -13,6 +13,16 @@ namespace raftd::client {
 /// Reason::no_topic if `scope` has another ID.
 Result<TopicInfo> find_topic(Client& client, const Scope& scope);
 
+/// The result of find_start().
+struct Start {
+    Position position{};
+    Lsn accepted_loss{};  // see TailOptions::accepted_loss
+};
+
+/// Implements Client::locate(). For a pattern, fails unless the cluster supports patterns. Call this before changing
+/// the cursor of a pattern, because version 0.2.0 would ignore the pattern.
+Result<Start> find_start(Client& client, const Location& location, const Scope& scope);
+
 /// The result of find_record().
 struct FoundRecord {
     Position available{};  // the requested position or, if that was trimmed, the first available position
@@ -26,8 +36,8 @@ Result<FoundRecord> find_record(Client& client, const Scope& scope, Position pos
 /// Returns the name of a topic that has a cursor called `name`, or an empty string if there is no such topic.
 Result<std::string> find_topic_of_cursor(Client& client, std::string_view name);
 
-/// Returns where a consumer starts if its cursor `name` does not exist: at position 1 of a topic, even if that position
-/// was trimmed, or at the first untrimmed record of the entire log.
+/// Returns where a consumer starts if its cursor `name` does not exist: at position 1 of a topic or a pattern, even if
+/// that position was trimmed, or at the first untrimmed record of the entire log.
 ///
 /// Fails with `conflict` and `hint` if the cursor would belong to the entire log although a topic has a cursor with the
 /// same name. The caller has probably omitted the topic, and would process the records of all topics.

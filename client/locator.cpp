@@ -5,12 +5,15 @@
 namespace raftd::client {
 
 Locator::Locator(Session& session, const Scope& scope, const Location& location, const Extent& extent)
-    : session_(session), scope_(scope), extent_(extent) {
-    if (location.number())
+    : session_(session), scope_(scope), extent_(extent), number_(location.number()) {
+    if (scope.is_pattern())
+        tail_ = session.open_tail(
+            {.from = number_ ? Location::end() : location, .window_bytes = kWindowBytes, .scope = scope});
+    else if (location.number())
         result_ = *location.number();
     else if (location == Location::end())
         result_ = extent.end;
-    else if (location == Location::first() && !scope.is_topic())
+    else if (location == Location::first() && scope.is_log())
         result_ = extent.first;
     else
         tail_ = session.open_tail({.from = location, .window_bytes = kWindowBytes, .scope = scope});
@@ -25,14 +28,15 @@ const std::optional<Result<Position>>& Locator::poll() {
     TailStream& tail = session_.tail(*tail_);
     if (StreamRecord record; tail.next({&record, 1}) != 0) {
         // The member has every committed record, but may not have applied the latest trim.
-        result_ = std::max(record.position_in(scope_), extent_.first);
+        result_ = std::max(record.position_in(scope_), scope_.is_pattern() ? Position{} : extent_.first);
     } else if (tail.failure()) {
         result_ = *tail.failure();
     } else if (tail.has_ended()) {
         // The tail has searched all records before extent_.end. Its own last position may include newer records that
         // it has not searched, and a trim up to there would remove them.
-        result_ = std::max(extent_.end, tail.next_position());
+        result_ = number_.value_or(std::max(extent_.end, tail.next_position()));
     }
+    accepted_loss_ = tail.accepted_loss();
     return result_;
 }
 

@@ -18,7 +18,8 @@ public:
         Position end{1};    // after the last record
     };
 
-    /// `scope` must have an ID if it is a topic. `session` must outlive the locator.
+    /// `scope` must have an ID if it is a topic. For a pattern, `extent` is that of the log, and the locator always
+    /// reads, which fails unless the cluster supports patterns. `session` must outlive the locator.
     Locator(Session& session, const Scope& scope, const Location& location, const Extent& extent);
     ~Locator();
     Locator(const Locator&) = delete;
@@ -27,11 +28,15 @@ public:
     /// Returns the position or the failure of the read, or std::nullopt if the read is still in progress. Call this
     /// after each turn of the session. The read times out like any other tail.
     const std::optional<Result<Position>>& poll();
+    /// For a pattern, returns the TailRequest::accepted_loss that a reader needs in order to start at the result.
+    Lsn accepted_loss() const { return accepted_loss_; }
 
 private:
     Session& session_;
     const Scope scope_;
     const Extent extent_;
+    const std::optional<Position> number_;
+    Lsn accepted_loss_{};
     std::optional<TailId> tail_;  // empty if the location needs no read
     std::optional<Result<Position>> result_;
 };

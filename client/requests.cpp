@@ -6,6 +6,7 @@
 #include "client/client_impl.h"
 #include "client/locate.h"
 #include "proto/control.pb.h"
+#include "proto/requests.h"
 #include "proto/serialize.h"
 
 namespace raftd {
@@ -82,20 +83,25 @@ Result<void> change_cursor(Client::Impl& impl, pb::CursorChange change, std::opt
     return {};
 }
 
-pb::CursorChange make_cursor_change(pb::CursorChange::Op op, TopicId topic, std::string_view name, Position next) {
+pb::CursorChange make_cursor_change(pb::CursorChange::Op op, const Scope& scope, std::string_view name,
+                                    const client::Start& next) {
     pb::CursorChange change;
     change.set_op(op);
-    change.set_topic(raw(topic));
+    change.set_topic(raw(scope.id()));
     change.set_name(std::string(name));
-    change.set_lsn(raw(next));
+    change.set_lsn(raw(next.position));
+    if (!scope.is_pattern()) return change;
+    change.set_pattern(scope.name());
+    change.set_accepted_loss(raw(next.accepted_loss));
     return change;
 }
 
-/// Returns the ID of the topic that `scope` selects, or kNoTopic for the entire log.
-Result<TopicId> find_topic_id(Client& client, const Scope& scope) {
-    if (!scope.is_topic()) return kNoTopic;
+/// Validates `scope` and returns it, with the ID if it is a topic.
+Result<Scope> resolve_scope(Client& client, const Scope& scope) {
+    if (scope.is_pattern()) TRY_VOID(Pattern::parse(scope.name()));
+    if (!scope.is_topic()) return scope;
     TRY(topic, client::find_topic(client, scope));
-    return topic.id;
+    return topic.scope();
 }
 
 /// Returns the topics in the order of `names`, and caches their IDs for appends and tails.
@@ -189,34 +195,37 @@ Result<std::shared_ptr<const pb::RetentionInfo>> Client::Impl::call_retention(co
 
 // Cursors.
 
-Result<Cursor> Client::Impl::read_cursor(TopicId topic, std::string_view name) {
+Result<Cursor> Client::Impl::read_cursor(const Scope& scope, std::string_view name) {
     pb::Request request;
-    request.mutable_cursors()->set_topic(raw(topic));
+    request.mutable_cursors()->set_topic(raw(scope.id()));
     request.mutable_cursors()->set_name(std::string(name));
     TRY(state, call_retention(request));
     if (state->cursors().empty())
         return error(Errc::not_found, "cursor " + std::string(name) + " does not exist", "raftctl cursor list");
-    return decode_cursor(state->cursors(0));
+    const Cursor cursor = decode_cursor(state->cursors(0));
+    if (!scope.is_topic() && cursor.topic != scope.name()) return proto::other_pattern_error(name, cursor.topic);
+    return cursor;
 }
 
-Result<void> Client::Impl::advance_cursor(TopicId topic, std::string_view name, Position next,
+Result<void> Client::Impl::advance_cursor(const Scope& scope, std::string_view name, const client::Start& next,
                                           std::optional<Position> expected) {
-    return change_cursor(*this, make_cursor_change(pb::CursorChange::ADVANCE, topic, name, next), expected);
+    return change_cursor(*this, make_cursor_change(pb::CursorChange::ADVANCE, scope, name, next), expected);
 }
 
 Result<Cursor> Client::cursor(std::string_view name, const Scope& topic) {
     TRY_VOID(check_cursor_name(name));
-    TRY(id, find_topic_id(*this, topic));
-    return impl_->read_cursor(id, name);
+    TRY(scope, resolve_scope(*this, topic));
+    return impl_->read_cursor(scope, name);
 }
 
 Result<std::vector<Cursor>> Client::cursors(const Scope& topic) {
-    TRY(id, find_topic_id(*this, topic));
+    TRY(scope, resolve_scope(*this, topic));
     pb::Request request;
-    request.mutable_cursors()->set_topic(raw(id));
+    request.mutable_cursors()->set_topic(raw(scope.id()));
     TRY(state, impl_->call_retention(request));
     std::vector<Cursor> cursors;
-    for (const pb::CursorInfo& info : state->cursors()) cursors.push_back(decode_cursor(info));
+    for (const pb::CursorInfo& info : state->cursors())
+        if (!scope.is_pattern() || info.topic_name() == scope.name()) cursors.push_back(decode_cursor(info));
     return cursors;
 }
 
@@ -224,14 +233,15 @@ Result<void> Client::set_cursor(std::string_view name, Location next, const Curs
     TRY_VOID(check_cursor_change(name, options.topic, next, options.expected));
     if (options.must_not_exist && options.expected)
         return error(Errc::bad_input, "must_not_exist cannot be combined with expected");
-    if (options.hold && options.topic.is_topic())
-        return error(Errc::bad_input, "the cursor of a topic cannot have a hold");
+    if (options.hold && !options.topic.is_log())
+        return error(Errc::bad_input, "the cursor of a topic or a pattern cannot have a hold");
     if (options.hold_bytes_max && (!options.hold || *options.hold_bytes_max == 0))
         return error(Errc::bad_input, "hold_bytes_max must be positive and requires hold");
     // If the topic is replaced between these two calls, the leader rejects the change.
-    TRY(id, find_topic_id(*this, options.topic));
-    TRY(position, locate(next, options.topic));
-    pb::CursorChange change = make_cursor_change(pb::CursorChange::SET, id, name, position);
+    TRY(scope, resolve_scope(*this, options.topic));
+    TRY(start, client::find_start(*this, next, options.topic));
+    start.accepted_loss = std::max(start.accepted_loss, options.accepted_loss);
+    pb::CursorChange change = make_cursor_change(pb::CursorChange::SET, scope, name, start);
     change.set_hold(options.hold);
     change.set_hold_bytes_max(options.hold_bytes_max.value_or(0));
     if (options.must_not_exist) return change_cursor(*impl_, std::move(change), Position{});
@@ -241,15 +251,16 @@ Result<void> Client::set_cursor(std::string_view name, Location next, const Curs
 Result<void> Client::advance_cursor(std::string_view name, Location next, std::optional<Location> expected,
                                     const Scope& topic) {
     TRY_VOID(check_cursor_change(name, topic, next, expected));
-    TRY(id, find_topic_id(*this, topic));
-    TRY(position, locate(next, topic));
-    return impl_->advance_cursor(id, name, position, expected ? expected->number() : std::nullopt);
+    TRY(scope, resolve_scope(*this, topic));
+    TRY(start, client::find_start(*this, next, topic));
+    return impl_->advance_cursor(scope, name, start, expected ? expected->number() : std::nullopt);
 }
 
 Result<void> Client::delete_cursor(std::string_view name, const Scope& topic) {
     TRY_VOID(check_cursor_name(name));
-    TRY(id, find_topic_id(*this, topic));
-    auto result = change_cursor(*impl_, make_cursor_change(pb::CursorChange::REMOVE, id, name, Position{}), {});
+    TRY(owner, resolve_scope(*this, topic));
+    if (owner.is_pattern()) TRY_VOID(impl_->read_cursor(owner, name));  // version 0.2.0 would ignore the pattern
+    auto result = change_cursor(*impl_, make_cursor_change(pb::CursorChange::REMOVE, owner, name, {}), {});
     const auto scope = impl_->use_check.enter();
     // An attempt whose response was lost may have deleted the cursor.
     const bool lost = impl_->session.leader_call().take_lost_attempts() != 0;
@@ -313,11 +324,11 @@ RetentionInfo client::decode_retention(const pb::RetentionInfo& source) {
 Result<TrimResult> Client::trim(Location before, const Scope& topic) {
     if (topic.is_pattern()) return error(Errc::bad_input, "a trim applies to one topic, not to a pattern");
     // If the topic is replaced between these two calls, the leader rejects the trim.
-    TRY(id, find_topic_id(*this, topic));
+    TRY(scope, resolve_scope(*this, topic));
     TRY(position, locate(before, topic));
     pb::Request request;
     if (topic.is_topic()) {
-        request.mutable_trim_topic()->set_topic(raw(id));
+        request.mutable_trim_topic()->set_topic(raw(scope.id()));
         request.mutable_trim_topic()->set_before(raw(position));
     } else {
         request.mutable_trim()->set_before(raw(as_lsn(position)));

@@ -37,18 +37,18 @@ Result<void> client::check_location(const Location& location, const Scope& scope
         return error(Errc::bad_input, "an LSN cannot refer to a record of topic " + scope.name(),
                      "pass a Position, such as Record::position");
     if (!scope.is_topic() && location.kind() == Location::Kind::position)
-        return error(Errc::bad_input, "a position requires a topic",
+        return error(Errc::bad_input, scope.is_log() ? "a position requires a topic" : "a pattern counts in LSNs",
                      "pass the topic as well, or convert a position in the entire log with as_lsn()");
     if (location.number() == Position{}) return error(Errc::bad_input, std::string(scope.unit()) + "s start at 1");
     return {};
 }
 
 Tail Client::tail(const TailOptions& options) {
-    return tail(options.topic.is_topic() ? From::position(1) : From::first(), options);
+    return tail(options.topic.is_log() ? From::first() : client::in_scope(Position{1}, options.topic), options);
 }
 
 Tail Client::tail(Location from, const TailOptions& options) {
-    client::TailRequest request{.from = from, .scope = options.topic};
+    client::TailRequest request{.from = from, .scope = options.topic, .accepted_loss = options.accepted_loss};
     if (options.to) {
         request.to = options.to->number();
         request.to_ms = options.to->time_ms().value_or(UINT64_MAX);
@@ -169,6 +169,21 @@ std::optional<Position> Tail::last_position() const {
     if (impl_->stream == nullptr) return std::nullopt;
     const auto scope = impl_->owner->use_check.enter();
     return client::unless_zero(impl_->stream->last_position());
+}
+
+std::optional<Position> Tail::next_position() const {
+    if (impl_->stream == nullptr) return std::nullopt;
+    const auto scope = impl_->owner->use_check.enter();
+    if (impl_->has_buffered()) return impl_->buffer[impl_->index].position_in(impl_->stream->scope());
+    return client::unless_zero(impl_->stream->next_position());
+}
+
+Lsn Tail::accepted_loss() const {
+    if (impl_->stream == nullptr) return {};
+    const auto scope = impl_->owner->use_check.enter();
+    const client::TailStream& stream = *impl_->stream;
+    const bool has_new_loss = impl_->has_reported_failure && impl_->failure->reason == Reason::trimmed;
+    return has_new_loss && stream.scope().is_pattern() ? as_lsn(stream.nearest_position()) : stream.accepted_loss();
 }
 
 std::optional<Position> Tail::trimmed_before() const {

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/codec.h"
+#include "base/pattern.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
 
@@ -15,6 +16,9 @@ using proto::TailCode;
 
 constexpr uint32_t kStalePongsMax = 2;     // a single one may be caused by an election
 constexpr uint32_t kInvalidFramesMax = 3;  // consecutive, from any members
+
+/// A tail of a pattern forgets its topics at this number, which only the IDs of deleted topics can reach.
+constexpr size_t kTopicEndsMax = 1u << 17;
 
 constexpr Duration kMissingTopicPollInterval = milliseconds(500);
 
@@ -37,6 +41,30 @@ void send_fixed_frame(io::Network& network, io::ConnId conn, proto::FrameType ty
     network.send(conn, {&frame, 1});
 }
 
+/// Parses the topic names of a frame into `out`. Returns false if they are malformed.
+bool parse_topic_names(ByteView bytes, std::vector<std::pair<TopicId, std::string_view>>& out) {
+    for (ByteReader names(bytes); !names.is_at_end();) {
+        out.push_back({names.get<TopicId>(), names.get_text()});
+        if (!names.ok() || !check_topic_name(out.back().second)) return false;
+    }
+    return true;
+}
+
+/// Checks an entry that arrives without its predecessor in the log.
+EntryError check_filtered_entry(const EntryHeader& header, ByteView body, uint64_t previous_chain) {
+    if (header.chain != chain_after(previous_chain, header)) return EntryError::chain_mismatch;
+    const EntryError violation = check_header_format(header);
+    return violation != EntryError::none ? violation : check_body(header, body);
+}
+
+Result<void> check_pattern_start(const TailRequest& tail) {
+    TRY_VOID(Pattern::parse(tail.scope.name()));
+    if (tail.scope.id() != kNoTopic) return error(Errc::bad_input, "a pattern cannot have a topic ID");
+    if (!tail.from.count()) return {};
+    return error(Errc::bad_input, "cannot count records back from the end of a pattern",
+                 "start at a time, an LSN, the first record or the end, or read one topic");
+}
+
 }  // namespace
 
 TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const SessionOptions& options,
@@ -48,6 +76,10 @@ TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver
       tail_options_(std::move(tail)),
       last_stream_(last_stream),
       topic_{.id = scope().id(), .is_confirmed = scope().id() != kNoTopic} {
+    if (const auto valid = scope().is_pattern() ? check_pattern_start(tail_options_) : Result<void>(); !valid) {
+        topic_ = {};
+        finish(valid.error());
+    }
     if (topic_.id == kNoTopic && scope().is_topic()) {
         topic_.id = topics_.find_cached(scope().name());
         if (topic_.id == kNoTopic) state_ = State::resolving;
@@ -63,8 +95,8 @@ void TailStream::check_invariants() const {
     CHECK_IMPLIES(topic_.is_confirmed, topic_.id != kNoTopic);
 
     const bool has_received = received_.log_point || received_.topic_position != Position{};
-    CHECK_IMPLIES(received_.log_point, !scope().is_topic());
-    CHECK_IMPLIES(received_.topic_position != Position{}, topic_.is_confirmed);
+    CHECK_IMPLIES(received_.log_point, scope().is_log());
+    CHECK_IMPLIES(received_.topic_position != Position{}, topic_.is_confirmed || scope().is_pattern());
     CHECK_IMPLIES(received_.skips_trimmed_entries, received_.log_point);
     CHECK_IMPLIES(!buffer_.frames.empty(), has_received);
 
@@ -142,6 +174,7 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
     else if (tail_options_.linearizable)
         params.flags = proto::kTailLinearizable;
     if (topic_.id != kNoTopic) params.flags |= proto::kTailTopic;
+    if (scope().is_pattern()) params.flags |= proto::kTailPattern;
     std::tie(params.from, params.value) = next_start();
     params.to_lsn = tail_options_.to ? raw(*tail_options_.to) : 0;
     params.max_lag_ms = tail_options_.follow || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
@@ -151,11 +184,17 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
         params.value = params.to_lsn = 0;
         params.credit = 1;  // allows one batch
     }
-    params.size = topic_.id != kNoTopic ? sizeof(proto::TopicTailOpen) : sizeof(proto::TailOpenWithOptions);
+    ByteWriter selection, request;  // the rest of a TopicTailOpen or a PatternTailOpen, and the entire request
+    if (topic_.id != kNoTopic) selection.put(topic_.id);
+    if (scope().is_pattern()) {
+        selection.put(accepted_loss());
+        selection.put_bytes(as_bytes(scope().name()));
+    }
+    params.size = static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + selection.view().size());
     const uint64_t extras = proto::kTailCanWait | (tail_options_.with_topic_names ? proto::kTailTopicNames : 0);
-    const proto::TopicTailOpen request{{params, extras}, topic_.id};
-    Slice frame =
-        proto::make_frame(proto::FrameType::tail_open, stream_.id, proto::fixed_bytes(request).first(params.size));
+    request.put(proto::TailOpenWithOptions{params, extras});
+    request.put_bytes(selection.view());
+    Slice frame = proto::make_frame(proto::FrameType::tail_open, stream_.id, request.view());
     network_.send(stream_.conn, {&frame, 1});
     // Short tails never last until monitor() sends a ping, so they would keep selecting a stale member.
     if (tail_options_.follow) pool_.ping_if_due(link, kDistantPast, now);
@@ -178,7 +217,7 @@ void TailStream::finish(std::optional<Error> failure) {
 /// Handles a report that the requested position was trimmed. This is an error only if requested records are
 /// missing or, for a tail by index or with deletions, any entries.
 void TailStream::on_trimmed(Position first, Instant now) {
-    if (topic_.id != kNoTopic || (tail_options_.with_deletions && received_.log_point)) return fail_trimmed(first);
+    if (!scope().is_log() || (tail_options_.with_deletions && received_.log_point)) return fail_trimmed(first);
     const bool by_index = reads_commands();
     const bool has_all_records = received_.log_point && as_lsn(first) <= received_.log_point->lsn_next;
     if (!by_index && has_all_records && !received_.skips_trimmed_entries) {
@@ -193,6 +232,10 @@ void TailStream::on_trimmed(Position first, Instant now) {
 
 void TailStream::fail_trimmed(Position first) {
     nearest_ = first;
+    if (scope().is_pattern())
+        return finish(error(Errc::not_found, Reason::trimmed,
+                            "the requested records may be incomplete: topics that match " + scope().name() +
+                                " have lost records before LSN " + std::to_string(raw(first))));
     finish(error(Errc::not_found, Reason::trimmed,
                  std::string("the requested records were trimmed; the oldest available ") + scope().unit() + " is " +
                      std::to_string(raw(first))));
@@ -222,6 +265,8 @@ void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
         on_end(frame.bytes.view(), now);
     else if (topic_.id != kNoTopic)
         on_topic_data(std::move(frame.bytes), now);
+    else if (scope().is_pattern())
+        on_pattern_data(std::move(frame.bytes), now);
     else
         on_data(std::move(frame.bytes), now);
     if (stream_.is_caught_up || (stream_.has_entries && now < stream_.heard_at + pool_.silence_timeout()))
@@ -300,12 +345,9 @@ void TailStream::on_data(Slice payload, Instant now) {
     uint32_t header_bytes = proto::fixed_size(payload.view());
     ByteView entries = payload.view().subspan(header_bytes);
     QueuedFrame frame{payload, entries, payload.size() - sizeof data};
-    for (ByteReader names(payload.view().first(header_bytes).subspan(sizeof data));
-         tail_options_.with_topic_names && !names.is_at_end();) {
-        frame.topic_names.push_back({names.get<TopicId>(), names.get_text()});
-        if (!names.ok() || !check_topic_name(frame.topic_names.back().second))
-            return on_invalid_data("malformed frame", now);
-    }
+    if (tail_options_.with_topic_names &&
+        !parse_topic_names(payload.view().first(header_bytes).subspan(sizeof data), frame.topic_names))
+        return on_invalid_data("malformed frame", now);
     const std::optional<LogPoint> previous = received_.log_point;
     const bool first = !received_.log_point;
     if (first || received_.skips_trimmed_entries)
@@ -336,10 +378,7 @@ const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteVi
     ByteReader previous_chains(chains);
     EntryCursor cursor(entries);
     while (const EntryHeader* header = cursor.next()) {
-        EntryError violation = check_header_format(*header);
-        if (header->chain != chain_after(previous_chains.get<uint64_t>(), *header))
-            violation = EntryError::chain_mismatch;
-        if (violation == EntryError::none) violation = check_body(*header, cursor.body());
+        const EntryError violation = check_filtered_entry(*header, cursor.body(), previous_chains.get<uint64_t>());
         if (violation != EntryError::none) return text_of(violation);
         const uint64_t skipped_max = position == data.position ? header->record_count - 1 : 0;
         if (header->topic != topic_.id || position - header->position > skipped_max)
@@ -374,16 +413,77 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
     enqueue({std::move(payload), entries, entries.size()}, data.last_position, data.flags, now);
 }
 
+/// Checks that the entries of `frame` are in log order and continue their topics, and records them as received. Returns
+/// a description of the violation, or nullptr.
+const char* TailStream::check_pattern_entries(const proto::PatternData& data, const QueuedFrame& frame) {
+    Lsn next = as_lsn(std::max(received_.topic_position, next_));
+    if (data.next < next) return "the entries do not start at the requested position";
+    const std::string_view prefix = std::string_view(scope().name()).substr(0, scope().name().size() - 1);
+    std::vector<std::pair<Position, Lsn>> ends;  // for each of frame.topic_names
+    for (const auto& [id, name] : frame.topic_names) {
+        if (!name.starts_with(prefix)) return "a topic does not match the pattern";
+        const auto known = received_.topic_ends.find(id);
+        ends.push_back(known != received_.topic_ends.end() ? known->second : std::pair<Position, Lsn>());
+    }
+    ByteReader batches = frame.pattern_batches;
+    EntryCursor cursor(frame.entries);
+    while (const EntryHeader* header = cursor.next()) {
+        const auto batch = batches.get<proto::PatternBatch>();
+        const EntryError violation = check_filtered_entry(*header, cursor.body(), batch.previous_chain);
+        if (violation != EntryError::none) return text_of(violation);
+        const auto name = std::ranges::lower_bound(frame.topic_names, std::pair(header->topic, std::string_view()));
+        if (name == frame.topic_names.end() || name->first != header->topic) return "a topic has no name";
+        auto& [end, end_lsn] = ends[static_cast<size_t>(name - frame.topic_names.begin())];
+        const Lsn lsn{header->lsn_first + batch.skipped};
+        const Position position = header->position + batch.skipped;
+        const bool may_skip = end == Position{} || end_lsn < data.accepted_loss;
+        if (batch.skipped >= header->record_count || lsn < next || lsn >= data.next || position < end ||
+            (position > end && !may_skip))
+            return "the entries are not contiguous with the previous ones";
+        end = header->position + header->record_count;
+        next = end_lsn = point_after(*header).lsn_next;
+    }
+    if (cursor.remaining() != 0 || !batches.is_at_end()) return text_of(EntryError::truncated);
+    if (received_.topic_ends.size() >= kTopicEndsMax) received_.topic_ends.clear();
+    for (size_t i = 0; i < ends.size(); ++i) received_.topic_ends[frame.topic_names[i].first] = ends[i];
+    return nullptr;
+}
+
+void TailStream::on_pattern_data(Slice payload, Instant now) {
+    proto::PatternData data;
+    if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+    const ByteView details = payload.view().first(data.size).subspan(sizeof data);
+    const size_t batch_bytes = data.batch_count * sizeof(proto::PatternBatch);
+    QueuedFrame frame{payload, payload.view().subspan(data.size), payload.size() - sizeof data};
+    if (batch_bytes > details.size() || !parse_topic_names(details.subspan(batch_bytes), frame.topic_names))
+        return on_invalid_data("malformed frame", now);
+    frame.pattern_batches = ByteReader(details.first(batch_bytes));
+    if (tail_options_.from.number() && data.accepted_loss != accepted_loss())
+        return on_invalid_data("the member accepted a loss of records", now);
+    if (const char* violation = check_pattern_entries(data, frame)) return on_invalid_data(violation, now);
+    if (as_position(data.next) > received_.topic_position) note_progress(now);
+    received_.topic_position = as_position(data.next);
+    tail_options_.accepted_loss = data.accepted_loss;
+    if ((data.flags & proto::kTailClipped) != 0) trimmed_before_ = as_position(data.accepted_loss);
+    pool_.record_commit(raw(data.last));
+    enqueue(std::move(frame), as_position(data.last), data.flags, now);
+    if (buffer_.frames.empty()) next_ = received_.topic_position;
+}
+
+void TailStream::note_progress(Instant now) {
+    progress_.invalid_frames = 0;
+    failover_.backoff = {};
+    failover_.needs_leader = false;
+    progress_.at = now;
+}
+
 void TailStream::enqueue(QueuedFrame frame, Position last, uint32_t flags, Instant now) {
     progress_.corrupt_since = kDistantPast;
     last_ = last;
     stream_.is_caught_up = (flags & proto::kTailCaughtUp) != 0;
     if (frame.entries.empty()) return;
     stream_.has_entries = true;
-    progress_.invalid_frames = 0;
-    failover_.backoff = {};
-    failover_.needs_leader = false;
-    progress_.at = now;  // only entries count as progress, so repeated refusals time out
+    note_progress(now);  // a frame that does not advance the tail does not count, so repeated refusals time out
     buffer_.bytes += frame.bytes;
     buffer_.frames.push_back(std::move(frame));
 }
@@ -459,7 +559,14 @@ void TailStream::on_end(ByteView payload, Instant now) {
                          name + " cannot confirm that it is at most " + std::to_string(tail_options_.max_lag_ms) +
                              " ms behind: it is lagging, or no leader responded in time");
         case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tail streams");
-        case TailCode::bad_request: return finish(error(Errc::bad_input, name + " refused the request"));
+        case TailCode::bad_request:
+            if (!scope().is_pattern()) return finish(error(Errc::bad_input, name + " refused the request"));
+            return finish(error(Errc::conflict, Reason::feature_level, name + " is too old to read a pattern",
+                                "upgrade all members, and then run raftctl feature raise"));
+        case TailCode::feature_level:
+            return finish(error(Errc::conflict, Reason::feature_level,
+                                "reading a pattern needs feature level 3, but the cluster is at a lower level",
+                                "raftctl feature raise"));
         case TailCode::denied:
             return finish(error(Errc::denied, "the client certificate does not have the read permission",
                                 "use a certificate with the read permission"));
@@ -516,7 +623,7 @@ bool TailStream::is_held_back(const ConnectionPool::Pong& pong) const {
         return false;
     if (received_.log_point && pong.commit_index < raw(received_.log_point->index)) return true;
     // Positions and topic names come from the applied state.
-    if (pong.is_applying && (topic_.id != kNoTopic || tail_options_.with_topic_names)) return true;
+    if (pong.is_applying && (!scope().is_log() || tail_options_.with_topic_names)) return true;
     const Position last = scope().position_of(Lsn{pong.commit_lsn}, last_);
     return stream_.is_caught_up && (pong.is_behind || last + 1 < next_);
 }
@@ -566,6 +673,7 @@ Instant TailStream::deadline() const {
 bool TailStream::is_requested(const EntryHeader& header) const {
     if (reads_commands()) return header.kind == EntryKind::command;
     if (header.kind != EntryKind::batch) return false;
+    if (scope().is_pattern()) return true;
     if (next_ == Position{}) return header.timestamp_ms >= tail_options_.from.time_ms();  // the start is a time
     return first_position(scope(), header) + header.record_count > next_;
 }
@@ -577,11 +685,12 @@ void TailStream::collect_deletions(ByteView command) {
         deleted_topics_.push_back(TopicId{topic.id()});
 }
 
-void TailStream::start_entry(const EntryHeader& header, ByteView body, const QueuedFrame& frame) {
+void TailStream::start_entry(const EntryHeader& header, ByteView body, QueuedFrame& frame) {
     const auto name = std::ranges::lower_bound(frame.topic_names, std::pair(header.topic, std::string_view()));
     const bool has_name = name != frame.topic_names.end() && name->first == header.topic;
     entry_.emplace(Entry{header, body, RecordReader(header, body), MetadataReader::open(header, body),
                          has_name ? name->second : std::string_view(scope().name())});
+    if (scope().is_pattern()) entry_->skipped = frame.pattern_batches.get<proto::PatternBatch>().skipped;
 }
 
 /// Advances to the next entry with a requested record. Returns false if none has arrived.
@@ -600,6 +709,7 @@ bool TailStream::next_entry() {
         buffer_.bytes -= queued.bytes;
         stream_.consumed_bytes += queued.bytes;
         buffer_.frames.pop_front();
+        if (scope().is_pattern() && buffer_.frames.empty()) next_ = std::max(next_, received_.topic_position);
     }
     return false;
 }
@@ -623,7 +733,7 @@ size_t TailStream::next(std::span<StreamRecord> out) {
         const ByteView metadata = entry_->metadata ? *entry_->metadata->next() : ByteView();
         const uint32_t offset = entry_->offset++;
         const Position position = first_position(scope(), header) + offset;
-        if (position < next_ || position < first_) continue;
+        if (position < next_ || position < first_ || offset < entry_->skipped) continue;
         if ((tail_options_.to && position > *tail_options_.to) || header.timestamp_ms > tail_options_.to_ms) {
             finish({});
             for (QueuedFrame& queued : buffer_.frames)

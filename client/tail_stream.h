@@ -8,13 +8,16 @@
 // while it catches up (docs/decisions/0038-paused-processes.md).
 //
 // A tail of one topic receives only that topic's entries. The client then verifies each entry's body and chain value,
-// and detects gaps by position.
+// and detects gaps by position. A tail of a pattern does the same for each matching topic. Its own positions are LSNs,
+// which the member also advances past the records of other topics.
 #pragma once
 
 #include <deque>
 #include <optional>
 #include <span>
+#include <unordered_map>
 
+#include "base/codec.h"
 #include "base/record_metadata.h"
 #include "client/topic_resolver.h"
 #include "proto/client.h"
@@ -43,7 +46,7 @@ namespace raftd::client {
 /// - A tail that connects or streams has a topic ID if and only if it reads a topic. Nothing is received before that ID
 ///   is confirmed.
 /// - The buffer contains only verified entries, and `received_` is the point after the last of them. A tail of a topic
-///   records that point as a position, and a tail of the log as a LogPoint.
+///   or a pattern records that point as a position, and a tail of the log as a LogPoint.
 /// - A streaming tail has a connection, and no longer avoids or waits for one.
 /// - The entry that next() is decoding is in the first frame of the buffer.
 class TailStream {
@@ -58,20 +61,26 @@ public:
     /// Returns true if no more records will arrive and all received records were consumed.
     bool has_ended() const { return is_finished() && buffer_.frames.empty(); }
     /// Returns the error that ended the tail early, if any: not_found (trimmed, beyond the end or
-    /// Reason::no_topic), unreachable, unavailable, damaged, bad_input, or an error of TopicResolver::look_up().
+    /// Reason::no_topic), conflict (Reason::feature_level), unreachable, unavailable, damaged, bad_input, or an error
+    /// of TopicResolver::look_up().
     const std::optional<Error>& failure() const { return failure_; }
     /// After a not_found failure, returns the first position of the scope (trimmed) or its last position (beyond the
-    /// end).
+    /// end). If a pattern has lost records, returns the TailRequest::accepted_loss with which a tail can continue.
     Position nearest_position() const { return nearest_; }
-    Position next_position() const { return next_; }  // of the next record to return; 0 if unknown
+    /// Returns the position of the next record to return, or 0 if it is unknown. For a pattern, that record may belong
+    /// to another topic, and a tail that resumes there needs accepted_loss().
+    Position next_position() const { return next_; }
+    Lsn accepted_loss() const { return tail_options_.accepted_loss; }
     Position last_position() const { return last_; }  // of the last committed record, as of the last frame
     /// Returns the oldest available position if earlier records were trimmed and a start other than a number may have
-    /// included them. Otherwise returns 0. The result is final once the tail has returned a record or ended.
+    /// included them. For a pattern, returns accepted_loss() in that case. Otherwise returns 0. The result is final
+    /// once the tail has returned a record or ended.
     Position trimmed_before() const { return trimmed_before_; }
     /// Returns true if all received records were consumed and the member last reported no newer ones.
     bool is_caught_up() const {
         return (is_streaming() || is_finished()) && stream_.is_caught_up && buffer_.frames.empty();
     }
+    const Scope& scope() const { return tail_options_.scope; }
     /// Returns the ID of the tail's topic. Is kNoTopic without a topic, and until a member has confirmed the ID.
     TopicId topic_id() const { return topic_.is_confirmed ? topic_.id : kNoTopic; }
     /// For a tail of one topic that is caught up, returns an LSN up to which the topic has no further record.
@@ -101,9 +110,10 @@ private:
         ByteView entries;  // not yet decoded
         uint64_t bytes;
         std::vector<std::pair<TopicId, std::string_view>> topic_names = {};  // in order of ID
+        ByteReader pattern_batches{ByteView()};  // for a pattern, one proto::PatternBatch for each of `entries`
     };
 
-    /// The topic that the tail reads. Is empty for a tail of the entire log.
+    /// The topic that the tail reads. Is empty for a tail of the entire log or a pattern.
     struct Topic {
         TopicId id = kNoTopic;
         bool is_confirmed = false;  // `id` cannot be a stale entry of the resolver's cache
@@ -143,7 +153,9 @@ private:
     struct Received {
         std::optional<LogPoint> log_point;   // for a tail of the log; empty before the first frame
         bool skips_trimmed_entries = false;  // continue by LSN, because the next entry was trimmed but no record was
-        Position topic_position{};           // for a tail of a topic; 0 until the start is known
+        Position topic_position{};           // for a tail of a topic or a pattern; 0 until the start is known
+        /// For a pattern, the position and the LSN after the last received record of each topic.
+        std::unordered_map<TopicId, std::pair<Position, Lsn>> topic_ends;
     };
     /// The frames that were received and verified, but not yet consumed.
     struct Buffer {
@@ -158,18 +170,21 @@ private:
         RecordReader records;
         std::optional<MetadataReader> metadata;
         std::string_view topic_name;
-        uint32_t offset = 0;  // of the next record
+        uint64_t skipped = 0;  // the number of leading records to omit
+        uint32_t offset = 0;   // of the next record
     };
 
     bool is_streaming() const { return state_ == State::streaming; }
     bool is_finished() const { return state_ == State::finished; }
     bool reads_commands() const { return tail_options_.commands_from != Index{}; }
-    const Scope& scope() const { return tail_options_.scope; }
     std::pair<proto::TailFrom, uint64_t> next_start() const;
     void open(ConnectionPool::Link& link, Instant now);
     void on_data(Slice payload, Instant now);
     void on_topic_data(Slice payload, Instant now);
     const char* check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries);
+    void on_pattern_data(Slice payload, Instant now);
+    const char* check_pattern_entries(const proto::PatternData& data, const QueuedFrame& frame);
+    void note_progress(Instant now);
     void enqueue(QueuedFrame frame, Position last, uint32_t flags, Instant now);
     void resolve_topic(Instant now);
     void await_topic(Instant now);
@@ -189,7 +204,7 @@ private:
     void on_trimmed(Position first, Instant now);
     void fail_trimmed(Position first);
     bool next_entry();
-    void start_entry(const EntryHeader& header, ByteView body, const QueuedFrame& frame);
+    void start_entry(const EntryHeader& header, ByteView body, QueuedFrame& frame);
     void collect_deletions(ByteView command);
     bool is_requested(const EntryHeader& header) const;
     void grant_credit(ConnectionPool::Link& link);

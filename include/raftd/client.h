@@ -141,6 +141,7 @@ struct AppendOptions {
     /// If this is a topic, the batch is appended to it. A missing topic is created, unless the scope has an ID or
     /// `expected` is a position above 1. The batch is then refused with `not_found` and Reason::no_topic, as it is if
     /// the topic has another ID. An ID therefore keeps a condition from matching a newer topic of the same name.
+    /// A pattern is refused with `bad_input`.
     Scope topic = {};
     /// If set, the batch is committed only if its first record gets this Lsn, or this Position in `topic`. Otherwise
     /// the batch is refused with `conflict` and Reason::condition_failed. Any other form is refused with `bad_input`.
@@ -197,7 +198,14 @@ struct TailOptions {
     /// If set, the tail reads only from the member with this name.
     std::optional<std::string> member = {};
     /// If this is a topic, the tail returns only its records, and the start and `to` count in its positions.
+    ///
+    /// If this is a pattern such as `order/*`, the tail returns the records of all matching topics in log order,
+    /// including topics that are created later. It omits deleted topics. The start and `to` count in LSNs, and
+    /// From::last() is not supported. A tail that starts at an LSN fails with Reason::trimmed if a matching topic may
+    /// have lost records at or after that LSN. The other starts accept earlier losses. Needs feature level 3.
     Scope topic = {};
+    /// For a pattern, the loss of records before this LSN is not an error. See Tail::accepted_loss().
+    Lsn accepted_loss{};
 };
 
 /// A stream of records in LSN order, without gaps or duplicates, that survives reconnects and leader changes.
@@ -270,9 +278,16 @@ public:
     /// Returns the position of the last committed record of the log or topic that a member has reported to this tail.
     /// Returns std::nullopt before the first report, and if there has never been a record. Does not block.
     [[nodiscard]] std::optional<Position> last_position() const;
+    /// Returns where a new tail would continue this one, or std::nullopt if the start is not known yet. The tail of a
+    /// pattern also advances past the records of other topics. Does not block.
+    [[nodiscard]] std::optional<Position> next_position() const;
+    /// For a pattern, returns the TailOptions::accepted_loss with which a new tail can continue at next_position().
+    /// After next() has failed with Reason::trimmed, the result includes that loss. Does not block.
+    [[nodiscard]] Lsn accepted_loss() const;
     /// Returns the oldest available position in the log or topic if From::first(), From::last() or From::time()
-    /// started there and earlier records were trimmed. The tail may then lack records of the requested range. The
-    /// result is final once next() has returned a record or the tail has ended. Does not block.
+    /// started there and earlier records were trimmed. The tail may then lack records of the requested range. For a
+    /// pattern, returns an LSN before which records may be missing. The result is final once next() has returned a
+    /// record or the tail has ended. Does not block.
     [[nodiscard]] std::optional<Position> trimmed_before() const;
 
 private:
@@ -293,7 +308,7 @@ struct ConsumeOptions {
     /// Otherwise consume() returns at the end of the log, and fails if an outage exceeds ClientOptions::timeout.
     bool follow = true;
     /// If true and the next record was trimmed, the consumer continues at the oldest available record instead of
-    /// failing. The skipped records are never processed.
+    /// failing. The skipped records are never processed. The consumer of a pattern skips only the lost records.
     bool skip_trimmed = false;
     /// If set, is called before each record and every 100 ms while the consumer waits for records. If the function
     /// returns true, consume() saves the cursor and returns. During an outage, the function is called between attempts,
@@ -302,6 +317,7 @@ struct ConsumeOptions {
     /// If this is a topic, the consumer reads only its records, and the cursor belongs to it. With `follow`, the
     /// consumer waits for a topic that does not exist yet. consume() fails with `not_found` and Reason::no_topic if the
     /// topic is deleted, even if it is created again, or if a consumer without `follow` does not find the topic.
+    /// If this is a pattern, the consumer reads the matching topics in log order (see TailOptions::topic).
     Scope topic = {};
     /// If set, is called with the problems that consume() does not return: records that it skips (Reason::trimmed), a
     /// request that it repeats because of an outage, and a failure to save the cursor after the handler has failed.
@@ -318,8 +334,10 @@ struct CursorOptions {
     std::optional<Location> expected = {};
     /// If true, the cursor must not exist yet. Cannot be combined with `expected`.
     bool must_not_exist = false;
-    /// The topic to which the cursor belongs, if any. Such a cursor cannot have a hold.
+    /// The topic or the pattern to which the cursor belongs, if any. Such a cursor cannot have a hold.
     Scope topic = {};
+    /// For a pattern, the cursor's consumer accepts the loss of records before this LSN. See Tail::accepted_loss().
+    Lsn accepted_loss{};
 };
 
 /// The limits beyond which the cluster trims the log automatically. A limit that is not set does not apply.
@@ -352,7 +370,9 @@ struct RetentionInfo {
 /// - `conflict` if the members belong to another cluster, and `too_new` if their protocol is incompatible;
 /// - `not_found` with Reason::no_topic if an argument names a topic that must exist but does not, or that has
 ///   another ID than the Scope requires;
-/// - `conflict` with Reason::feature_level if an argument names a topic before `raftctl feature raise` enabled topics;
+/// - `conflict` with Reason::feature_level if an argument names a topic before `raftctl feature raise` enabled topics,
+///   or a pattern before it enabled patterns;
+/// - `conflict` if a cursor belongs to another pattern than the argument, or only one of the two is a pattern;
 /// - `unknown` if a change was not acknowledged but may have taken effect.
 class Client {
 public:
@@ -393,8 +413,8 @@ public:
     [[nodiscard]] Result<ProducerInfo> open_producer();
 
     /// Starts reading the log at its oldest available record, or `options.topic` at position 1, without blocking. The
-    /// tail of a topic therefore returns the complete history or fails with Reason::trimmed. The Tail reports all
-    /// errors, including invalid arguments.
+    /// tail of a topic or a pattern therefore returns the complete history or fails with Reason::trimmed. The Tail
+    /// reports all errors, including invalid arguments.
     [[nodiscard]] Tail tail(const TailOptions& options = {});
     /// Starts reading the log at `from`. The Tail reports all errors, including invalid arguments. Does not block,
     /// except that a tail that follows from From::end() or From::last() waits for a member to report the end, so that
@@ -403,7 +423,7 @@ public:
     [[nodiscard]] Tail tail(Location from, const TailOptions& options = {});
     /// Returns the position of `location` in the entire log or in `topic`, using linearizable reads. The result is at
     /// most the position after the last record, except that a number is returned without checking that it exists.
-    /// Fails with the errors of Tail::next() if a record has to be read.
+    /// Fails with the errors of Tail::next() if a record has to be read. For a pattern, the result is an LSN.
     [[nodiscard]] Result<Position> locate(Location location, const Scope& topic = {});
     /// Calls `handler` for each record in order, starting at the cursor `name`, and advances the cursor past the
     /// records for which `handler` has succeeded. Blocks until `options` end the loop or an error occurs. `handler` may
@@ -437,14 +457,16 @@ public:
     }
 
     /// Returns the cursor `name`, using a linearizable read. Fails with `not_found` if there is no such cursor.
-    /// Each topic has its own cursors. Without `topic`, `name` refers to a cursor of the entire log.
+    /// Each topic has its own cursors. Without `topic`, `name` refers to a cursor of the entire log. The cursors of
+    /// patterns share their names with those of the entire log.
     [[nodiscard]] Result<Cursor> cursor(std::string_view name, const Scope& topic = {});
-    /// Returns the cursors of `topic`, or all cursors if there is no topic, using a linearizable read.
+    /// Returns the cursors of the topic or pattern `topic`, or all cursors if there is none, using a linearizable read.
     [[nodiscard]] Result<std::vector<Cursor>> cursors(const Scope& topic = {});
     /// Creates the cursor `name` or moves it in either direction, so that locate(`next`) is the next record to read,
     /// and sets its hold. Fails with `not_found` if `next` was trimmed or is beyond the end, with `unavailable` if the
     /// cursor limit is reached, and with `conflict` and Reason::cursor_moved if a condition in `options` is false. The
-    /// cursor of a topic accepts a trimmed position, and reading from it then fails.
+    /// cursor of a topic or a pattern accepts a trimmed position, and reading from it then fails. If `next` is
+    /// Location::first() or a time, the cursor of a pattern accepts the losses so far.
     [[nodiscard]] Result<void> set_cursor(std::string_view name, Location next, const CursorOptions& options = {});
     /// Creates the cursor `name` of `topic` or of the entire log, or moves it forward to locate(`next`). Never moves
     /// the cursor back and does not change its hold. Fails with `not_found` if `next` is beyond the end, or if it was
@@ -453,7 +475,7 @@ public:
     [[nodiscard]] Result<void> advance_cursor(std::string_view name, Location next,
                                               std::optional<Location> expected = {}, const Scope& topic = {});
     /// Deletes the cursor `name` of `topic`, or of the entire log if there is no topic, and releases its hold. Fails
-    /// with `not_found` if there is no such cursor.
+    /// with `not_found` if there is no such cursor. The cursor of a pattern can also be deleted without the pattern.
     [[nodiscard]] Result<void> delete_cursor(std::string_view name, const Scope& topic = {});
 
     /// Returns the topic `name`, using a linearizable read. Fails with `not_found` if there is no such topic.
