@@ -100,7 +100,7 @@ Result<snapshot::BackupReader> open_backup_dir(io::Files& files, const std::stri
     if (label.cluster_id != to_hex(backup.snapshot().cluster_id))
         return error(Errc::damaged, dir + ": BACKUP and CURRENT belong to different clusters");
     std::vector<std::string> names{backup.snapshot().state.name};
-    for (const snapshot::ArchiveInfo& archive : backup.snapshot().archives) names.push_back(archive.name());
+    for (size_t i = 0; i < backup.snapshot().file_count(); ++i) names.push_back(backup.snapshot().file(i).name());
     for (const std::string& name : names)
         if (!has_dir_entry(files, dir, name))
             return error(Errc::damaged, fmt::format("{}: {} is listed in the manifest but is missing", dir, name));
@@ -226,8 +226,8 @@ Result<void> BackupDirWriter::accept_manifest() {
     TRY_VOID(check_cluster(manifest_->cluster_id));
     if (previous_) TRY_VOID(check_continues_previous());
     uint64_t bytes = text_.size() + manifest_->state.bytes;
-    for (const snapshot::ArchiveInfo& archive : manifest_->archives)
-        if (!has_file(archive.name())) bytes += archive.file_bytes;
+    for (size_t i = 0; i < manifest_->file_count(); ++i)
+        if (!has_file(manifest_->file(i).name())) bytes += manifest_->file(i).file_bytes;
     TRY_VOID(check_space_(bytes));
     // The label must be durable before any snapshot file, or the next save would refuse the directory.
     const BackupLabel label{to_hex(manifest_->cluster_id), has_tls_};
@@ -283,7 +283,8 @@ Result<void> BackupDirWriter::write_small_file(const std::string& name, const st
 Result<void> BackupDirWriter::finish() {
     if (!has_genesis_ || !has_state_) return error(Errc::damaged, "the member did not send all backup files");
     // 1. Record the sizes of the local archives. Another member may have compressed them differently.
-    for (snapshot::ArchiveInfo& archive : manifest_->archives) {
+    for (size_t i = 0; i < manifest_->file_count(); ++i) {
+        snapshot::ArchiveInfo& archive = manifest_->file(i);
         const auto local = archives_.find(archive.name());
         if (local == archives_.end() || local->second != archive) return invalid_download_error(archive.name());
         archive.file_bytes = local->second.file_bytes;

@@ -42,14 +42,14 @@ Inspection inspect_archive(io::Files& files, const std::string& path, bool verif
     return {path, reader->info()};
 }
 
-/// Returns one result for the backup itself, followed by one for each archive in the backup.
+/// Returns one result for the backup itself, followed by one for each kept file and archive in the backup.
 std::vector<Inspection> inspect_backup(Result<snapshot::BackupReader> backup, const std::string& path,
                                        bool verify_contents) {
     if (!backup) return {{path, backup.error()}};
     std::vector<Inspection> inspections{{path, ArchiveInfo{}, backup->snapshot()}};
-    for (size_t i = 0; i < backup->snapshot().archives.size(); ++i) {
-        auto archive = backup->open_archive(i);
-        inspections.push_back({path + "/" + backup->snapshot().archives[i].name(),
+    for (size_t i = 0; i < backup->snapshot().file_count(); ++i) {
+        auto archive = backup->open_archive(backup->snapshot().file(i));
+        inspections.push_back({path + "/" + backup->snapshot().file(i).name(),
                                archive ? Result<ArchiveInfo>(archive->info()) : archive.error()});
     }
     if (!verify_contents) return inspections;
@@ -76,7 +76,8 @@ std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& da
     if (!current) return {{snapshot_dir + "/CURRENT", current.error()}};
     std::vector<Inspection> inspections;
     if (!current->snapshot) return inspections;
-    for (const ArchiveInfo& archive : current->snapshot->archives) {
+    for (size_t i = 0; i < current->snapshot->file_count(); ++i) {
+        const ArchiveInfo& archive = current->snapshot->file(i);
         inspections.push_back(inspect_archive(files, snapshot_dir + "/" + archive.name(), false));
         Inspection& inspection = inspections.back();
         if (inspection.info && *inspection.info != archive)
@@ -176,7 +177,7 @@ ExitCode report_inspections(const Context& context, const std::vector<Inspection
     for (auto inspection = inspections.begin(); inspection != inspections.end(); ++inspection) {
         if (!inspection->info) continue;
         // A backup is good only if its archives, which directly follow it, are good.
-        const size_t count = verify_contents && inspection->backup ? inspection->backup->archives.size() : 0;
+        const size_t count = verify_contents && inspection->backup ? inspection->backup->file_count() : 0;
         if (std::ranges::all_of(std::span(inspection + 1, count),
                                 [](const Inspection& archive) { return archive.info.has_value(); }))
             write_text(verify_contents ? inspection->path + "  good\n" : format_inspection(*inspection));

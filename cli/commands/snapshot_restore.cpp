@@ -145,7 +145,8 @@ Result<void> check_restore_target(const RestoreSource& source, const RestoredClu
                      "choose a subdirectory, such as " + shell_quote(dir + "/new"));
     uint64_t bytes = 0;  // lower bound on the space that each local member needs
     if (source.backup)
-        for (const auto& archive : source.backup->snapshot().archives) bytes += archive.file_bytes;
+        for (size_t i = 0; i < source.backup->snapshot().file_count(); ++i)
+            bytes += source.backup->snapshot().file(i).file_bytes;
     const auto local_count =
         std::ranges::count_if(cluster.spec.members, [](const auto& member) { return !member.data.empty(); });
     return check_writable_dir(parent_dir(dir), bytes * static_cast<uint64_t>(local_count));
@@ -568,8 +569,7 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
 Result<void> verify_with_progress(const Context& context, io::Files& files, RestoreSource& source) {
     return verify_source(files, source, [&](size_t archive) {
         if (is_progress_enabled(context))
-            print_note(context,
-                       fmt::format("archive {} of {}", archive + 1, source.backup->snapshot().archives.size()));
+            print_note(context, fmt::format("archive {} of {}", archive + 1, source.backup->snapshot().file_count()));
         return !is_interrupted();
     });
 }

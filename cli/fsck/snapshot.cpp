@@ -85,7 +85,7 @@ void fsck_snapshot(FsckRun& run) {
     run.report.is_only_member = run.current->genesis.members.size() == 1;
     if (const auto& manifest = run.current->snapshot) {
         run.report.is_only_member = manifest->configs.back().infos.size() == 1;
-        for (const ArchiveInfo& archive : manifest->archives) check_archive(run, dir, archive);
+        for (size_t i = 0; i < manifest->file_count(); ++i) check_archive(run, dir, manifest->file(i));
         check_state_file(run, dir);
         summary =
             fmt::format("at entry {}, {}", manifest->at.index, format_count(manifest->archives.size(), "archive"));

@@ -116,7 +116,7 @@ void BackupRequests::on_manifest_encoded(Backup& backup, const Job& job) {
     backup.manifest = job.text;
     uint64_t bytes = 0;
     for (uint32_t file = 0; file < kMetadataFiles; ++file) bytes += file_of(backup, file).bytes;
-    for (const snapshot::ArchiveInfo& archive : backup.snapshot->archives) bytes += archive.file_bytes;
+    for (size_t i = 0; i < backup.snapshot->file_count(); ++i) bytes += backup.snapshot->file(i).file_bytes;
     backup.idle_deadline = context_.now + kIdleTimeout;
     backup.deadline = context_.now + kBaseTimeout + seconds(static_cast<int64_t>(bytes >> 20));
     const LogPoint& at = backup.snapshot->at;
@@ -143,7 +143,7 @@ BackupRequests::File BackupRequests::file_of(const Backup& backup, uint32_t numb
         case 2: return {backup.snapshot->state.name, backup.snapshot->state.bytes};
         default: break;
     }
-    const snapshot::ArchiveInfo& archive = backup.snapshot->archives[number - kMetadataFiles];
+    const snapshot::ArchiveInfo& archive = backup.snapshot->file(number - kMetadataFiles);
     return {archive.name(), archive.file_bytes};
 }
 

@@ -71,7 +71,7 @@ private:
     void enqueue(uint64_t id, const ClientConn& conn, const FileRead& read);
     void read_next(uint64_t id, Backup& backup);
     static uint32_t file_count(const Backup& backup) {
-        return kMetadataFiles + static_cast<uint32_t>(backup.snapshot->archives.size());
+        return kMetadataFiles + static_cast<uint32_t>(backup.snapshot->file_count());
     }
     File file_of(const Backup& backup, uint32_t number) const;
     void send_file_list(const Backup& backup, const FileRead& read);

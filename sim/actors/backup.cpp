@@ -15,7 +15,7 @@ std::string make_backup(io::Files& files, const std::string& dir) {
     auto current = snapshot::read_current(files, dir);
     CHECK(current.has_value() && current->snapshot.has_value());
     std::vector<std::string> names{"CURRENT", current->name, current->genesis_name, current->snapshot->state.name};
-    for (const snapshot::ArchiveInfo& archive : current->snapshot->archives) names.push_back(archive.name());
+    for (size_t i = 0; i < current->snapshot->file_count(); ++i) names.push_back(current->snapshot->file(i).name());
     std::string tar;
     snapshot::TarWriter writer(
         [&tar](ByteView chunk) -> Result<void> {

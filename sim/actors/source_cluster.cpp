@@ -18,8 +18,8 @@ ClusterOptions source_options(ClusterOptions options, uint32_t members) {
 
 std::string entries_of(const snapshot::BackupReader& backup) {
     std::string entries;
-    for (size_t i = 0; i < backup.snapshot().archives.size(); ++i) {
-        auto reader = backup.open_archive(i);
+    for (const snapshot::ArchiveInfo& archive : backup.snapshot().archives) {
+        auto reader = backup.open_archive(archive);
         CHECK(reader.has_value());
         for (size_t frame = 0; frame < reader->frames().size(); ++frame) {
             auto content = reader->read_frame(frame);

@@ -58,7 +58,8 @@ Result<void> BackupReader::check_file_list() const {
     for (const std::string& name : {std::string("CURRENT"), current_.name, current_.genesis_name})
         present.erase(name);  // already verified by read_current()
     std::map<std::string, uint64_t> listed{{snapshot().state.name, snapshot().state.bytes}};
-    for (const ArchiveInfo& archive : snapshot().archives) listed.emplace(archive.name(), archive.file_bytes);
+    for (size_t i = 0; i < snapshot().file_count(); ++i)
+        listed.emplace(snapshot().file(i).name(), snapshot().file(i).file_bytes);
     for (const auto& [name, bytes] : listed) {
         auto it = present.find(name);
         if (it == present.end()) return corrupt(fmt::format("{} is listed in the manifest but is missing", name));
@@ -70,10 +71,9 @@ Result<void> BackupReader::check_file_list() const {
     return {};
 }
 
-Result<ArchiveReader> BackupReader::open_archive(size_t number) const {
-    const ArchiveInfo& expected = snapshot().archives.at(number);
+Result<ArchiveReader> BackupReader::open_archive(const ArchiveInfo& expected) const {
     const std::string path = path_ + "/" + expected.name();
-    if (has_corrupt_index(number)) return ArchiveReader::open_without_index(files(), path, expected);
+    if (has_corrupt_index(expected)) return ArchiveReader::open_without_index(files(), path, expected);
     TRY(reader, ArchiveReader::open(files(), path));
     if (reader.info() == expected) return reader;
     return error(Errc::damaged,
@@ -87,19 +87,18 @@ Result<StateFile> BackupReader::open_state() const {
                                             snapshot().state.name));
 }
 
-Result<void> BackupReader::verify(const std::function<bool(size_t archive_number)>& should_continue) const {
-    return verify_files(should_continue, [](size_t, const Error&) { return false; });
+Result<void> BackupReader::verify(const std::function<bool(size_t file_number)>& should_continue) const {
+    return verify_files(should_continue, [](const ArchiveInfo&, const Error&) { return false; });
 }
 
 Result<std::vector<std::string>> BackupReader::verify_entries(
-    const std::function<bool(size_t archive_number)>& should_continue) {
+    const std::function<bool(size_t file_number)>& should_continue) {
     std::vector<std::string> warnings;
-    const auto has_intact_entries = [&](size_t number, const Error& failure) {
-        const ArchiveInfo& archive = snapshot().archives[number];
+    const auto has_intact_entries = [&](const ArchiveInfo& archive, const Error& failure) {
         if (failure.code != Errc::damaged ||
             !ArchiveReader::open_without_index(files(), path_ + "/" + archive.name(), archive))
             return false;
-        corrupt_indexes_.insert(number);
+        corrupt_indexes_.insert(archive.name());
         warnings.push_back(failure.message + "; all entries are intact, and the index will be rebuilt from them");
         return true;
     };
@@ -108,18 +107,18 @@ Result<std::vector<std::string>> BackupReader::verify_entries(
 }
 
 Result<void> BackupReader::verify_files(
-    const std::function<bool(size_t archive_number)>& should_continue,
-    const std::function<bool(size_t archive_number, const Error&)>& can_tolerate) const {
+    const std::function<bool(size_t file_number)>& should_continue,
+    const std::function<bool(const ArchiveInfo&, const Error&)>& can_tolerate) const {
     // The manifest parser has checked that the archives are contiguous and end at the snapshot position.
     const LogPoint& begin = snapshot().log_start();
     const LogPoint first = genesis_point(genesis());
     if (!genesis().is_restored() && begin.index == Index{} && begin != first)
         return error(Errc::damaged, path_ + ": the first archive does not start at the genesis");
-    for (size_t i = 0; i < snapshot().archives.size(); ++i) {
+    for (size_t i = 0; i < snapshot().file_count(); ++i) {
         if (!should_continue(i)) return error(Errc::failed, "interrupted");
-        auto reader = open_archive(i);
+        auto reader = open_archive(snapshot().file(i));
         const Result<void> verified = reader ? reader->verify() : reader.error();
-        if (!verified && !can_tolerate(i, verified.error())) return verified;
+        if (!verified && !can_tolerate(snapshot().file(i), verified.error())) return verified;
     }
     TRY_VOID(open_state());
     return {};

@@ -1,5 +1,5 @@
 // Reads a backup created by `raftctl snapshot save`. A backup is a tar file of a snapshot directory: CURRENT,
-// the snapshot and genesis manifests, the state file and the archives.
+// the snapshot and genesis manifests, the state file, the kept files and the archives.
 //
 // A backup is untrusted input. Every file must have a known kind of name, appear once and be listed in the
 // manifest. Data is used only after its chain, hashes and continuity are verified. All I/O blocks. Not
@@ -55,32 +55,32 @@ public:
     /// Returns the file system through which the backup's files can be opened as path() + "/NAME".
     io::Files& files() const { return tar_ ? *tar_ : *directory_files_; }
 
-    /// Opens the archive at position `number` in snapshot().archives and checks that it matches the manifest.
-    Result<ArchiveReader> open_archive(size_t number) const;
+    /// Opens an archive or a kept file of snapshot() and checks that it matches the manifest.
+    Result<ArchiveReader> open_archive(const ArchiveInfo& expected) const;
     /// Reads the state file and verifies it against the manifest.
     Result<StateFile> open_state() const;
     /// Reads the entire backup and verifies every entry, the chain and all hashes. Calls `should_continue`
-    /// with the number of each archive before reading it. Errors: failed if the callback returns false,
-    /// damaged, too_new, io.
-    Result<void> verify(const std::function<bool(size_t archive_number)>& should_continue = [](size_t) {
+    /// before reading each file, with its number for SnapshotManifest::file(). Errors: failed if the callback
+    /// returns false, damaged, too_new, io.
+    Result<void> verify(const std::function<bool(size_t file_number)>& should_continue = [](size_t) {
         return true;
     }) const;
     /// Verifies the backup like verify(), but accepts an archive whose entries are intact even if its index is corrupt.
     /// open_archive() then ignores that index. Returns a warning for each such archive.
-    Result<std::vector<std::string>> verify_entries(const std::function<bool(size_t archive_number)>& should_continue);
-    /// Returns true if verify_entries() has found that the index of archive `number` is corrupt.
-    bool has_corrupt_index(size_t number) const { return corrupt_indexes_.contains(number); }
+    Result<std::vector<std::string>> verify_entries(const std::function<bool(size_t file_number)>& should_continue);
+    /// Returns true if verify_entries() has found that the index of `archive` is corrupt.
+    bool has_corrupt_index(const ArchiveInfo& archive) const { return corrupt_indexes_.contains(archive.name()); }
 
 private:
-    Result<void> verify_files(const std::function<bool(size_t archive_number)>& should_continue,
-                              const std::function<bool(size_t archive_number, const Error&)>& can_tolerate) const;
+    Result<void> verify_files(const std::function<bool(size_t file_number)>& should_continue,
+                              const std::function<bool(const ArchiveInfo&, const Error&)>& can_tolerate) const;
     Result<void> check_file_list() const;
 
     std::string path_;
     std::unique_ptr<TarFiles> tar_;  // null if the backup is a directory in directory_files_
     io::Files* directory_files_ = nullptr;
     CurrentManifest current_;
-    std::set<size_t> corrupt_indexes_;  // archive numbers
+    std::set<std::string> corrupt_indexes_;  // file names
 };
 
 /// Returns true if the file starts with a tar header, which distinguishes a backup from a log archive.

@@ -43,10 +43,14 @@ Result<void> check_range(const BackupReader& backup, const RestoreTarget& target
     return {};
 }
 
-/// Copies the archive `name` from the backup to `dir` and syncs the copy.
-Result<void> copy_archive(io::Files& files, const BackupReader& backup, const std::string& name, const std::string& dir,
-                          const RestorePlan& plan) {
-    const std::string from = backup.path() + "/" + name, to = dir + "/" + name;
+/// Copies an archive or a kept file from the backup to `dir` and syncs the copy.
+Result<void> copy_archive(io::Files& files, const BackupReader& backup, const ArchiveInfo& archive,
+                          const std::string& dir, const RestorePlan& plan) {
+    const std::string from = backup.path() + "/" + archive.name(), to = dir + "/" + archive.name();
+    if (backup.has_corrupt_index(archive)) {
+        TRY(reader, backup.open_archive(archive));
+        return reader.copy_with_new_index(files, to);
+    }
     int err = 0;
     const io::FileId source = backup.files().open(from, io::OpenMode::read, err);
     if (source == io::kNoFile) return file_error("cannot read", from, err);
@@ -85,7 +89,7 @@ Result<void> copy_archive(io::Files& files, const BackupReader& backup, const st
 Result<ArchiveInfo> write_partial_archive(io::Files& files, const BackupReader& backup, const RestorePlan& plan,
                                           const std::string& dir) {
     const RestorePoint& point = *plan.restore_point;
-    TRY(source, backup.open_archive(point.complete_archives));
+    TRY(source, backup.open_archive(backup.snapshot().archives[point.complete_archives]));
     ArchiveWriter writer(dir, source.info().before, plan.compression_level);
     for (size_t frame = 0; frame < source.frames().size() && writer.end().index < point.at.index; ++frame) {
         TRY(content, source.read_frame(frame));
@@ -105,21 +109,15 @@ Result<std::vector<ArchiveInfo>> restore_archives(io::Files& files, const Backup
                                                   const std::string& dir) {
     std::vector<ArchiveInfo> archives = backup.snapshot().archives;
     if (plan.restore_point) archives.resize(plan.restore_point->complete_archives);
-    for (size_t number = 0; number < archives.size(); ++number) {
-        if (!backup.has_corrupt_index(number)) {
-            TRY_VOID(copy_archive(files, backup, archives[number].name(), dir, plan));
-            continue;
-        }
-        TRY(source, backup.open_archive(number));
-        TRY_VOID(source.copy_with_new_index(files, dir + "/" + archives[number].name()));
-    }
+    for (const ArchiveInfo& archive : archives) TRY_VOID(copy_archive(files, backup, archive, dir, plan));
     if (!plan.restore_point || !plan.restore_point->has_partial_archive) return archives;
     TRY(partial_archive, write_partial_archive(files, backup, plan, dir));
     archives.push_back(partial_archive);
     return archives;
 }
 
-/// Returns the SHA-256 of the archives and state that the new cluster starts with.
+/// Returns the SHA-256 of the archives and state that the new cluster starts with. The state has the hashes of the kept
+/// files.
 ContentHash compute_content_hash(const std::vector<ArchiveInfo>& archives, const RestoredState& state) {
     Sha256Hasher hasher;
     for (const ArchiveInfo& archive : archives)
@@ -146,7 +144,7 @@ Genesis make_genesis(const BackupReader& backup, const RestorePlan& plan, const 
     return genesis;
 }
 
-/// Returns the manifest of the initial snapshot. The caller fills in the archives and the state file.
+/// Returns the manifest of the initial snapshot. The caller fills in the files.
 SnapshotManifest make_snapshot_manifest(const BackupReader& backup, const Genesis& genesis) {
     const ClusterConfig config = genesis_config(genesis);
     SnapshotManifest manifest;
@@ -206,7 +204,7 @@ Result<RestorePoint> find_restore_point(const BackupReader& backup, const Restor
         const bool is_after_target = target.by == RestoreTarget::By::lsn ? raw(archive.before.lsn_next) > target.value
                                                                          : archive.before.timestamp_ms > target.value;
         if (is_after_target) continue;
-        TRY(reader, backup.open_archive(i));
+        TRY(reader, backup.open_archive(archive));
         TRY(at, find_last_kept_entry(reader, target));
         if (!at) continue;
         if (at->lsn_next <= first) break;
@@ -234,6 +232,8 @@ Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data
     result.genesis.content_hash = compute_content_hash(archives, state);
     result.snapshot = make_snapshot_manifest(backup, result.genesis);
     result.snapshot.archives = std::move(archives);
+    if (state.has_rules) result.snapshot.kept = backup.snapshot().kept;
+    for (const ArchiveInfo& kept : result.snapshot.kept) TRY_VOID(copy_archive(files, backup, kept, dir, plan));
     TRY(file, write_state_file(files, dir, result.snapshot.at, state));
     result.snapshot.state = std::move(file);
     TRY_VOID(write_genesis(files, dir, result.genesis));

@@ -4,7 +4,7 @@
 #include "proto/control.pb.h"
 #include "snapshot/datadir/cluster_config.h"
 #include "snapshot/state/state_format.h"
-#include "snapshot/state/topic_table.h"
+#include "snapshot/state/topic_retention.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -79,6 +79,20 @@ Result<void> turn_policy_off(const BackupReader& backup, RestoredState& state) {
     return {};
 }
 
+/// Pauses the expiry of topics' records, for the same reason, unless `plan.keeps_policy` is set.
+Result<void> pause_rules(const BackupReader& backup, const RestorePlan& plan, RestoredState& state) {
+    TopicRetention keeping;
+    for (const auto& [key, value] : state.keys)
+        if (TopicRetention::owns_key(key) && !keeping.decode_entry(key, value))
+            return corrupt_state_error(backup, "the retention rules are invalid");
+    if (keeping.files() != backup.snapshot().kept)
+        return corrupt_state_error(backup, "the kept files do not match the manifest");
+    state.has_rules = !keeping.rules().empty();
+    if (state.has_rules && !plan.keeps_policy) keeping.pause_expiry();
+    keeping.encode([&](std::string key, std::string value) { state.keys[key] = std::move(value); });
+    return {};
+}
+
 /// Reconstructs the topics at a restore point from the final topic table and the entries after that point.
 class TopicRollback {
 public:
@@ -126,7 +140,7 @@ Result<void> roll_back_topics(const BackupReader& backup, const RestorePlan& pla
     TopicRollback rollback(point.at.index);
     for (size_t rank = 0; rank < saved.size(); ++rank) rollback.add_topic(saved.at_rank(rank));
     for (size_t number = point.complete_archives; number < backup.snapshot().archives.size(); ++number) {
-        TRY(archive, backup.open_archive(number));
+        TRY(archive, backup.open_archive(backup.snapshot().archives[number]));
         for (size_t frame = 0; frame < archive.frames().size(); ++frame) {
             TRY(content, archive.read_frame(frame));
             EntryCursor cursor(content);
@@ -178,6 +192,7 @@ Result<RestoredState> build_restored_state(const BackupReader& backup, const Res
     if (plan.restore_point && header->feature_level >= kTopicsFeatureLevel)
         TRY_VOID(roll_back_topics(backup, plan, state));
     if (!plan.keeps_policy) TRY_VOID(turn_policy_off(backup, state));
+    TRY_VOID(pause_rules(backup, plan, state));
     ClusterConfig config;
     for (const GenesisMember& member : plan.members) {
         config.membership.current.push_back({.id = member.id, .learner = member.learner, .priority = member.priority});

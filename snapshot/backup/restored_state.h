@@ -9,6 +9,7 @@ namespace raftd::snapshot {
 /// An in-memory, read-only Store that holds the restored state until it is written to a state file.
 struct RestoredState final : Store {
     std::map<std::string, std::string> keys;
+    bool has_rules = false;  // without retention rules, the backup's kept files are not needed
 
     Result<void> write(const StoreBatch&) override { return error(Errc::io, "a restored state is read-only"); }
     Result<void> flush() override { return {}; }
@@ -18,8 +19,8 @@ struct RestoredState final : Store {
 };
 
 /// Returns the backup's state with the membership of `plan`, rolled back to the plan's restore point if there is one.
-/// Turns the retention policy off unless `plan.keeps_policy` is set. `archives` are the archives that the new cluster
-/// starts with. Errors: damaged, too_new, io.
+/// Turns the retention policy off and pauses the rules unless `plan.keeps_policy` is set. `archives` are the archives
+/// that the new cluster starts with. Errors: damaged, too_new, io.
 Result<RestoredState> build_restored_state(const BackupReader& backup, const RestorePlan& plan,
                                            const std::vector<ArchiveInfo>& archives);
 /// Returns the LSN of the oldest record in the backup that has not been trimmed.

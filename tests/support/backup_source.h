@@ -149,7 +149,7 @@ inline std::vector<std::pair<std::string, std::string>> backup_files(io::Files& 
     EXPECT_TRUE(current) << current.error().message;
     if (!current) return contents;
     std::vector<std::string> names{"CURRENT", current->name, current->genesis_name, current->snapshot->state.name};
-    for (const ArchiveInfo& archive : current->snapshot->archives) names.push_back(archive.name());
+    for (size_t i = 0; i < current->snapshot->file_count(); ++i) names.push_back(current->snapshot->file(i).name());
     for (const std::string& name : names) {
         EXPECT_EQ(io::read_file(files, dir + "/" + name, 64u << 20, contents.emplace_back(name, "").second).error, 0)
             << name;

@@ -111,7 +111,7 @@ TEST(Restore, TruncatesMultiFrameArchiveAtEachBatch) {
         ends.push_back(rig.cluster.log.end);
     }
     rig.make_backup();
-    ASSERT_EQ(rig.backup->open_archive(rig.cluster.archive_ends.size() - 1)->frames().size(), 3u);
+    ASSERT_EQ(rig.backup->open_archive(rig.backup->snapshot().archives.back())->frames().size(), 3u);
     for (const LogPoint& end : ends) {
         ASSERT_TRUE(rig.set_restore_point(raw(end.lsn_next) - 1));
         ASSERT_TRUE(rig.restore());
