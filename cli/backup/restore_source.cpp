@@ -2,10 +2,12 @@
 
 #include <algorithm>
 
+#include "base/features.h"
 #include "base/format.h"
 #include "cli/backup/backup_dir.h"
 #include "proto/control.pb.h"
 #include "snapshot/backup/restored_state.h"
+#include "snapshot/backup/restored_topics.h"
 #include "snapshot/incoming.h"
 #include "wal/offline.h"
 
@@ -114,6 +116,13 @@ void track_trim(const EntryHeader& header, const pb::Command& command, SourceRet
     retention.last_deletion = header;
 }
 
+void track_rule(const pb::RuleChange& change, SourceRetention& retention) {
+    if (change.op() == pb::RuleChange::SET && change.age_ms() != 0)
+        retention.expiring_rules.insert(change.pattern());
+    else if (change.op() == pb::RuleChange::SET || change.op() == pb::RuleChange::REMOVE)
+        retention.expiring_rules.erase(change.pattern());
+}
+
 void track_retention(const EntryHeader& header, ByteView body, SourceRetention& retention) {
     pb::Command command;
     if (header.kind != EntryKind::command || !command.ParseFromArray(body.data(), static_cast<int>(body.size())))
@@ -121,7 +130,10 @@ void track_retention(const EntryHeader& header, ByteView body, SourceRetention& 
     const pb::Request& request = command.request();
     if (request.has_change_cursor()) track_hold(header, request.change_cursor(), retention);
     if (request.has_trim()) track_trim(header, command, retention);
-    if (request.has_delete_topics()) retention.last_deletion = header;
+    if (request.has_change_rule()) track_rule(request.change_rule(), retention);
+    if (request.has_delete_topics() || request.has_trim_topic() || request.keep().has_expire() ||
+        request.change_rule().op() == pb::RuleChange::REMOVE)
+        retention.last_deletion = header;
     const pb::RetentionChange& change = request.change_retention();
     if (change.has_bytes()) retention.state.bytes = change.bytes();
     if (change.has_age_ms()) retention.state.age_ms = change.age_ms();
@@ -249,7 +261,8 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
     return {};
 }
 
-Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSource& source) {
+Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSource& source,
+                                              const std::function<bool()>& should_continue) {
     SourceRetention retention;
     retention.feature_level =
         source.backup ? source.backup->snapshot().feature_level : source.dir.genesis.feature_level;
@@ -267,6 +280,12 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
             if (const auto record = snapshot::decode_cursor_record(value); record && record->hold != 0)
                 retention.holds.emplace(cursor->name, *record);
         }));
+    }
+    if (source.backup && retention.feature_level >= kTopicRetentionFeatureLevel) {
+        TRY(topics, snapshot::restore_topics(*source.backup, source.truncation, should_continue));
+        for (const auto& [pattern, age_ms] : topics.keeping.rules())
+            if (age_ms != 0) retention.expiring_rules.insert(pattern.text());
+        retention.incomplete_topics = std::move(topics.incomplete);
     }
     retention.has_had_policy = (retention.state.bytes | retention.state.age_ms | retention.state.records) != 0;
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {

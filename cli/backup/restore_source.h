@@ -5,6 +5,7 @@
 #include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -63,6 +64,8 @@ struct SourceRetention {
     snapshot::RetentionRecord state{1, 0, 0, 0};          // the first LSN and the policy
     std::map<std::string, snapshot::CursorRecord> holds;  // by cursor name
     bool has_had_policy = false;                          // a policy was set in the snapshot or anywhere in the log
+    std::set<std::string> expiring_rules;                 // the patterns of the rules that have an age limit
+    std::vector<std::string> incomplete_topics;           // see snapshot::RestoredTopics
     /// The last entry in the member's log that trims records or deletes topics.
     std::optional<EntryHeader> last_deletion;
     uint32_t feature_level = 1;
@@ -70,8 +73,10 @@ struct SourceRetention {
     bool has_kafka_groups = false;   // the members of a consumer group were stored
 };
 /// Returns the retention state after the last entry of `source`. The first LSN and the holds are for information
-/// only: a cluster also considers the byte limits of holds when it applies a trim. Errors: damaged; too_new; io.
-Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSource& source);
+/// only: a cluster also considers the byte limits of holds when it applies a trim. Errors: failed if
+/// `should_continue` returns false; damaged; too_new; io.
+Result<SourceRetention> read_source_retention(
+    io::Files& files, const RestoreSource& source, const std::function<bool()>& should_continue = [] { return true; });
 
 /// Calls `visit` with successive chunks of complete entries from the member's log, from the end of the
 /// archives through `source.last`. Stops at the first error and returns it.

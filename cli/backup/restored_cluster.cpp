@@ -84,30 +84,34 @@ Result<void> append_restore_entry(wal::OfflineWriter& writer, EntryKind kind, By
 }
 
 /// Appends the entries that end a copied log: a membership entry that supersedes all configurations of the old
-/// cluster, and a command that turns the retention policy off. Returns the index of the membership entry.
+/// cluster, and commands that turn the retention policy off and pause the rules. Returns the index of the membership
+/// entry.
 ///
 /// The new leader may propose a trim while it is still replaying the log under the old policy. That trim has no effect,
 /// because a trim by the policy is checked against the policy again when it is applied.
-Result<Index> end_copied_log(wal::OfflineWriter& writer, const snapshot::Genesis& genesis, bool has_had_policy) {
+Result<Index> end_copied_log(wal::OfflineWriter& writer, const snapshot::Genesis& genesis,
+                             const SourceRetention& retention) {
     const snapshot::ClusterConfig config = snapshot::genesis_config(genesis);
     TRY_VOID(append_restore_entry(writer, EntryKind::membership,
                                   snapshot::encode_cluster_config(config.membership, config.infos)));
     const Index config_index = writer.end().index;
-    if (!has_had_policy) return config_index;
-    pb::Command command;
-    pb::RetentionChange& change = *command.mutable_request()->mutable_change_retention();
+    pb::Command turn_off, pause;
+    pb::RetentionChange& change = *turn_off.mutable_request()->mutable_change_retention();
     change.set_bytes(0);
     change.set_age_ms(0);
     change.set_records(0);
-    const std::string body = command.SerializeAsString();
-    TRY_VOID(append_restore_entry(writer, EntryKind::command, as_bytes(body)));
+    pause.mutable_request()->mutable_change_rule()->set_op(pb::RuleChange::PAUSE);
+    if (retention.has_had_policy)
+        TRY_VOID(append_restore_entry(writer, EntryKind::command, as_bytes(turn_off.SerializeAsString())));
+    if (!retention.expiring_rules.empty())
+        TRY_VOID(append_restore_entry(writer, EntryKind::command, as_bytes(pause.SerializeAsString())));
     return config_index;
 }
 
 /// Copies the source's log entries into `data_dir` and returns the index of the active configuration.
 Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, const RestoreSource& source,
                                  const snapshot::Genesis& genesis, const RestoredCluster& cluster, NodeId self,
-                                 bool has_had_policy) {
+                                 const SourceRetention& retention) {
     auto member = std::ranges::find_if(genesis.members, [self](const auto& candidate) { return candidate.id == self; });
     wal::Options options;
     options.dir = data_dir + "/wal";
@@ -123,7 +127,7 @@ Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, 
     if (writer.end().index != source.last.index)
         return error(Errc::conflict, source.dir.path + " changed while it was being read");
     TRY(config_index,
-        source.has_log_entries() ? end_copied_log(writer, genesis, has_had_policy) : Result<Index>(writer.end().index));
+        source.has_log_entries() ? end_copied_log(writer, genesis, retention) : Result<Index>(writer.end().index));
     TRY_VOID(writer.finish());
     return config_index;
 }
@@ -148,7 +152,7 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
                                                   const RestoredCluster& cluster) {
     TRY_VOID(check_restore_dirs(cluster));
     const snapshot::RestorePlan plan = make_restore_plan(source, cluster);
-    TRY(retention, read_source_retention(files, source));
+    TRY(retention, source.has_log_entries() ? read_source_retention(files, source) : SourceRetention{});
     TRY_VOID(create_staging_dir(files, cluster.dir, "restore", kNoOverwriteHint));
     cluster.on_staging_created();
     const std::string staging = staging_dir_path(cluster.dir);
@@ -161,8 +165,7 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
         TRY_VOID(create_dir(files, member_dir));
         TRY_VOID(write_text_file(files, member_dir, "raftd.toml", render_member_settings(member, cluster.settings)));
         TRY(member_genesis, create_restored_data_dir(files, data, source, plan, member.id));
-        TRY(config_index,
-            write_restored_log(files, data, source, member_genesis, cluster, member.id, retention.has_had_policy));
+        TRY(config_index, write_restored_log(files, data, source, member_genesis, cluster, member.id, retention));
         genesis = std::move(member_genesis);
         spec.config_index = raw(config_index);
     }

@@ -365,7 +365,11 @@ struct SuspendedRetention {
     bool had_tokens = false, had_kafka_groups = false;
     std::string resume_command;  // empty if there was no policy
     std::map<std::string, snapshot::CursorRecord> dropped_holds;
+    bool has_paused_rules = false;
+    std::vector<std::string> incomplete_topics;
 };
+
+constexpr const char* kResumeRulesCommand = "raftctl retention set --resume";
 
 /// Returns the command that sets `policy`, or an empty string if the policy has no limit.
 std::string format_retention_command(const snapshot::RetentionRecord& policy) {
@@ -386,7 +390,11 @@ Json add_retention_json(Json json, const SuspendedRetention& retention) {
                       .add("name", name)
                       .add("lsn", hold.lsn)
                       .add("hold_max_bytes", null_if_empty(hold.hold_bytes_max)));
-    return json.add("resume_retention", null_if_empty(retention.resume_command)).add("dropped_holds", holds);
+    Json topics = Json::array();
+    for (const std::string& name : retention.incomplete_topics) topics.add(Json::object().add("name", name));
+    json.add("resume_retention", null_if_empty(retention.resume_command)).add("dropped_holds", holds);
+    json.add("resume_rules", null_if_empty(std::string(retention.has_paused_rules ? kResumeRulesCommand : "")));
+    return json.add("incomplete_topics", topics);
 }
 
 /// Prints a warning even with -q, which must not hide a loss of records.
@@ -395,25 +403,35 @@ void warn_about_restore(Context context, const std::string& warning) {
     print_note(context, "warning: " + warning);
 }
 
+/// Returns the first few `items`, followed by the number of the others.
+std::string format_first_items(const std::vector<std::string>& items) {
+    constexpr size_t kItemsMax = 10;
+    std::string text;
+    for (size_t i = 0; i < std::min(items.size(), kItemsMax); ++i)
+        text += (i == 0 ? "" : ", ") + escape_unprintable(items[i]);
+    return items.size() > kItemsMax ? fmt::format("{} and {} more", text, items.size() - kItemsMax) : text;
+}
+
 void warn_about_retention(const Context& context, const SuspendedRetention& retention) {
-    constexpr size_t kNamesMax = 10;
-    std::string names;
-    size_t count = 0;
+    std::vector<std::string> holds;
     for (const auto& [name, hold] : retention.dropped_holds)
-        if (++count <= kNamesMax)
-            names += fmt::format(
-                "{}{} (LSN {}{})", count == 1 ? "" : ", ", escape_unprintable(name), hold.lsn,
-                hold.hold_bytes_max == 0 ? "" : " with --hold-max " + conf::format_bytes(hold.hold_bytes_max));
-    if (count > kNamesMax) names += fmt::format(" and {} more", count - kNamesMax);
-    if (count != 0)
+        holds.push_back(
+            fmt::format("{} (LSN {}{})", name, hold.lsn,
+                        hold.hold_bytes_max == 0 ? "" : " with --hold-max " + conf::format_bytes(hold.hold_bytes_max)));
+    if (!holds.empty())
         print_note(context, fmt::format("warning: the new cluster lacks {}: {}. Before you delete records, protect "
                                         "them again with raftctl cursor set NAME LSN --hold",
-                                        format_count(count, "hold"), names));
+                                        format_count(holds.size(), "hold"), format_first_items(holds)));
     if (!retention.resume_command.empty())
         print_note(context,
                    "warning: the retention policy is off in the new cluster, so that no restored record is deleted. To "
                    "resume retention, run this command in the new cluster: " +
                        retention.resume_command);
+    if (retention.has_paused_rules)
+        print_note(context,
+                   fmt::format("warning: the retention rules are paused in the new cluster, so that no restored "
+                               "record expires. To resume them, run this command in the new cluster: {}",
+                               kResumeRulesCommand));
 }
 
 /// Warns if the member's log has a trim or a topic deletion that the original cluster may never have executed. The
@@ -436,7 +454,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     SuspendedRetention suspended;
     if (upto) {
         TRY_VOID(truncate_source(files, source, *upto));
-        TRY(truncated, read_source_retention(files, source));
+        TRY(truncated, read_source_retention(files, source, [] { return !is_interrupted(); }));
         for (const auto& [name, hold] : retention.holds)
             if (!truncated.holds.contains(name)) suspended.dropped_holds.emplace(name, hold);
         retention = std::move(truncated);
@@ -455,6 +473,13 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     suspended.had_tokens = retention.has_token_command || source_uses_tls(source).value_or(false);
     suspended.had_kafka_groups = retention.has_kafka_groups;
     suspended.resume_command = format_retention_command(retention.state);
+    suspended.has_paused_rules = !retention.expiring_rules.empty();
+    suspended.incomplete_topics = std::move(retention.incomplete_topics);
+    if (!suspended.incomplete_topics.empty())
+        warn_about_restore(context, fmt::format("{} may lack old records that were removed after the restore point: "
+                                                "{}. An earlier backup may have these records",
+                                                format_count(suspended.incomplete_topics.size(), "topic"),
+                                                format_first_items(suspended.incomplete_topics)));
     return suspended;
 }
 
@@ -607,6 +632,9 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
         return *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y",
                         add_retention_json(Json::object().add("lsn", raw(source.last.lsn_next) - 1), retention));
     }
+    if (!lock && !retention.incomplete_topics.empty())
+        if (auto exit = confirm(context, LocatedCluster{}, {options.yes}, "restore these topics without such records"))
+            return *exit;
     bool has_staging_dir = false;
     cluster.on_staging_created = [&has_staging_dir] { has_staging_dir = true; };
     auto genesis = create_restored_cluster(files, source, cluster);

@@ -2,6 +2,7 @@
 #include "base/format.h"
 #include "daemon/clients/retention_requests.h"
 #include "proto/control.pb.h"
+#include "snapshot/backup/restored_topics.h"
 
 namespace raftd::daemon {
 
@@ -51,7 +52,7 @@ void RetentionRequests::handle_change_rule(const Requester& from, const pb::Requ
     const pb::RuleChange& params = request.change_rule();
     const Result<Pattern> pattern = Pattern::parse(params.op() == pb::RuleChange::RESUME ? "*" : params.pattern());
     if (!pattern) return send_error(clients_, from, pattern.error());
-    if (!pb::RuleChange::Op_IsValid(params.op()))
+    if (!pb::RuleChange::Op_IsValid(params.op()) || params.op() == pb::RuleChange::PAUSE)
         return send_error(clients_, from, error(Errc::bad_input, "this member does not support the operation"));
     if (!check_rule_state(from, kNoTopic)) return;
     // A change of one rule can shorten the retention of another rule's topics, so all rules are one subject.
@@ -63,6 +64,7 @@ void RetentionRequests::handle_change_rule(const Requester& from, const pb::Requ
     const auto& rules = state_.keeping().rules();
     if (const auto rule = rules.find(*pattern); rule != rules.end() && params.op() != pb::RuleChange::RESUME)
         change.set_previous_age_ms(rule->second);
+    record_rule_floors(state_.topics(), state_.keeping(), state_.applied(), command);
     propose_change_of(kNoTopic, from, command, [this](const Requester& to, bool is_rejected) {
         if (!is_rejected) return send_policy(to, query_with_rules());
         send_error(clients_, to,

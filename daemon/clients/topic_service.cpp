@@ -158,6 +158,7 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
     // A restore derives the rules from their own commands, and their patterns could double the size of this one.
     for (pb::TopicInfo& deleted : *command.mutable_request()->mutable_delete_topics()->mutable_topics())
         deleted.clear_rule();
+    if (state_.feature_level() >= kTopicRetentionFeatureLevel) command.set_floors_index(raw(state_.applied()));
     pending_.propose(from, command, [this, response](const Requester& to, const ApplyResult&) mutable {
         response.mutable_topics()->set_total(state_.topics().size());
         send_response(clients_, to, response);

@@ -232,7 +232,7 @@ Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data
     result.genesis.content_hash = compute_content_hash(archives, state);
     result.snapshot = make_snapshot_manifest(backup, result.genesis);
     result.snapshot.archives = std::move(archives);
-    if (state.has_rules) result.snapshot.kept = backup.snapshot().kept;
+    result.snapshot.kept = state.kept;
     for (const ArchiveInfo& kept : result.snapshot.kept) TRY_VOID(copy_archive(files, backup, kept, dir, plan));
     TRY(file, write_state_file(files, dir, result.snapshot.at, state));
     result.snapshot.state = std::move(file);

@@ -1,12 +1,13 @@
 // Restores a backup into the data directory of a member of a new cluster.
 //
 // The directory gets a genesis at the backup's snapshot index S (H14) and a snapshot at S. The snapshot
-// consists of the saved archives and the saved state with the new membership. The log's chain continues from
+// consists of the saved files and the saved state with the new membership. The log's chain continues from
 // the saved cluster. The result depends only on the backup and the plan, so each machine can restore
 // independently. Members confirm that their results match by exchanging the genesis hash in the handshake.
 //
-// A restore turns the retention policy off. A point-in-time restore also ends the log at an earlier entry, rewrites
-// the last archive and drops all producers and cursors. Topics are kept as of that entry. Blocks. Not thread-safe.
+// A restore turns the retention policy off and pauses the rules. A point-in-time restore also ends the log at an
+// earlier entry, rewrites the last archive and drops all producers and cursors. Topics and rules are kept as of that
+// entry (snapshot/backup/restored_topics.h). Blocks. Not thread-safe.
 #pragma once
 
 #include <functional>
@@ -47,7 +48,7 @@ struct RestorePlan {
     std::vector<GenesisMember> members;  // sorted by ID; IDs start at next_member_id()
     std::optional<RestorePoint> restore_point;
     /// Set only if the caller copies log entries after the snapshot, because the effect of their trims depends on the
-    /// retention policy. The caller must then end the log with a command that turns the policy off.
+    /// retention policy. The caller must then end the log with commands that turn the policy off and pause the rules.
     bool keeps_policy = false;
     int compression_level = 1;  // zstd level for a rewritten last archive
     /// Called periodically. If the callback returns false, the restore stops with Errc::failed.

@@ -1,17 +1,12 @@
 #include "snapshot/backup/restored_state.h"
 
 #include "base/format.h"
-#include "proto/control.pb.h"
+#include "snapshot/backup/restored_topics.h"
 #include "snapshot/datadir/cluster_config.h"
 #include "snapshot/state/state_format.h"
-#include "snapshot/state/topic_retention.h"
 
 namespace raftd::snapshot {
 namespace {
-
-Error corrupt_state_error(const BackupReader& backup, std::string_view reason) {
-    return error(Errc::damaged, fmt::format("{}/{}: {}", backup.path(), backup.snapshot().state.name, reason));
-}
 
 uint64_t total_content_bytes(const std::vector<ArchiveInfo>& archives) {
     uint64_t bytes = 0;
@@ -79,82 +74,22 @@ Result<void> turn_policy_off(const BackupReader& backup, RestoredState& state) {
     return {};
 }
 
-/// Pauses the expiry of topics' records, for the same reason, unless `plan.keeps_policy` is set.
-Result<void> pause_rules(const BackupReader& backup, const RestorePlan& plan, RestoredState& state) {
-    TopicRetention keeping;
-    for (const auto& [key, value] : state.keys)
-        if (TopicRetention::owns_key(key) && !keeping.decode_entry(key, value))
-            return corrupt_state_error(backup, "the retention rules are invalid");
-    if (keeping.files() != backup.snapshot().kept)
-        return corrupt_state_error(backup, "the kept files do not match the manifest");
-    state.has_rules = !keeping.rules().empty();
-    if (state.has_rules && !plan.keeps_policy) keeping.pause_expiry();
-    keeping.encode([&](std::string key, std::string value) { state.keys[key] = std::move(value); });
-    return {};
-}
-
-/// Reconstructs the topics at a restore point from the final topic table and the entries after that point.
-class TopicRollback {
-public:
-    explicit TopicRollback(Index at) : at_(at) {}
-
-    /// Takes into account an entry after the restore point. Entries must be added in log order.
-    void add_dropped_entry(const EntryHeader& header, ByteView body) {
-        if (header.topic != kNoTopic) positions_.try_emplace(header.topic, header.position);
-        pb::Command command;
-        if (header.kind != EntryKind::command || !command.ParseFromArray(body.data(), static_cast<int>(body.size())))
-            return;
-        for (const pb::TopicInfo& deleted : command.request().delete_topics().topics())
-            add_topic({{TopicId{deleted.id()}, Position{deleted.next_position()}, at_}, deleted.name()});
-    }
-    /// Takes into account a topic as it was when it was deleted or when the backup ended.
-    void add_topic(const NamedTopic& topic) {
-        if (creation_index(topic.record.id) <= at_) topics_.try_emplace(topic.record.id, topic.record, topic.name);
-    }
-    TopicTable finish() const {
-        std::vector<NamedTopic> restored;
-        for (const auto& [id, topic] : topics_) {
-            const auto dropped = positions_.find(id);
-            const Position next = dropped != positions_.end() ? dropped->second : topic.first.next_position;
-            restored.push_back(
-                {{id, next, next == Position{1} ? Index{} : std::min(topic.first.last_index, at_)}, topic.second});
-        }
-        TopicTable table;
-        table.add(restored);
-        return table;
-    }
-
-private:
-    Index at_;
-    std::map<TopicId, Position> positions_;  // position of each topic's first dropped batch
-    std::map<TopicId, std::pair<TopicRecord, std::string>> topics_;
-};
-
-/// Replaces the topics in `state` with those that existed at the plan's restore point.
-Result<void> roll_back_topics(const BackupReader& backup, const RestorePlan& plan, RestoredState& state) {
-    const RestorePoint& point = *plan.restore_point;
-    TopicTable saved;
-    for (const auto& [key, value] : state.keys)
-        if (const auto first = parse_state_key(key, kTopicKeys); first && !saved.decode_block(TopicId{*first}, value))
-            return corrupt_state_error(backup, "the topic table is invalid");
-    TopicRollback rollback(point.at.index);
-    for (size_t rank = 0; rank < saved.size(); ++rank) rollback.add_topic(saved.at_rank(rank));
-    for (size_t number = point.complete_archives; number < backup.snapshot().archives.size(); ++number) {
-        TRY(archive, backup.open_archive(backup.snapshot().archives[number]));
-        for (size_t frame = 0; frame < archive.frames().size(); ++frame) {
-            TRY(content, archive.read_frame(frame));
-            EntryCursor cursor(content);
-            while (const EntryHeader* header = cursor.next())
-                if (Index{header->index} > point.at.index) rollback.add_dropped_entry(*header, cursor.body());
-        }
-        if (!plan.should_continue()) return error(Errc::failed, "interrupted; nothing was created");
-    }
-    std::erase_if(state.keys, [](const auto& item) { return is_key_kind(item.first, kTopicKeys); });
-    rollback.finish().encode([&](std::string key, std::string value) { state.keys[key] = std::move(value); });
+/// Adds the topics and their rules to `state`. Pauses the rules like the policy.
+Result<void> add_topics(const BackupReader& backup, const RestorePlan& plan, RestoredState& state) {
+    TRY(topics, restore_topics(backup, plan.restore_point, plan.should_continue));
+    if (!plan.keeps_policy) topics.keeping.pause_expiry();
+    const auto store = [&](std::string key, std::string value) { state.keys[std::move(key)] = std::move(value); };
+    topics.table.encode(store);
+    topics.keeping.encode(store);
+    if (!topics.keeping.files().empty()) state.kept = backup.snapshot().kept;  // has the local file sizes
     return {};
 }
 
 }  // namespace
+
+Error corrupt_state_error(const BackupReader& backup, std::string_view reason) {
+    return error(Errc::damaged, fmt::format("{}/{}: {}", backup.path(), backup.snapshot().state.name, reason));
+}
 
 Result<void> RestoredState::for_each(
     const std::function<void(std::string_view key, std::string_view value)>& visit) const {
@@ -177,7 +112,9 @@ Result<RestoredState> build_restored_state(const BackupReader& backup, const Res
     TRY(file, backup.open_state());
     RestoredState state;
     TRY_VOID(file.for_each([&](std::string_view key, std::string_view value) {
-        if (!is_key_kind(key, kConfigKeys)) state.keys.emplace(key, value);
+        const bool is_about_topics =
+            is_key_kind(key, kTopicKeys) || is_key_kind(key, kTopicDetailKeys) || TopicRetention::owns_key(key);
+        if (!is_key_kind(key, kConfigKeys) && !is_about_topics) state.keys.emplace(key, value);
     }));
     auto it = state.keys.find(std::string(kStateHeaderKey));
     std::optional<StateHeader> header;
@@ -189,10 +126,8 @@ Result<RestoredState> build_restored_state(const BackupReader& backup, const Res
     if (plan.restore_point)
         TRY_VOID(roll_back_state(
             backup, at, total_content_bytes(backup.snapshot().archives) - total_content_bytes(archives), state));
-    if (plan.restore_point && header->feature_level >= kTopicsFeatureLevel)
-        TRY_VOID(roll_back_topics(backup, plan, state));
     if (!plan.keeps_policy) TRY_VOID(turn_policy_off(backup, state));
-    TRY_VOID(pause_rules(backup, plan, state));
+    TRY_VOID(add_topics(backup, plan, state));
     ClusterConfig config;
     for (const GenesisMember& member : plan.members) {
         config.membership.current.push_back({.id = member.id, .learner = member.learner, .priority = member.priority});

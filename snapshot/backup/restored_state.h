@@ -9,7 +9,7 @@ namespace raftd::snapshot {
 /// An in-memory, read-only Store that holds the restored state until it is written to a state file.
 struct RestoredState final : Store {
     std::map<std::string, std::string> keys;
-    bool has_rules = false;  // without retention rules, the backup's kept files are not needed
+    std::vector<ArchiveInfo> kept;  // the backup's kept files that the state lists
 
     Result<void> write(const StoreBatch&) override { return error(Errc::io, "a restored state is read-only"); }
     Result<void> flush() override { return {}; }
@@ -25,5 +25,7 @@ Result<RestoredState> build_restored_state(const BackupReader& backup, const Res
                                            const std::vector<ArchiveInfo>& archives);
 /// Returns the LSN of the oldest record in the backup that has not been trimmed.
 Result<Lsn> read_first_lsn(const BackupReader& backup);
+/// Returns the error `damaged` for the state file of `backup`.
+Error corrupt_state_error(const BackupReader& backup, std::string_view reason);
 
 }  // namespace raftd::snapshot

@@ -97,8 +97,9 @@ uint32_t TopicRetention::choose_rule(std::string_view name) const {
 
 KeepResult TopicRetention::change_rule(const EntryHeader& header, ChangeId id, const pb::RuleChange& change,
                                        const LogStart& log, TopicTable& topics) {
-    if (change.op() == pb::RuleChange::RESUME) {
+    if (change.op() == pb::RuleChange::RESUME || change.op() == pb::RuleChange::PAUSE) {
         record_.is_expiry_paused = 0;
+        if (change.op() == pb::RuleChange::PAUSE) pause_expiry();
         record_.rules_changed_by = id;
         return {.changed_rules = true};
     }
@@ -230,6 +231,27 @@ bool TopicRetention::replace_files(Index at, const pb::KeepStep& step, const Log
 void TopicRetention::note_death(const EntryHeader& header) {
     record_.last_death = Index{header.index};
     if (record_.death_ms == 0) record_.death_ms = std::max<uint64_t>(header.timestamp_ms, 1);
+}
+
+void TopicRetention::pause_expiry() {
+    record_.is_expiry_paused = std::ranges::any_of(rules_, [](const auto& rule) { return rule.second != 0; });
+}
+
+void TopicRetention::roll_back(const LogPoint& at, Index first_archived, Rules rules) {
+    rules_ = std::move(rules);
+    if (rules_.empty()) files_.clear();
+    // The archives after the kept files are copied again, because more of their batches may be live now.
+    const Index after_files = files_.empty() ? Index{} : files_.back().last() + 1;
+    record_.uncopied = rules_.empty() ? Index{} : std::max(first_archived, after_files);
+    record_.files_changed = std::min(record_.files_changed, at.index);
+    record_.rules_changed_by = {};  // may have a later term than the new log
+    record_.erase_requested = std::min(record_.erase_requested, at.index);
+    if (record_.purged_at > at.index) {
+        record_.purged_at = record_.purged_upto = record_.purged_first = {};
+        record_.purged_death_ms = 0;
+    }
+    // The files may contain records that only a later rule has kept.
+    if (record_.last_death != Index{}) note_death(make_gap(at));
 }
 
 uint64_t TopicRetention::memory_bytes() const {

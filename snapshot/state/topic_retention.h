@@ -121,8 +121,11 @@ public:
     /// Records that the entry has made records due for erasure.
     void note_death(const EntryHeader& header);
     void request_erasure(Index at) { record_.erase_requested = at; }
-    /// Stops expiry by age until change_rule() resumes it.
-    void pause_expiry() { record_.is_expiry_paused = 1; }
+    /// Stops expiry by age until change_rule() resumes it. Has no effect unless a rule has an age limit.
+    void pause_expiry();
+    /// Returns to the earlier log point `at` and its `rules`, in a log whose archives start with the entry
+    /// `first_archived`. Keeps the files unless there are no rules. The caller must roll back the topics.
+    void roll_back(const LogPoint& at, Index first_archived, Rules rules);
 
     uint64_t memory_bytes() const;  // estimated
     /// Returns an upper bound on memory_bytes() under `limits`.
