@@ -70,6 +70,23 @@ std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endp
     return replies;
 }
 
+Result<std::vector<pb::Archive>> query_kept_files(const std::string& endpoint, Duration timeout) {
+    for (std::vector<pb::Archive> files;;) {
+        pb::Request request = make_snapshots_request(files.empty() ? 0 : files.back().last() + 1);
+        request.mutable_snapshots()->set_kept(true);
+        const MemberResponse reply = query_each({endpoint}, request, timeout).front();
+        if (!reply.response || !reply.response->has_snapshots())
+            return error(Errc::unavailable, endpoint + ": " + describe_query_failure(reply, "invalid response"));
+        const auto& page = reply.response->snapshots().archives();
+        if (page.empty()) return files;
+        files.insert(files.end(), page.begin(), page.end());
+    }
+}
+
+std::string format_kept_count(uint64_t kept_files) {
+    return kept_files == 0 ? "" : ", " + format_count(kept_files, "kept file");
+}
+
 std::map<std::string, std::string> find_unwritable_members(const LocatedCluster& cluster) {
     std::map<std::string, std::string> reasons;
     const ClusterView view = observe(cluster, kUnwritableQueryTimeout);

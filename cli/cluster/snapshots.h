@@ -14,6 +14,10 @@ namespace raftd::cli {
 /// `from`. Members send the list in pages, which this function fetches and merges.
 std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endpoints, uint64_t from, Duration timeout,
                                             std::optional<ClusterId> cluster_id = {});
+/// Returns the kept files of the snapshot of the member at `endpoint`. Errors: unavailable.
+Result<std::vector<pb::Archive>> query_kept_files(const std::string& endpoint, Duration timeout);
+/// Returns the text that follows a number of archives, such as ", 2 kept files". Returns an empty string for 0.
+std::string format_kept_count(uint64_t kept_files);
 /// Returns why `reply` lacks the requested data, or `fallback` if the member responded without an error.
 std::string describe_query_failure(const MemberResponse& reply, const char* fallback);
 /// Returns one line for each archive that begins at the same entry on two members but differs between them

@@ -53,6 +53,15 @@ void add_gateway_state(const pb::GatewayState& shared, Json& json) {
     json.add("gateways", gateways).add("groups", groups).add("tokens", tokens);
 }
 
+void add_topic_retention(const snapshot::TopicRetention& keeping, Json& json) {
+    Json rules = Json::array(), files = Json::array();
+    for (const auto& [pattern, age_ms] : keeping.rules())
+        rules.add(Json::object().add("pattern", pattern.text()).add("age_ms", null_if_empty(age_ms)));
+    for (const snapshot::ArchiveInfo& file : keeping.files()) files.add(Json::object().add("name", file.name()));
+    json.add("rules", rules).add("kept_files", files).add("first_uncopied_index", raw(keeping.record().uncopied));
+    json.add("rules_paused", keeping.record().is_expiry_paused != 0);
+}
+
 Json stored_state_to_json(const StoredState& state) {
     const LogPoint& applied = state.mark.applied;
     Json producers = Json::array(), used = Json::array(), configs = Json::array();
@@ -103,6 +112,7 @@ Json stored_state_to_json(const StoredState& state) {
                     .add("configs", configs)
                     .add("producers", producers);
     if (state.topics.size() != 0) json.add("topic_count", state.topics.size());
+    if (!state.keeping.rules().empty()) add_topic_retention(state.keeping, json);
     if (const pb::GatewayState& shared = valid_gateway_state(state); shared.has_cluster_id())
         add_gateway_state(shared, json);
     return json;
@@ -125,6 +135,11 @@ std::string format_stored_state(const StoredState& state) {
     text += "\n" + format_count(state.cursors.size(), "cursor") + ", " +
             format_count(state.checkpoints.size(), "checkpoint") + "\n";
     if (state.topics.size() != 0) text += format_count(state.topics.size(), "topic") + "\n";
+    if (const snapshot::TopicRetention& keeping = state.keeping; !keeping.rules().empty())
+        text +=
+            fmt::format("{}{}, {}, copied before entry {}\n", format_count(keeping.rules().size(), "retention rule"),
+                        keeping.record().is_expiry_paused != 0 ? " (paused)" : "",
+                        format_count(keeping.files().size(), "kept file"), keeping.record().uncopied);
     if (const pb::GatewayState& shared = valid_gateway_state(state); shared.has_cluster_id())
         text +=
             fmt::format("{}, {}, {}\n", format_count(static_cast<uint64_t>(shared.table().gateways_size()), "gateway"),

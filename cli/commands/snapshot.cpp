@@ -141,10 +141,10 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
     return finish_output(ExitCode::degraded);
 }
 
-std::string format_archive_table(const pb::Snapshots& snapshots) {
-    if (snapshots.archives().empty()) return "";
+std::string format_archive_table(const std::vector<pb::Archive>& archives) {
+    if (archives.empty()) return "";
     std::vector<std::vector<std::string>> rows{{"FIRST", "LAST", "LSN", "BYTES", "FILE", "HASH"}};
-    for (const pb::Archive& archive : snapshots.archives()) {
+    for (const pb::Archive& archive : archives) {
         const bool is_empty = archive.lsn_next() == archive.lsn_first();
         rows.push_back({std::to_string(archive.first()), std::to_string(archive.last()),
                         is_empty ? "-" : fmt::format("{}-{}", archive.lsn_first(), archive.lsn_next() - 1),
@@ -154,17 +154,28 @@ std::string format_archive_table(const pb::Snapshots& snapshots) {
     return format_table(rows, "rrlrrl");
 }
 
-Json snapshots_to_json(const pb::Snapshots& snapshots) {
+std::string format_snapshot_files(const pb::Snapshots& snapshots, const std::vector<pb::Archive>& kept) {
+    const std::string table = format_archive_table({snapshots.archives().begin(), snapshots.archives().end()});
+    return kept.empty()
+               ? table
+               : table + "\nkept files, which have only some records in their ranges:\n" + format_archive_table(kept);
+}
+
+Json archives_to_json(const std::vector<pb::Archive>& archives, bool has_gaps) {
     Json list = Json::array();
-    for (const pb::Archive& archive : snapshots.archives())
+    for (const pb::Archive& archive : archives)
         list.add(Json::object()
                      .add("first", archive.first())
                      .add("last", archive.last())
                      .add("lsn_first", archive.lsn_first())
-                     .add("records", archive.lsn_next() - archive.lsn_first())
+                     .add("records", has_gaps ? std::nullopt : std::optional(archive.lsn_next() - archive.lsn_first()))
                      .add("bytes", archive.bytes())
                      .add("file_bytes", archive.file_bytes())
                      .add("hash", archive.hash()));
+    return list;
+}
+
+Json snapshots_to_json(const pb::Snapshots& snapshots, const std::vector<pb::Archive>& kept) {
     const bool is_empty = snapshots.index() == 0;
     return Json::object()
         .add("name", snapshots.name())
@@ -173,7 +184,8 @@ Json snapshots_to_json(const pb::Snapshots& snapshots) {
         .add("first_lsn", snapshots.first_lsn())
         .add("state_bytes", snapshots.state_bytes())
         .add("last_error", null_if_empty(snapshots.last_error()))
-        .add("archives", list);
+        .add("archives", archives_to_json({snapshots.archives().begin(), snapshots.archives().end()}, false))
+        .add("kept_files", archives_to_json(kept, true));
 }
 
 Result<ExitCode> snapshot_take(const Context& context, const SnapshotTakeOptions& options) {
@@ -232,8 +244,10 @@ Result<ExitCode> snapshot_list(const Context& context, const SnapshotListOptions
             continue;
         }
         const pb::Snapshots& snapshots = reply.response->snapshots();
-        write_stdout(context.output == Output::text ? format_archive_table(snapshots)
-                                                    : snapshots_to_json(snapshots).to_line());
+        TRY(kept, snapshots.kept_files() != 0 ? query_kept_files(reply.endpoint, context.timeout)
+                                              : std::vector<pb::Archive>());
+        write_stdout(context.output == Output::text ? format_snapshot_files(snapshots, kept)
+                                                    : snapshots_to_json(snapshots, kept).to_line());
         if (snapshots.archives().empty()) print_note(context, snapshots.name() + " has no snapshot yet");
         return finish_output(ExitCode::success);
     }

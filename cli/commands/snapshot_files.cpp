@@ -7,6 +7,7 @@
 #include "base/format.h"
 #include "base/uuid.h"
 #include "cli/backup/backup_dir.h"
+#include "cli/cluster/snapshots.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
 #include "cli/framework/flags.h"
@@ -137,12 +138,15 @@ Json inspection_to_json(const Inspection& inspection) {
             .add("index", raw(inspection.backup->at.index))
             .add("lsn", raw(inspection.backup->at.lsn_next) - 1)
             .add("feature_level", uint64_t{inspection.backup->feature_level})
-            .add("archives", uint64_t{inspection.backup->archives.size()});
+            .add("archives", uint64_t{inspection.backup->archives.size()})
+            .add("kept_files", uint64_t{inspection.backup->kept.size()});
     const ArchiveInfo& info = *inspection.info;
+    const bool is_kept = info.kind == snapshot::ArchiveKind::kept;
     return json.add("first", raw(info.first()))
         .add("last", raw(info.last()))
         .add("lsn_first", raw(info.before.lsn_next))
-        .add("records", info.record_count())
+        .add("kept", is_kept)
+        .add("records", is_kept ? std::nullopt : std::optional(info.record_count()))
         .add("bytes", info.content_bytes)
         .add("file_bytes", info.file_bytes)
         .add("hash", snapshot::to_hex(info.hash));
@@ -150,13 +154,15 @@ Json inspection_to_json(const Inspection& inspection) {
 
 std::string format_inspection(const Inspection& inspection) {
     if (inspection.backup)
-        return fmt::format("{}\n  cluster  {} ({})\n  up to    entry {}, LSN {}\n  archives {}\n", inspection.path,
+        return fmt::format("{}\n  cluster  {} ({})\n  up to    entry {}, LSN {}\n  archives {}{}\n", inspection.path,
                            inspection.backup->cluster_name, to_hex(inspection.backup->cluster_id),
                            inspection.backup->at.index, raw(inspection.backup->at.lsn_next) - 1,
-                           inspection.backup->archives.size());
+                           inspection.backup->archives.size(), format_kept_count(inspection.backup->kept.size()));
     const ArchiveInfo& info = *inspection.info;
-    std::string text = fmt::format("{}\n  entries  {}-{}\n  records  {}", inspection.path, info.first(), info.last(),
-                                   info.record_count());
+    const bool is_kept = info.kind == snapshot::ArchiveKind::kept;
+    std::string text =
+        fmt::format("{}\n  entries  {}{}-{}\n  records  {}", inspection.path, is_kept ? "some of " : "", info.first(),
+                    info.last(), is_kept ? "of kept topics only" : std::to_string(info.record_count()));
     if (info.record_count() != 0) text += fmt::format(" (LSN {}-{})", info.before.lsn_next, raw(info.end.lsn_next) - 1);
     return text + fmt::format("\n  bytes    {}, {} on disk\n  sha256   {}\n", format_bytes(info.content_bytes),
                               format_bytes(info.file_bytes), snapshot::to_hex(info.hash));

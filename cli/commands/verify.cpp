@@ -257,7 +257,8 @@ void print_verification(const Context& context, const Verification& verification
         std::string line = fmt::format("{}  entries {}-{}  LSN up to {}", member.name, member.chain->base_index() + 1,
                                        member.chain->commit_index(), member.chain->commit_lsn());
         if (member.snapshots)
-            line += "  " + format_count(static_cast<uint64_t>(member.snapshots->archives_size()), "archive");
+            line += "  " + format_count(static_cast<uint64_t>(member.snapshots->archives_size()), "archive") +
+                    format_kept_count(member.snapshots->kept_files());
         if (deep && member.read_back) line += "  " + format_bytes(member.read_back->bytes()) + " read back";
         write_text(line + "\n");
     }

@@ -36,7 +36,7 @@ struct FsckRun {
 
 /// Checks identity.toml and the boots file, and sets `run.identity` and `run.durable_end`.
 void fsck_identity(FsckRun& run);
-/// Verifies the snapshot's archives and state file, and reports files that the manifest does not reference.
+/// Verifies the snapshot's archives, kept files and state file, and reports files that the manifest does not reference.
 void fsck_snapshot(FsckRun& run);
 /// Checks every segment of the write-ahead log, and makes repairs if run.can_repair().
 void fsck_log(FsckRun& run);

@@ -46,6 +46,18 @@ void check_archive(FsckRun& run, const std::string& dir, const ArchiveInfo& arch
         run.add_finding(Severity::corrupt, "snapshot", file, "does not match the manifest", 0);
 }
 
+/// Returns why the manifest lacks records that `keeping` considers live, or an empty string if it has all of them.
+std::string find_missing_kept_records(const snapshot::CurrentManifest& current,
+                                      const snapshot::TopicRetention& keeping) {
+    const snapshot::SnapshotManifest& manifest = *current.snapshot;
+    if (keeping.files() != manifest.kept) return "lists other kept files than " + manifest.state.name;
+    // After a later trim, the state no longer tells which archives are needed.
+    const bool is_pruned = manifest.has_trimmed_archives(manifest.at.index == genesis_point(current.genesis).index);
+    const Index first = manifest.log_start().index + 1, needed = keeping.first_needed(first);
+    if (is_pruned || needed == first) return "";
+    return fmt::format("starts at entry {}, but the kept topics need the archives from entry {} on", first, needed);
+}
+
 void check_state_file(FsckRun& run, const std::string& dir) {
     const snapshot::SnapshotManifest& manifest = *run.current->snapshot;
     const std::string file = "snapshot/" + manifest.state.name;
@@ -61,6 +73,8 @@ void check_state_file(FsckRun& run, const std::string& dir) {
                         "was taken at a different entry than the manifest specifies", 0);
     else if (auto read = read_stored_state(*state); !read)
         run.add_finding(Severity::corrupt, "snapshot", file, read.error().message);
+    else if (std::string reason = find_missing_kept_records(*run.current, read->keeping); !reason.empty())
+        run.add_finding(Severity::corrupt, "snapshot", "snapshot/" + run.current->name, std::move(reason));
 }
 
 void check_leftovers(FsckRun& run, const std::string& dir) {
@@ -89,6 +103,7 @@ void fsck_snapshot(FsckRun& run) {
         check_state_file(run, dir);
         summary =
             fmt::format("at entry {}, {}", manifest->at.index, format_count(manifest->archives.size(), "archive"));
+        if (!manifest->kept.empty()) summary += ", " + format_count(manifest->kept.size(), "kept file");
     }
     run.report.facts.emplace_back("snapshot", summary);
     check_leftovers(run, dir);

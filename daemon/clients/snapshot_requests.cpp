@@ -19,7 +19,7 @@ void SnapshotRequests::handle_take(const Requester& from, const pb::Request& req
 
 void SnapshotRequests::handle_list(const Requester& from, const pb::Request& request) {
     pb::Response response;
-    fill(*response.mutable_snapshots(), Index{request.snapshots().from()});
+    fill(*response.mutable_snapshots(), request.snapshots());
     send_response(clients_, from, response);
 }
 
@@ -72,7 +72,7 @@ void SnapshotRequests::propose_boundary() {
     context_.log(LogLevel::info, "snapshot_requested")("index", raw(boundary_entry_.index));
 }
 
-void SnapshotRequests::fill(pb::Snapshots& snapshots, Index from) const {
+void SnapshotRequests::fill(pb::Snapshots& snapshots, const pb::SnapshotsRequest& request) const {
     snapshots.set_node_id(raw(context_.dir.identity.id));
     snapshots.set_name(context_.dir.identity.name);
     snapshots.set_last_error(compaction_.last_error());
@@ -84,7 +84,11 @@ void SnapshotRequests::fill(pb::Snapshots& snapshots, Index from) const {
     snapshots.set_index(raw(newest->at.index));
     snapshots.set_lsn(raw(newest->at.lsn_next) - 1);
     snapshots.set_state_bytes(newest->state.bytes);
-    const auto& archives = newest->archives;
+    snapshots.set_kept_files(newest->kept.size());
+    for (const snapshot::ArchiveInfo& file : newest->kept)
+        snapshots.set_kept_file_bytes(snapshots.kept_file_bytes() + file.file_bytes);
+    const auto& archives = request.kept() ? newest->kept : newest->archives;
+    const Index from{request.from()};
     auto next = std::ranges::partition_point(archives, [from](const auto& archive) { return archive.last() < from; });
     for (size_t count = 0; count < kArchivesPerResponse && next != archives.end(); ++count, ++next) {
         const snapshot::ArchiveInfo& archive = *next;

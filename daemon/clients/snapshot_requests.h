@@ -11,6 +11,7 @@
 
 namespace raftd::pb {
 class Snapshots;
+class SnapshotsRequest;
 }  // namespace raftd::pb
 
 namespace raftd::daemon {
@@ -46,7 +47,7 @@ private:
         Requester from;
         Index covers;  // the snapshot must include this entry
     };
-    void fill(pb::Snapshots& snapshots, Index from) const;
+    void fill(pb::Snapshots& snapshots, const pb::SnapshotsRequest& request) const;
     bool try_respond(const PendingSnapshot& pending);
     bool is_boundary_in_flight() const;
     void propose_boundary();
