@@ -45,12 +45,13 @@ void fix_archive_checksums(std::string& file) {
     store_value(file, file.size() - 8, checksum(as_bytes(file).subspan(header_at, index_bytes - 8)));
 }
 
-void check_archive_run(const ArchiveReadResult& run, ByteView buffer) {
+void check_archive_run(ArchiveKind kind, const ArchiveReadResult& run, ByteView buffer) {
     EntryCursor cursor(buffer.first(run.bytes));
     LogPoint point = run.before;
     while (const EntryHeader* header = cursor.next()) {
-        if (check_continuity(point, *header) != EntryError::none) __builtin_trap();
-        if (check_body(*header, cursor.body()) != EntryError::none) __builtin_trap();
+        const bool is_allowed_gap = kind == ArchiveKind::kept && is_gap(*header) && header->index > raw(point.index);
+        if (!is_allowed_gap && check_continuity(point, *header) != EntryError::none) __builtin_trap();
+        if (!is_allowed_gap && check_body(*header, cursor.body()) != EntryError::none) __builtin_trap();
         point = point_after(*header);
     }
     if (cursor.remaining() != 0 || (run.bytes != 0 && point.index != run.last)) __builtin_trap();
@@ -68,7 +69,8 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     if (!reader) return 0;
     std::vector<std::byte> buffer(1024);
     for (auto by : {ArchiveReadRequest::By::index, ArchiveReadRequest::By::lsn, ArchiveReadRequest::By::time_ms})
-        if (auto run = reader->read({by, 1, Index{UINT64_MAX}, 512}, buffer)) check_archive_run(*run, buffer);
+        if (auto run = reader->read({by, 1, Index{UINT64_MAX}, 512}, buffer))
+            check_archive_run(reader->info().kind, *run, buffer);
     if (const auto rows = reader->find_topic_rows({TopicId{2048}, Position{1}, Index{}}))
         for (const TopicRow& row : *rows)
             if (row.first < reader->info().first() || row.last() > reader->info().last()) __builtin_trap();

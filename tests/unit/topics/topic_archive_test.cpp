@@ -3,6 +3,7 @@
 #include <zstd.h>
 
 #include "snapshot/chunk_verifier.h"
+#include "snapshot/kept_file.h"
 #include "tests/support/hex.h"
 #include "tests/unit/snapshot/archive_fixture.h"
 #include "tests/unit/topics/forged_rows.h"
@@ -86,6 +87,19 @@ TEST_F(TopicArchive, MatchesGoldenFile) {
     EXPECT_EQ(rows_of(files.content(path(written))), rows_of(golden));
     const auto info = verify(golden, written.name());
     EXPECT_TRUE(info) << info.error().message;
+}
+
+// The name has the hash of the content, so this also compares the encoding of the gap.
+TEST_F(TopicArchive, KeptFileMatchesGoldenFile) {
+    KeptTopics topics;
+    topics.add({TopicId{2049}, Position{1}, Lsn{}});
+    KeptFileWriter writer("/s", topics, 1, UINT64_MAX);
+    const ArchiveLog log = golden_log();
+    ASSERT_TRUE(writer.add(files, log.before, log.view()));
+    const ArchiveInfo written = writer.finish(files).value().value();
+    const auto info = verify(std::string(as_text(read_hex("archive_kept.hex"))), written.name());
+    ASSERT_TRUE(info) << info.error().message;
+    EXPECT_EQ(*info, written);
 }
 
 // Version 0.1.0 must be able to read the archives of a cluster that uses no topics.
