@@ -7,10 +7,12 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         cluster/confirm.cpp
         cluster/connect.cpp
         cluster/divergence.cpp
+        cluster/erasure.cpp
         cluster/gateways.cpp
         cluster/latency_breakdown.cpp
         cluster/observe.cpp
         cluster/query.cpp
+        cluster/retention_rules.cpp
         cluster/snapshots.cpp
         commands/append.cpp
         commands/append_resolve.cpp

@@ -477,6 +477,7 @@ Json to_json(const ClusterView& view, const MemberView& member) {
         .add("applied_index", get(&pb::Status::applied_index))
         .add("producers", get(&pb::Status::producers))
         .add("archive_bytes", get(&pb::Status::archive_bytes))
+        .add("kept_file_bytes", get(&pb::Status::kept_file_bytes))
         .add("snapshot_lsn", null_if_empty(status == nullptr ? 0 : status->snapshot_lsn()))
         .add("rtt_ms", status == nullptr ? std::nullopt : std::optional(member.rtt_ms))
         .add("sync_p99_ms", get(&pb::Status::sync_p99_ms))

@@ -46,6 +46,8 @@ constexpr StatusGauge kStatusGauges[] = {
     {"raftd_wal_bytes", [](StatusRef s) { return to_double(s.wal_bytes()); }, "Size of the write-ahead log."},
     {"raftd_archive_bytes", [](StatusRef s) { return to_double(s.archive_bytes()); },
      "Total size of the log archives."},
+    {"raftd_kept_file_bytes", [](StatusRef s) { return to_double(s.kept_file_bytes()); },
+     "Total size of the kept files, which hold the topics that outlive the log."},
     {"raftd_state_file_bytes", [](StatusRef s) { return to_double(s.state_file_bytes()); },
      "Size of the replicated state in the newest snapshot."},
     {"raftd_disk_free_bytes", [](StatusRef s) { return to_double(s.disk_free_bytes()); },

@@ -10,6 +10,12 @@ std::string format_count(uint64_t count, const char* noun) {
     return fmt::format("{} {}{}", count, noun, count == 1 ? "" : "s");
 }
 
+std::string format_short_list(const std::vector<std::string>& items) {
+    const std::ptrdiff_t shown = std::min<std::ptrdiff_t>(std::ssize(items), 10);
+    const std::string text = fmt::format("{}", fmt::join(items.begin(), items.begin() + shown, ", "));
+    return shown == std::ssize(items) ? text : fmt::format("{} and {} more", text, std::ssize(items) - shown);
+}
+
 std::string format_record_range(uint64_t first_lsn, uint64_t next_lsn) {
     const std::string text = format_count(next_lsn - std::min(next_lsn, first_lsn), "record");
     if (next_lsn <= first_lsn) return text;

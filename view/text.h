@@ -12,6 +12,8 @@ namespace raftd::view {
 
 /// Returns `count` followed by `noun`, pluralized if needed: "1 record", "5 records".
 std::string format_count(uint64_t count, const char* noun);
+/// Joins the first ten of `items` with commas and counts the others, as in "a, b and 5 more".
+std::string format_short_list(const std::vector<std::string>& items);
 /// Formats a size in binary units, such as "64 MiB".
 std::string format_bytes(uint64_t bytes);
 /// Describes the half-open range [first_lsn, next_lsn), such as "3 records (LSN 5 to 7)" or "0 records".

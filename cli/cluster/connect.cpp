@@ -8,6 +8,7 @@
 
 #include "base/format.h"
 #include "cli/cluster/observe.h"
+#include "cli/cluster/retention_rules.h"
 #include "cli/framework/deadline.h"
 #include "client/asio_runner.h"
 #include "view/diagnosis.h"
@@ -82,6 +83,8 @@ ExitCode fail_with_cluster(const Context& context, const ClusterConnection& conn
             error = raftd::error(Errc::unavailable, Reason::no_leader, format_summary(view),
                                  next_step_hint(view, connection.cluster));
     }
+    if (error.reason == Reason::disk_full)
+        if (std::string hint = find_kept_space_hint(connection.cluster); !hint.empty()) error.hint = std::move(hint);
     error.message = prefix + error.message;
     std::vector<EndpointAttempt> tried;
     for (const auto& member : connection.admin.cluster().members)

@@ -1,5 +1,9 @@
-// `raftctl retention`: shows and sets the limits beyond which the cluster deletes records automatically.
+// `raftctl retention`: shows and sets the limits beyond which the cluster deletes records automatically, and the rules
+// that keep topics longer.
 #include "base/format.h"
+#include "base/pattern.h"
+#include "cli/cluster/erasure.h"
+#include "cli/cluster/retention_rules.h"
 #include "cli/framework/flags.h"
 #include "cli/records/trim_preview.h"
 #include "conf/units.h"
@@ -9,10 +13,12 @@ namespace {
 
 /// Holds the unparsed flag values. An empty string means that the flag was not given.
 struct RetentionOptions {
-    std::string bytes;       // --bytes SIZE|off
-    std::string age;         // --age DUR|off
-    std::string records;     // --records N|off
-    ConfirmOptions confirm;  // used only by `set`
+    std::string bytes;    // --bytes SIZE|off
+    std::string age;      // --age DUR|off
+    std::string records;  // --records N|off
+    std::string topic;    // --topic PATTERN
+    bool forever = false, remove = false, resume = false;
+    ConfirmOptions confirm;
 };
 
 /// One limit of a RetentionPolicy, for display.
@@ -29,32 +35,45 @@ std::array<Limit, 3> format_limits(const RetentionPolicy& policy) {
     return limits;
 }
 
-/// Prints the retention policy. `effect` is null unless the policy has just been changed. If the change is about to
-/// delete records, the text describes them instead of the amount currently retained.
-void print_retention(const Context& context, const RetentionInfo& retention,
-                     const Result<TrimEffect>* effect = nullptr) {
+std::string format_rules(const RetentionInfo& retention) {
+    std::vector<std::vector<std::string>> rows{{"RULE", "KEEPS", "TOPICS", "SIZE"}};
+    for (const RetentionRule& rule : retention.rules)
+        rows.push_back({rule.pattern, format_rule_age(rule), std::to_string(rule.topics), format_bytes(rule.bytes)});
+    return fmt::format("\n{}\nkept files take {} on each member\n", format_table(rows, "llrr"),
+                       format_bytes(retention.kept_file_bytes));
+}
+
+/// Prints the policy and the rules. `json` has the command's own fields, and `erasure` is an ErasureReport::text.
+void print_retention(const Context& context, const RetentionInfo& retention, Json json,
+                     const std::string& erasure = {}) {
     const RetentionPolicy& policy = retention.policy;
-    const uint64_t records = retention.next_lsn - retention.first_lsn;
     if (context.output != Output::text) {
-        Json json = Json::object()
-                        .add("bytes", policy.bytes)
-                        .add("age_ms", null_if_empty(age_limit_ms(policy)))
-                        .add("records", policy.records)
-                        .add("first_lsn", raw(retention.first_lsn))
-                        .add("last_lsn", raw(retention.next_lsn - 1))
-                        .add("kept_records", records)
-                        .add("kept_bytes", retention.kept_bytes);
-        if (effect != nullptr) json.add("overtaken_cursors", overtaken_cursors_json(*effect));
-        print_json(json);
+        print_json(json.add("bytes", policy.bytes)
+                       .add("age_ms", null_if_empty(age_limit_ms(policy)))
+                       .add("records", policy.records)
+                       .add("first_lsn", raw(retention.first_lsn))
+                       .add("last_lsn", raw(retention.next_lsn - 1))
+                       .add("kept_records", retention.next_lsn - retention.first_lsn)
+                       .add("kept_bytes", retention.kept_bytes)
+                       .add("rules", rules_to_json(retention.rules))
+                       .add("kept_file_bytes", retention.kept_file_bytes)
+                       .add("expiry_paused", retention.is_expiry_paused));
         return;
     }
     std::string text;
     for (const Limit& limit : format_limits(policy))
         text += fmt::format("{:9}{}\n", limit.name, limit.text.value_or("off"));
+    if (!erasure.empty()) text += "erasure  " + escape_unprintable(erasure) + "\n";
+    if (!retention.rules.empty()) text += format_rules(retention);
+    if (retention.is_expiry_paused)
+        text += "since the restore, the rules delete nothing; resume them with raftctl retention set --resume\n";
     write_stdout(text);
-    if (effect != nullptr && *effect && !(*effect)->loss.empty())
-        return print_note(context, "this will " + (*effect)->loss);
-    print_note(context, fmt::format("retained: {} from LSN {}, {}", format_count(records, "record"),
+}
+
+void note_retained(const Context& context, const RetentionInfo& retention) {
+    if (context.output != Output::text) return;
+    print_note(context, fmt::format("retained{}: {} from LSN {}, {}", retention.rules.empty() ? "" : " in the log",
+                                    format_count(retention.next_lsn - retention.first_lsn, "record"),
                                     retention.first_lsn, format_bytes(retention.kept_bytes)));
 }
 
@@ -67,6 +86,27 @@ Result<std::optional<uint64_t>> parse_size_limit(const char* flag, const std::st
                  std::string(flag) + " 10GiB");
 }
 
+/// Parses the value of --age. `alternative` completes the error message.
+Result<std::chrono::milliseconds> parse_age_limit(const std::string& text, const char* alternative) {
+    const std::optional<Duration> age = conf::parse_duration(text);
+    if (age && age->ns >= 1'000'000) return std::chrono::milliseconds(age->ns / 1'000'000);
+    return error(Errc::bad_input, fmt::format("invalid value `{}` for --age: expected a duration{}", text, alternative),
+                 "--age 7d");
+}
+
+Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
+    if (options.resume) return ProposedRule{ProposedRule::Op::resume};
+    TRY_VOID(Pattern::parse(options.topic));
+    ProposedRule change{options.remove ? ProposedRule::Op::remove : ProposedRule::Op::set, {options.topic}};
+    if (options.remove || options.forever) return change;
+    if (options.age.empty())
+        return error(Errc::bad_input, "nothing to set: with --topic, specify --age, --forever or --remove",
+                     "raftctl retention set --topic " + shell_quote(options.topic) + " --age 1y");
+    TRY(age, parse_age_limit(options.age, "; to end the limit of a rule, use --forever or --remove"));
+    change.rule.age = age;
+    return change;
+}
+
 Result<client::RetentionChange> parse_retention_change(const RetentionOptions& options) {
     client::RetentionChange change;
     TRY(bytes, parse_size_limit("--bytes", options.bytes));
@@ -74,12 +114,8 @@ Result<client::RetentionChange> parse_retention_change(const RetentionOptions& o
     if (options.age == "off") {
         change.age_ms = 0;
     } else if (!options.age.empty()) {
-        auto age = conf::parse_duration(options.age);
-        if (!age || age->ns < 1'000'000)
-            return error(Errc::bad_input,
-                         fmt::format("invalid value `{}` for --age: expected a duration or `off`", options.age),
-                         "--age 7d");
-        change.age_ms = static_cast<uint64_t>(age->ns / 1'000'000);
+        TRY(age, parse_age_limit(options.age, " or `off`"));
+        change.age_ms = static_cast<uint64_t>(age.count());
     }
     if (options.records == "off") {
         change.records = 0;
@@ -133,18 +169,61 @@ Result<ExitCode> retention_show(const Context& context) {
     TRY(connection, connect(context));
     auto retention = connection.client.retention();
     if (!retention) return fail_with_cluster(context, connection, retention.error());
-    print_retention(context, *retention);
+    const auto erasure = query_erasure(context, connection);
+    if (!erasure) return fail_with_cluster(context, connection, erasure.error());
+    print_retention(context, *retention, Json::object().add("erasure", erasure->json), erasure->text);
+    note_retained(context, *retention);
+    return finish_output(ExitCode::success);
+}
+
+Result<RetentionInfo> apply_rule_change(Client& client, const ProposedRule& change) {
+    if (change.op == ProposedRule::Op::resume) return client.resume_retention_rules();
+    if (change.op == ProposedRule::Op::remove) return client.delete_retention_rule(change.rule.pattern);
+    return client.set_retention_rule(change.rule.pattern, change.rule.age);
+}
+
+/// Explains why the rule for `pattern`, if it exists, may not do what the user expects.
+void note_ineffective_rule(const Context& context, const RetentionInfo& retention, const std::string& pattern) {
+    const auto rule = std::ranges::find(retention.rules, pattern, &RetentionRule::pattern);
+    if (rule == retention.rules.end()) return;
+    const RetentionPolicy& policy = retention.policy;
+    if (rule->topics == 0) print_note(context, "the rule applies to no topic yet");
+    if (rule->age && policy.age && *rule->age < *policy.age)
+        print_note(context, "the rule is shorter than the log's policy, and removes nothing before the log does");
+    else if (rule->age && !policy.bytes && !policy.age && !policy.records)
+        print_note(context, "the log has no retention policy, and the rule removes nothing before the log does");
+}
+
+Result<ExitCode> retention_set_rule(const Context& context, const RetentionOptions& options) {
+    TRY(change, parse_rule_change(options));
+    TRY(connection, connect(context));
+    const auto effect = predict_rule_change(connection.client, change);
+    const Json details = Json::object().add("shortened_topics",
+                                            effect ? std::optional(Json::string_array(effect->topics)) : std::nullopt);
+    const auto loss = effect ? Result<std::string>(effect->loss) : effect.error();
+    if (auto exit = confirm(context, connection, options.confirm, loss, details)) return *exit;
+    const auto retention = apply_rule_change(connection.client, change);
+    if (!retention) return fail_with_cluster(context, connection, retention.error());
+    if (context.output != Output::text || !context.quiet) print_retention(context, *retention, details);
+    if (context.output == Output::text && loss && !loss->empty()) print_note(context, "this will " + *loss);
+    note_ineffective_rule(context, *retention, options.topic);
     return finish_output(ExitCode::success);
 }
 
 Result<ExitCode> retention_set(const Context& context, const RetentionOptions& options) {
+    if (!options.topic.empty() || options.resume) return retention_set_rule(context, options);
     TRY(change, parse_retention_change(options));
     TRY(connection, connect(context));
     const auto effect = predict_retention_change(connection.client, change);
     if (auto exit = confirm_trim(context, connection, options.confirm, effect)) return *exit;
     auto retention = connection.admin.change_retention(change);
     if (!retention) return fail_with_cluster(context, connection, retention.error());
-    if (context.output != Output::text || !context.quiet) print_retention(context, *retention, &effect);
+    if (context.output != Output::text || !context.quiet)
+        print_retention(context, *retention, Json::object().add("overtaken_cursors", overtaken_cursors_json(effect)));
+    if (context.output == Output::text && effect && !effect->loss.empty())
+        print_note(context, "this will " + effect->loss);
+    else
+        note_retained(context, *retention);
     return finish_output(ExitCode::success);
 }
 
@@ -166,13 +245,27 @@ void add_retention(Command& raftctl) {
         {.name = "set",
          .summary = "set retention limits; records are deleted as soon as any limit is exceeded. "
                     "Confirmation is required to delete records immediately or to shorten a policy",
-         .examples = "raftctl retention set --bytes 10GiB --age 7d\nraftctl retention set --records 1000 --yes"});
+         .examples = "raftctl retention set --bytes 10GiB --age 7d\nraftctl retention set --topic 'audit/*' --age 7y"});
     RetentionOptions& options = set.set_handler(retention_set);
-    set.add_string("--bytes SIZE", options.bytes,
-                   "delete the oldest records beyond this size, such as 10GiB or 10GB; `off` removes the limit");
-    set.add_string("--age DUR", options.age,
-                   "delete records older than this, such as 12h, 7d, 1w or 1y; another limit may delete them sooner");
-    set.add_string("--records N", options.records, "delete the oldest records beyond this count");
+    const Flag bytes =
+        set.add_string("--bytes SIZE", options.bytes,
+                       "delete the oldest records beyond this size, such as 10GiB or 10GB; `off` removes the limit");
+    const Flag age = set.add_string(
+        "--age DUR", options.age,
+        "delete records older than this, such as 12h, 7d, 1w or 1y (365 days); another limit may delete them sooner");
+    const Flag records = set.add_string("--records N", options.records, "delete the oldest records beyond this count");
+    const Flag topic = set.add_string("--topic PATTERN", options.topic,
+                                      "set a rule that keeps topics for --age, even if the log's limits are exceeded; "
+                                      "PATTERN is a topic name, or a prefix followed by *");
+    topic.excludes(bytes).excludes(records);
+    const Flag forever = set.add_flag("--forever", options.forever, "with --topic, keep the topics without a limit");
+    forever.needs(topic).excludes(age);
+    set.add_flag("--remove", options.remove, "with --topic, remove the rule")
+        .needs(topic)
+        .excludes(age)
+        .excludes(forever);
+    const Flag resume = set.add_flag("--resume", options.resume, "let the rules delete records again after a restore");
+    for (const Flag other : {bytes, age, records, topic}) resume.excludes(other);
     set.add_confirm_flags(options.confirm);
 }
 

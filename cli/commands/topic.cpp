@@ -1,9 +1,11 @@
-// `raftctl topic` lists, creates and deletes topics, which are named streams of records within the log.
+// `raftctl topic` lists, describes, creates and deletes topics, which are named streams of records within the log.
 #include <algorithm>
 #include <set>
 
 #include "base/format.h"
+#include "cli/cluster/retention_rules.h"
 #include "cli/records/trim_preview.h"
+#include "view/location.h"
 #include "view/records.h"
 
 namespace raftd::cli {
@@ -11,6 +13,7 @@ namespace {
 
 struct TopicOptions {
     std::string prefix;              // list
+    std::string name;                // describe
     std::vector<std::string> names;  // create, delete
     ConfirmOptions confirm;          // delete
 };
@@ -58,6 +61,37 @@ Result<ExitCode> topic_list(const Context& context, const TopicOptions& options)
     return finish_output(ExitCode::success);
 }
 
+Result<ExitCode> topic_describe(const Context& context, const TopicOptions& options) {
+    TRY_VOID(check_topic_name(options.name));
+    TRY(connection, connect(context));
+    const auto topic = connection.client.topic(options.name);
+    if (!topic) return fail_with_cluster(context, connection, topic.error());
+    const auto located = connection.client.locate(Location::first(), topic->scope());
+    if (!located) return fail_with_cluster(context, connection, located.error());
+    const Position first = std::min(*located, topic->next_position);
+    const uint64_t bytes = estimate_topic_bytes(*topic, topic->next_position - first);
+    const std::optional<RetentionRule>& rule = topic->rule;
+    if (context.output != Output::text) {
+        print_json(topic_to_json(topic->name, topic->id, topic->next_position)
+                       .add("first_position", first)
+                       .add("rule", rule ? std::optional(rule_to_json(*rule)) : std::nullopt)
+                       .add("bytes", bytes)
+                       .add("last_write_ms", topic->last_write_ms));
+        return finish_output(ExitCode::success);
+    }
+    const std::string no_write = topic->next_position == Position{1} ? "never" : "unknown";
+    write_stdout(format_table(
+        {{"name", topic->name},
+         {"id", std::to_string(raw(topic->id))},
+         {"retention", rule ? fmt::format("{} (rule {})", format_rule_age(*rule), rule->pattern) : "the log's policy"},
+         {"first position", std::to_string(raw(first))},
+         {"next position", std::to_string(raw(topic->next_position))},
+         {"size", "about " + format_bytes(bytes)},
+         {"last write", topic->last_write_ms ? format_time_ms(static_cast<int64_t>(*topic->last_write_ms)) : no_write}},
+        "ll"));
+    return finish_output(ExitCode::success);
+}
+
 Result<ExitCode> topic_create(const Context& context, const TopicOptions& options) {
     TRY(names, distinct_topic_names(options.names));
     TRY(connection, connect(context));
@@ -79,12 +113,17 @@ std::string format_topic_subject(const std::vector<std::string>& names) {
 /// Describes the deletion of the topics for a confirmation. Fails if one of them does not exist.
 Result<std::string> preview_topic_deletion(Client& client, const std::vector<std::string>& names) {
     uint64_t cursor_count = 0;
+    std::vector<std::string> kept;
     for (const std::string& name : names) {
+        TRY(topic, client.topic(name));
+        if (topic.rule) kept.push_back(name);
         TRY(cursors, client.cursors(name));
         cursor_count += cursors.size();
     }
-    return fmt::format("delete {}{} (the records stay in the log until they are trimmed)", format_topic_subject(names),
-                       cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor"));
+    return fmt::format(
+        "delete {}{} (the records stay in the log until they are trimmed){}", format_topic_subject(names),
+        cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor"),
+        kept.empty() ? "" : ", and lose the older records that rules keep for " + format_short_list(kept));
 }
 
 /// Warns if deleting `names` would remove a Kafka topic's first partition and keep its second one.
@@ -131,7 +170,7 @@ Result<ExitCode> topic_delete(const Context& context, const TopicOptions& option
 
 void add_topic(Command& raftctl) {
     Command& topic = raftctl.add_subcommand({.name = "topic",
-                                             .arguments = "list|create|delete",
+                                             .arguments = "list|describe|create|...",
                                              .group = "records",
                                              .summary = "manage named streams within the log",
                                              .examples = "raftctl topic list\nraftctl append --topic orders hello"});
@@ -139,6 +178,11 @@ void add_topic(Command& raftctl) {
                                           .summary = "list topics and their next positions",
                                           .examples = "raftctl topic list\nraftctl topic list orders/ -o jsonl"});
     list.add_string("PREFIX", list.set_handler(topic_list).prefix, "list only the names that start with this prefix");
+    Command& describe =
+        topic.add_subcommand({.name = "describe",
+                              .summary = "show a topic's retention, positions, size and last write",
+                              .examples = "raftctl topic describe orders\nraftctl topic describe orders -o json"});
+    describe.add_string("TOPIC", describe.set_handler(topic_describe).name, "topic to describe").required();
     Command& create =
         topic.add_subcommand({.name = "create",
                               .summary = "create topics unless they exist",

@@ -1,8 +1,11 @@
-// `raftctl trim`: deletes the records before a location in the log.
+// `raftctl trim`: deletes the records before a location in the log or in one topic, and erases deleted records.
 #include "base/format.h"
+#include "cli/cluster/erasure.h"
+#include "cli/cluster/retention_rules.h"
 #include "cli/framework/flags.h"
 #include "cli/records/cursor_hint.h"
 #include "cli/records/location_argument.h"
+#include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
 
 namespace raftd::cli {
@@ -10,6 +13,8 @@ namespace {
 
 struct TrimOptions {
     std::string before;
+    std::string topic;
+    bool erase = false;
     ConfirmOptions confirm;
 };
 
@@ -21,18 +26,57 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     return predict_trim(client, ProposedTrim{before});
 }
 
+/// Names the trimmed records that the cluster still has.
+void note_remaining_records(const Context& context, const TrimOptions& options, const TrimResult& result) {
+    if (const std::string kept = format_kept_topics(result.rules); !kept.empty())
+        print_note(context, "retention rules keep " + kept);
+    if (!result.erasable_before) return;
+    const char* const reason = options.topic.empty()
+                                   ? "the trim ends inside an archive, so some trimmed records stay on disk"
+                                   : "trimmed records stay on disk, and readers of the entire log may see them,";
+    print_note(context, fmt::format("{}{} until the log is trimmed before LSN {}", options.erase ? "warning: " : "",
+                                    reason, *result.erasable_before));
+}
+
+/// Erases if the user asked for that, and then prints the command's JSON document.
+ExitCode finish_trim(const Context& context, ClusterConnection& connection, const TrimOptions& options, Json json) {
+    if (options.erase) {
+        if (const Result<void> erased = erase_and_wait(context, connection); !erased)
+            return fail_with_cluster(context, connection, erased.error(),
+                                     options.before.empty() ? "" : "the trim succeeded, but ");
+        if (context.output == Output::text) write_summary(context, "all members have erased what was due\n");
+        json.add("erased", true);
+    }
+    if (context.output != Output::text) print_json(json);
+    return finish_output(ExitCode::success);
+}
+
+Result<ExitCode> run_erase(const Context& context, const TrimOptions& options) {
+    if (!options.erase)
+        return error(Errc::bad_input, Reason::usage, "--before or --erase is required", "raftctl trim --help");
+    TRY(connection, connect(context));
+    if (auto exit = confirm(context, connection.cluster, options.confirm, {})) return *exit;
+    return finish_trim(context, connection, options, Json::object());
+}
+
 Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
+    if (options.before.empty()) return run_erase(context, options);
     TRY(location, parse_location_argument(options.before, "raftctl trim"));
     TRY(connection, connect(context));
     Client& client = connection.client;
-    const auto position = resolve_location(context, client, Scope(), location, options.before);
+    const auto scope = find_scope(context, client, options.topic);
+    if (!scope) return fail_with_cluster(context, connection, scope.error());
+    const auto position = resolve_location(context, client, *scope, location, options.before);
     if (!position) return fail_with_cluster(context, connection, position.error());
     const Lsn before = as_lsn(*position);
-    const auto effect = predict_trim_before(client, before);
+    const auto effect =
+        scope->is_topic() ? predict_topic_trim(client, *scope, *position) : predict_trim_before(client, before);
+    Json json = scope->is_topic() ? Json::object().add("topic", options.topic).add("before_position", *position)
+                                  : Json::object().add("before_lsn", before);
     if (auto exit = confirm_trim(with_resolved_location(context, options.before, *position), connection,
-                                 options.confirm, effect, Json::object().add("before_lsn", before)))
+                                 options.confirm, effect, json))
         return *exit;
-    auto result = client.trim(before);
+    const auto result = client.trim(client::in_scope(*position, *scope), *scope);
     if (!result) return fail_with_cluster(context, connection, result.error());
     if (effect && !effect->overtaken.empty())
         print_note(context, "warning: this trim overtakes " + format_overtaken_cursors(effect->overtaken));
@@ -44,13 +88,13 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
                                        fmt::format("move the cursor with {}; omit --hold to release its hold",
                                                    cursor_set_command(result->held_by, "LSN"))));
     if (context.output == Output::text)
-        write_summary(context, fmt::format("the first record is LSN {}\n", result->first_lsn));
-    else
-        print_json(Json::object()
-                       .add("before_lsn", before)
-                       .add("first_lsn", raw(result->first_lsn))
-                       .add("overtaken_cursors", overtaken_cursors_json(effect)));
-    return finish_output(ExitCode::success);
+        write_summary(context, scope->is_topic() ? fmt::format("topic {} has no records before position {}\n",
+                                                               options.topic, *position)
+                                                 : fmt::format("the first record is LSN {}\n", result->first_lsn));
+    note_remaining_records(context, options, *result);
+    if (!scope->is_topic()) json.add("first_lsn", result->first_lsn).add("rules", rules_to_json(result->rules));
+    json.add("overtaken_cursors", overtaken_cursors_json(effect)).add("erasable_before_lsn", result->erasable_before);
+    return finish_trim(context, connection, options, json);
 }
 
 }  // namespace
@@ -63,10 +107,14 @@ void add_trim(Command& raftctl) {
                                                .examples = "raftctl trim --before -7d --dry-run\n"
                                                            "raftctl trim --before 1042 --yes"});
     TrimOptions& options = command.set_handler(run_trim);
-    command
-        .add_string("--before LOCATION", options.before,
-                    "first record to keep: an LSN, first, @TIME or -2h; end deletes all records")
-        .required();
+    const Flag before =
+        command.add_string("--before LOCATION", options.before,
+                           "first record to keep: an LSN, first, @TIME or -2h; end deletes all records");
+    add_topic_flag(command, options.topic, "trim only this topic, even if a rule keeps it; a number is then a position")
+        .needs(before);
+    command.add_flag("--erase", options.erase,
+                     "erase deleted records from the members' disks now instead of within a day, and wait for it; "
+                     "works without --before");
     command.add_confirm_flags(options.confirm);
 }
 

@@ -8,6 +8,7 @@
 
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
+#include "cli/cluster/retention_rules.h"
 #include "cli/framework/flags.h"
 #include "cli/local/address_check.h"
 #include "cli/local/exit_reason.h"
@@ -96,6 +97,14 @@ void add_address_findings(const LocatedCluster& cluster, const ClusterView& view
     findings.insert(findings.begin(), causes.begin(), causes.end());
 }
 
+/// Names the retention rules if they fill a disk, because the usual advice to trim the log would not help.
+void add_kept_space_hint(const LocatedCluster& cluster, std::vector<Finding>& findings) {
+    const auto is_full = [](const Finding& finding) { return finding.cause == alarm_name(AlarmKind::disk_full); };
+    const std::string hint = std::ranges::any_of(findings, is_full) ? find_kept_space_hint(cluster) : "";
+    for (Finding& finding : findings)
+        if (!hint.empty() && is_full(finding)) finding.hint = hint;
+}
+
 ExitCode diagnosis_exit_code(const ClusterView& view, const std::vector<Finding>& findings) {
     if (view.state == ClusterState::unknown) return cli::to_exit_code(cluster_error_code(view));
     if (std::ranges::any_of(findings, &Finding::blocks_commits)) return ExitCode::unavailable;
@@ -112,6 +121,7 @@ Result<ExitCode> run_why(const Context& context, const WhyOptions& options) {
     if (is_interrupted()) return ExitCode::interrupted;
     std::vector<Finding> findings = diagnose(view, collect_local_state(cluster, view), options.lsn);
     add_address_findings(cluster, view, findings);
+    add_kept_space_hint(cluster, findings);
     if (context.output != Output::text) {
         print_json(to_json(view, findings));
     } else {

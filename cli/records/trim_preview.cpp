@@ -1,24 +1,77 @@
 #include "cli/records/trim_preview.h"
 
 #include <algorithm>
+#include <map>
 
 #include "base/format.h"
+#include "base/pattern.h"
 #include "base/text.h"
+#include "cli/cluster/retention_rules.h"
 #include "client/locate.h"
 #include "view/records.h"
 
 namespace raftd::cli {
 namespace {
 
-/// Returns true if `cursor` has not read all of its records that are before the LSN `before`.
-Result<bool> is_overtaken(Client& client, const Cursor& cursor, Lsn before) {
-    if (cursor.topic.empty()) return as_lsn(cursor.position) < before;
-    if (cursor.lag_records == 0 || cursor.is_trimmed) return cursor.is_trimmed;
+/// Determines which records of the topics a trim of the log removes, given that the rules keep some of them.
+class TrimReach {
+public:
+    TrimReach(Client& client, const RetentionInfo& retention, uint64_t time_ms, Lsn before)
+        : client_(client), retention_(retention), time_ms_(time_ms), before_(before) {}
+
+    /// Returns the LSN before which the trim removes records of `scope`, or 0 if the rules keep all of them.
+    Result<Lsn> find_end(const Scope& scope) {
+        if (scope.is_log() || retention_.rules.empty()) return before_;
+        if (scope.is_topic()) {
+            TRY(topic, client_.topic(scope.name()));
+            return find_end(topic);
+        }
+        TRY(pattern, Pattern::parse(scope.name()));
+        TRY(topics, client_.topics(pattern.literal()));
+        Lsn end{};
+        for (const TopicInfo& topic : topics) {
+            TRY(topic_end, find_end(topic));
+            end = std::max(end, topic_end);
+        }
+        return end;
+    }
+
+private:
+    Result<Lsn> find_end(const TopicInfo& topic) {
+        if (!topic.rule) return before_;
+        const uint64_t age_ms = topic.rule->age ? static_cast<uint64_t>(topic.rule->age->count()) : UINT64_MAX;
+        if (age_ms >= time_ms_ || retention_.is_expiry_paused) return Lsn{};
+        if (!ends_.contains(age_ms)) {
+            TRY(recent, client_.locate(Location::unix_ms(time_ms_ - age_ms)));
+            ends_[age_ms] = as_lsn(recent) > retention_.first_lsn ? std::min(before_, as_lsn(recent)) : Lsn{};
+        }
+        return ends_[age_ms];
+    }
+
+    Client& client_;
+    const RetentionInfo& retention_;
+    uint64_t time_ms_;
+    Lsn before_;
+    std::map<uint64_t, Lsn> ends_;  // by age limit
+};
+
+/// Returns true if `cursor` has not read all of its records that the trim removes.
+Result<bool> is_overtaken(Client& client, const Cursor& cursor, TrimReach& reach) {
+    const Scope scope = cursor.scope();
+    if (scope.is_topic() && (cursor.lag_records == 0 || cursor.is_trimmed)) return cursor.is_trimmed;
     if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was done");
-    const auto next = client::find_record(client, cursor.scope(), cursor.position);
-    if (next) return next->lsn < before;
-    if (next.error().reason == Reason::no_topic) return false;
-    return next.error();
+    TRY(before, reach.find_end(scope));
+    if (!scope.is_topic()) return as_lsn(cursor.position) < before;
+    TRY(next, client::find_record(client, scope, cursor.position));
+    return next.lsn == Lsn{} || next.lsn < before;
+}
+
+/// Completes `loss` with the names of the cursors in `overtaken`.
+TrimEffect make_trim_effect(std::string loss, std::vector<Cursor> overtaken) {
+    // Only the first names are printed, so list the cursors that have not lost any records yet first.
+    std::stable_partition(overtaken.begin(), overtaken.end(), [](const auto& cursor) { return !cursor.is_trimmed; });
+    if (!overtaken.empty()) loss += ", and overtake " + format_overtaken_cursors(overtaken);
+    return {std::move(loss), std::move(overtaken)};
 }
 
 }  // namespace
@@ -66,15 +119,48 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
         if (checkpoint.is_complete) newest = std::max(newest, checkpoint.upto);
     // The checkpoint becomes useless if the records that directly follow it are trimmed.
     if (newest != Lsn{} && newest + 1 < before) loss += fmt::format(", and the newest checkpoint, for LSN {}", newest);
+    TRY(retention, client.retention());
+    TrimReach reach(client, retention, estimate.time_ms, before);
     std::vector<Cursor> overtaken;
     for (const Cursor& cursor : cursors) {
-        TRY(is_behind, is_overtaken(client, cursor, before));
-        if (is_behind && (cursor.name != trim.released_cursor || !cursor.topic.empty())) overtaken.push_back(cursor);
+        const Result<bool> is_behind = is_overtaken(client, cursor, reach);
+        if (!is_behind && is_behind.error().reason != Reason::no_topic) return is_behind.error();
+        if (is_behind && *is_behind && (cursor.name != trim.released_cursor || !cursor.topic.empty()))
+            overtaken.push_back(cursor);
     }
-    // Only the first names are printed, so list the cursors that have not lost any records yet first.
-    std::stable_partition(overtaken.begin(), overtaken.end(), [](const auto& cursor) { return !cursor.is_trimmed; });
-    if (!overtaken.empty()) loss += ", and overtake " + format_overtaken_cursors(overtaken);
-    return TrimEffect{std::move(loss), std::move(overtaken)};
+    TrimEffect effect = make_trim_effect(std::move(loss), std::move(overtaken));
+    if (const std::string kept = format_kept_topics(retention.rules); !kept.empty())
+        effect.loss += ", except what the rules keep of " + kept;
+    return effect;
+}
+
+Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Position before) {
+    TRY(topic, client::find_topic(client, scope));
+    if (before > topic.next_position)
+        return error(Errc::not_found, Reason::beyond_end,
+                     fmt::format("cannot trim before position {}: the next position of topic {} is {}", before,
+                                 topic.name, topic.next_position));
+    TRY(first, client.locate(Location::first(), scope));
+    if (before <= first) return TrimEffect{};
+    TRY(cursors, client.cursors());
+    // The cluster assumes that the remaining records are adjacent, and fails the readers of patterns that precede them.
+    TRY(last, client::find_record(client, scope, topic.next_position - 1));
+    std::erase_if(cursors, [&](const Cursor& cursor) {
+        if (!cursor.scope().is_pattern()) return cursor.topic != topic.name || cursor.position >= before;
+        const Result<Pattern> pattern = Pattern::parse(cursor.topic);
+        return !pattern || !pattern->covers(topic.name) ||
+               as_lsn(cursor.position) + (topic.next_position - before) > last.lsn;
+    });
+    return make_trim_effect(
+        fmt::format("remove about {} from topic {}, position {} to {}",
+                    format_bytes(estimate_topic_bytes(topic, before - first)), topic.name, first, before - 1),
+        std::move(cursors));
+}
+
+uint64_t estimate_topic_bytes(const TopicInfo& topic, uint64_t records) {
+    const uint64_t appended = std::max(topic.next_position - Position{1}, uint64_t{1});
+    return static_cast<uint64_t>(static_cast<double>(topic.appended_bytes) * static_cast<double>(records) /
+                                 static_cast<double>(appended));
 }
 
 Result<std::string> preview_trim(Client& client, const ProposedTrim& trim) {
@@ -83,14 +169,11 @@ Result<std::string> preview_trim(Client& client, const ProposedTrim& trim) {
 }
 
 std::string format_overtaken_cursors(const std::vector<Cursor>& cursors) {
-    constexpr size_t kNamesMax = 10;
-    std::string text = format_count(cursors.size(), "cursor");
-    for (size_t i = 0; i < std::min(cursors.size(), kNamesMax); ++i)
-        text += fmt::format("{} {} ({} {}{})", i == 0 ? ':' : ',', escape_unprintable(cursors[i].name),
-                            cursors[i].scope().unit(), cursors[i].position,
-                            cursors[i].topic.empty() ? "" : " of " + cursors[i].topic);
-    if (cursors.size() > kNamesMax) text += fmt::format(" and {} more", cursors.size() - kNamesMax);
-    return text;
+    std::vector<std::string> items;
+    for (const Cursor& cursor : cursors)
+        items.push_back(fmt::format("{} ({} {}{})", escape_unprintable(cursor.name), cursor.scope().unit(),
+                                    cursor.position, cursor.topic.empty() ? "" : " of " + cursor.topic));
+    return format_count(cursors.size(), "cursor") + ": " + format_short_list(items);
 }
 
 Json cursor_to_brief_json(const Cursor& cursor) {

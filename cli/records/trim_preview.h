@@ -35,6 +35,11 @@ struct TrimEffect {
 };
 /// Returns the effect that `trim` would have on the current log and cursors.
 Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim);
+/// Returns the effect of trimming the topic `scope` before the position `before`. Fails with `not_found` if `before` is
+/// after the topic's next position.
+Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Position before);
+/// Estimates the encoded size of a number of `records` from the average size of all records that `topic` has had.
+uint64_t estimate_topic_bytes(const TopicInfo& topic, uint64_t records);
 /// Returns the description of the effect that `trim` would have, or an empty string if no record would be removed.
 Result<std::string> preview_trim(Client& client, const ProposedTrim& trim);
 

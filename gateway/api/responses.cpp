@@ -201,6 +201,7 @@ const ObjectSchema kMemberSchema{
      {"applied_index", kInteger, "5", "The last log index that the member has applied.", kNullable},
      {"producers", kInteger, "1", "The number of open producers.", kNullable},
      {"archive_bytes", kInteger, "0", "The size of the archives.", kNullable},
+     {"kept_file_bytes", kInteger, "0", "The size of the files for topics that outlive the log.", kNullable},
      {"snapshot_lsn", kInteger, "null", "The LSN of the latest snapshot.", kNullable},
      {"rtt_ms", kNumber, "0.57", "The round-trip time from the gateway.", kNullable},
      {"sync_p99_ms", kNumber, "2.1", "The 99th percentile of the time to sync the log.", kNullable},

@@ -59,9 +59,10 @@ class Inspection(unittest.TestCase):
         self.assertEqual(status["config"]["voters"], ["n1", "n2", "n3"])
         self.assertEqual(set(status["members"][0]), {
             "id", "name", "peer", "client", "role", "state", "reachable", "term", "commit_index", "commit_lsn",
-            "match_index", "lag_records", "wal_bytes", "archive_bytes", "snapshot_lsn", "rtt_ms", "sync_p99_ms",
-            "uptime_s", "version", "alarms", "error", "applied_index", "producers", "install", "sync_max_ms",
-            "unsynced_ms", "disk_free_bytes", "scrub", "certificates_expiry_s", "data_bytes", "connected_to"})
+            "match_index", "lag_records", "wal_bytes", "archive_bytes", "kept_file_bytes", "snapshot_lsn", "rtt_ms",
+            "sync_p99_ms", "uptime_s", "version", "alarms", "error", "applied_index", "producers", "install",
+            "sync_max_ms", "unsynced_ms", "disk_free_bytes", "scrub", "certificates_expiry_s", "data_bytes",
+            "connected_to"})
 
     def test_global_flags_work_in_any_position(self):
         for arguments in (["-o", "json", "status"], ["status", "-ojson"], ["status", "--output=json"]):
