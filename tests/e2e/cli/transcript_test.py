@@ -25,6 +25,7 @@ MASKS = [
     (r"(follower up TERM) +\d+", r"\1 COMMIT"),  # A follower learns of a commit from the leader's next message.
     (r"127\.0\.0\.1:720\d", "ADDRESS"),
     (r'\b(pid |term |index |term":|timestamp_ms":|topic_id":)\d+', r"\1N"),
+    (r"^(id|last write) +\d\S*$", r"\1 N"),
     (r"\b[\d.]+ [KM]?i?B\b", "SIZE"),
     (r"\b[0-9a-f]{32,}\b", "HASH"),
     (r"/.*(?=/demo/)", "DIRECTORY"),
@@ -119,6 +120,12 @@ class Examples(unittest.TestCase):
             else:
                 self.assertEqual(line, expected, command)
 
+    def check_guide(self, document):
+        self.variables["PATH"] = ENVIRONMENT["PATH"]
+        self.assertEqual(self.shell("raftctl init demo && cd demo && raftctl start")[0], 0)
+        for command, quoted in read_transcript(document):
+            self.check_step(command, quoted)
+
     def test_readme(self):
         for command, quoted in read_transcript("README.md"):
             self.check_step(command, quoted)
@@ -128,10 +135,11 @@ class Examples(unittest.TestCase):
 
     @long_tier
     def test_topics(self):
-        self.variables["PATH"] = ENVIRONMENT["PATH"]
-        self.assertEqual(self.shell("raftctl init demo && cd demo && raftctl start")[0], 0)
-        for command, quoted in read_transcript("docs/guides/topics.md"):
-            self.check_step(command, quoted)
+        self.check_guide("docs/guides/topics.md")
+
+    @long_tier
+    def test_retention(self):
+        self.check_guide("docs/guides/retention.md")
 
     @long_tier
     @requires_kcat
