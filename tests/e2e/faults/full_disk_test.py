@@ -157,6 +157,36 @@ class FullDisk(unittest.TestCase):
                 self.wait_recovered(cluster)
                 cluster.run("append", "-q", "--timeout", "30s", stdin=records)
 
+    def test_each_way_to_keep_less_frees_a_full_disk(self):
+        cluster = self.cluster(size_mib=60)
+        cluster.run("retention", "set", "--topic", "audit/*", "--forever")
+        for _ in range(2):
+            for topic in "audit/a", "debug", "audit/b", "audit/c":
+                record = base64.b64encode(random.randbytes(MIB // 2)).decode() + "\n"
+                cluster.run("append", "--topic", topic, stdin=record * 2)
+            cluster.run("snapshot", "take")
+        cluster.run("append", "ends the last archive")
+        cluster.run("snapshot", "take")
+
+        def check_frees(*command, leaves_mib):
+            """Each topic takes 2 MiB."""
+            for name in cluster.names:
+                cluster.fill(name, leave=10 * MIB)
+            until(lambda: all("disk_full" in cluster.alarms(name) for name in cluster.names), "the alarms")
+            self.assertIn("audit/* (forever, ", cluster.run("append", "refused", "--timeout", "1s", check=4).stderr)
+            self.assertIn("raftctl trim --topic", cluster.run("why", check=4).stderr)
+            cluster.run(*command, "--yes")
+            until(lambda: all(member["archive_bytes"] + member["kept_file_bytes"] < (leaves_mib + 0.5) * MIB
+                              for member in cluster.status()["members"]), f"free space after {command}")
+
+        check_frees("trim", "--before", "end", leaves_mib=6)
+        check_frees("trim", "--topic", "audit/a", "--before", "end", leaves_mib=4)
+        check_frees("topic", "delete", "audit/b", leaves_mib=2)
+        self.assertEqual(cluster.run("tail", "--topic", "audit/c", "--from", 1, "--strict").stdout.count("\n"), 4)
+        check_frees("retention", "set", "--topic", "audit/*", "--age", "1s", leaves_mib=0)
+        until(lambda: all(cluster.free(name) > 11 * MIB for name in cluster.names), "the files to be deleted")
+        self.wait_recovered(cluster)
+
     def test_kills_with_full_disks_lose_no_records(self):
         cluster = self.cluster()
         rng = random.Random(5)

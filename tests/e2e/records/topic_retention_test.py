@@ -1,0 +1,189 @@
+"""Tests retention per topic through raftctl: rules, confirmations, trims of one topic and requests for erasure."""
+
+import base64
+import contextlib
+import json
+import random
+import subprocess
+import unittest
+
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+
+YEAR_MS = 365 * 86_400_000
+MIB = 1 << 20
+
+
+def numbers(first, last):
+    return "".join(f"{n}\n" for n in range(first, last + 1))
+
+
+class TopicRetention(unittest.TestCase):
+    def start(self, nodes):
+        self.cluster = self.enterContext(Cluster(nodes, gateways=0))
+        self.run_ = self.cluster.run
+
+    def document(self, *arguments):
+        return json.loads(self.run_(*arguments, "-o", "json").stdout)
+
+    def rule(self, pattern, *flags, **options):
+        return self.run_("retention", "set", "--topic", pattern, *flags, **options)
+
+    def test_bad_input_changes_nothing(self):
+        self.start(1)
+        self.run_("append", "--topic", "t", "a", "b")
+        for flags in (["", "--forever"], ["a*b", "--forever"], ["**", "--remove"], ["t"], ["t", "--age", "off"],
+                      ["t", "--age", "0"], ["t", "--age", "1d", "--forever"], ["t", "--forever", "--remove"],
+                      ["t", "--bytes", "1GiB"], ["t", "--resume"]):
+            self.rule(*flags, check=2)
+        self.run_("retention", "set", "--forever", check=2)
+        self.rule("t", "--remove", check=6)
+        for flags in ([], ["--topic", "t"], ["--topic", "t", "--erase"], ["--topic", "t*", "--before", 1]):
+            self.run_("trim", "--yes", *flags, check=2)
+        self.run_("trim", "--yes", "--topic", "missing", "--before", 1, check=6)
+        self.assertIn("topic t is 3", self.run_("trim", "--yes", "--topic", "t", "--before", 4, check=6).stderr)
+        self.run_("topic", "describe", "missing", check=6)
+        self.assertEqual(self.run_("tail", "--topic", "t").stdout, "a\nb\n")
+        self.assertEqual(self.run_("retention", "show").stdout, "bytes    off\nage      off\nrecords  off\n")
+
+    def test_only_changes_that_delete_sooner_need_confirmation(self):
+        self.start(1)
+        self.run_("topic", "create", "audit/a", "audit/test/b", "k", "k:1", "k2")
+        self.assertIn("no retention policy", self.rule("audit/*", "--age", "7y").stderr)
+        self.assertIn("no topic yet", self.rule("adit/*", "--forever").stderr)
+        self.rule("adit/*", "--remove")
+        self.run_("retention", "set", "--age", "1w")
+        self.assertIn("shorter than the log's policy", self.rule("k*", "--age", "1d").stderr)
+        self.rule("k*", "--age", "2y")
+        self.rule("*", "--age", "1y")  # more specific rules cover all topics
+
+        def shortened(pattern, *flags):
+            return self.document("retention", "set", "--topic", pattern, *flags, "--dry-run")["shortened_topics"]
+
+        self.assertEqual(shortened("audit/*", "--age", "6y"), ["audit/a", "audit/test/b"])
+        self.assertEqual(shortened("k", "--age", "1y"), ["k", "k:1"])
+        self.assertEqual(shortened("k*", "--remove"), ["k", "k2", "k:1"])
+        self.assertEqual(shortened("*", "--remove"), [])
+        self.assertIn("audit/test/b (from 7 y to 30 d)", self.rule("audit/test/*", "--age", "30d", check=2).stderr)
+        self.rule("audit/test/*", "--age", "30d", "--yes")
+        self.rule("audit/test/*", "--remove")  # the topic returns to the longer rule
+        self.run_("retention", "set", "--resume")
+        self.assertEqual([(rule["pattern"], rule["age_ms"], rule["topics"])
+                          for rule in self.document("retention", "show")["rules"]],
+                         [("*", YEAR_MS, 0), ("audit/*", 7 * YEAR_MS, 2), ("k*", 2 * YEAR_MS, 3)])
+
+    def test_previews_of_a_trim_account_for_rules(self):
+        self.start(1)
+        for topic, age in ("forever", "--forever"), ("young", "--age=1y"), ("old", "--age=1ms"), ("plain", None):
+            self.run_("append", "--topic", topic, stdin=numbers(1, 5))
+            self.run_("cursor", "set", topic, 2, "--topic", topic)
+            if age:
+                self.rule(topic, age)
+        for command in ["trim", "--before", 21], ["retention", "set", "--records", 1]:
+            preview = self.document(*command, "--dry-run")
+            self.assertEqual({cursor["name"] for cursor in preview["overtaken_cursors"]}, {"old", "plain"})
+            self.assertIn("rules keep of 3 topics", preview["loss"])
+        self.assertIn("young (1 y, ", self.run_("trim", "--before", 21, "--yes").stderr)
+        self.assertIn("forever", self.run_("topic", "delete", "forever", "--dry-run").stdout.split("rule")[1])
+        expected = {"forever": 1, "young": 1, "old": 6, "plain": 6}
+        until(lambda: {name: self.document("topic", "describe", name)["first_position"] for name in expected}
+              == expected, "the first positions that the preview implied")
+
+    def test_a_topic_is_trimmed_and_described(self):
+        self.start(1)
+        self.run_("append", "--topic", "other", "x")
+        self.run_("append", "--topic", "t", stdin=numbers(10, 19))
+        self.run_("cursor", "set", "slow", 5, "--topic", "t")
+        self.run_("cursor", "set", "fast", 6, "--topic", "t")
+        self.rule("t", "--forever")
+        full = self.document("topic", "describe", "t")
+        self.assertEqual((full["first_position"], full["next_position"], full["rule"], full["last_write_ms"]),
+                         (1, 11, {"pattern": "t", "age_ms": None},
+                          json.loads(self.run_("tail", "-n", 1, "-o", "jsonl").stdout)["timestamp_ms"]))
+        self.assertIn("position 1 to 5, and overtake 1 cursor: slow",
+                      self.run_("trim", "--topic", "t", "--before", 6, check=2).stderr)
+        self.assertEqual(self.document("trim", "--topic", "t", "--before", 6, "--yes")["erasable_before_lsn"], 12)
+        self.run_("trim", "--topic", "t", "--before", 3)  # loses nothing
+        half = self.document("topic", "describe", "t")
+        self.assertEqual((half["first_position"], half["bytes"]), (6, full["bytes"] // 2))
+        self.assertEqual(self.run_("tail", "--topic", "t", "--from", "first").stdout, numbers(15, 19))
+        self.assertIsNone(self.document("topic", "describe", "other")["rule"])
+        self.assertEqual(self.run_("tail", "--topic", "other").stdout, "x\n")
+
+    def test_erasure_names_the_members_that_it_waits_for(self):
+        self.start(3)
+        self.run_("append", stdin=numbers(1, 10))
+        self.run_("snapshot", "take")
+        self.assertIn("trimmed before LSN 11", self.run_("trim", "--before", 5, "--yes").stderr)
+        self.assertIsNone(self.document("trim", "--before", 11, "--yes")["erasable_before_lsn"])
+        self.assertRegex(self.run_("retention", "show").stdout, "erasure  pending on n1, n2, n3; starts at 2")
+        self.run_("stop", "n3")
+        self.assertIn("n3 (down)", self.run_("trim", "--erase", "--timeout", "2s", check=4).stderr)
+
+        def erased():
+            return [member["erased"] for member in self.document("retention", "show")["erasure"]["members"]]
+
+        until(lambda: erased() == [True, True, None], "erasure on the running members")
+        self.run_("start", "n3")
+        self.assertTrue(self.document("trim", "--erase", "--timeout", "60s")["erased"])
+        self.assertIn("erasure  complete", self.run_("retention", "show").stdout)
+
+    def open_writer(self, topic):
+        """Starts an exactly-once append of the lines that are written to its standard input."""
+        writer = subprocess.Popen(["raftctl", "append", "-q", "--topic", topic, "--timeout", "60s"], text=True,
+                                  cwd=self.cluster.dir, env=ENVIRONMENT, stdin=subprocess.PIPE,
+                                  stdout=subprocess.DEVNULL)
+        self.enterContext(writer)
+        self.addCleanup(writer.kill)
+        return writer
+
+    def disk_use(self):
+        """Returns the size of the largest data directory."""
+        sizes = dict.fromkeys(self.cluster.names, 0)
+        for name in sizes:
+            for file in (self.cluster.dir / name / "data").rglob("*"):
+                with contextlib.suppress(FileNotFoundError):
+                    sizes[name] += file.stat().st_blocks * 512
+        return max(sizes.values())
+
+    @long_tier
+    def test_a_kept_topic_survives_kills_while_disk_use_stays_flat(self):
+        self.cluster = self.enterContext(Cluster(3, start=False, gateways=0))
+        self.run_ = self.cluster.run
+        for name in self.cluster.names:
+            self.cluster.configure(name, "log", segment_bytes="2MiB")
+            self.cluster.configure(name, "snapshot", wal_keep_bytes="2MiB")
+        self.run_("start")
+        self.rule("audit", "--forever")
+        self.run_("retention", "set", "--bytes", "1MiB")
+        audit, debug = self.open_writer("audit"), self.open_writer("debug")
+        rng = random.Random(63)
+        for kill in range(20):
+            # Archiving would free the space of records that compress well. All rounds together write 50 MiB.
+            for step in range(10):
+                first = (kill * 10 + step) * 5 + 1
+                for writer, lines in ((debug, base64.b64encode(rng.randbytes(MIB // 4)).decode() + "\n"),
+                                      (audit, numbers(first, first + 4))):
+                    writer.stdin.write(lines)
+                    writer.stdin.flush()
+            # The end of the archive causes a trim, so the kill hits the copy, its transfer or the deletion of sources.
+            self.run_("snapshot", "take", check=False)
+            leader = self.cluster.wait_leader()
+            victim = rng.choice([name for name in self.cluster.names if name != leader]) if kill % 2 else leader
+            self.cluster.kill(victim)
+            self.run_("start", victim, "--timeout", "60s")
+            if kill % 5 == 4:
+                until(lambda: self.disk_use() < 24 * MIB, f"the release of disk space after {kill + 1} kills")
+        for writer in audit, debug:
+            writer.stdin.close()
+            self.assertEqual(writer.wait(TIMEOUT), 0)
+        self.run_("wait", "healthy", "--timeout", "60s")
+        self.assertGreater(self.document("topic", "describe", "debug")["first_position"], 150)
+        until(lambda: all(member["kept_file_bytes"] for member in self.cluster.status()["members"]), "kept files")
+        for name in self.cluster.names:
+            self.assertEqual(self.run_("tail", "--topic", "audit", "--from", 1, "--strict", "--member", name).stdout,
+                             numbers(1, 1000), name)
+        self.run_("verify", "--deep")
+
+
+if __name__ == "__main__":
+    main()
