@@ -18,6 +18,7 @@ Subcommands, each with its own --help:
   build     measure full and incremental build times
   readers   measure how quickly a gateway delivers new records to many HTTP readers
   topics    compare appends and reads with and without topics
+  retention measure the cost of keeping topics longer than the log
   kafka     compare a Kafka client with the native client
 """
 
@@ -29,12 +30,12 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.bench import appends, build_time, kafka_clients, readers, restart, scale, state, topics
+from tests.bench import appends, build_time, kafka_clients, readers, restart, retention, scale, state, topics
 from tests.bench.common import ROOT, fail
 
 # Each module defines PROGRAMS (the targets to build), add_arguments(), measure() and report().
 SUBCOMMANDS = {"restart": restart, "scale": scale, "build": build_time, "readers": readers, "topics": topics,
-               "kafka": kafka_clients, "state": state}
+               "kafka": kafka_clients, "state": state, "retention": retention}
 
 
 def find_programs(names, directory):
