@@ -63,7 +63,7 @@ uint64_t TopicTable::for_each_row(std::string_view prefix, const std::function<v
     if (prefix.empty() || size_ == 0) {
         for (size_t row = 0; row < rows_.size(); ++row)
             if (!rows_[row].is_removed()) action(row);
-        return rows_.size();
+        return rows_.size() / 2;
     }
     uint64_t cost = std::bit_width(rows_.size());
     for (Slot slot = slot_of(prefix); slot.page < by_name_.size(); slot = {slot.page + 1, 0})

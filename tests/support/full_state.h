@@ -31,6 +31,7 @@ public:
                 {"stored groups", &FullState::propose_stored_groups},
                 {"token changes", &FullState::propose_token_changes},
                 {"trims", &FullState::propose_trims},
+                {"rule changes", &FullState::propose_rule_changes},
                 {"checkpoint chunks", &FullState::propose_chunks},
                 {"membership changes", &FullState::propose_membership_changes},
                 {"archive boundaries", &FullState::propose_boundaries},
@@ -202,6 +203,14 @@ private:
     }
     void propose_trims() {
         for (uint64_t lsn = 2; lsn < 6; ++lsn) emit_(log_.trim(lsn));
+    }
+    void propose_rule_changes() {
+        for (uint64_t age_ms = 1; age_ms < 4; ++age_ms) {
+            pb::Request rule, expiry;
+            rule.mutable_change_rule()->set_pattern("*"), rule.mutable_change_rule()->set_age_ms(age_ms);
+            expiry.mutable_keep()->mutable_expire()->set_age_ms(age_ms);
+            emit_(log_.add_request(rule)), emit_(log_.add_request(expiry));
+        }
     }
     void propose_chunks() {
         for (uint64_t i = 0; i < 32; ++i) emit_(log_.put_checkpoint(30'000, 1u << 30, i << 20, 1u << 20));

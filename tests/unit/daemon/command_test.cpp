@@ -1,5 +1,6 @@
 // H17: an entry that this version does not support may change the state of other members. To avoid diverging,
 // a member exits before it applies such an entry.
+#include <google/protobuf/text_format.h>
 #include <gtest/gtest.h>
 
 #include "tests/support/hex.h"
@@ -91,12 +92,26 @@ std::vector<pb::Command> sample_commands() {
     return commands;
 }
 
+/// Returns sample_commands(), followed by the commands of retention per topic.
+std::vector<pb::Command> all_sample_commands() {
+    std::vector<pb::Command> commands = sample_commands();
+    for (const char* text : {"request { change_rule { op: REMOVE pattern: 'a*' age_ms: 1 previous_age_ms: 2 } }",
+                             "request { trim_topic { topic: 1 before: 2 previous: 3 } }", "request { erase {} }",
+                             "request { keep { expire { age_ms: 1 before: 2 } } }",
+                             "request { keep { copy { first: 1 last: 2 file: 'f' files_changed: 3 } } }",
+                             "request { keep { purge { upto: 1 first_index: 2 time_ms: 3 } } }",
+                             "request { change_cursor { pattern: 'a*' accepted_loss: 1 } }",
+                             "request { take_snapshot {} } is_forced: true"})
+        EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &commands.emplace_back())) << text;
+    return commands;
+}
+
 // Existing logs contain commands, so changing a field number would change the meaning of old entries.
 TEST(Commands, EncodingMatchesGoldenFile) {
     const std::vector<std::byte> golden = read_hex("commands.hex");
     ByteView remaining(golden);
     std::set<uint32_t> kinds;
-    for (const pb::Command& sample : sample_commands()) {
+    for (const pb::Command& sample : all_sample_commands()) {
         const std::string bytes = sample.SerializeAsString();
         kinds.insert(sample.request().body_case());
         ASSERT_EQ(as_text(remaining.first(std::min(remaining.size(), bytes.size()))), bytes)

@@ -1,6 +1,9 @@
 raftd_add_unit_tests(topics LONG
     SOURCES
         ../daemon/node_harness.cpp
+        keeper_test.cpp
+        kept_file_test.cpp
+        rule_state_test.cpp
         topic_archive_test.cpp
         topic_client_test.cpp
         topic_requests_test.cpp

@@ -1,0 +1,162 @@
+// Tests how a member writes kept files and deletes their sources. The simulator covers faults; these tests cover the
+// leader's choices, and the check against a leader whose copy is wrong.
+#include <google/protobuf/text_format.h>
+
+#include "tests/unit/daemon/fake_leader.h"
+#include "tests/unit/topics/topic_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+struct Keeping : TopicFixture {
+    TopicId audit = kNoTopic, debug = kNoTopic;
+
+    void SetUp() override {
+        harness.options.settings.log.scrub_rate = 0;
+        harness.options.state_limits.keep.snapshot_delay_ms = 100;
+        start_as_leader();
+        audit = create("audit"), debug = create("debug");
+        ASSERT_EQ(rpc("change_rule { pattern: 'audit' }").retained().rules_size(), 1);
+    }
+    const daemon::State& state() const { return harness.node().state(); }
+    const snapshot::SnapshotManifest& manifest() const { return *harness.node().snapshot(); }
+    /// Adds an archive with ten records of each topic, and trims the entire log.
+    void add_and_trim() {
+        for (int i = 0; i < 10; ++i) add(audit, 1, 100), add(debug, 1, 100);
+        take_snapshot();
+        trim(raw(state().point().lsn_next));
+    }
+    /// Waits until the snapshot has the state's kept files, and no archive with a trimmed record.
+    bool settle() {
+        harness.run_for(seconds(4));
+        return harness.run_until([&] {
+            return manifest().kept == state().keeping().files() &&
+                   manifest().log_start().lsn_next == state().first_lsn();
+        });
+    }
+    size_t count_files(std::string_view suffix) {
+        return static_cast<size_t>(
+            std::ranges::count_if(harness.storage.paths(), [&](auto& path) { return path.ends_with(suffix); }));
+    }
+    uint64_t written() { return status().counters().at("kept_bytes_written"); }
+    void trim_audit(uint64_t before) {
+        ASSERT_TRUE(rpc(fmt::format("trim_topic {{ topic: {} before: {} }}", audit, before)).has_retained());
+    }
+};
+
+TEST_F(Keeping, CopiesTrimmedArchivesAndMergesTheFiles) {
+    for (size_t round = 1; round <= 8; ++round) {
+        add_and_trim();
+        ASSERT_TRUE(settle());
+        EXPECT_EQ(count_files(".kept.zst"), round < 8 ? round : 1);
+    }
+    EXPECT_EQ(read(audit, {}), through(1, 80));
+    EXPECT_EQ(read(debug, {}), through(81, 80));
+}
+
+// Kafka Streams trims its topics twice a minute.
+TEST_F(Keeping, RewritesAFileOnlyWhenHalfIsDeadOrErasureIsRequested) {
+    add_and_trim();
+    ASSERT_TRUE(settle());
+    const uint64_t once = written();
+    trim_audit(5);
+    ASSERT_TRUE(settle());
+    EXPECT_EQ(written(), once);
+    trim_audit(6);
+    ASSERT_TRUE(settle());
+    const uint64_t twice = written();
+    EXPECT_GT(twice, once);
+    trim_audit(7);
+    rpc("erase {}");
+    ASSERT_TRUE(settle());
+    EXPECT_GT(written(), twice);
+    EXPECT_GE(state().keeping().record().purged_upto, state().keeping().record().erase_requested);
+    EXPECT_EQ(read(audit, {}), through(7, 10));
+    rpc(deletion_of(audit));
+    ASSERT_TRUE(settle());
+    EXPECT_EQ(count_files(".kept.zst"), 0u);
+}
+
+TEST_F(Keeping, ExpiresRecordsWithinAFile) {
+    add(audit, 3);
+    harness.run_for(seconds(20));
+    add_and_trim();
+    ASSERT_TRUE(settle());
+    rpc("change_rule { pattern: 'audit' age_ms: 15000 }");
+    ASSERT_TRUE(settle());
+    EXPECT_EQ(read(audit, {}), through(4, 13));
+    harness.run_for(seconds(15));
+    ASSERT_TRUE(settle());
+    EXPECT_EQ(read(audit, {}), through(14, 13));
+    EXPECT_EQ(count_files(".kept.zst"), 0u);
+}
+
+// Startup deletes the files that no snapshot lists, and the other members do not serve the file.
+TEST_F(Keeping, WritesACommittedFileAgainIfNoMemberHasIt) {
+    add_and_trim();
+    ASSERT_TRUE(harness.run_until([&] { return !state().keeping().files().empty(); }));
+    ASSERT_TRUE(manifest().kept.empty());
+    restart();
+    ASSERT_EQ(count_files(".kept.zst"), 0u);
+    EXPECT_EQ(read(audit, {}), through(1, 10));
+    ASSERT_TRUE(settle());
+    EXPECT_EQ(count_files(".kept.zst"), 1u);
+    EXPECT_EQ(read(audit, {}), through(1, 10));
+}
+
+TEST_F(Keeping, FailedCopyKeepsTheSourcesAndRaisesAnAlarm) {
+    const auto has_alarm = [&] { return harness.node().dump().find("alarm=keeping_failed") != std::string::npos; };
+    harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
+        return DiskFault{call.creates && call.path.ends_with("kept.tmp") ? ENOSPC : 0};
+    };
+    add_and_trim();
+    ASSERT_TRUE(harness.run_until(has_alarm));
+    harness.run_for(seconds(3));
+    EXPECT_EQ(read(audit, {}), through(1, 10));
+    harness.storage.fault_hook = nullptr;
+    ASSERT_TRUE(settle());
+    EXPECT_FALSE(has_alarm());
+}
+
+TEST_F(Keeping, RefusesInvalidRequests) {
+    EXPECT_TRUE(is_error(rpc("change_rule { pattern: 'a*b' }"), Errc::bad_input, "only at the end"));
+    EXPECT_TRUE(is_error(rpc("keep { expire { age_ms: 1 before: 5 } }"), Errc::bad_input, "does not support"));
+    const auto trim_of = [](TopicId topic) { return fmt::format("trim_topic {{ topic: {} before: 2 }}", topic); };
+    EXPECT_TRUE(is_error(rpc(trim_of(audit)), Errc::not_found, Reason::beyond_end));
+    EXPECT_TRUE(is_error(rpc(trim_of(audit + 1)), Errc::not_found, Reason::no_topic));
+}
+
+TEST(KeepingFollower, KeepsItsSourcesIfTheLeaderOmitsALiveBatch) {
+    NodeHarness harness;
+    FakeLeader leader(harness);
+    harness.start();
+    const auto commit = [&](EntryHeader draft, const std::string& body) {
+        leader.log.buffer.append(draft, as_bytes(body), leader.term, 1'700'000'000'000);
+        leader.commit = leader.log.last();
+        leader.send(leader.commit, leader.commit);
+        harness.run_for(milliseconds(100));
+        return leader.commit;
+    };
+    const auto request = [&](const std::string& text) {
+        const std::string body = daemon::command_of(RequestFixture::parse_request(text)).SerializeAsString();
+        EntryHeader draft = make_batch_header(0, as_bytes(body));
+        draft.kind = EntryKind::command;
+        return commit(draft, body);
+    };
+    const Index rule_at = request("change_rule { pattern: '*' }");
+    const std::string empty_record(4, '\0');
+    EntryHeader batch = make_batch_header(1, as_bytes(empty_record));
+    batch.topic = make_topic_id(request("create_topics { names: 't' }"), 0), batch.position = Position{1};
+    commit(batch, empty_record);
+    const Index end = request("take_snapshot {}");
+    request("trim { before: 2 }");
+    request(fmt::format("keep {{ copy {{ first: 1 last: {} files_changed: {} }} }}", end, rule_at));
+    ASSERT_EQ(harness.node().state().first_needed_index(), end + 1);
+    request("take_snapshot {}");
+    EXPECT_NE(harness.node().dump().find("alarm=snapshot"), std::string::npos);
+    const std::string source = "/data/snapshot/" + harness.node().snapshot()->archives.front().name();
+    EXPECT_TRUE(harness.node().snapshot()->archives.front().last() == end && harness.storage.exists(source));
+}
+
+}  // namespace
+}  // namespace raftd::sim

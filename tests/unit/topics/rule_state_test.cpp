@@ -1,0 +1,191 @@
+// Tests patterns, and retention rules in the replicated state. A wrong floor either loses records or revives them.
+#include <google/protobuf/text_format.h>
+#include <gtest/gtest.h>
+
+#include "base/format.h"
+#include "tests/support/memory_store.h"
+#include "tests/support/state_log.h"
+
+namespace raftd::snapshot {
+namespace {
+
+TEST(Pattern, AcceptsOnlyNamesAndPrefixes) {
+    for (const std::string& text : {std::string("*"), {"a"}, {"order/*"}, {"..*"}, {"_*"}, std::string(255, 'a') + "*"})
+        EXPECT_TRUE(Pattern::parse(text)) << text;
+    for (const std::string& text : {std::string(), {"**"}, {"*a"}, {"a*b"}, {"a b*"}, {".."}, std::string(256, 'a')})
+        EXPECT_EQ(Pattern::parse(text).error().code, Errc::bad_input) << text;
+}
+
+TEST(Pattern, ExactNameCoversOnlyItsPartitions) {
+    const Pattern exact = *Pattern::parse("a");
+    for (const char* name : {"a", "a:1", "a:120"}) EXPECT_TRUE(exact.covers(name)) << name;
+    for (const char* name : {"ab", "a:", "a:0", "a:01", "a:1x", "a:1:2", "b"}) EXPECT_FALSE(exact.covers(name)) << name;
+}
+
+struct RuleState : testing::Test {
+    daemon::StateLimits limits{.keep = {.rules_max = 6}};
+    daemon::State state{limits, {}, kTopicRetentionFeatureLevel};
+    daemon::StateLog log;
+
+    /// Applies a request in text format, and checks that the state survives being saved. Returns false if the request
+    /// was rejected or ignored.
+    bool apply(const std::string& text) {
+        pb::Request request;
+        EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &request)) << text;
+        return apply(request);
+    }
+    bool apply(const pb::Request& request) {
+        const daemon::ApplyResult result = daemon::apply(state, log.add_request(request));
+        MemoryStore store;
+        EXPECT_TRUE(store.write(state.encode()));
+        Result<daemon::State> loaded = daemon::State::load(limits, store);
+        EXPECT_TRUE(loaded && loaded->digest() == state.digest()) << request.ShortDebugString();
+        if (loaded) state = std::move(*loaded);
+        return result.keeping && !result.keeping->is_rejected;
+    }
+    bool set(const std::string& pattern, uint64_t age_ms = 0) {
+        return apply(fmt::format("change_rule {{ pattern: '{}' age_ms: {} }}", pattern, age_ms));
+    }
+    bool remove(const std::string& pattern) {
+        return apply(fmt::format("change_rule {{ op: REMOVE pattern: '{}' }}", pattern));
+    }
+    NamedTopic topic(const std::string& name) {
+        if (state.topics().find(name) == nullptr) apply("create_topics { names: '" + name + "' }");
+        return *state.topics().describe(state.topics().find(name)->id);
+    }
+    std::string rule_of(const std::string& name) {
+        const NamedTopic found = topic(name);
+        const auto* rule = state.keeping().rule_of(found);
+        return rule != nullptr ? rule->first.text() : "";
+    }
+    /// Appends ten records to the topic and ends the archive.
+    void append(const std::string& name) {
+        EntryHeader draft = make_batch_header(10, {});
+        draft.topic = topic(name).record.id, draft.position = topic(name).record.next_position;
+        daemon::apply(state, log.add(EntryKind::batch, {}, draft));
+        apply("take_snapshot {}");
+    }
+    void trim(uint64_t before) { apply(fmt::format("trim {{ before: {} }}", before)); }
+    uint64_t lsn_floor(const std::string& name) { return raw(floor_of(topic(name), state.first_lsn()).lsn); }
+    bool copy(uint64_t first, uint64_t last, std::optional<std::pair<uint64_t, uint64_t>> file, uint64_t version = 0) {
+        pb::Request request;
+        pb::KeepStep::Copy& step = *request.mutable_keep()->mutable_copy();
+        step.set_first(first), step.set_last(last);
+        step.set_files_changed(version != 0 ? version : raw(state.keeping().record().files_changed));
+        if (file) step.set_file(encode_kept_file({{Index{file->first - 1}}, {Index{file->second}}}));
+        return apply(request);
+    }
+};
+
+TEST_F(RuleState, MostSpecificRuleAppliesInAnyOrderOfChanges) {
+    const std::vector<std::string> patterns{"*", "a*", "a", "a:*", "a:1*", "a:1"};  // least specific first
+    const std::vector<std::string> names{"a", "a:1", "a:2", "a:12", "a:x", "ab", "b"};
+    std::set<std::string> active;
+    Random random(3);
+    for (int i = 0; i < 200; ++i) {
+        const std::string& changed = patterns[random.below(patterns.size())];
+        ASSERT_TRUE(active.erase(changed) != 0 ? remove(changed) : active.insert(changed).second && set(changed));
+        apply(fmt::format("delete_topics {{ topics {{ id: {} }} }}", topic(names[random.below(7)]).record.id));
+        for (const std::string& name : names) {
+            std::string expected;
+            for (const std::string& pattern : patterns)
+                if (active.contains(pattern) && Pattern::parse(pattern)->covers(name)) expected = pattern;
+            ASSERT_EQ(rule_of(name), expected) << name << " after " << changed;
+        }
+    }
+}
+
+TEST_F(RuleState, NewRuleRevivesNothing) {
+    for (int i = 0; i < 4; ++i) append("t");
+    trim(11);
+    set("t");
+    trim(21);
+    EXPECT_EQ(lsn_floor("t"), 11u);
+    remove("t");
+    EXPECT_EQ(lsn_floor("t"), 21u);
+    set("*");
+    trim(31);
+    EXPECT_EQ(lsn_floor("t"), 21u);
+}
+
+TEST_F(RuleState, ExpiryStopsAtTheTrimPointAndSparesLongerRules) {
+    set("short", 100), set("long", 200), set("forever");
+    for (const char* name : {"short", "long", "forever", "short", "short"}) append(name);
+    trim(36);
+    apply("keep { expire { age_ms: 100 before: 1000 } }");
+    EXPECT_EQ(std::tuple(lsn_floor("short"), lsn_floor("long"), lsn_floor("forever")), std::tuple(36u, 0u, 0u));
+    EXPECT_FALSE(state.keeping().can_expire(state.topics(), 100, Lsn{36}));
+    EXPECT_TRUE(state.keeping().can_expire(state.topics(), 200, Lsn{36}));
+    EXPECT_EQ(loss_end_of(topic("short"), state.first_lsn()), Lsn{36});
+    EXPECT_EQ(loss_end_of(topic("long"), state.first_lsn()), Lsn{});
+}
+
+TEST_F(RuleState, TopicTrimOnlyRisesAndStopsAtTheEnd) {
+    append("t");
+    const auto trim_topic = [&](uint64_t before) {
+        return apply(fmt::format("trim_topic {{ topic: {} before: {} }}", topic("t").record.id, before));
+    };
+    EXPECT_TRUE(trim_topic(5) && trim_topic(3));
+    EXPECT_FALSE(trim_topic(12));
+    EXPECT_EQ(floor_of(topic("t"), {}).position, Position{5});
+    EXPECT_EQ(loss_end_of(topic("t"), state.first_lsn()), Lsn{5});
+    EXPECT_TRUE(trim_topic(11));
+    EXPECT_EQ(estimate_live_bytes(topic("t"), state.first_lsn()), 0u);
+}
+
+TEST_F(RuleState, RefusesInvalidAndExcessRules) {
+    EXPECT_FALSE(set("") || set("a*b"));
+    for (int i = 0; i < 6; ++i) EXPECT_TRUE(set(std::to_string(i)));
+    EXPECT_FALSE(set("more"));
+    EXPECT_TRUE(set("0", 5));
+}
+
+TEST_F(RuleState, CopyMustContinueTheTableAndStayBelowTheLog) {
+    set("t");
+    const uint64_t first_version = raw(state.applied());
+    for (int i = 0; i < 5; ++i) append("t");
+    trim(41);
+    const uint64_t end = raw(state.first_index());
+    EXPECT_EQ(state.first_needed_index(), Index{1});
+    EXPECT_FALSE(copy(2, 4, {})) << "skips an entry";
+    EXPECT_FALSE(copy(1, end, {})) << "reaches into the log";
+    EXPECT_FALSE(copy(1, 4, {{3, 5}})) << "the file exceeds the range";
+    EXPECT_TRUE(copy(1, 6, {{3, 5}}));
+    EXPECT_FALSE(copy(7, 8, {}, first_version)) << "was planned before the last change";
+    EXPECT_FALSE(copy(4, 8, {})) << "would drop a part of a file";
+    EXPECT_TRUE(copy(7, end - 1, {{7, 9}}) && copy(3, 9, {{5, 9}}));
+    EXPECT_EQ(state.keeping().files().size(), 1u);
+    EXPECT_EQ(state.first_needed_index(), state.first_index());
+    remove("t");
+    EXPECT_TRUE(state.keeping().files().empty());
+}
+
+TEST_F(RuleState, DeathDuringARoundNeedsAnotherRound) {
+    append("t"), append("t");
+    trim(11);
+    const auto purge = [&](Index upto) { apply(fmt::format("keep {{ purge {{ upto: {} time_ms: 1500 }} }}", upto)); };
+    const Index start = state.applied();
+    log.now_ms = 2000;
+    trim(21);
+    EXPECT_EQ(state.keeping().record().death_ms, 1000u);
+    purge(start);
+    EXPECT_EQ(state.keeping().record().death_ms, 1500u);
+    purge(state.applied());
+    EXPECT_EQ(state.keeping().record().death_ms, 0u);
+}
+
+// Version 0.2.0 rejects unknown keys.
+TEST_F(RuleState, AddsNoKeysBelowLevel3) {
+    state = daemon::State(limits, {}, kTopicsFeatureLevel);
+    append("t"), append("t");
+    trim(5);
+    EXPECT_FALSE(set("t"));
+    apply("change_cursor { name: 'c' lsn: 6 pattern: 't*' }");
+    for (const auto& [key, value] : state.encode().keys) EXPECT_EQ(key.find_first_of("rvxy") == 0, false) << key;
+    apply("raise_feature { to: 3 }");
+    EXPECT_EQ(loss_end_of(topic("t"), state.first_lsn()), Lsn{5});
+    EXPECT_NE(state.keeping().record().death_ms, 0u) << "earlier trims must be erased too";
+}
+
+}  // namespace
+}  // namespace raftd::snapshot
