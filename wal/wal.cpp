@@ -120,6 +120,7 @@ void Wal::advance() {
         advance_repair();
         if (!disk_write_.is_idle() || roll_) return;
     }
+    if (is_leaving_stale_ && can_leave_stale_segment()) return begin_roll(0);
     if (!unsynced_.empty()) {
         if (truncation_) return begin_roll(0);
         if (build_group()) return submit_group(false);

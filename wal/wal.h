@@ -5,7 +5,7 @@
 //
 // The implementation is split by topic:
 //   wal.cpp        writes and truncation
-//   wal_roll.cpp   preallocating, sealing, recycling and removing segments
+//   wal_roll.cpp   preallocating, sealing, recycling, removing and erasing segments
 //   wal_reads.cpp  reads
 //   wal_holes.cpp  detecting and repairing corruption
 //
@@ -106,6 +106,21 @@ public:
     /// segment can be dropped.
     LogPoint base_after_drop(Index last_index, uint64_t keep_bytes) const;
 
+    // --- erasure
+    /// Marks every file that may contain an entry as *stale*. That includes truncated entries and the old contents of
+    /// recycled files. A stale file is removed instead of recycled. The marks do not survive a restart.
+    void mark_files_stale();
+    /// Rolls until the active segment is not stale, instead of waiting for it to fill up. A roll waits while its disk
+    /// space would come out of Options::disk_free_reserve.
+    void leave_stale_files();
+    /// Returns the index through which drop_below() must drop the log to remove all stale segments, or std::nullopt
+    /// while the active segment is stale.
+    std::optional<Index> stale_end() const;
+    /// Returns true until the removal of every stale file is durable.
+    bool has_stale_files() const;
+    /// Returns the lowest segment ID that is not stale.
+    uint64_t first_clean_id() const { return first_clean_id_; }
+
     // --- corruption
     /// Returns the known ranges of corrupt entries, in index order. Without Options::allow_holes, these come
     /// only from scans after startup.
@@ -183,6 +198,8 @@ private:
     void preallocate_spare();
     void discard_spare();
     void on_spare_created(io::Completed& completion);
+    bool is_stale(uint64_t id) const { return id < first_clean_id_; }
+    bool can_leave_stale_segment() const;
     void retire_segments();
     bool can_recycle(uint64_t bytes) const;
     uint64_t recycled_count_max() const;
@@ -295,6 +312,7 @@ private:
         io::FileId file = io::kNoFile;
         enum class State : uint8_t { none, creating, ready, discarding } state = State::none;
         uint64_t recycled_id = 0;  // the segment whose file is being recycled; 0 for a new file
+        bool is_blank = false;     // the file is known to contain only zeros
     };
     SpareSegment spare_;
     Instant spare_retry_at_ = kNever;
@@ -309,6 +327,8 @@ private:
     uint64_t dropping_id_ = 0;              // the file to remove; retried on failure
     bool is_dropping_ = false;              // the removal is in flight
     Instant drop_retry_at_ = kNever;
+    uint64_t first_clean_id_ = 0;    // see mark_files_stale()
+    bool is_leaving_stale_ = false;  // see leave_stale_files()
 
     // --- reads
     std::map<uint64_t, InFlightRead> reads_;  // by read ID

@@ -1,4 +1,4 @@
-// Manages the segments of the running log: preallocation, rolling, recycling and removal.
+// Manages the segments of the running log: preallocation, rolling, recycling, removal and erasure.
 #include <algorithm>
 #include <cerrno>
 
@@ -144,6 +144,7 @@ void Wal::preallocate_spare() {
         world_.disk.recycle(segment_path(options_.dir, spare_.recycled_id), path, spare_.bytes, kFirstGroupOffset,
                             make_token(Op::create));
     } else {
+        spare_.is_blank = true;
         world_.disk.create(path, spare_.bytes, make_token(Op::create));
     }
     if (roll_) world_.disk.expedite();
@@ -193,10 +194,12 @@ LogPoint Wal::base_after_drop(Index last_index, uint64_t keep_bytes) const {
 /// Moves the segments below the drop point from the log to the recycling queue. Recycling a file avoids both
 /// freeing and zeroing blocks.
 void Wal::retire_segments() {
-    while (segments_.size() >= 2 && drop_point_.index != Index{}) {
+    while (segments_.size() >= 2) {
         const Segment& oldest = segments_.front();
-        if (!oldest.is_sealed || oldest.logical_end.index > drop_point_.index || is_repairing_segment(oldest.key.id))
-            break;
+        const bool is_dropped = drop_point_.index != Index{} && oldest.logical_end.index <= drop_point_.index;
+        // A segment whose entries were all truncated can begin after the end of an idle log, where no snapshot reaches.
+        const bool is_stale_and_empty = is_stale(oldest.key.id) && oldest.logical_end == oldest.base;
+        if (!oldest.is_sealed || !(is_dropped || is_stale_and_empty) || is_repairing_segment(oldest.key.id)) break;
         // Until a truncation is durable, recovery may still need the truncated end of this segment.
         if ((truncation_ || roll_) && oldest.logical_end != oldest.end) break;
         index_cache_.erase(oldest.key.id);
@@ -214,7 +217,7 @@ void Wal::release_recycled() {
 }
 
 uint64_t Wal::recycled_count_max() const {
-    if (!keeps_recycled_) return 0;
+    if (!keeps_recycled_ || (!recycled_.empty() && is_stale(recycled_.front().id))) return 0;
     const bool is_reusable = recycled_.empty() || recycled_.front().bytes == round_up_to_block(options_.segment_bytes);
     return is_reusable && world_.disk.free_bytes() >= 4 * options_.disk_free_reserve
                ? std::max(kRecycledCountMin, recycled_bytes_max_ / options_.segment_bytes)
@@ -222,7 +225,7 @@ uint64_t Wal::recycled_count_max() const {
 }
 
 /// Returns true if the oldest dropped file can be recycled as a segment of `bytes` bytes. Files must leave
-/// the directory in ID order.
+/// the directory in ID order. A stale file never waits here unless a removal is in progress.
 bool Wal::can_recycle(uint64_t bytes) const {
     if (recycled_.empty() || is_dropping_ || dropping_id_ != 0 || !obsolete_ids_.empty()) return false;
     return recycled_.front().bytes == bytes && scanning_id_ != recycled_.front().id;
@@ -255,6 +258,35 @@ void Wal::on_drop_done(int err) {
     }
     dropping_id_ = 0;
     drop_next_file();
+}
+
+// A stale spare is used up by a roll instead of being discarded, so that the log always has space for votes.
+void Wal::mark_files_stale() {
+    first_clean_id_ = spare_.is_blank ? spare_.id : next_segment_id_;
+    is_leaving_stale_ = false;
+    drop_next_file();
+}
+
+void Wal::leave_stale_files() {
+    is_leaving_stale_ = true;
+    if (!roll_ && can_leave_stale_segment()) advance();
+}
+
+bool Wal::can_leave_stale_segment() const {
+    return is_stale(active().key.id) && spare_.state == SpareSegment::State::ready && !truncation_ && !is_closing_ &&
+           world_.disk.free_bytes() >= options_.disk_free_reserve + spare_.bytes && world_.disk.has_free_inodes();
+}
+
+std::optional<Index> Wal::stale_end() const {
+    std::optional<Index> end;
+    for (auto it = segments_.rbegin(); it != segments_.rend() && !is_stale(it->key.id); ++it)
+        end = std::min(end.value_or(it->base.index), it->base.index);
+    return end;
+}
+
+bool Wal::has_stale_files() const {
+    return is_stale(segments_.front().key.id) || (!recycled_.empty() && is_stale(recycled_.front().id)) ||
+           (!obsolete_ids_.empty() && is_stale(obsolete_ids_.front())) || (dropping_id_ != 0 && is_stale(dropping_id_));
 }
 
 }  // namespace raftd::wal

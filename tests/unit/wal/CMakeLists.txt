@@ -3,6 +3,7 @@ raftd_add_unit_tests(wal LONG BUSY
         concurrent_jobs_test.cpp
         crash_test.cpp
         dump_test.cpp
+        erasure_test.cpp
         format_test.cpp
         offline_test.cpp
         read_test.cpp
