@@ -60,6 +60,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         storage/compaction.cpp
         storage/divergence_detector.cpp
         storage/entry_fetcher.cpp
+        storage/eraser.cpp
         storage/file_fetcher.cpp
         storage/file_repair.cpp
         storage/file_server.cpp

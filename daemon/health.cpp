@@ -96,8 +96,9 @@ proto::Trailer HealthMonitor::trailer() const {
                            flags,
                            0};
     divergence_.fill_trailer(trailer, context_.committed);
-    if (const std::optional<Index> boundary = compaction_.oversized_after()) {
-        trailer.flags |= proto::kTrailerEndArchive;
+    const std::optional<Index> requested = compaction_.requested_after();
+    if (const std::optional<Index> boundary = requested ? requested : compaction_.oversized_after()) {
+        trailer.flags |= proto::kTrailerEndArchive | (requested ? proto::kTrailerErasing : 0);
         if (std::exchange(trailer.archive_end, raw(*boundary)) != raw(*boundary)) trailer.state_digest = 0;
     }
     return trailer;

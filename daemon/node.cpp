@@ -167,6 +167,7 @@ const snapshot::SnapshotManifest* Node::snapshot() const {
     const auto& newest = impl_->compaction.current();
     return newest ? &*newest : nullptr;
 }
+Index Node::erased_index() const { return impl_->eraser.erased_index(); }
 bool Node::has_divergent_member() const { return !impl_->context.divergent_member().empty(); }
 bool Node::has_holes() const { return !impl_->wal->holes().empty(); }
 Node::RepairCounts Node::repair_counts() const {

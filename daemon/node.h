@@ -101,6 +101,8 @@ public:
     const ConfigHistory& config_history() const;
     /// Returns the manifest of the current snapshot, or nullptr if there is no snapshot yet.
     const snapshot::SnapshotManifest* snapshot() const;
+    /// Returns an entry such that no file of this member has a record that was due for erasure as of that entry.
+    Index erased_index() const;
     /// Returns true if another member's log or state has diverged, which suspends trimming.
     bool has_divergent_member() const;
     /// Returns true if the log has corrupt ranges that have not been repaired.

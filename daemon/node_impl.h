@@ -10,9 +10,8 @@
 #include "daemon/pump.h"
 #include "daemon/shutdown.h"
 #include "daemon/startup.h"
+#include "daemon/storage/eraser.h"
 #include "daemon/storage/file_server.h"
-#include "daemon/storage/keeper.h"
-#include "daemon/storage/repair.h"
 
 namespace raftd::daemon {
 
@@ -54,6 +53,7 @@ struct Node::Impl {
     FeatureRequests feature_requests{context, replica, applier.state(), peers, clients, pending};
     AutoTrimmer auto_trimmer{context, replica, applier.state(), peers, compaction};
     Keeper keeper{context, replica, applier.state(), peers, reader, compaction, auto_trimmer};
+    Eraser eraser{context, replica, applier.state(), *wal, compaction, installer, repair, keeper};
     CursorLag cursor_lag{context, replica, applier.state(), reader, topic_index};
     RetentionRequests retention_requests{context, replica, applier.state(), clients, pending, cursor_lag};
     SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, compaction};
@@ -66,7 +66,7 @@ struct Node::Impl {
                                    applier,    compaction, installer,
                                    disk,       appends,    follower_latencies,
                                    cursor_lag, limits,     backup_requests,
-                                   gateways};
+                                   gateways,   eraser};
     RequestRouter router{context,
                          replica,
                          clients,

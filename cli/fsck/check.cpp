@@ -17,8 +17,8 @@ namespace {
 constexpr uint64_t kSmallFileBytesMax = 16u << 20;
 
 /// The only entries that belong in a data directory.
-constexpr std::string_view kDataDirEntries[] = {"LOCK", "identity.toml", "boots",     "snapshot",
-                                                "wal",  "state",         "admin.sock"};
+constexpr std::string_view kDataDirEntries[] = {"LOCK", "identity.toml", "boots",      "snapshot",
+                                                "wal",  "state",         "admin.sock", "erased"};
 
 /// Reads and parses a required file. On failure, adds a finding and returns std::nullopt.
 template <class T>
@@ -44,7 +44,7 @@ void fsck_unknown_files(FsckRun& run) {
     const size_t first = run.report.findings.size();
     for (const std::string& name : run.context.files.list(run.report.dir, err)) {
         if (std::ranges::find(kDataDirEntries, name) != std::end(kDataDirEntries)) continue;
-        if (name == "boots.tmp" || name == "identity.toml.tmp" || name == "doctor.tmp")
+        if (name == "boots.tmp" || name == "erased.tmp" || name == "identity.toml.tmp" || name == "doctor.tmp")
             run.add_removable("files", name, "temporary file left by an interrupted write");
         else
             run.add_finding(Severity::leftover, "files", name, "does not belong in a data directory; ignored");

@@ -80,7 +80,7 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
                                const Compaction& compaction, const SnapshotInstaller& installer,
                                const DiskMonitor& disk, const AppendService& appends,
                                const FollowerLatencies& followers, CursorLag& cursor_lag, const LimitMonitor& limits,
-                               const BackupRequests& backups, const GatewayService& gateways)
+                               const BackupRequests& backups, const GatewayService& gateways, const Eraser& eraser)
     : context_(context),
       replica_(replica),
       wal_(wal),
@@ -96,7 +96,8 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
       cursor_lag_(cursor_lag),
       limits_(limits),
       backups_(backups),
-      gateways_(gateways) {}
+      gateways_(gateways),
+      eraser_(eraser) {}
 
 void StatusRequests::handle_status(const Requester& from, const pb::Request& request) {
     pb::Response response;
@@ -172,14 +173,6 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_topics(state.topics().size());
     if (const Checkpoint* newest = state.retention().latest_checkpoint()) status.set_checkpoint_upto(raw(newest->upto));
     status.set_data_bytes(retained_record_bytes(state));
-    status.set_wal_bytes(wal_.total_bytes());
-    status.set_archive_bytes(reader_.archive_bytes());
-    status.set_kept_files(reader_.kept_files().size());
-    status.set_kept_file_bytes(reader_.kept_bytes());
-    if (const auto& snapshot = compaction_.current()) {
-        status.set_snapshot_lsn(raw(snapshot->at.lsn_next) - 1);
-        status.set_state_file_bytes(snapshot->state.bytes);
-    }
     status.set_clients(clients_.count());
     status.set_tails(clients_.tail_count());
     status.set_applied_index(raw(applier_.state().applied()));
@@ -206,8 +199,21 @@ void StatusRequests::fill_status(pb::Status& status) const {
     // Once an entry of this term is applied, the state is up to date and the first LSN is accurate.
     status.set_has_committed_in_term(view.role == raft::Role::leader &&
                                      replica_.core().term_at(applier_.state().applied()) == view.term);
+    fill_files(status);
     fill_members(status, view);
     fill_install(status);
+}
+
+void StatusRequests::fill_files(pb::Status& status) const {
+    status.set_wal_bytes(wal_.total_bytes());
+    status.set_archive_bytes(reader_.archive_bytes());
+    status.set_kept_files(reader_.kept_files().size());
+    status.set_kept_file_bytes(reader_.kept_bytes());
+    status.set_erased_index(raw(eraser_.erased_index()));
+    if (const auto& snapshot = compaction_.current()) {
+        status.set_snapshot_lsn(raw(snapshot->at.lsn_next) - 1);
+        status.set_state_file_bytes(snapshot->state.bytes);
+    }
 }
 
 void StatusRequests::fill_install(pb::Status& status) const {

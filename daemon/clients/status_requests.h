@@ -11,8 +11,7 @@
 #include "daemon/log/disk_monitor.h"
 #include "daemon/peers/follower_latencies.h"
 #include "daemon/peers/peers.h"
-#include "daemon/storage/compaction.h"
-#include "daemon/storage/snapshot_installer.h"
+#include "daemon/storage/eraser.h"
 
 namespace raftd::pb {
 class Request;
@@ -28,7 +27,7 @@ public:
                    const LogReader& reader, const Applier& applier, const Compaction& compaction,
                    const SnapshotInstaller& installer, const DiskMonitor& disk, const AppendService& appends,
                    const FollowerLatencies& followers, CursorLag& cursor_lag, const LimitMonitor& limits,
-                   const BackupRequests& backups, const GatewayService& gateways);
+                   const BackupRequests& backups, const GatewayService& gateways, const Eraser& eraser);
     /// Responds with this member's role, log positions, disk usage, alarms, counters and view of its peers.
     void handle_status(const Requester& from, const pb::Request& request);
     /// Responds with the latency histograms for log writes, commits and followers.
@@ -43,6 +42,7 @@ public:
 
 private:
     void fill_status(pb::Status& status) const;
+    void fill_files(pb::Status& status) const;
     void fill_install(pb::Status& status) const;
     void fill_members(pb::Status& status, const raft::Status& view) const;
 
@@ -62,6 +62,7 @@ private:
     const LimitMonitor& limits_;
     const BackupRequests& backups_;
     const GatewayService& gateways_;
+    const Eraser& eraser_;
 };
 
 }  // namespace raftd::daemon

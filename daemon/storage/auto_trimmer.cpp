@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/features.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -40,7 +41,7 @@ void AutoTrimmer::end_turn() {
     const raft::Core& core = replica_.core();
     const bool is_leader = core.role() == raft::Role::leader;
     if (context_.now >= clock_checked_at_ + kPolicyCheckInterval) detect_clock_jump();
-    if (is_leader && !is_check_due()) return end_oversized_archive();
+    if (is_leader && !is_check_due()) return end_archive_on_request();
     has_checked_ = is_leader;
     archives_ended_ = 0;
     next_check_at_ = context_.now + kPolicyCheckInterval;
@@ -83,30 +84,35 @@ bool AutoTrimmer::is_proposing() const {
     return proposed_.index > state_.applied() && replica_.core().term_at(proposed_.index) == proposed_.term;
 }
 
-/// Returns true if any member reports that the open archive uses too much of its log files. Ignores reports
-/// about earlier archives.
-bool AutoTrimmer::is_archive_oversized() const {
+/// Returns the trailer flags with which the members ask for the open archive to end, because the archive uses too much
+/// of their log files or because they are erasing. Ignores requests about earlier archives.
+uint32_t AutoTrimmer::boundary_requests() const {
     const Index boundary = state_.archives().open_first() - 1;
-    return compaction_.oversized_after() == boundary || std::ranges::any_of(context_.members, [&](const auto& member) {
-               const std::optional<proto::Trailer>& trailer = peers_.trailer(member.first);
-               return trailer && (trailer->flags & proto::kTrailerEndArchive) != 0 &&
-                      trailer->archive_end == raw(boundary);
-           });
+    uint32_t flags = compaction_.oversized_after() == boundary ? proto::kTrailerEndArchive : 0;
+    if (compaction_.requested_after() == boundary) flags |= proto::kTrailerErasing;
+    for (const auto& [id, info] : context_.members)
+        if (const auto& trailer = peers_.trailer(id); trailer && trailer->archive_end == raw(boundary))
+            flags |= trailer->flags & (proto::kTrailerEndArchive | proto::kTrailerErasing);
+    return flags;
 }
 
-void AutoTrimmer::end_oversized_archive() {
+void AutoTrimmer::end_archive_on_request() {
     const raft::Core& core = replica_.core();
     const ArchiveBounds& archives = state_.archives();
     const OpenArchive& open = archives.open();
-    // A boundary has no effect on an archive without changes, or on the old archive that a new leader is
-    // replaying.
-    if (open.changes == 0 || state_.point().term != core.term() || !is_archive_oversized()) return;
+    const uint32_t requests = boundary_requests();
+    const bool is_forced =
+        (requests & proto::kTrailerErasing) != 0 && state_.feature_level() >= kTopicRetentionFeatureLevel;
+    // A boundary has no effect on the old archive that a new leader is replaying. Unless it is forced, it has none on
+    // an archive without changes either.
+    if (requests == 0 || (open.changes == 0 && !is_forced) || state_.point().term != core.term()) return;
     if (context_.stopping || !core.accepts_proposals() || is_proposing()) return;
     const bool is_early = !state_.limits().archive.can_fill_log(open.bytes, open.entries);
     if (is_early && raw(context_.log_time(replica_.buffer().end().timestamp_ms)) < archives.next_boundary_ms()) return;
     pb::Command command;
     command.mutable_request()->mutable_take_snapshot();
     command.set_trim_reason(pb::Command::BYTES);
+    command.set_is_forced(is_forced);
     proposed_ = id_of(replica_.propose(context_, command));
 }
 

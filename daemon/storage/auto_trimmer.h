@@ -15,8 +15,8 @@
 
 namespace raftd::daemon {
 
-/// On the leader, proposes the trims that the retention policy requires and ends archives that use too much
-/// of a member's log files. On every member, logs applied trims and checkpoints.
+/// On the leader, proposes the trims that the retention policy requires and ends archives when a member
+/// requests it. On every member, logs applied trims and checkpoints.
 class AutoTrimmer final : public Component, public LogListener {
 public:
     AutoTrimmer(Context& context, Replica& replica, const State& state, const Peers& peers,
@@ -35,8 +35,8 @@ private:
     bool is_check_due() const;
     bool needs_age_boundary() const;
     bool is_proposing() const;
-    bool is_archive_oversized() const;
-    void end_oversized_archive();
+    uint32_t boundary_requests() const;
+    void end_archive_on_request();
     void enforce_policy();
     void detect_clock_jump();
     void log_trim(const RetentionResult& effects, uint64_t index);

@@ -70,6 +70,11 @@ bool Compaction::is_live_file(const std::string& name) const {
     return current_ && current_->needs_file(name) && std::ranges::count(work_.deleting, name) == 0;
 }
 
+bool Compaction::is_using(const std::string& name) const {
+    if (name == snapshot::ArchiveWriter::kTempName) return progress_.builder || work_.activity == Activity::archiving;
+    return (current_ && current_->needs_file(name)) || is_planned(name);
+}
+
 void Compaction::on_file_restored(std::string name) {
     restored_.push_back(std::move(name));
     sweep_due_ = true;
@@ -344,6 +349,12 @@ std::optional<snapshot::StateFileInfo> Compaction::pin_transfer(io::ConnId holde
 
 void Compaction::unpin(uint64_t holder) {
     pinned_.erase(holder);
+    sweep_due_ |= !superseded_.empty();
+}
+
+void Compaction::unpin_idle_transfers() {
+    if (transfer_pin_.is_held(context_.now)) return;
+    pinned_.erase(pinned_.lower_bound(holder_of(io::ConnId{})), pinned_.end());
     sweep_due_ |= !superseded_.empty();
 }
 

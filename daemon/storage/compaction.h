@@ -82,6 +82,10 @@ public:
     /// Returns the index of the last archive boundary if the entries after it use so much of this member's
     /// log files that the open archive should end. Otherwise returns std::nullopt.
     std::optional<Index> oversized_after() const { return oversized_after_; }
+    /// Asks the leader to end the archive that follows the boundary `after`, even if nothing has changed. Passing
+    /// std::nullopt withdraws the request.
+    void request_boundary(std::optional<Index> after) { requested_after_ = after; }
+    std::optional<Index> requested_after() const { return requested_after_; }
     /// Reports that the cluster has trimmed the archives before entry `first`, although this member has not
     /// applied that trim. Its own copies of those archives are then removed.
     void note_trim(Index first) { trimmed_before_ = std::max(trimmed_before_, first); }
@@ -120,6 +124,11 @@ public:
     /// they cannot be repaired. Returns false and does nothing unless the entries are trimmed and their
     /// segments are covered by the current snapshot.
     bool discard_through(Index upto);
+    /// Schedules all segments that the current snapshot covers to be dropped, regardless of `wal_keep_bytes` and of
+    /// transfers. Requires a current snapshot.
+    void drop_covered_segments() { drop_due_ = Drop::all; }
+    /// Returns true if the file `name` belongs to the current snapshot or may be part of an upcoming one.
+    bool is_using(const std::string& name) const;
     using PinnedManifest = std::shared_ptr<const snapshot::SnapshotManifest>;
     /// Protects the files of the current snapshot from deletion until unpin(holder) and returns its manifest.
     /// `holder` is an id chosen by the caller. Returns nullptr if there is no snapshot, a new manifest is
@@ -131,6 +140,9 @@ public:
     /// Releases the files that `holder` pinned, if any.
     void unpin(uint64_t holder);
     void unpin(io::ConnId holder) { unpin(holder_of(holder)); }
+    /// Releases the pins of all transfers unless a snapshot installation is making progress. A paused member would
+    /// otherwise keep its pin for as long as its connection lasts.
+    void unpin_idle_transfers();
     /// Returns true if archives were removed from the current snapshot after it was taken, so that a
     /// checkpoint in its state may be incomplete. In that case a trim follows the snapshot in the log, so a
     /// new snapshot can be taken.
@@ -265,7 +277,7 @@ private:
     // The write-ahead log
     Drop drop_due_ = Drop::beyond_keep_bytes;
     Instant next_drop_at_ = kNever;  // when the transfer pin expires
-    std::optional<Index> oversized_after_;
+    std::optional<Index> oversized_after_, requested_after_;
 };
 
 }  // namespace raftd::daemon

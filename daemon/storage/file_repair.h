@@ -29,6 +29,7 @@ public:
     void on_bulk_event(const Peers::BulkEvent& change) { fetcher_.on_bulk_event(change); }
     void on_frame(io::ConnId conn, const io::Frame& frame) { fetcher_.on_frame(conn, frame); }
     Instant deadline() const;
+    bool is_busy() const { return stage_ != Stage::idle; }
     /// Returns the names of the corrupt files that have not been repaired yet.
     const std::set<std::string>& corrupt_files() const { return corrupt_; }
     /// Returns the names of the files that were repaired or became obsolete since the last call.

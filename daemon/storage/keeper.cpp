@@ -482,6 +482,11 @@ void Keeper::propose_copy(Index first, Index last, Index files_changed, const st
     propose(command);
 }
 
+bool Keeper::is_using(const std::string& name) const {
+    if (name == snapshot::ArchiveWriter::kKeptTempName) return is_waiting_ || copy_;
+    return (written_ && written_->name() == name) || (copy_ && copy_->file && copy_->file->name() == name);
+}
+
 /// Deletes what the current copy has written, if there is one.
 void Keeper::abandon_copy() {
     const std::unique_ptr<CopyJob> job = std::move(copy_);

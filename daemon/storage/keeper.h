@@ -32,6 +32,8 @@ public:
     Instant deadline() const override;
     void on_applied(const EntryHeader& header, const ApplyResult& effects) override;
     void add_alarms(std::vector<std::string>& alarms) const override;
+    /// Returns true if the file `name` in the snapshot directory is being written or waits to be committed.
+    bool is_using(const std::string& name) const;
 
 private:
     struct CopyJob;

@@ -41,6 +41,8 @@ public:
     void report_corrupt_file(const std::string& name) { file_repair_.report_corrupt(name); }
     /// Returns true if the snapshot file `name` is known to be corrupt and has not been repaired yet.
     bool is_repairing(const std::string& name) const { return file_repair_.corrupt_files().contains(name); }
+    /// Returns true while a snapshot file is being fetched or verified.
+    bool is_fetching_file() const { return file_repair_.is_busy(); }
     Instant deadline() const override;
     void add_alarms(std::vector<std::string>& alarms) const override;
 

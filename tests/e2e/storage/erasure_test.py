@@ -1,0 +1,129 @@
+"""Tests erasure (P14) by searching every file of every member for the erased records, also after decompressing it.
+Each case first finds the records, so that a search in the wrong place cannot pass."""
+
+import subprocess
+import unittest
+
+from tests.harness.cluster import Cluster, long_tier, main, until
+
+
+def read_contents(file):
+    """Returns the bytes of `file`, followed by whatever zstd can decompress. A running member may remove the file."""
+    try:
+        raw = file.read_bytes()
+    except FileNotFoundError:
+        return b""
+    return raw + subprocess.run(["zstd", "-dcq"], input=raw, capture_output=True, check=False).stdout
+
+
+def search(cluster, name, text):
+    """Returns the files in the directory of the member `name` that contain `text`, relative to that directory."""
+    root = cluster.dir / name
+    return sorted(str(file.relative_to(root)) for file in root.rglob("*")
+                  if file.is_file() and text.encode() in read_contents(file))
+
+
+def secret(label):
+    """Returns a record that compresses so well that an archive does not contain it literally."""
+    return f"SECRET-{label}-" * 20
+
+
+class Erasure(unittest.TestCase):
+    def expect_found(self, cluster, text, part, names=None):
+        """Waits until each member has `text` in a file whose path contains `part`."""
+        for name in names or cluster.names:
+            until(lambda name=name: any(part in file for file in search(cluster, name, text)), f"{part} on {name}")
+
+    def expect_erased(self, cluster, text, names=None):
+        for name in names or cluster.names:
+            self.assertEqual(search(cluster, name, text), [], name)
+
+    def test_trim_erases_complete_archives(self):
+        first, second, third = secret("first"), secret("second"), secret("third")
+        with Cluster(3) as cluster:
+            cluster.run("append", first)
+            cluster.run("snapshot", "take")
+            cluster.run("append", second)
+            cluster.run("append", "b")
+            cluster.run("snapshot", "take")
+            cluster.run("trim", "--before", 2, "--yes")
+            self.expect_found(cluster, first, "wal/")
+            cluster.run("trim", "--erase", "--yes")
+            self.expect_erased(cluster, first)
+
+            # A trim that ends inside an archive erases nothing from that archive.
+            cluster.run("trim", "--before", 3, "--erase", "--yes")
+            self.expect_found(cluster, second, ".zst")
+            self.assertEqual(cluster.records("n1"), [(3, "b")])
+
+            # A trim to the end of an idle log also erases the records that have not been archived.
+            cluster.run("append", third)
+            self.expect_found(cluster, third, "wal/")
+            cluster.run("trim", "--before", 5, "--erase", "--yes")
+            self.expect_erased(cluster, "SECRET")
+
+            cluster.run("stop")
+            self.assertNotIn("erased", cluster.run("fsck", "n1").stdout)
+            cluster.run("start")
+            cluster.run("append", "c")
+            self.assertEqual(cluster.records("n2"), [(5, "c")])
+
+    def test_kept_records_are_erased_by_topic(self):
+        trimmed, deleted, kept = secret("trimmed"), secret("deleted"), secret("kept")
+        with Cluster(3) as cluster:
+            cluster.run("retention", "set", "--topic", "user/*", "--forever", "--yes")
+            for topic, record in ("user/a", trimmed), ("user/b", deleted), ("user/a", kept), ("debug", secret("debug")):
+                cluster.run("append", "--topic", topic, record)
+            self.expect_found(cluster, secret("debug"), "wal/")
+            cluster.run("trim", "--before", 5, "--erase", "--yes")
+            self.expect_erased(cluster, secret("debug"))
+
+            self.expect_found(cluster, trimmed, "kept")
+            cluster.run("trim", "--topic", "user/a", "--before", 2, "--erase", "--yes")
+            self.expect_erased(cluster, trimmed)
+
+            self.expect_found(cluster, deleted, "kept")
+            cluster.run("topic", "delete", "user/b", "--yes")
+            cluster.run("trim", "--erase", "--yes")
+            self.expect_erased(cluster, deleted)
+            for name in cluster.names:
+                self.assertEqual(cluster.run("get", "--topic", "user/a", 2, "--member", name).stdout.strip(), kept)
+
+    @long_tier
+    def test_recycled_segment_and_stopped_member(self):
+        with Cluster(3, start=False) as cluster:
+            for name in cluster.names:
+                cluster.configure(name, "log", segment_bytes="1MiB")
+                cluster.configure(name, "snapshot", wal_keep_bytes="0")
+            cluster.run("start")
+
+            def append_and_archive(record, count):
+                cluster.run("append", "-q", "--batch", 16, stdin=(record + "\n") * count)
+                cluster.run("snapshot", "take")
+
+            def segments_with_secret(name):
+                return {file for file in search(cluster, name, "SECRET") if "wal/" in file}
+
+            append_and_archive("SECRET" * 1000, 800)
+            self.expect_found(cluster, "SECRET", "wal/")
+            written = {name: {f"data/wal/{file.name}" for file in (cluster.dir / name / "data/wal").iterdir()}
+                       for name in cluster.names}
+            append_and_archive("public" * 1000, 300)
+            for name in cluster.names:
+                until(lambda name=name: segments_with_secret(name) - written[name], f"a recycled segment on {name}")
+
+            away, *others = cluster.names
+            cluster.kill(away)
+            cluster.run("trim", "--before", 801, "--erase", "--yes", "--timeout", "2s", check=False)
+            for name in others:
+                until(lambda name=name: (cluster.dir / name / "data/erased").exists(), f"{name} has erased")
+            self.expect_erased(cluster, "SECRET", others)
+            self.expect_found(cluster, "SECRET", ".zst", [away])
+            cluster.run("start", away)
+            until(lambda: (cluster.dir / away / "data/erased").exists(), f"{away} has erased")
+            self.expect_erased(cluster, "SECRET")
+            self.assertEqual(len(cluster.records(away)), 300)
+
+
+if __name__ == "__main__":
+    main()
