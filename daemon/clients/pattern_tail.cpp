@@ -156,7 +156,8 @@ void TailService::send_pattern(Tail& tail, const TopicFrame& frame) {
     read.reported = tail.topic->position;
     read.report_at = context_.now + kProgressInterval;
     read.was_caught_up = as_lsn(read.reported) >= state_.point().lsn_next;
-    const bool is_clipped = tail.from != proto::TailFrom::lsn && read.accepted_loss > read.start_min;
+    const bool has_start = tail.topic->time_ms == 0;
+    const bool is_clipped = has_start && tail.from != proto::TailFrom::lsn && read.accepted_loss > read.start_min;
     ByteWriter names;
     put_topic_names(frame.topics, names);
     const uint64_t extra_bytes = frame.descriptions.view().size() + names.view().size();
@@ -164,7 +165,7 @@ void TailService::send_pattern(Tail& tail, const TopicFrame& frame) {
     fixed.put(proto::PatternData{
         static_cast<uint32_t>(sizeof(proto::PatternData) + extra_bytes),
         (read.was_caught_up ? proto::kTailCaughtUp : 0) | (is_clipped ? proto::kTailClipped : 0), frame.batches.size(),
-        tail.topic->time_ms == 0 ? as_lsn(read.reported) : Lsn{}, state_.point().lsn_next - 1, read.accepted_loss});
+        has_start ? as_lsn(read.reported) : Lsn{}, state_.point().lsn_next - 1, read.accepted_loss});
     fixed.put_bytes(frame.descriptions.view());
     fixed.put_bytes(names.view());
     send_batches(tail, fixed.view(), frame);

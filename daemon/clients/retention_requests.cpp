@@ -315,7 +315,7 @@ Result<void> RetentionRequests::check_cursor_change(const pb::CursorChange& para
     if (params.topic() == 0) return {};
     if (params.hold())
         return error(Errc::bad_input,
-                     "the cursor of a topic cannot have a hold, because retention applies to the entire log",
+                     "the cursor of a topic cannot have a hold, because a hold applies to the entire log",
                      "set the hold on a cursor without a topic");
     // A client knows a topic's ID only after the feature level was committed, but this leader may not have applied it.
     if (state_.feature_level() < kTopicsFeatureLevel)
