@@ -245,7 +245,7 @@ void MetricsBuilder::add_per_cursor(std::string name, std::string help,
         for (const pb::CursorInfo& cursor : member->status->slowest_cursors()) {
             Labels labels = member_labels(*member);
             labels.emplace_back("cursor", escape_unprintable(cursor.name()));
-            if (cursor.topic() != 0) labels.emplace_back("topic", escape_unprintable(cursor.topic_name()));
+            if (!cursor.topic_name().empty()) labels.emplace_back("topic", escape_unprintable(cursor.topic_name()));
             const std::optional<double> found = value(cursor);
             if (seen.insert(labels).second && found) family.samples.push_back({std::move(labels), *found});
         }

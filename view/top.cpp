@@ -82,10 +82,10 @@ std::string format_cursor_table(const ClusterView& view, bool color) {
     for (int i = 0; i < std::min(leader.slowest_cursors_size(), kCursorRowsMax); ++i) {
         const pb::CursorInfo& cursor = leader.slowest_cursors(i);
         const auto lag_ms = cursor.has_lag_ms() ? std::optional(cursor.lag_ms()) : std::nullopt;
-        has_topics |= cursor.topic() != 0;
+        has_topics |= !cursor.topic_name().empty();
         rows.push_back(
             {cursor.name(),
-             cursor.topic() != 0 ? cursor.topic_name() : "-",
+             cursor.topic_name().empty() ? "-" : cursor.topic_name(),
              std::to_string(cursor.lsn()),
              std::to_string(cursor.lag_records()),
              {format_lag_time(lag_ms, cursor.is_trimmed()), cursor.is_trimmed() ? Highlight::error : Highlight::none}});

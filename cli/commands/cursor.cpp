@@ -20,12 +20,14 @@ constexpr Duration kLagTimeout = milliseconds(300), kLagPollInterval = milliseco
 struct CursorFlags {
     std::string name;
     std::string topic;
-    TopicId topic_id = kNoTopic;       // --topic-id
-    std::string next;                  // the location of the next record to read
-    std::optional<Position> expected;  // --expect-lsn or --expect-position
-    bool hold = false;                 // --hold
-    std::string hold_max;              // --hold-max SIZE: the hold expires when it retains more than this
-    ConfirmOptions confirm;            // set, delete
+    TopicId topic_id = kNoTopic;  // --topic-id
+    std::string next;             // the location of the next record to read
+    std::optional<Position> expected_lsn, expected_position;
+    bool hold = false;       // --hold
+    std::string hold_max;    // --hold-max SIZE: the hold expires when it retains more than this
+    ConfirmOptions confirm;  // set, delete
+
+    std::optional<Position> expected() const { return expected_lsn ? expected_lsn : expected_position; }
 };
 
 Json cursor_to_json(const Cursor& cursor) {
@@ -124,20 +126,28 @@ Result<ExitCode> cursor_get(const Context& context, const CursorFlags& options) 
 void report_skipped(const Context& context, const CursorFlags& options, const Result<Cursor>& previous,
                     const Cursor& cursor) {
     if (!previous) return;
-    const Position from = options.expected.value_or(previous->position);
+    const Position from = options.expected().value_or(previous->position);
     if (from == Position{} || from >= cursor.position) return;
-    print_note(context, fmt::format("cursor {} {} {} ({} {} to {})", cursor.name,
-                                    options.confirm.dry_run ? "would skip" : "skipped",
-                                    format_count(cursor.position - from, "unread record"), cursor.scope().unit(), from,
-                                    cursor.position - 1));
+    print_note(
+        context,
+        fmt::format("cursor {} {} {}{} ({} {} to {})", cursor.name, options.confirm.dry_run ? "would skip" : "skipped",
+                    cursor.scope().is_pattern() ? "up to " : "", format_count(cursor.position - from, "unread record"),
+                    cursor.scope().unit(), from, cursor.position - 1));
 }
 
 /// Returns the cursor that `options` describe, without its position.
 Result<Cursor> parse_cursor(const CursorFlags& options) {
     Cursor cursor{.name = options.name, .hold = options.hold || !options.hold_max.empty(), .topic = options.topic};
-    if (cursor.hold && !cursor.topic.empty())
+    const Scope scope = cursor.scope();
+    if (scope.is_topic() ? options.expected_lsn : options.expected_position)
+        return error(Errc::bad_input, fmt::format("the cursor of {} counts in {}s", options.topic, scope.unit()),
+                     fmt::format("use --expect-{}", scope.key()));
+    if (scope.is_pattern() && options.topic_id != kNoTopic)
+        return error(Errc::bad_input, "--topic-id needs the name of one topic, not a pattern");
+    if (cursor.hold && !scope.is_log())
         return error(Errc::bad_input,
-                     "the cursor of a topic cannot have a hold, because retention applies to the entire log",
+                     fmt::format("the cursor of a {} cannot have a hold, because a hold applies to the entire log",
+                                 scope.is_topic() ? "topic" : "pattern"),
                      "set the hold on a cursor without --topic");
     if (options.hold_max.empty()) return cursor;
     cursor.hold_bytes_max = conf::parse_bytes(options.hold_max);
@@ -164,9 +174,10 @@ Result<void> store_cursor(Client& client, const CursorFlags& options, const Scop
     }
     CursorOptions change{.hold = cursor.hold,
                          .hold_bytes_max = cursor.hold_bytes_max,
-                         .must_not_exist = options.expected == Position{},
-                         .topic = scope};
-    if (options.expected > Position{}) change.expected = client::in_scope(*options.expected, scope);
+                         .must_not_exist = options.expected() == Position{},
+                         .topic = scope,
+                         .accepted_loss = cursor.accepted_loss};
+    if (options.expected() > Position{}) change.expected = client::in_scope(*options.expected(), scope);
     return client.set_cursor(cursor.name, client::in_scope(cursor.position, scope), change);
 }
 
@@ -178,7 +189,7 @@ Error with_nearest_hint(Client& client, const CursorFlags& options, const Scope&
     if (nearest && requested < *nearest) nearest = client.locate(Location::first(), scope);
     if (!nearest) return failure;
     std::string flags = topic_flag(scope) + hold_flag(options.hold, options.hold_max);
-    if (options.expected) flags += fmt::format(" --expect-{} {}", scope.key(), *options.expected);
+    if (options.expected()) flags += fmt::format(" --expect-{} {}", scope.key(), *options.expected());
     failure.hint = cursor_set_command(options.name, std::to_string(raw(*nearest)), flags);
     return failure;
 }
@@ -194,8 +205,27 @@ void warn_of_topic_cursor(const Context& context, Client& client, const std::str
 /// Warns if a time that has resolved to `position` may reach back to trimmed records, as a read from that time does.
 void warn_of_trimmed_time(const Context& context, Client& client, const Scope& scope, Position position) {
     if (position == Position{1}) return;
-    if (const auto first = client.locate(Location::first(), scope); first && position <= *first)
-        print_note(context, fmt::format("warning: the records before {} {} were trimmed", scope.unit(), *first));
+    const auto first = client::find_start(client, Location::first(), scope);
+    if (!first || position > first->position) return;
+    const Position before = scope.is_pattern() ? as_position(first->accepted_loss) : first->position;
+    if (before != Position{}) print_note(context, "warning: " + trimmed_before_message(scope, before));
+}
+
+/// Returns the loss that the cursor of a pattern accepts once it is set to `location`. A move forward to an LSN keeps
+/// the loss that was accepted before, so that skipping one record does not make the consumer fail.
+Result<Lsn> find_accepted_loss(Client& client, const Scope& scope, const Location& location,
+                               const Result<Cursor>& previous) {
+    if (!scope.is_pattern()) return Lsn{};
+    if (location.number()) return previous && previous->position <= location.number() ? previous->accepted_loss : Lsn{};
+    TRY(start, client::find_start(client, location, scope));
+    return start.accepted_loss;
+}
+
+/// Warns if the consumer of a pattern would fail at the cursor `name`.
+void warn_of_loss(const Context& context, Client& client, const Scope& scope, const std::string& name) {
+    if (const auto cursor = client.cursor(name, scope); cursor && cursor->is_trimmed)
+        print_note(context,
+                   "warning: matching topics may have lost records after the cursor; read with --skip-trimmed");
 }
 
 Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) {
@@ -211,6 +241,11 @@ Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) 
     cursor.position = *position;
     const auto loss = preview_cursor_change(client, cursor);
     const auto previous = client.cursor(cursor.name, *scope);
+    if (!previous && previous.error().code == Errc::conflict)
+        return fail_with_cluster(context, connection, previous.error());
+    const auto accepted_loss = find_accepted_loss(client, *scope, location, previous);
+    if (!accepted_loss) return fail_with_cluster(context, connection, accepted_loss.error());
+    cursor.accepted_loss = *accepted_loss;
     if (options.confirm.dry_run) report_skipped(context, options, previous, cursor);
     if (auto exit = confirm(with_resolved_location(context, options.next, *position), connection, options.confirm, loss,
                             cursor_to_brief_json(cursor)))
@@ -219,7 +254,8 @@ Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) 
         return fail_with_cluster(context, connection,
                                  with_nearest_hint(client, options, *scope, cursor.position, stored.error()));
     report_skipped(context, options, previous, cursor);
-    if (!previous && !scope->is_topic()) warn_of_topic_cursor(context, client, cursor.name);
+    if (!previous && scope->is_log()) warn_of_topic_cursor(context, client, cursor.name);
+    if (scope->is_pattern()) warn_of_loss(context, client, *scope, cursor.name);
     if (previous && previous->hold && !cursor.hold)
         print_note(context, fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
                                         cursor.name, previous->position));
@@ -231,15 +267,15 @@ Result<ExitCode> cursor_delete(const Context& context, const CursorFlags& option
     TRY(connection, connect(context));
     const auto scope = find_scope(context, connection.client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
-    auto loss = scope->is_topic() ? std::string() : preview_hold_release(connection.client, options.name, {});
+    auto loss = !scope->is_log() ? std::string() : preview_hold_release(connection.client, options.name, {});
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     auto result = connection.client.delete_cursor(options.name, *scope);
-    if (!result && result.error().code == Errc::not_found && !scope->is_topic())
+    if (!result && result.error().code == Errc::not_found && scope->is_log())
         result = wrap_error(result.error(), Errc::not_found, result.error().message,
                             "raftctl cursor list; add --topic TOPIC if the cursor belongs to a topic");
     if (!result) return fail_with_cluster(context, connection, result.error());
     Json json = Json::object().add("name", options.name);
-    if (scope->is_topic()) json.add("topic", scope->name());
+    if (!scope->is_log()) json.add("topic", scope->name());
     if (context.output != Output::text) print_json(json.add("deleted", true));
     return finish_output(ExitCode::success);
 }
@@ -256,13 +292,16 @@ void add_cursor(Command& raftctl) {
     Command& list = cursor.add_subcommand({.name = "list",
                                            .summary = "list all cursors and their lag",
                                            .examples = "raftctl cursor list\nraftctl cursor list -o jsonl"});
-    add_topic_flag(list, list.set_handler(cursor_list).topic, "list only the cursors of this topic");
+    add_topic_flag(list, list.set_handler(cursor_list).topic, "list only the cursors of this topic or pattern",
+                   Patterns::accepted);
     Command& get = cursor.add_subcommand({.name = "get",
                                           .summary = "print the next LSN to read",
                                           .examples = "raftctl cursor get audit\nraftctl cursor get audit -o json"});
     CursorFlags& get_options = get.set_handler(cursor_get);
     get.add_string("CURSOR", get_options.name, "name of the cursor").required();
-    add_topic_flag(get, get_options.topic, "the cursor's topic; prints a position instead of an LSN");
+    add_topic_flag(get, get_options.topic,
+                   "the cursor's topic or pattern; for a topic, prints a position instead of an LSN",
+                   Patterns::accepted);
     Command& set = cursor.add_subcommand({.name = "set",
                                           .summary = "create a cursor or move it",
                                           .examples = "raftctl cursor set audit 1042\n"
@@ -270,13 +309,13 @@ void add_cursor(Command& raftctl) {
     CursorFlags& options = set.set_handler(cursor_set);
     set.add_string("CURSOR", options.name, "name of the cursor").required();
     set.add_string("LOCATION", options.next,
-                   "next record to read: an LSN (with --topic, a position), first, end, @TIME or -2h")
+                   "next record to read: an LSN (in a topic, a position), first, end, @TIME or -2h")
         .required();
-    Flag topic = add_topic_flag(set, options.topic, "the cursor's topic");
-    set.add_number("--expect-lsn LSN", options.expected,
-                   "fail unless the cursor is at this LSN; 0 if it must not exist")
-        .excludes(topic);
-    set.add_number("--expect-position N", options.expected,
+    Flag topic =
+        add_topic_flag(set, options.topic, "the cursor's topic, or a pattern such as 'order/*'", Patterns::accepted);
+    set.add_number("--expect-lsn LSN", options.expected_lsn,
+                   "fail unless the cursor is at this LSN; 0 if it must not exist");
+    set.add_number("--expect-position N", options.expected_position,
                    "fail unless the cursor is at this position; 0 if it must not exist")
         .needs(topic);
     add_topic_id_flag(set, options.topic_id, topic);
@@ -290,7 +329,7 @@ void add_cursor(Command& raftctl) {
                                .examples = "raftctl cursor delete audit\nraftctl cursor delete audit --yes"});
     CursorFlags& remove_options = remove.set_handler(cursor_delete);
     remove.add_string("CURSOR", remove_options.name, "name of the cursor").required();
-    add_topic_flag(remove, remove_options.topic, "the cursor's topic");
+    add_topic_flag(remove, remove_options.topic, "the cursor's topic or pattern", Patterns::accepted);
     remove.add_confirm_flags(remove_options.confirm);
 }
 

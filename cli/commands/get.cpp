@@ -34,6 +34,10 @@ ExitCode print_record(const Context& context, const GetOptions& options, const T
 
 /// Returns `failure` with a hint that names the `nearest` existing record, or that explains why there are no records.
 Error with_nearest_hint(Client& client, const Scope& scope, Position nearest, bool stale, Error failure) {
+    if (scope.is_pattern()) {
+        failure.hint = fmt::format("raftctl tail{} --from first --with-lsn", topic_flag(scope));
+        return failure;
+    }
     if (nearest == Position{}) {
         failure.hint = fmt::format("raftctl append{} hello", topic_flag(scope));
         return failure;
@@ -61,6 +65,7 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     const Location from = client::in_scope(client::start_of_single_read(location), *scope);
     TailOptions tail_options{.member = client::unless_zero(options.node), .topic = *scope};
     if (from.number()) tail_options.to = from;
+    tail_options.accepted_loss = Lsn{UINT64_MAX};  // the loss of other records does not matter
     if (options.stale) tail_options.max_staleness = to_max_staleness(max_lag);
     Tail tail = connection.client.tail(from, tail_options);
     while (!tail.has_ended()) {
@@ -89,7 +94,9 @@ void add_get(Command& raftctl) {
         .add_string("LOCATION", options.location,
                     "the record's LSN (with --topic, its position), first, @TIME, -2h, or end for the last record")
         .required();
-    add_topic_flag(command, options.topic, "read from this topic");
+    add_topic_flag(command, options.topic,
+                   "read from this topic, or by LSN from the topics that match a pattern such as 'order/*'",
+                   Patterns::accepted);
     command.add_choice("--data", options.data, encoding_names(), "data encoding in JSON output: auto, text or base64");
     command.add_flag("--stale", options.stale, "read the member's local copy without contacting the leader");
     command.add_duration("--max-lag DUR", options.max_lag,

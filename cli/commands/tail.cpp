@@ -60,7 +60,8 @@ Result<void> set_range_start(const TailFlags& options, int64_t now_ms, TailRange
         range.from = from;
         return {};
     }
-    range.from = From::last(kDefaultTailRecords);
+    const bool is_pattern = range.scope.is_pattern();
+    range.from = is_pattern ? From::lsn(1) : From::last(kDefaultTailRecords);
     if (options.lines == "all") {
         range.from = From::first();
     } else if (!options.lines.empty()) {
@@ -70,9 +71,12 @@ Result<void> set_range_start(const TailFlags& options, int64_t now_ms, TailRange
             return error(Errc::bad_input,
                          fmt::format("invalid value `{}` for -n: expected a number or `all`", options.lines));
         const uint64_t count = std::stoull(options.lines);
+        if (is_pattern && count != 0)
+            return error(Errc::bad_input, "-n cannot count back from the end of a pattern; use a time instead",
+                         fmt::format("raftctl tail{} --from -1h", topic_flag(range.scope)));
         range.from = count == 0 ? From::end() : From::last(count);
         range.counts_back_from_to = !options.to.empty() && options.to != "end" && count != 0;
-    } else if (!options.to.empty()) {
+    } else if (!options.to.empty() && !is_pattern) {
         range.from = From::first();
     }
     return {};
@@ -146,6 +150,12 @@ Result<std::optional<Position>> first_position_after(Client& client, const TailR
 /// If the log extends past --to, fixes the end of `range` at a position, so that -n counts back from there and
 /// -f does not wait for more records.
 Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
+    if (range.scope.is_pattern() && range.to) {
+        if (stale) return {};  // the tail itself ends at that LSN
+        TRY(end, client.locate(Location::end()));
+        range.options.follow &= end <= *range.to;
+        return {};
+    }
     TRY(after, first_position_after(client, range, stale));
     if (!after) return {};
     range.to = *after - 1;
@@ -181,16 +191,17 @@ Result<bool> resolve_range_scope(const Context& context, const TailFlags& option
     return true;
 }
 
-/// Returns the next record that the cursor `name` reads. Fails with `not_found` if there is no such cursor.
-Result<Position> find_cursor_start(Client& client, const Scope& scope, const std::string& name) {
+/// Returns the cursor `name`. Fails with `not_found` and a hint if there is no such cursor.
+Result<Cursor> find_cursor(Client& client, const Scope& scope, const std::string& name) {
     const auto cursor = client.cursor(name, scope);
-    if (cursor) return cursor->position;
+    if (cursor) return cursor;
     if (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic) return cursor.error();
     TRY(first, client.locate(Location::first(), scope));
-    return error(Errc::not_found,
-                 "cursor " + name + " does not exist; create it, or pass --exec COMMAND to start a consumer" +
-                     (scope.is_topic() ? "" : " (the cursor of a topic requires --topic)"),
-                 cursor_set_command(name, std::to_string(raw(first)), topic_flag(scope)));
+    return error(
+        Errc::not_found,
+        "cursor " + name + " does not exist; create it, or pass --exec COMMAND to start a consumer" +
+            (scope.is_log() ? " (the cursor of a topic requires --topic)" : ""),
+        cursor_set_command(name, scope.is_pattern() ? "first" : std::to_string(raw(first)), topic_flag(scope)));
 }
 
 class TailCommand {
@@ -227,7 +238,9 @@ public:
                         print_note(context_, "warning: " + failure->message);
                     break;
                 }
-                if (!skip_trimmed_records(*failure, nearest)) return fail_tail(*failure, nearest);
+                const bool has_skipped =
+                    range_.scope.is_pattern() ? accept_loss(*failure, tail) : skip_trimmed_records(*failure, nearest);
+                if (!has_skipped) return fail_tail(*failure, nearest);
                 tail = open_tail();
                 continue;
             }
@@ -237,6 +250,7 @@ public:
             if (output_closed) return finish_output(ExitCode::success);
         }
         is_done_ = true;
+        note_if_nothing_matches();
         if (context_.output == Output::json) output_ += "]}\n";
         flush();
         return finish_output(ExitCode::success);
@@ -263,8 +277,8 @@ private:
         if (first == Position{} || std::exchange(has_checked_start_, true)) return {};
         const bool wants_rest = options_.from == "first" || options_.lines == "all" || has_cursor() ||
                                 (options_.from.empty() && options_.lines.empty() && options_.to.empty());
-        if (wants_rest && !range_.scope.is_topic()) return {};
-        const std::string message = fmt::format("the records before {} {} were trimmed", range_.scope.unit(), first);
+        if (wants_rest && range_.scope.is_log()) return {};
+        const std::string message = trimmed_before_message(range_.scope, first);
         if (is_strict())
             return error(Errc::not_found, Reason::trimmed, message,
                          fmt::format("raftctl tail{} --from {}", topic_flag(range_.scope), first));
@@ -281,6 +295,14 @@ private:
         if (printed_ == 0 && range_.from.number() > last + 1)
             print_note(context_, fmt::format("waiting for {0} {1}; the last record is {0} {2}", range_.scope.unit(),
                                              *range_.from.number(), last));
+    }
+
+    /// Explains an empty result of a pattern, which may be mistyped.
+    void note_if_nothing_matches() {
+        const std::string& pattern = range_.scope.name();
+        if (!range_.scope.is_pattern() || printed_ != 0 || has_cursor() || options_.stale) return;
+        if (const auto topics = client_.topics(pattern.substr(0, pattern.size() - 1)); topics && topics->empty())
+            print_note(context_, "warning: no topic matches " + pattern);
     }
 
     void on_record(const Tail& tail, const Record& record) {
@@ -371,8 +393,20 @@ private:
         return true;
     }
 
+    /// With --skip-trimmed, makes the range continue where the tail of a pattern has found a loss, and returns true.
+    bool accept_loss(const Error& failure, const Tail& tail) {
+        if (failure.reason != Reason::trimmed || !options_.skip_trimmed) return false;
+        print_note(context_, fmt::format("warning: {}; skipping the trimmed records", failure.message));
+        range_.from = tail.next_position().value();  // known, because a cursor is a number
+        range_.options.accepted_loss = tail.accepted_loss();
+        return true;
+    }
+
     ExitCode fail_tail(Error failure, Position nearest) {
-        if (has_cursor() && failure.reason == Reason::trimmed && !options_.skip_trimmed)
+        if (range_.scope.is_pattern() && failure.reason == Reason::trimmed)
+            failure.hint = has_cursor() ? skip_trimmed_hint(range_.scope)
+                                        : fmt::format("raftctl tail{} --from first", topic_flag(range_.scope));
+        else if (has_cursor() && failure.reason == Reason::trimmed && !options_.skip_trimmed)
             failure =
                 error(Errc::not_found, Reason::trimmed,
                       fmt::format("records that cursor {} has not read were trimmed; the oldest available {} is {}",
@@ -425,15 +459,16 @@ Result<ExitCode> run_tail(const Context& context, const TailFlags& options) {
                                  {.scope = range.scope,
                                   .cursor = options.cursor,
                                   .command = options.exec,
-                                  .follow = options.follow,
+                                  .follow = range.options.follow,
                                   .skip_trimmed = options.skip_trimmed,
                                   .to = range.to.value_or(Position{UINT64_MAX}),
                                   .to_ms = range.to_ms,
                                   .count = range.count});
     if (!options.cursor.empty()) {
-        const auto start = find_cursor_start(connection.client, range.scope, options.cursor);
-        if (!start) return fail_with_cluster(context, connection, start.error());
-        range.from = *start;
+        const auto cursor = find_cursor(connection.client, range.scope, options.cursor);
+        if (!cursor) return fail_with_cluster(context, connection, cursor.error());
+        range.from = cursor->position;
+        range.options.accepted_loss = cursor->accepted_loss;
     }
     return TailCommand(context, options, connection, range).run();
 }
@@ -451,7 +486,10 @@ void add_tail(Command& raftctl) {
                      "print new records as they arrive; waits for a --topic that does not exist yet");
     Flag topic =
         add_topic_flag(command, options.topic,
-                       "read only this topic; --from, --to and --cursor then use its positions instead of LSNs");
+                       "read only this topic; --from, --to and --cursor then use its positions instead of LSNs. "
+                       "A pattern such as 'order/*' reads all matching topics in log order, by LSN; it starts at LSN 1 "
+                       "by default, and fails if records are missing unless --from is first or a time",
+                       Patterns::accepted);
     command.add_string("--from LOCATION", options.from, "where to start: an LSN, first, end, @TIME or -2h");
     command.add_string("--to LOCATION", options.to, "where to stop, inclusive: an LSN, end, @TIME or -2h");
     command.add_number("--count N", options.count, "stop after this many records");

@@ -97,7 +97,7 @@ private:
         }
         print_note(context_,
                    "warning: " + problem.message + (is_skip ? "; skipping the trimmed records" : "; retrying"));
-        if (!is_skip) return;
+        if (!is_skip || scope_.is_pattern()) return;
         if (const auto first = client_.locate(Location::first(), scope_)) next_ = *first;  // may be after --to
     }
 
@@ -137,6 +137,7 @@ ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection
 }
 
 std::string skip_trimmed_hint(const Scope& scope) {
+    if (scope.is_pattern()) return "add --skip-trimmed to continue with the remaining records";
     return fmt::format("add --skip-trimmed to continue at that {}", scope.unit());
 }
 

@@ -21,7 +21,8 @@ struct ExecConsumerOptions {
 };
 
 /// Runs the command for each record in order, starting at the cursor. Creates a missing cursor at the oldest available
-/// record. After an interrupt, waits for the running command. Reports any error and returns the exit code.
+/// record, or at LSN 1 for a pattern. After an interrupt, waits for the running command. Reports any error and returns
+/// the exit code.
 ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection, const ExecConsumerOptions& options);
 
 /// Returns the hint for an error that names the oldest available record, because a cursor's next one was trimmed.

@@ -4,6 +4,7 @@
 
 #include <string>
 
+#include "base/pattern.h"
 #include "base/topic.h"
 #include "cli/framework/flags.h"
 #include "client/locate.h"
@@ -18,15 +19,15 @@ inline Scope named_scope(const std::string& name, TopicId id = kNoTopic) {
 
 /// Returns the flag that selects `scope` in a hint, with a leading space, or an empty string.
 inline std::string topic_flag(const Scope& scope) {
-    if (!scope.is_topic()) return {};
-    return (scope.name().starts_with('-') ? " --topic=" : " --topic ") + scope.name();
+    if (scope.is_log()) return {};
+    return (scope.name().starts_with('-') ? " --topic=" : " --topic ") + shell_quote(scope.name());
 }
 
-/// Returns named_scope() with the topic's current ID. Fails with the errors of client::find_topic(). Prints a warning
-/// if the topic is only the first partition of a Kafka topic.
+/// Returns named_scope() with the topic's current ID, if it is a topic. Fails with the errors of client::find_topic().
+/// Prints a warning if the topic is only the first partition of a Kafka topic.
 inline Result<Scope> find_scope(const Context& context, Client& client, const std::string& name,
                                 TopicId expected_id = kNoTopic) {
-    if (name.empty()) return Scope();
+    if (!named_scope(name).is_topic()) return named_scope(name);
     TRY(topic, client::find_topic(client, {name, expected_id}));
     if (name.find_first_of("/:") == std::string::npos && client.topic(partition_name(name, 1)))
         print_note(context, "warning: --topic selects only partition 0 of the Kafka topic " + name +
@@ -34,10 +35,28 @@ inline Result<Scope> find_scope(const Context& context, Client& client, const st
     return topic.scope();
 }
 
-/// Declares --topic, which accepts only a valid topic name.
-inline Flag add_topic_flag(Command& command, std::string& target, const std::string& description) {
-    return command.add_custom("--topic TOPIC", description, [&target](const std::string& text) {
-        const Result<void> valid = check_topic_name(target = text);
+/// Returns the warning for a read that has started at `first`, the result of Tail::trimmed_before().
+inline std::string trimmed_before_message(const Scope& scope, Position first) {
+    return std::string(scope.is_pattern() ? "some" : "the") + " records before " + scope.unit() + " " +
+           std::to_string(raw(first)) + " were trimmed";
+}
+
+/// Whether a command accepts a pattern in place of a topic.
+enum class Patterns : uint8_t { refused, accepted };
+
+/// Declares --topic, which accepts only a valid topic name or pattern.
+inline Flag add_topic_flag(Command& command, std::string& target, const std::string& description,
+                           Patterns patterns = Patterns::refused) {
+    return command.add_custom("--topic TOPIC", description, [&target, patterns](const std::string& text) {
+        const auto check = [&]() -> Result<void> {
+            if (text.find('*') == std::string::npos) return check_topic_name(text);
+            if (patterns == Patterns::refused)
+                return error(Errc::bad_input, "this command needs the name of one topic, not a pattern");
+            TRY_VOID(Pattern::parse(text));
+            return {};
+        };
+        target = text;
+        const Result<void> valid = check();
         if (valid) return std::string();
         return valid.error().message + (valid.error().hint.empty() ? "" : "; " + valid.error().hint);
     });

@@ -179,9 +179,10 @@ std::string format_overtaken_cursors(const std::vector<Cursor>& cursors) {
 Json cursor_to_brief_json(const Cursor& cursor) {
     Json json = Json::object()
                     .add("name", cursor.name)
-                    .add("lsn", cursor.topic.empty() ? std::optional(cursor.position) : std::nullopt);
+                    .add("lsn", cursor.scope().is_topic() ? std::nullopt : std::optional(cursor.position));
     if (!is_utf8(cursor.name)) json.add("name_base64", view::encode_base64(as_bytes(cursor.name)));
-    if (!cursor.topic.empty()) json.add("topic", cursor.topic).add("position", cursor.position);
+    if (!cursor.topic.empty()) json.add("topic", cursor.topic);
+    if (cursor.scope().is_topic()) json.add("position", cursor.position);
     return json;
 }
 
