@@ -683,6 +683,7 @@ void TailStream::collect_deletions(ByteView command) {
     parsed.ParseFromArray(command.data(), static_cast<int>(command.size()));
     for (const pb::TopicInfo& topic : parsed.request().delete_topics().topics())
         deleted_topics_.push_back(TopicId{topic.id()});
+    if (parsed.request().has_trim_topic()) deleted_topics_.push_back(TopicId{parsed.request().trim_topic().topic()});
 }
 
 void TailStream::start_entry(const EntryHeader& header, ByteView body, QueuedFrame& frame) {

@@ -85,7 +85,7 @@ public:
     TopicId topic_id() const { return topic_.is_confirmed ? topic_.id : kNoTopic; }
     /// For a tail of one topic that is caught up, returns an LSN up to which the topic has no further record.
     Lsn caught_up_lsn() const { return topic_.caught_up_lsn; }
-    /// Returns and clears the IDs of the topics whose deletion next() has passed. Requires
+    /// Returns and clears the IDs of the topics whose deletion or trim next() has passed. Requires
     /// TailRequest::with_deletions. The deletions may follow records that the latest call to next() returned.
     std::vector<TopicId> take_deleted_topics() { return std::exchange(deleted_topics_, {}); }
 

@@ -106,6 +106,10 @@ std::string_view TailFanout::Channel::read(Position& next, size_t bytes_max) con
     return text;
 }
 
+void TailFanout::Channel::drop_trimmed(Lsn floor) {
+    if (oldest_lsn_ < floor) fanout_.release_memory(*this);
+}
+
 /// Keeps between one and two times `kept_bytes`. Readers fetch a larger record through their own tails.
 void TailFanout::Channel::append(const client::StreamRecord& record, uint64_t kept_bytes) {
     if (format_.kind == RecordFormat::Kind::none) {
@@ -248,6 +252,7 @@ void TailFanout::append_to_topic(Channel& channel, const client::StreamRecord& r
         buffering_.splice(buffering_.end(), buffering_, *channel.buffering_);
     } else {
         channel.buffering_ = buffering_.insert(buffering_.end(), &channel);
+        channel.oldest_lsn_ = record.lsn;
     }
     channel.append(record, std::min(kChannelBytes, bytes_max_ / 16));
     topic_bytes_ += channel.records_.memory_bytes();
@@ -274,7 +279,7 @@ void TailFanout::verify_topic(Channel& channel) {
     if (!channel.is_verified_) close_topic(channel.format_.scope.id());
 }
 
-/// Closes all channels of `topic`. Their readers open their own tails, which report a deletion.
+/// Closes all channels of `topic`. Their readers open their own tails, which report a deletion or a trim.
 void TailFanout::close_topic(TopicId topic) {
     for (auto [entry, last] = channels_.equal_range(topic); entry != last;) {
         Channel& channel = *entry++->second;

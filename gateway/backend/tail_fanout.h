@@ -6,6 +6,7 @@
 // Readers of a topic share the same tail of the entire log, and a record visits only the channels of its topic. When
 // such a channel is created, the shared tail may already have passed newer records of the topic, or its deletion. A
 // history of the latest batches rules out the records, and a linearizable lookup of the name detects the deletion.
+// The deletion or trim of a topic closes its channels, so that a member decides what their readers may still read.
 #pragma once
 
 #include <deque>
@@ -148,6 +149,9 @@ public:
     /// and advances `next` past them. The view is valid until the next call to TailFanout::run(). Requires
     /// has_record(next).
     std::string_view read(Position& next, size_t bytes_max) const;
+    /// Empties the buffer of a topic's channel if it may have a record before the LSN `floor`. A reader that subscribes
+    /// without a tail of its own must call this, or it could receive records that were trimmed long ago.
+    void drop_trimmed(Lsn floor);
 
 private:
     friend class TailFanout;
@@ -156,7 +160,8 @@ private:
 
     TailFanout& fanout_;
     const RecordFormat format_;
-    Position first_;  // of the first record that is kept
+    Position first_;    // of the first record that is kept
+    Lsn oldest_lsn_{};  // no record in the buffer of a topic's channel is older
     EncodedRecords records_;
     std::optional<Channels::iterator> entry_;                 // empty once the channel is closed
     std::optional<std::list<Channel*>::iterator> buffering_;  // set while records_ counts toward topic_bytes_

@@ -176,12 +176,15 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
         if (!result) return then(result.error());
         const pb::Topics& found = (*result)->topics();
         const Lsn log_last{found.last_lsn()};
-        listing.first_lsn = Lsn{found.first_lsn()};
         if (names.erase(std::string(kAllTopic)) != 0)
-            listing.topics[std::string(kAllTopic)] = {{kNoTopic, as_position(log_last) + 1, log_last}};
+            listing.topics[std::string(kAllTopic)] = {
+                {kNoTopic, as_position(log_last) + 1, log_last, Position{found.first_lsn()}}};
         for (const pb::TopicInfo& info : found.topics()) {
             const std::string topic = info.name().substr(0, info.name().find(':'));
-            listing.topics[topic].push_back({TopicId{info.id()}, Position{info.next_position()}, log_last});
+            const uint64_t age_ms = info.rule().age_ms();
+            listing.topics[topic].push_back({TopicId{info.id()}, Position{info.next_position()}, log_last,
+                                             Position{info.position_floor()}, Lsn{info.lsn_floor()},
+                                             info.has_rule() && age_ms == 0 ? UINT64_MAX : age_ms});
             backend.session.topics().remember(info.name(), TopicId{info.id()});
             if (found.more()) last = topic;
         }

@@ -28,9 +28,12 @@ struct TopicListing {
         TopicId id = kNoTopic;  // kNoTopic for kAllTopic
         Position end{};         // after the last record
         Lsn log_last{};         // the last LSN of the log at the time of the read
+        /// No available record has a lower position or LSN. The first available record may have higher ones.
+        Position position_floor{};
+        Lsn lsn_floor{};
+        uint64_t rule_age_ms = 0;  // how long a retention rule keeps records: 0 without a rule, UINT64_MAX for forever
     };
     std::map<std::string, std::vector<Partition>> topics;  // only those that exist
-    Lsn first_lsn{};                                       // of the log
     uint64_t partition_count = 0;
 
     /// Returns the partition, or nullptr if it does not exist.

@@ -35,8 +35,8 @@ ErrorCode check_read(const Exchange& exchange, const std::string& topic, int32_t
 }
 
 /// Returns the first offset of a partition, or kNoOffset if that offset can be found only by reading the partition.
-int64_t known_start_offset(const TopicListing& listing, TopicId topic) {
-    return topic == kNoTopic || listing.first_lsn == Lsn{1} ? to_offset(as_position(listing.first_lsn)) : kNoOffset;
+int64_t known_start_offset(const TopicListing::Partition& partition) {
+    return partition.lsn_floor <= Lsn{1} ? to_offset(partition.position_floor) : kNoOffset;
 }
 
 uint64_t to_unsigned(int32_t value) { return static_cast<uint64_t>(std::max(value, 0)); }
@@ -226,17 +226,19 @@ private:
             PartitionReader& reader = item.reader;
             if (found == nullptr) {
                 fail(item, listing ? ErrorCode::unknown_topic_or_partition : read_error(listing.error()));
-            } else if (has_lost_topic(item, found->id) || reader.next == Position{} || reader.next > found->end) {
+            } else if (has_lost_topic(item, found->id) || reader.next < std::max(found->position_floor, Position{1}) ||
+                       reader.next > found->end) {
                 fail(item, ErrorCode::offset_out_of_range);
             } else {
                 reset_reader(item.partition, reader);
                 reader.topic = found->id;
                 reader.end = found->end;
-                reader.log_start_offset = known_start_offset(*listing, found->id);
+                reader.log_start_offset = known_start_offset(*found);
                 if (reader.end - reader.next > kSubscribeDistance) continue;
                 const RecordFormat format{.kind = RecordFormat::Kind::binary,
                                           .scope = found->id == kNoTopic ? Scope() : Scope(item.partition, found->id)};
                 reader.channel = exchange_.backend.fanout.subscribe(format, reader.end, reader.end, found->log_last);
+                if (reader.channel) reader.channel->drop_trimmed(found->lsn_floor);
             }
         }
     }
@@ -350,11 +352,11 @@ private:
 
 /// Fills in `result` for one partition of a ListOffsets request. Returns false if the request has to wait for memory or
 /// for the client's tail. In that case, call this again with the same arguments.
-bool find_offset(Exchange& exchange, const TopicListing& listing, const TopicListing::Partition& partition,
-                 int64_t timestamp, ListOffsetsResponse::Partition& result) {
+bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, int64_t timestamp,
+                 ListOffsetsResponse::Partition& result) {
     const bool is_earliest = timestamp == ListOffsetsRequest::kEarliest;
     if (timestamp == ListOffsetsRequest::kLatest) result.offset = to_offset(partition.end);
-    if (is_earliest) result.offset = known_start_offset(listing, partition.id);
+    if (is_earliest) result.offset = known_start_offset(partition);
     if (timestamp < ListOffsetsRequest::kEarliest) result.error = ErrorCode::unsupported_version;
     if (result.offset >= 0 || result.error != ErrorCode::none) return true;
     Client& client = exchange.client;
@@ -404,8 +406,7 @@ void handle_list_offsets(Exchange& exchange, ListOffsetsRequest request) {
                     if (found == nullptr) result.error = check_read(exchange, topic.name, result.index);
                     if (found == nullptr && result.error == ErrorCode::none)
                         result.error = listing ? ErrorCode::unknown_topic_or_partition : read_error(listing.error());
-                    if (found != nullptr &&
-                        !find_offset(exchange, *listing, *found, topic.partitions[p].timestamp, result))
+                    if (found != nullptr && !find_offset(exchange, *found, topic.partitions[p].timestamp, result))
                         return false;
                 }
             exchange.respond(std::move(response));

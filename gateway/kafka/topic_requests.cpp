@@ -135,6 +135,18 @@ std::optional<int64_t> to_kafka_limit(const pb::RetentionInfo& policy, bool is_a
     return policy.records() != 0 || policy.bytes() != 0 ? std::nullopt : std::optional<int64_t>(-1);
 }
 
+/// Returns the limits that apply to all of a topic's `partitions`, given the log's `policy`. A record is deleted only
+/// if neither the policy nor its rule keeps it.
+pb::RetentionInfo policy_of_topic(const pb::RetentionInfo& policy,
+                                  std::span<const TopicListing::Partition> partitions) {
+    const uint64_t rule_ms = std::ranges::min(partitions, {}, &TopicListing::Partition::rule_age_ms).rule_age_ms;
+    const bool limits_size = policy.bytes() != 0 || policy.records() != 0;
+    if (rule_ms == 0 || (!limits_size && policy.age_ms() == 0)) return policy;
+    pb::RetentionInfo limits;
+    if (rule_ms != UINT64_MAX) limits.set_age_ms(limits_size ? rule_ms : std::max(rule_ms, policy.age_ms()));
+    return limits;
+}
+
 /// Rejects the settings that would promise something that the cluster does not do. Other settings are ignored.
 Failure check_config(const CreateTopicsRequest::Config& config, const QueryResult& retention) {
     const std::string value = config.value.value_or("");
@@ -159,8 +171,8 @@ Failure check_config(const CreateTopicsRequest::Config& config, const QueryResul
         violation = fmt::format("may be at most {}", *kept);
     if (violation.empty()) return {};
     return {ErrorCode::policy_violation,
-            fmt::format("{} {}, because retention applies to the entire log; see raftctl retention", config.name,
-                        violation)};
+            fmt::format("{} {}; to keep the topic longer, omit the setting and run raftctl retention set --topic",
+                        config.name, violation)};
 }
 
 int64_t partition_count(const Exchange& exchange, const CreateTopicsRequest::Topic& topic) {
@@ -274,7 +286,10 @@ DescribeConfigsResponse::Item describe_resource(const Exchange& exchange, const 
     else if (is_topic && listing->find(resource.name, 0) == nullptr)
         failure = {ErrorCode::unknown_topic_or_partition};
     DescribeConfigsResponse::Item item{failure.code, failure.message, resource.type, resource.name};
-    if (failure.code == ErrorCode::none) item.configs = list_configs(exchange, is_topic, (*retention)->retained());
+    if (failure.code != ErrorCode::none) return item;
+    const pb::RetentionInfo& policy = (*retention)->retained();
+    item.configs = list_configs(exchange, is_topic,
+                                is_topic ? policy_of_topic(policy, listing->topics.at(resource.name)) : policy);
     if (resource.keys && !resource.keys->empty())
         std::erase_if(item.configs,
                       [&](const auto& config) { return std::ranges::count(*resource.keys, config.name) == 0; });

@@ -32,6 +32,12 @@ struct SimKafka : testing::Test, KafkaWorld {
         gateways[0]->process->set_principal({.cluster = {}, .permissions = of_gateway, .name = "gate"});
         gateways[0]->process->set_tokens(tokens);
     }
+    void set_rule(const std::string& pattern, uint64_t age_ms) {
+        pb::Request request;
+        request.mutable_change_rule()->set_pattern(pattern);
+        request.mutable_change_rule()->set_age_ms(age_ms);
+        administer(request);
+    }
     TestClient client = connect();
 };
 
@@ -327,6 +333,38 @@ TEST_F(SimKafka, TopicSettingsNeverPromiseMoreThanThePolicyKeeps) {
     EXPECT_EQ(create("retention.bytes", "1000"), none);
     EXPECT_EQ(set_policy(0, 0), "retention.bytes=-1 retention.ms=-1 ");
     EXPECT_EQ(create("retention.ms", "-1"), none);
+    set_rule("t", 5000);
+    EXPECT_EQ(set_policy(0, 0), "retention.bytes=-1 retention.ms=-1 ");
+    EXPECT_EQ(set_policy(100, 0), "retention.bytes=-1 retention.ms=5000 ");
+    set_rule("t", 0);
+    EXPECT_EQ(set_policy(100, 0), "retention.bytes=-1 retention.ms=-1 ");
+    set_rule("t:1", 7000);
+    EXPECT_EQ(set_policy(100, 0), "retention.bytes=-1 retention.ms=7000 ");
+}
+
+// Another consumer keeps the records in the buffer of the shared tail.
+TEST_F(SimKafka, EachTopicHasItsOwnFirstOffset) {
+    set_rule("t", 0);
+    EXPECT_EQ(client.create({"u", 1}), none);
+    EXPECT_EQ(client.describe("t*", true).error, invalid_topic);
+    for (const std::string topic : {"t", "u"}) {
+        EXPECT_EQ(client.read(topic), Values{});
+        run_for(milliseconds(100));
+        client.produce(topic, make_batch({"a", "b", "c"}));
+    }
+    pb::Request trim;
+    trim.mutable_trim_topic()->set_topic(raw(state(leader()).topics().find("t")->id));
+    trim.mutable_trim_topic()->set_before(2);
+    administer(trim);
+    EXPECT_EQ(client.list_offset("t", ListOffsetsRequest::kEarliest).offset, 1);
+    EXPECT_EQ(connect().fetch("t", 0).error, offset_out_of_range);
+    EXPECT_EQ(connect().fetch("t", 1).log_start_offset, 1);
+    trim.mutable_trim()->set_before(6);
+    administer(trim);
+    EXPECT_EQ(client.list_offset("t", ListOffsetsRequest::kEarliest).offset, 1);
+    EXPECT_EQ(connect().read("t", 1), (Values{"b", "c"}));
+    EXPECT_EQ(client.list_offset("u", ListOffsetsRequest::kEarliest).offset, 2);
+    EXPECT_EQ(connect().fetch("u", 0).error, offset_out_of_range);
 }
 
 // Bad input
