@@ -160,6 +160,9 @@ class Dashboard(unittest.TestCase):
         browser.run("document.querySelector('#topics a').click()")
         wait_for_rows("records", [0, 1], [["60", "61"], ["59", "60"], ["58", "59"]])
         wait_for_rows("cursors", [1], [["59"]])
+        send("PUT", "/v1/retention/rules?pattern=shop/*&age=7y")
+        browser.wait(r"/^First position 1Next 61Size about .+BLast write .*\d:\d\dKept 7 y \(rule shop.\*\)$/"
+                     ".test(document.getElementById('about-topic').textContent)", "the description of the topic")
         self.click("older")
         wait_for_rows("records", [0, 4], [["10", "Job 10"], ["9", "Job 9"], ["8", "Job 8"]])
         self.search("job 6")
@@ -173,6 +176,7 @@ class Dashboard(unittest.TestCase):
         send("DELETE", "/v1/topics/mail")
         browser.wait("document.getElementById('notice').textContent === 'Topic mail was deleted.'", "a notice")
         browser.wait(f"{RECORDS}[0] === 'plain'", "the entire log")
+        self.assertTrue(browser.run("document.getElementById('about-topic').hidden"))
 
         browser.run("location.hash = '#topic=later'")
         browser.wait("document.getElementById('notice').textContent.startsWith('Waiting for topic later')", "a notice")
