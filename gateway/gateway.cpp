@@ -247,8 +247,9 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     }
     const bool is_cors_allowed = is_allowed_origin(request.header("origin"), settings_.hosts, settings_.origins);
     http_.open(id, request, parsed.route, is_cors_allowed);
-    if (accepts_event_stream(request, parsed.route) && parsed.route->operation == Operation::read_records &&
-        request.header("last-event-id").empty()) {
+    const bool is_event_stream = accepts_event_stream(request, parsed.route);
+    const bool is_resumed = !request.header("last-event-id").empty();
+    if (is_event_stream && parsed.route->operation == Operation::read_records && !is_resumed) {
         const int64_t now_ms = clock_.wall_ms();
         http_.set_retry_id(id, ReadQuery(parsed, request, now_ms).retry_id(now_ms));
     }
@@ -256,8 +257,7 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     if (http_error) return send_error(http_, id, *http_error);
     const std::string& peer_name = request.principal ? request.principal->name : request.peer;
     const std::string& caller = token.name.empty() ? peer_name : token.name;
-    const bool is_stream = parsed.route->operation == Operation::watch || parsed.flag("follow") ||
-                           accepts_event_stream(request, parsed.route);
+    const bool is_stream = parsed.route->operation == Operation::watch || parsed.flag("follow") || is_event_stream;
     // Routes that need no permission, such as health checks, are exempt from quotas.
     if (parsed.route->permission) http_error = http_.admit(id, caller, is_stream);
     if (http_error) return send_error(http_, id, *http_error);
@@ -294,7 +294,14 @@ HandlerPtr Gateway::make_handler(io::HttpId id, const ParsedRequest& parsed, con
         case Operation::get_cursor:
         case Operation::set_cursor:
         case Operation::delete_cursor:
-        case Operation::get_retention: return make_control_handler(context_, id, parsed, caller);
+        case Operation::get_retention:
+        case Operation::set_retention:
+        case Operation::list_rules:
+        case Operation::set_rule:
+        case Operation::delete_rule:
+        case Operation::resume_rules:
+        case Operation::trim:
+        case Operation::erase: return make_control_handler(context_, id, parsed, caller);
         case Operation::list_checkpoints:
         case Operation::put_checkpoint:
         case Operation::get_checkpoint: return make_checkpoint_handler(context_, id, parsed, request, caller);

@@ -22,6 +22,7 @@ constexpr PublishedReason kPublishedReasons[] = {
     {Reason::unsupported_header, "unsupported_header"},
     {Reason::no_topic, "no_topic"},
     {Reason::topic_limit, "topic_limit"},
+    {Reason::rule_limit, "rule_limit"},
     {Reason::feature_level, "feature_level"},
     {Reason::condition_failed, "condition_failed"},
     {Reason::fenced, "fenced"},

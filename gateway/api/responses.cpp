@@ -95,17 +95,32 @@ const ObjectSchema kReceiptOutcomeSchema{
 
 // Topics
 
-const FieldSchema kTopicNameField{"name", kString, R"("orders")", "The topic's name."},
-    kTopicIdField{"id", kInteger, "5120", "The topic's ID, which is never reused."},
-    kNextPositionField{"next_position", kInteger, "1", "The position that the next record will be assigned."};
+const FieldSchema kPatternField{"pattern", kString, R"("audit/*")", "A topic's name, or a prefix followed by `*`."},
+    kAgeField{"age_ms", kInteger, "220752000000", "How long the rule keeps a record; null for forever.", kNullable};
 
-const ObjectSchema kTopicSchema{"Topic", {kTopicNameField, kTopicIdField, kNextPositionField}};
+const ObjectSchema kTopicRuleSchema{"TopicRule", {kPatternField, kAgeField}};
 
-const ObjectSchema kCreatedTopicSchema{"CreatedTopic",
-                                       {kTopicNameField,
-                                        kTopicIdField,
-                                        kNextPositionField,
-                                        {"created", kBoolean, "true", "True if this request created the topic."}}};
+/// Returns the fields that describe a topic, followed by `extra`.
+std::vector<FieldSchema> topic_fields(const FieldSchema& extra) {
+    return {{"name", kString, R"("orders")", "The topic's name."},
+            {"id", kInteger, "5120", "The topic's ID, which is never reused."},
+            {"next_position", kInteger, "1", "The position that the next record will be assigned."},
+            {"rule", kObject, "null", "The retention rule; null if the log's policy applies.", kNullable,
+             &kTopicRuleSchema},
+            {"bytes", kInteger, "0",
+             "The approximate size of the available records that were appended at feature level 3."},
+            {"last_write_ms", kInteger, "null", "The time of the last append in Unix milliseconds, if it is known.",
+             kNullable},
+            extra};
+}
+
+const ObjectSchema kTopicSchema{
+    "Topic",
+    topic_fields({"first_position", kInteger, "",
+                  "With `first`, the oldest available position, or `next_position` if there is none.", kOptional})};
+
+const ObjectSchema kCreatedTopicSchema{
+    "CreatedTopic", topic_fields({"created", kBoolean, "true", "True if this request created the topic."})};
 
 const ObjectSchema kTopicListSchema{"TopicList",
                                     {{"topics", kObjects, "", "The topics, in order of name.", kAlways, &kTopicSchema},
@@ -154,6 +169,29 @@ const ObjectSchema kRetentionSchema{
      {"last_lsn", kInteger, "3", "The newest LSN."},
      {"kept_records", kInteger, "3", "The number of available records."},
      {"kept_bytes", kInteger, "315", "The approximate encoded size of the available records."}}};
+
+const ObjectSchema kRuleSchema{
+    "Rule",
+    {kPatternField,
+     kAgeField,
+     {"topics", kInteger, "2", "The number of topics to which the rule applies."},
+     {"bytes", kInteger, "210", "The approximate encoded size of their available records."}}};
+
+const ObjectSchema kRuleListSchema{
+    "RuleList",
+    {{"rules", kObjects, "", "All rules, in order of pattern.", kAlways, &kRuleSchema},
+     {"expiry_paused", kBoolean, "false", "True if the cluster was restored, and its rules delete nothing yet."},
+     {"kept_file_bytes", kInteger, "0", "The disk space per member for the records that only the rules keep."}}};
+
+const ObjectSchema kTrimResultSchema{
+    "TrimResult",
+    {{"first_lsn", kInteger, "2", "The oldest available LSN of the entire log."},
+     {"before_position", kInteger, "", "With `topic`, the position before which the topic has no records.", kOptional},
+     {"held_by", kString, "null", "The cursor whose hold stopped the trim at `first_lsn`, if any.", kNullable},
+     {"erasable_before_lsn", kInteger, "4",
+      "If not null, some of the records stay on disk until the log is trimmed before this LSN.", kNullable},
+     {"rules", kObjects, "[]", "Without `topic`, the rules that keep their topics despite the trim.", kAlways,
+      &kRuleSchema}}};
 
 // Status
 
@@ -350,6 +388,8 @@ ResponseSchema json_response(std::string_view description, const ObjectSchema& o
 }
 
 const ResponseSchema kNoContentResponse{204, {}, "The change was committed."};
+const ResponseSchema kChangedRulesResponse =
+    json_response("The change was committed.", kRuleListSchema, {kClusterHeader});
 
 const std::vector<OperationSchema> kOperationSchemas{
     {Operation::append,
@@ -401,7 +441,8 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
        kJsonType,
        "The topic already exists.",
        {&kCreatedTopicSchema},
-       R"({"schema":1,"name":"orders","id":5120,"next_position":8,"created":false})",
+       R"({"schema":1,"name":"orders","id":5120,"next_position":1,"rule":null,"bytes":0,)"
+       R"("last_write_ms":null,"created":false})",
        {kClusterHeader}}},
      {409}},
     {Operation::delete_topic, "deleteTopic", {kNoContentResponse}, {404, 409, 424}},
@@ -447,6 +488,21 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
     {Operation::get_retention,
      "getRetention",
      {json_response("A limit that is not set is null.", kRetentionSchema, {kClusterHeader})}},
+    {Operation::set_retention,
+     "setRetention",
+     {json_response("The change was committed.", kRetentionSchema, {kClusterHeader})},
+     {409, 412, 424}},
+    {Operation::list_rules,
+     "listRules",
+     {json_response("The body lists the rules.", kRuleListSchema, {kClusterHeader})}},
+    {Operation::set_rule, "setRule", {kChangedRulesResponse}, {409, 412, 424}},
+    {Operation::delete_rule, "deleteRule", {kChangedRulesResponse}, {409, 412, 424}},
+    {Operation::resume_rules, "resumeRules", {kChangedRulesResponse}, {409, 412, 424}},
+    {Operation::trim,
+     "trimRecords",
+     {json_response("The trim was committed.", kTrimResultSchema, {kClusterHeader})},
+     {404, 409, 412, 416, 424}},
+    {Operation::erase, "eraseRecords", {{204, {}, "The request was committed."}}, {409, 424}},
     {Operation::status, "getStatus", {json_response("The status is 200 even if the cluster is down.", kStatusSchema)}},
     {Operation::why, "getDiagnosis", {json_response("The body lists the problems found.", kDiagnosisSchema)}},
     {Operation::events, "listEvents", {json_response("The body lists the events.", kEventListSchema)}},

@@ -5,6 +5,7 @@
 #include <charconv>
 
 #include "base/format.h"
+#include "base/pattern.h"
 #include "base/topic.h"
 #include "conf/units.h"
 #include "view/location.h"
@@ -29,6 +30,8 @@ const Parameter kTopicId{"topic_id", ParamType::number,
 const Parameter kReadTopic{"topic", ParamType::topic,
                            "read only this [topic](#topics), and use its positions in place of LSNs"};
 const Parameter kCursorTopic{"topic", ParamType::topic, "the topic to which the cursor belongs"};
+const Parameter kRulePattern{"pattern", ParamType::pattern,
+                             "a topic's name, which also covers its partitions, or a prefix followed by `*`", true};
 
 const std::optional<Permission> kPublic;
 
@@ -101,7 +104,7 @@ const std::vector<Route> kRoutes{
      Permission::read,
      "Returns one topic. NAME may contain `/`. Write it as `%2F` if the topic was created by version 0.2.0 with a "
      "segment that is `.`, `..` or empty, which HTTP clients or proxies would remove.",
-     {},
+     {{"first", ParamType::flag, "also return `first_position`, for which the gateway has to read a record"}},
      "URL/v1/topics/orders"},
     {"PUT",
      "/v1/topics/NAME",
@@ -219,9 +222,70 @@ const std::vector<Route> kRoutes{
      "/v1/retention",
      Operation::get_retention,
      Permission::read,
-     "Returns the retention policy and the size of the log, like `raftctl retention show -o json`.",
+     "Returns the retention policy and the size of the log.",
      {},
      "URL/v1/retention"},
+    {"PUT",
+     "/v1/retention",
+     Operation::set_retention,
+     Permission::admin,
+     "Replaces the retention policy. A limit that is omitted is removed. The cluster deletes the records that exceed "
+     "a limit without asking for confirmation.",
+     {{"bytes", ParamType::size, "keep this much data, such as `10GiB`"},
+      {"age", ParamType::age, "keep records for this long, such as `7d`"},
+      {"records", ParamType::number, "keep this many records"},
+      kPrecondition},
+     "-X PUT 'URL/v1/retention?bytes=10GiB'"},
+    {"GET",
+     "/v1/retention/rules",
+     Operation::list_rules,
+     Permission::read,
+     "Lists the retention rules. A rule keeps the topics that match its pattern for longer than the log.",
+     {},
+     "URL/v1/retention/rules"},
+    {"PUT",
+     "/v1/retention/rules",
+     Operation::set_rule,
+     Permission::admin,
+     "Creates or replaces a rule. The most specific rule applies to a topic. A rule does not bring back trimmed "
+     "records.",
+     {kRulePattern,
+      {"age", ParamType::age, "how long to keep a record, such as `7y`, or `forever`", true},
+      kPrecondition},
+     "-X PUT 'URL/v1/retention/rules?pattern=audit/*&age=7y'"},
+    {"DELETE",
+     "/v1/retention/rules",
+     Operation::delete_rule,
+     Permission::admin,
+     "Removes a rule, if it exists. Unless another rule covers them, its topics immediately lose the records that "
+     "precede the start of the log.",
+     {kRulePattern, kPrecondition},
+     "-X DELETE 'URL/v1/retention/rules?pattern=audit/*'"},
+    {"POST",
+     "/v1/retention/resume",
+     Operation::resume_rules,
+     Permission::admin,
+     "Lets the rules delete records again after the cluster was restored from a backup.",
+     {kPrecondition},
+     "-X POST URL/v1/retention/resume"},
+    {"POST",
+     "/v1/trim",
+     Operation::trim,
+     Permission::admin,
+     "Deletes the oldest records of the log or of one topic; see [Trimmed records](#trimmed-records).",
+     {{"before", ParamType::location, "the first record to keep: an LSN, `first`, `end`, `@TIME` or `-2h`", true},
+      {"topic", ParamType::topic, "trim only this topic, regardless of rules and holds; `before` is then a position"},
+      kTopicId,
+      kPrecondition},
+     "-X POST 'URL/v1/trim?before=2'"},
+    {"POST",
+     "/v1/erase",
+     Operation::erase,
+     Permission::admin,
+     "Makes all members erase the trimmed, expired and deleted records from their disks now instead of within a day. "
+     "Responds before the erasure is complete; `raftctl retention show` reports the progress.",
+     {},
+     "-X POST URL/v1/erase"},
     {"GET",
      "/v1/status",
      Operation::status,
@@ -347,6 +411,9 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
             if (time && time->ns >= 1'000'000 && time->ns < 3'600'000'000'000'000) return std::nullopt;
             return invalid("expected a duration of at least 1ms and less than 1000h, such as 500ms or 2s");
         }
+        case ParamType::age:
+            if (value == "forever" || conf::parse_duration(value) >= milliseconds(1)) return std::nullopt;
+            return invalid("expected `forever` or a duration of at least 1ms, such as 12h, 30d or 7y");
         case ParamType::size:
             if (const auto bytes = conf::parse_bytes(value); bytes && *bytes > 0) return std::nullopt;
             return invalid("expected a size such as 512, 64KiB or 10GiB");
@@ -363,6 +430,9 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
             return invalid("expected 1 to 128 bytes");
         case ParamType::topic:
             if (const Result<void> valid = check_topic_name(value); !valid) return valid.error();
+            return std::nullopt;
+        case ParamType::pattern:
+            if (const Result<Pattern> pattern = Pattern::parse(value); !pattern) return pattern.error();
             return std::nullopt;
         case ParamType::topic_part:
             if (value.size() <= kTopicNameBytesMax) return std::nullopt;
@@ -452,6 +522,8 @@ std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
         if (parsed.has(name) && !has_topic) return bad_request(fmt::format("`{}` requires `topic`", name));
     if (parsed.has("expect_position") && parsed.has("expect_lsn"))
         return bad_request("cannot combine `expect_position` and `expect_lsn`", "remove one of them");
+    if (parsed.route->operation == Operation::trim && has_topic && parsed.has("precondition"))
+        return bad_request("the trim of a topic takes no `precondition`", "pass `topic_id` to make retries safe");
     if (parsed.route->operation != Operation::set_cursor) return std::nullopt;
     if (has_topic && (parsed.has("lsn") || parsed.has("expect_lsn")))
         return bad_request("the cursor of a topic stores a position, not an LSN",

@@ -38,6 +38,13 @@ enum class Operation : uint8_t {
     put_checkpoint,
     get_checkpoint,
     get_retention,
+    set_retention,
+    list_rules,
+    set_rule,
+    delete_rule,
+    resume_rules,
+    trim,
+    erase,
     status,
     why,
     events,
@@ -58,6 +65,7 @@ enum class ParamType : uint8_t {
     number_or_zero,
     location,
     duration,
+    age,  // a long duration, or `forever`
     size,
     flag,
     framing,
@@ -66,6 +74,7 @@ enum class ParamType : uint8_t {
     name,
     topic,
     topic_part,  // may be empty
+    pattern,     // also accepts the name of a topic
     opaque
 };
 

@@ -35,8 +35,22 @@ view::Json to_json(const pb::CursorInfo& cursor) {
         .add("trimmed", cursor.is_trimmed());
 }
 
+view::Json to_json(const pb::RuleInfo& rule) {
+    return view::Json::object().add("pattern", rule.pattern()).add("age_ms", view::null_if_empty(rule.age_ms()));
+}
+
 view::Json to_json(const pb::TopicInfo& topic) {
-    return view::topic_to_json(topic.name(), TopicId{topic.id()}, Position{topic.next_position()});
+    return view::topic_to_json(topic.name(), TopicId{topic.id()}, Position{topic.next_position()})
+        .add("rule", topic.has_rule() ? std::optional(to_json(topic.rule())) : std::nullopt)
+        .add("bytes", topic.bytes())
+        .add("last_write_ms", view::null_if_empty(topic.last_write_ms()));
+}
+
+view::Json rules_to_json(const pb::RetentionInfo& state) {
+    view::Json list = view::Json::array();
+    for (const pb::RuleInfo& rule : state.rules())
+        list.add(to_json(rule).add("topics", rule.topics()).add("bytes", rule.bytes()));
+    return list;
 }
 
 view::Json to_json(const ProducerInfo& info) {
@@ -112,10 +126,50 @@ std::string topics_request(const ParsedRequest& parsed, TopicId topic) {
     return request.SerializeAsString();
 }
 
-std::string retention_request() {
+std::string retention_request(bool with_rules = false) {
     pb::Request request;
-    request.mutable_retention();
+    request.mutable_retention()->set_with_rules(with_rules);
     return request.SerializeAsString();
+}
+
+/// Returns the `age` parameter in milliseconds, or 0 if it is absent or `forever`.
+uint64_t parse_age_ms(const ParsedRequest& parsed) {
+    return static_cast<uint64_t>(conf::parse_duration(parsed.text("age")).value_or(Duration{}).ns / milliseconds(1).ns);
+}
+
+pb::Request policy_change_request(const ParsedRequest& parsed) {
+    pb::Request request;
+    pb::RetentionChange& change = *request.mutable_change_retention();
+    change.set_bytes(conf::parse_bytes(parsed.text("bytes")).value_or(0));
+    change.set_age_ms(parse_age_ms(parsed));
+    change.set_records(parsed.number("records"));
+    return request;
+}
+
+pb::Request rule_change_request(const ParsedRequest& parsed, pb::RuleChange::Op op) {
+    pb::Request request;
+    pb::RuleChange& change = *request.mutable_change_rule();
+    change.set_op(op);
+    change.set_pattern(parsed.text("pattern"));
+    change.set_age_ms(parse_age_ms(parsed));
+    return request;
+}
+
+pb::Request trim_request(const Scope& scope, Position before) {
+    pb::Request request;
+    if (scope.is_log()) {
+        request.mutable_trim()->set_before(raw(before));
+    } else {
+        request.mutable_trim_topic()->set_topic(raw(scope.id()));
+        request.mutable_trim_topic()->set_before(raw(before));
+    }
+    return request;
+}
+
+pb::Request erase_request() {
+    pb::Request request;
+    request.mutable_erase();
+    return request;
 }
 
 class ControlHandler final : public RequestHandler {
@@ -139,10 +193,10 @@ public:
             if (!topic_.is_resolved()) return false;
             if (now >= deadline_)
                 return respond_error(error(Errc::unavailable, lookup_
-                                                                  ? "timed out looking up the cursor's location"
+                                                                  ? "timed out looking up the location"
                                                                   : "the request timed out in the gateway's queue"));
             if (!acquire_quota()) return false;
-            const std::optional<Result<Position>> position = locate_cursor();
+            const std::optional<Result<Position>> position = locate();
             if (!position) return false;
             lookup_.reset();
             if (!*position && position->error().reason == Reason::no_topic) return handle_deleted_topic(now);
@@ -169,19 +223,7 @@ public:
         if (response->error && response->error->reason == Reason::no_topic) return handle_deleted_topic(now);
         if (response->error) return handle_error(*response);
         if (response->fenced) return respond_fenced(response->producer);
-        switch (request_.route->operation) {
-            case Operation::open_producer:
-                return respond_json(to_json(response->producer).add("key", signer_->make_key(response->producer.id)));
-            case Operation::get_producer: return respond_producer(*response);
-            case Operation::list_topics: return respond_topics(response->message->topics());
-            case Operation::get_topic:
-            case Operation::create_topic: return respond_topic(response->message->topics());
-            case Operation::delete_topic: return respond_deletion(response->message->topics(), now);
-            case Operation::list_cursors: return respond_cursors(std::move(*response));
-            case Operation::get_cursor: return respond_cursor(*response);
-            case Operation::get_retention: return respond_retention(*response);
-            default: return respond_no_content();
-        }
+        return respond_success(std::move(*response), now);
     }
     Instant deadline() const override { return topic_.deadline() != kNever ? topic_.deadline() : deadline_; }
     /// Keeps only a query running. A change is dropped, because retrying it could overwrite the client's next
@@ -195,21 +237,27 @@ private:
     /// Returns false if the request has to wait for earlier queries.
     bool acquire_quota() {
         const Operation operation = request_.route->operation;
-        const bool is_list = operation == Operation::list_cursors || operation == Operation::list_topics;
+        const bool is_list = operation == Operation::list_cursors || operation == Operation::list_topics ||
+                             operation == Operation::list_rules;
         if (is_list && usage_.held(Resource::lists) == 0 && !usage_.acquire(Resource::lists, 1)) return false;
         if (is_list) usage_.set(Resource::queries, 1);  // other callers must not wait for this caller's queue
         return usage_.held(Resource::queries) != 0 || usage_.acquire(Resource::queries, 1);
     }
 
-    /// Returns where the request moves its cursor, or 0 for any other request. Returns std::nullopt while a lookup is
-    /// in progress.
-    std::optional<Result<Position>> locate_cursor() {
-        if (request_.route->operation != Operation::set_cursor) return Position{};
+    /// Returns the location whose position the request needs, or an empty string if it needs none.
+    std::string location_text() const {
+        if (request_.route->operation == Operation::set_cursor) return request_.text(topic_.scope().key());
+        return request_.flag("first") ? "first" : request_.text("before");
+    }
+
+    /// Returns the position of location_text(), or 0 if there is none. Returns std::nullopt while a lookup is in
+    /// progress.
+    std::optional<Result<Position>> locate() {
+        if (location_text().empty()) return Position{};
         if (!lookup_) {
-            const Scope scope = topic_.scope();
-            const Location location = *view::parse_location(request_.text(scope.key()), context_.clock.wall_ms());
+            const Location location = *view::parse_location(location_text(), context_.clock.wall_ms());
             if (location.number()) return *location.number();
-            lookup_.emplace(context_.session, usage_, scope, location);
+            lookup_.emplace(context_.session, usage_, topic_.scope(), location);
         }
         return lookup_->poll();
     }
@@ -232,6 +280,13 @@ private:
             case Operation::list_cursors: leader_call_.start(cursors_request({}, topic_.id())); break;
             case Operation::get_cursor: leader_call_.start(cursors_request(request_.path_param, topic_.id())); break;
             case Operation::get_retention: leader_call_.start(retention_request()); break;
+            case Operation::list_rules: leader_call_.start(retention_request(true)); break;
+            case Operation::set_retention: return start_change(policy_change_request(request_));
+            case Operation::set_rule: return start_change(rule_change_request(request_, pb::RuleChange::SET));
+            case Operation::delete_rule: return start_change(rule_change_request(request_, pb::RuleChange::REMOVE));
+            case Operation::resume_rules: return start_change(rule_change_request(request_, pb::RuleChange::RESUME));
+            case Operation::trim: return start_change(trim_request(topic_.scope(), position_));
+            case Operation::erase: return start_change(erase_request());
             default:
                 if (request_.flag("advance") && (request_.flag("hold") || request_.has("hold_max")))
                     return bad_request("`advance` leaves the hold unchanged, so it cannot be combined with a hold");
@@ -320,6 +375,29 @@ private:
                                 .add("last_lsn", view::null_if_empty(last_lsn)));
     }
 
+    /// Returns false if a follow-up request to the leader is needed.
+    bool respond_success(LeaderResponse response, Instant now) {
+        switch (request_.route->operation) {
+            case Operation::open_producer:
+                return respond_json(to_json(response.producer).add("key", signer_->make_key(response.producer.id)));
+            case Operation::get_producer: return respond_producer(response);
+            case Operation::list_topics: return respond_topics(response.message->topics());
+            case Operation::get_topic:
+            case Operation::create_topic: return respond_topic(response.message->topics(), now);
+            case Operation::delete_topic: return respond_deletion(response.message->topics(), now);
+            case Operation::list_cursors: return respond_cursors(std::move(response));
+            case Operation::get_cursor: return respond_cursor(response);
+            case Operation::get_retention:
+            case Operation::set_retention: return respond_retention(response);
+            case Operation::list_rules:
+            case Operation::set_rule:
+            case Operation::delete_rule:
+            case Operation::resume_rules: return respond_rules(response.message->retained());
+            case Operation::trim: return respond_trim(response.message->retained());
+            default: return respond_no_content();
+        }
+    }
+
     bool respond_no_content() {
         context_.http.respond(id_, {204}, {});
         return true;
@@ -337,12 +415,20 @@ private:
             for (const char c : topic_.name()) name += c == '/' ? "%2F" : std::string(1, c);
             http_error.resolve_request = fmt::format("DELETE /v1/topics/{}?topic_id={}", name, topic_.id());
         }
+        if (request_.route->operation == Operation::trim &&
+            (request_.number("before") != raw(position_) || topic_.required_id() != topic_.id())) {
+            http_error.status = 424;  // A retry could evaluate the location again, or trim a newer topic.
+            http_error.resolve_request = fmt::format("POST /v1/trim?before={}", position_);
+            if (topic_.scope().is_topic())
+                http_error.resolve_request += fmt::format("&topic={}&topic_id={}", topic_.name(), topic_.id());
+        }
         return respond_error(http_error);
     }
 
-    /// Starts the request again with a new lookup, unless it requires the deleted topic.
+    /// Starts the request again with a new lookup, unless it requires the deleted topic or may have trimmed it.
     bool handle_deleted_topic(Instant now) {
-        if (!topic_.invalidate()) return respond_error(topic_.deleted_error());
+        if (!topic_.invalidate() || request_.route->operation == Operation::trim)
+            return respond_error(topic_.deleted_error());
         signer_ = nullptr;
         context_.clock.wake_at(now);
         return false;
@@ -380,8 +466,8 @@ private:
         return respond_error(http_error);
     }
 
-    /// Handles a refusal from the leader. A cursor position outside the log gets the same status as a read of
-    /// that position. Returns false if a follow-up request to the leader is needed.
+    /// Handles a refusal from the leader. A position outside the log gets the same status as a read of that
+    /// position. Returns false if a follow-up request to the leader is needed.
     bool handle_refusal(const Error& cause) {
         if (cause.reason == Reason::cursor_moved)
             return respond_error({412, error(Errc::conflict, Reason::condition_failed, cause.message, cause.hint)});
@@ -393,8 +479,8 @@ private:
                 permission_error({{}, {}, request_.permissions, request_.caller}, Permission::admin,
                                  "a cursor with a hold can be advanced only by an admin or by a client whose "
                                  "name matches the cursor name");
+        if (cause.reason == Reason::beyond_end) return respond_error(cursor_range_error(cause, position_, {}));
         if (cause.code == Errc::not_found && request_.route->operation == Operation::set_cursor) {
-            if (cause.reason == Reason::beyond_end) return respond_error(cursor_range_error(cause, position_, {}));
             out_of_range_ = cause;
             leader_call_.start(retention_request());  // The response contains the first LSN.
             return false;
@@ -410,10 +496,12 @@ private:
     }
 
     /// Also updates the cache, so that the caller's next request by name uses the ID in this response.
-    bool respond_topic(const pb::Topics& found) {
+    bool respond_topic(const pb::Topics& found, Instant now) {
         if (found.topics().empty()) return respond_error(no_topic_error(request_.path_param, found.closest()));
         const pb::TopicInfo& topic = found.topics(0);
+        if (request_.flag("first") && TopicId{topic.id()} != topic_.id()) return handle_deleted_topic(now);
         context_.session.topics().remember(topic.name(), TopicId{topic.id()});
+        if (request_.flag("first")) return respond_with_cluster(to_json(topic).add("first_position", position_));
         if (request_.route->operation == Operation::get_topic) return respond_with_cluster(to_json(topic));
         return respond_with_cluster(to_json(topic).add("created", topic.is_new()), topic.is_new() ? 201 : 200);
     }
@@ -457,6 +545,22 @@ private:
                                         .add("last_lsn", state.last_lsn())
                                         .add("kept_records", state.last_lsn() + 1 - state.first_lsn())
                                         .add("kept_bytes", state.kept_bytes()));
+    }
+
+    bool respond_rules(const pb::RetentionInfo& state) {
+        return respond_with_cluster(view::Json::object()
+                                        .add("rules", rules_to_json(state))
+                                        .add("expiry_paused", state.is_expiry_paused())
+                                        .add("kept_file_bytes", state.kept_file_bytes()));
+    }
+
+    bool respond_trim(const pb::RetentionInfo& state) {
+        const bool is_held = !state.held_by().empty() && state.first_lsn() < raw(position_);
+        view::Json json = view::Json::object().add("first_lsn", state.first_lsn());
+        if (topic_.scope().is_topic()) json.add("before_position", position_);
+        return respond_with_cluster(json.add("held_by", is_held ? std::optional(state.held_by()) : std::nullopt)
+                                        .add("erasable_before_lsn", view::null_if_empty(state.erasable_before()))
+                                        .add("rules", rules_to_json(state)));
     }
 
     /// Lists the latest batches. That takes a second query, because the first one finds the last sequence.
@@ -512,7 +616,7 @@ private:
     }
 
     const ParsedRequest request_;
-    TopicSelector topic_;  // the cursor's topic, or the topic to delete
+    TopicSelector topic_;  // the cursor's topic, or the topic to describe, trim or delete
     Quotas::Usage usage_;
     client::LeaderCall& leader_call_;
     const Instant deadline_;
@@ -521,7 +625,7 @@ private:
     bool has_followed_up_ = false;          // the first of two responses from the leader has been handled
     uint64_t last_sequence_ = 0;            // from that first response
     std::optional<LocationLookup> lookup_;  // for position_
-    Position position_{};                   // where the request moves its cursor
+    Position position_{};                   // the result of locate()
     bool has_tried_name_ = false;
     bool is_detached_ = false;
     std::optional<Error> out_of_range_;  // the leader's refusal, while the first LSN is being requested

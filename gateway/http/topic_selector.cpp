@@ -4,16 +4,26 @@
 #include "gateway/http/request_handler.h"
 
 namespace raftd::gateway {
+namespace {
+
+/// Returns the name of the topic that has to be looked up before the request is sent to the leader.
+std::string selected_name(const ParsedRequest& parsed) {
+    const bool is_in_path = parsed.route->operation == Operation::delete_topic || parsed.flag("first");
+    return is_in_path ? parsed.path_param : parsed.text("topic");
+}
+
+}  // namespace
 
 TopicSelector::TopicSelector(client::TopicResolver& resolver, const ParsedRequest& parsed, Duration timeout)
     : resolver_(resolver),
-      name_(parsed.route->operation == Operation::delete_topic ? parsed.path_param : parsed.text("topic")),
+      name_(selected_name(parsed)),
       timeout_(timeout),
       is_append_(parsed.route->operation == Operation::append),
       can_read_(has_permission(parsed.permissions, Permission::read)),
       required_id_{parsed.number("topic_id")},
-      // After a lost attempt, a deletion could not tell a stale ID from its own success.
-      may_use_cache_(parsed.route->operation != Operation::delete_topic) {}
+      // After a lost attempt, a deletion or a trim could not tell a stale ID from a topic that it has changed.
+      may_use_cache_(parsed.route->operation != Operation::delete_topic && parsed.route->operation != Operation::trim) {
+}
 
 std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
     if (is_resolved()) return std::nullopt;

@@ -98,6 +98,7 @@ class OpenApi(unittest.TestCase):
             self.call_cursor_routes(client)
             self.call_checkpoint_routes(client, cluster)
             self.call_topic_routes(client)
+            self.call_retention_routes(client)
             self.call_status_routes(client)
             cluster.kill("n2", "n3")
             until(lambda: client.call("GET", "/v1/status")[1]["state"] == "unavailable", "the loss of the quorum")
@@ -206,6 +207,19 @@ class OpenApi(unittest.TestCase):
             client.call(method, target, status=404)
             client.call(method, f"{target}&topic_id={topic['id']}", status=409)
         client.call("GET", "/v1/topics/shop%2Forders", status=404)
+
+    def call_retention_routes(self, client):
+        client.call("PUT", "/v1/retention?bytes=1GiB&age=1d&records=1000")
+        client.call("PUT", "/v1/retention/rules?pattern=audit/*&age=forever")
+        client.call("POST", "/v1/records?topic=audit/a&format=lines", b"a\nb\n")
+        self.assertEqual(client.call("POST", "/v1/trim?before=2")[1]["rules"][0]["topics"], 1)
+        client.call("POST", "/v1/trim?before=2&topic=audit/a")
+        client.call("POST", "/v1/trim?before=9&topic=audit/a", status=416)
+        client.call("POST", "/v1/erase", status=204)
+        self.assertEqual(client.call("GET", "/v1/topics/audit%2Fa?first")[1]["first_position"], 2)
+        client.call("GET", "/v1/retention/rules")
+        client.call("POST", "/v1/retention/resume")
+        self.assertEqual(client.call("DELETE", "/v1/retention/rules?pattern=audit/*")[1]["rules"], [])
 
     def call_status_routes(self, client):
         for path in ("/v1/retention", "/v1/status", "/v1/why", "/", "/openapi.json", "/metrics", "/healthz", "/readyz"):

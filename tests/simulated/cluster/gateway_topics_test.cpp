@@ -342,5 +342,73 @@ TEST_F(SimGatewayTopics, ADeletionDoesNotSpliceAStalledRead) {
     }
 }
 
+// Retention
+
+TEST_F(SimGatewayTopics, ARuleKeepsItsTopicsThroughATrimOfTheLog) {
+    EXPECT_EQ(gate.call("PUT", "/v1/retention/rules?pattern=audit/*&age=7y").value("age_ms"), "220752000000");
+    gate.append("topic=audit/a&format=lines", "a\nb\nc\n");
+    gate.append("topic=debug&format=lines", "x\ny\n");
+    gate.call("PUT", "/v1/cursors/slow?lsn=5&hold");
+    EXPECT_EQ(outcome(gate.call("POST", "/v1/trim?before=7")), "416 beyond_end");
+    EXPECT_EQ(gate.call("POST", "/v1/trim?before=2").value("held_by"), "null");
+    const FakeResponse& trim = gate.call("POST", "/v1/trim?before=end");
+    EXPECT_EQ(trim.value("first_lsn") + " " + trim.value("held_by") + " " + trim.value("pattern"), "5 slow audit/*");
+    EXPECT_EQ(trim.value("erasable_before_lsn"), "6");
+    EXPECT_EQ(other.get("/v1/topics/debug?first").value("first_position"), "2");
+    EXPECT_EQ(other.get("/v1/records?topic=audit/a&from=1&format=raw").body, "abc");
+    EXPECT_EQ(outcome(gate.call("POST", "/v1/trim?topic=audit/a&before=5")), "416 beyond_end");
+    EXPECT_EQ(gate.call("POST", "/v1/trim?topic=audit/a&before=3").value("before_position"), "3");
+    const FakeResponse& kept = other.get("/v1/topics/audit/a?first");
+    EXPECT_EQ(kept.value("first_position") + " " + kept.value("pattern"), "3 audit/*") << kept.body;
+    EXPECT_EQ(gate.call("DELETE", "/v1/retention/rules?pattern=audit/*").status, 200);
+    EXPECT_EQ(other.get("/v1/topics/audit/a?first").value("first_position"), "4");
+}
+
+TEST_F(SimGatewayTopics, ADelayedRetentionChangeHasNoEffect) {
+    gate.append("format=lines", "a\nb\n");
+    for (const auto& [method, target] : {std::pair<std::string, std::string>{"PUT", "/v1/retention?age=1d&"},
+                                         {"PUT", "/v1/retention/rules?pattern=t&age=1d&"},
+                                         {"DELETE", "/v1/retention/rules?pattern=t&"},
+                                         {"POST", "/v1/retention/resume?"},
+                                         {"POST", "/v1/trim?before=2&"}}) {
+        const std::string precondition = gate.call(method, target + "precondition=new").value("precondition");
+        EXPECT_EQ(other.call(method, target).status, 200) << target;
+        EXPECT_EQ(outcome(gate.call(method, target + "precondition=" + precondition)), "412 superseded") << target;
+    }
+    const FakeResponse& policy = gate.call("PUT", "/v1/retention?records=9");
+    EXPECT_EQ(policy.value("records") + " " + policy.value("age_ms"), "9 null");
+}
+
+// Repeating the request would evaluate `end` again and delete newer records.
+TEST_F(SimGatewayTopics, ATrimWithAnUnknownOutcomeNamesItsTopicAndPosition) {
+    const std::string id = gate.append("topic=t&format=lines", "a\nb\n").value("topic_id");
+    run_for(seconds(1));
+    const uint64_t committed = cluster.checker().committed();
+    const FakeResponse& trim = gate.send("POST", "/v1/trim?topic=t&before=end");
+    while (cluster.checker().committed() == committed && !trim.is_finished()) run_for(microseconds(10));
+    for (uint32_t member = 1; member <= cluster.count(); ++member) network.block_link(member, 180, true);
+    EXPECT_EQ(outcome(gate.wait(trim)), "424 unknown_outcome");
+    EXPECT_EQ(trim.value("resolve"), "POST /v1/trim?before=3&topic=t&topic_id=" + id);
+}
+
+// The third record waits in the buffer of the shared tail when it is trimmed.
+TEST_F(SimGatewayTopics, TheSharedTailDropsTheRecordsOfATrimmedTopic) {
+    gate.append("topic=t", "a");
+    const std::string target = "/v1/records?topic=t&from=1&follow&format=raw";
+    FakeResponse &slow = gate.send("GET", target), &fast = gate.send("GET", target);
+    run_for(seconds(1));
+    slow.window = 0;
+    for (const char* record : {"b", "c"}) other.append("topic=t", record);
+    run_until([&] { return fast.body == "abc"; });
+    other.call("POST", "/v1/trim?topic=t&before=end");
+    run_for(seconds(1));
+    slow.window = UINT64_MAX;
+    gate.wake();
+    EXPECT_TRUE(gate.wait(slow).aborted);
+    EXPECT_EQ(slow.body, "ab");
+    other.append("topic=t", "d");
+    run_until([&] { return fast.body == "abcd"; });
+}
+
 }  // namespace
 }  // namespace raftd::sim

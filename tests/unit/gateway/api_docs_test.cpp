@@ -104,6 +104,23 @@ that are left. If such a read reaches back to the oldest available record and ea
 `Raftd-Trimmed-Before` gives the LSN or position of that record. The event stream of a topic then also begins with an
 event named `trimmed`, whose data is `{"schema":1,"first_position":N}`.
 
+The retention policy and `POST /v1/trim` delete the oldest records of the entire log. A rule keeps its topics longer, so
+a topic may have records that precede the log's `first_lsn`:
+
+```
+$ curl -X PUT 'URL/v1/retention?age=1d'
+$ curl -X PUT 'URL/v1/retention/rules?pattern=audit/*&age=7y'
+$ curl -X POST 'URL/v1/trim?topic=audit/logins&before=5000'
+```
+
+- These changes require `admin` in the gateway's own certificate too. All but the policy and the trim of the entire log
+  need feature level 3.
+- A trim of the entire log stops at the first cursor with a hold. The status is still 200, so check `held_by`.
+- After the trim of a topic, its records remain visible in reads of the entire log until the log is trimmed. A read that
+  is in progress may still deliver the records that it has already fetched.
+- If the outcome of a trim is unknown and a retry could delete other records, the status is 424. Send the request in
+  `resolve`, which has a number for `before` and the topic's ID.
+
 ## Binary records
 
 A record can contain any bytes, but a JSON string cannot. In the `jsonl` format and in event streams, each record
@@ -184,10 +201,10 @@ The gateway does not decompress bodies. It rejects headers that it would otherwi
 ## Retrying changes
 
 A request that timed out can still take effect later, for example when a paused gateway resumes. It could then move a
-cursor back or fence a producer's newer user. The `precondition` parameter prevents this:
+cursor back, fence a producer's newer user or restore an old retention rule. The `precondition` parameter prevents this:
 
 1. Send the request with `precondition=new`. Nothing changes, and the 412 response contains a `precondition`.
-2. Send the request with that value, and use the same value for retries. The value expires when the cursor or name is
+2. Send the request with that value, and use the same value for retries. The value expires when the same object is
    changed, so once a request has succeeded, any delayed duplicates have no effect.
 3. If you get another 412, it contains a new value. If its code is `precondition_expired`, continue with that value. If
    its code is `superseded`, another client has made a change in the meantime, and continuing would overwrite it.
@@ -239,7 +256,9 @@ for the same error (see `raftctl help exit-codes`). Some errors have additional 
 | 408, 431 | `bad_input` | the request was sent too slowly; the headers exceed 8 KiB or 128 lines |
 | 409 | `fenced`, `out_of_order`, `sequence_reused`, `expired` | stale producer state; see `epoch` or `last_sequence` |
 | 409 | `conflict` | another checkpoint for the same or a later LSN exists |
-| 409 | `topic_limit`, `feature_level` | the cluster cannot hold more topics; topics need `raftctl feature raise` |
+| 409 | `conflict` | records cannot be trimmed or erased, because a member's data has diverged |
+| 409 | `topic_limit`, `rule_limit` | the cluster cannot hold more topics or retention rules |
+| 409 | `feature_level` | the request needs `raftctl feature raise` |
 | 409 | `wrong_cluster` | `Last-Event-ID`, `key`, `receipt` or `precondition` was issued before a restore |
 | 410 | `trimmed` | the record was trimmed; `first_lsn` or `first_position` gives the oldest available record |
 | 411 | `bad_input` | the request needs a `Content-Length`; send 0 to append an empty record |

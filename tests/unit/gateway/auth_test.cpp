@@ -53,6 +53,14 @@ const struct {
     {"PUT", "/v1/checkpoints/1", ""},  // the gateway itself lacks the admin permission
     {"GET", "/v1/checkpoints/latest", "r+*"},
     {"GET", "/v1/retention", "r+*"},
+    {"GET", "/v1/retention/rules", "r+*"},
+    {"PUT", "/v1/retention?age=1d", ""},  // the gateway itself lacks the admin permission, also in the next rows
+    {"PUT", "/v1/retention/rules?pattern=t&age=1d", ""},
+    {"DELETE", "/v1/retention/rules?pattern=t", ""},
+    {"POST", "/v1/retention/resume", ""},
+    {"POST", "/v1/trim?before=1", ""},
+    {"POST", "/v1/trim?before=1&topic=t", ""},
+    {"POST", "/v1/erase", ""},
     {"GET", "/v1/status", "ra+*"},
     {"GET", "/v1/why", "ra+*"},
     {"GET", "/v1/events", "r+*"},

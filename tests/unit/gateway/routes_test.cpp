@@ -58,6 +58,17 @@ TEST(Routes, ValidateTopics) {
         EXPECT_TRUE(describe_routing("PUT", "/v1/cursors/c?" + bad).starts_with("400 ")) << bad;
 }
 
+TEST(Routes, ValidateRetentionChanges) {
+    for (const std::string bad : {"pattern=&age=1d", "pattern=a*b&age=1d", "pattern=**&age=1d", "pattern=a", "age=1d",
+                                  "pattern=a&age=0", "pattern=a&age=1us", "pattern=a&age=7"})
+        EXPECT_TRUE(describe_routing("PUT", "/v1/retention/rules?" + bad).starts_with("400 ")) << bad;
+    for (const std::string good : {"pattern=*&age=7y", "pattern=a/*&age=forever", "pattern=a&age=1ms"})
+        EXPECT_EQ(describe_routing("PUT", "/v1/retention/rules?" + good), "/v1/retention/rules") << good;
+    // The leader ignores the precondition of a topic's trim, so `new` would execute the request.
+    for (const std::string bad : {"", "before=0", "before=1&topic=a*", "before=1&topic=a&precondition=new"})
+        EXPECT_TRUE(describe_routing("POST", "/v1/trim?" + bad).starts_with("400 ")) << bad;
+}
+
 // Neither a cross-origin page nor DNS rebinding may give access to the log.
 TEST(HostCheck, AcceptsOnlyAllowedHostsAndOrigins) {
     const std::vector<std::string> hosts{"log.example.org"};
