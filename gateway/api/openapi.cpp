@@ -42,9 +42,12 @@ const std::map<int, std::string_view> kErrorDescriptions{
 
 const std::map<std::string_view, std::string_view> kHeaderDescriptions{
     {"Raftd-Cluster", "The first eight digits of the ID of the cluster to which the LSNs belong."},
-    {"Raftd-Count", "The number of records in the complete response. Absent when following the log."},
+    {"Raftd-Count", "The number of records in the complete response. Absent with `follow` or a pattern."},
+    {"Raftd-Last-Lsn", "With a pattern and without `follow`, the last LSN of the range that the response covers."},
+    {"Raftd-Accepted-Loss", "With a pattern, the value for `accepted_loss` when the read is continued."},
     {"Raftd-Trimmed-Before",
-     "The oldest available LSN or position. Present only if the read starts there and earlier records were trimmed."},
+     "The oldest available LSN or position. Present only if the read starts there and earlier records were trimmed. "
+     "With a pattern, the LSN before which records are missing."},
     {"Raftd-Alarm", "A limit of the gateway that is nearly or completely used up. May be repeated."},
     {"Raftd-Isolated", "Present while the gateway cannot receive new records from any member."},
     {"Raftd-Registration", "`live`, `pending` or `unsupported`."},

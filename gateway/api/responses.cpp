@@ -133,9 +133,10 @@ const ObjectSchema kCursorSchema{
     "Cursor",
     {{"name", kString, R"("reader")", "The cursor's name. Bytes that are not UTF-8 appear as U+FFFD."},
      {"name_base64", kString, "", "The name in Base64, if it is not UTF-8.", kOptional},
-     {"topic", kString, "", "The topic to which the cursor belongs, if any.", kOptional},
+     {"topic", kString, "", "The topic or the pattern to which the cursor belongs, if any.", kOptional},
      {"position", kInteger, "", "The position of the next record to read in `topic`.", kOptional},
      {"lsn", kInteger, "1", "The LSN of the next record to read; null for the cursor of a topic.", kNullable},
+     {"accepted_loss", kInteger, "", "For a pattern, the LSN before which records may be missing.", kOptional},
      {"hold", kBoolean, "false", "True if the cursor prevents its unread records from being trimmed."},
      {"hold_max_bytes", kInteger, "null", "The size limit of the hold, if it has one.", kNullable},
      {"hold_expired", kBoolean, "false", "True if the hold exceeds its limit and no longer applies."},
@@ -364,6 +365,7 @@ const ObjectSchema kErrorDetailsSchema{
      {"first_position", kInteger, "", "The topic's oldest available position.", kOptional},
      {"last_position", kInteger, "", "The topic's newest position.", kOptional},
      {"next_position", kInteger, "", "The position that the topic's next record will be assigned.", kOptional},
+     {"accepted_loss", kInteger, "", "The value with which the read of a pattern can continue.", kOptional},
      {"epoch", kInteger, "", "The producer's current epoch.", kOptional},
      {"last_sequence", kInteger, "", "The producer's last committed sequence number.", kOptional},
      {"producer", kInteger, "", "The producer of the batch whose outcome is unknown.", kOptional},
@@ -405,10 +407,11 @@ const std::vector<OperationSchema> kOperationSchemas{
        R"({"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
 {"schema":1,"lsn":2,"timestamp_ms":1795168800250,"data_base64":"/wD+"}
 )",
-       {kClusterHeader, "Raftd-Count", "Raftd-Topic-Id", "Raftd-Trimmed-Before"}},
+       {kClusterHeader, "Raftd-Count", "Raftd-Topic-Id", "Raftd-Trimmed-Before", "Raftd-Last-Lsn",
+        "Raftd-Accepted-Loss"}},
       {200,
        kEventStreamType,
-       "With `Accept: text/event-stream`, each event is one record.",
+       "With `Accept: text/event-stream`, each event without a name is one record.",
        {&kRecordSchema},
        R"(id: c5c627ee-1
 data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}

@@ -29,7 +29,9 @@ const Parameter kTopicId{"topic_id", ParamType::number,
                          "fail unless the topic still has this ID, which changes if it is deleted and created again"};
 const Parameter kReadTopic{"topic", ParamType::topic,
                            "read only this [topic](#topics), and use its positions in place of LSNs"};
-const Parameter kCursorTopic{"topic", ParamType::topic, "the topic to which the cursor belongs"};
+const Parameter kCursorTopic{"topic", ParamType::pattern, "the topic or the pattern to which the cursor belongs"};
+const Parameter kAcceptedLoss{"accepted_loss", ParamType::lsn_or_zero,
+                              "with a [pattern](#patterns), accept that records before this LSN were trimmed"};
 const Parameter kRulePattern{"pattern", ParamType::pattern,
                              "a topic's name, which also covers its partitions, or a prefix followed by `*`", true};
 
@@ -75,8 +77,11 @@ const std::vector<Route> kRoutes{
        "truncate each record to this many bytes (`jsonl` only); `size` gives the full length"},
       {"stale", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
       {"max_lag", ParamType::duration, "with `stale`: fail if the member may be lagging by more than this duration"},
-      kReadTopic,
-      kTopicId},
+      {kReadTopic.name, ParamType::pattern,
+       "read only this [topic](#topics), and use its positions in place of LSNs; or read the topics that match a "
+       "[pattern](#patterns)"},
+      kTopicId,
+      kAcceptedLoss},
      "'URL/v1/records?from=first&count=3'"},
     {"GET",
      "/v1/records/LSN",
@@ -158,7 +163,7 @@ const std::vector<Route> kRoutes{
      Operation::list_cursors,
      Permission::read,
      "Lists all cursors. A cursor is a consumer's position in the log or in a topic, stored in the cluster.",
-     {{"topic", ParamType::topic, "list only the cursors of this topic"}, kTopicId},
+     {{"topic", ParamType::pattern, "list only the cursors of this topic or pattern"}, kTopicId},
      "URL/v1/cursors"},
     {"GET",
      "/v1/cursors/NAME",
@@ -173,7 +178,7 @@ const std::vector<Route> kRoutes{
      Permission::read,
      "Creates or moves a cursor. A retry evaluates `end` or a time again, so it can select a later record.",
      {{"lsn", ParamType::location,
-       "the next record to read: an LSN, `first`, `end`, `@TIME` or `-2h`; required unless `topic` is given"},
+       "the next record to read: an LSN, `first`, `end`, `@TIME` or `-2h`; required unless `topic` names one topic"},
       {"expect_lsn", ParamType::lsn_or_zero,
        "change the cursor only if it is at this LSN; 0 means that the cursor must not exist"},
       {"advance", ParamType::flag,
@@ -181,10 +186,12 @@ const std::vector<Route> kRoutes{
       {"hold", ParamType::flag, "prevent the records at and after the cursor from being trimmed"},
       {"hold_max", ParamType::size,
        "set a hold that stops applying once it retains more than this much data, such as `10GiB`"},
-      {kCursorTopic.name, kCursorTopic.type, "the topic to which the cursor belongs; such a cursor cannot have a hold"},
+      {kCursorTopic.name, kCursorTopic.type,
+       "the topic or the pattern to which the cursor belongs; such a cursor cannot have a hold"},
       kTopicId,
-      {"position", ParamType::location, "with `topic`, replaces `lsn`; may be a trimmed position"},
-      {"expect_position", ParamType::number_or_zero, "with `topic`, replaces `expect_lsn`"},
+      {"position", ParamType::location, "with one topic, replaces `lsn`; may be a trimmed position"},
+      {"expect_position", ParamType::number_or_zero, "with one topic, replaces `expect_lsn`"},
+      kAcceptedLoss,
       kPrecondition},
      "-X PUT 'URL/v1/cursors/reader?lsn=1'"},
     {"DELETE",
@@ -381,6 +388,16 @@ Error invalid_choice_error(std::string_view value, std::span<const std::string_v
                  suggestion ? fmt::format("did you mean {}?", *suggestion) : "");
 }
 
+std::optional<Error> validate_topic(std::string_view value, bool allows_pattern) {
+    if (value.find('*') == std::string_view::npos) {
+        const Result<void> valid = check_topic_name(value);
+        return valid ? std::nullopt : std::optional(valid.error());
+    }
+    if (!allows_pattern) return error(Errc::bad_input, "expected the name of one topic, not a pattern");
+    const Result<Pattern> pattern = Pattern::parse(value);
+    return pattern ? std::nullopt : std::optional(pattern.error());
+}
+
 /// Returns an error that describes the expected syntax if `value` is invalid. Normalizes a flag to "true" or
 /// "false".
 std::optional<Error> validate_value(ParamType type, std::string& value) {
@@ -429,11 +446,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
             if (!value.empty() && value.size() <= kNameBytesMax) return std::nullopt;
             return invalid("expected 1 to 128 bytes");
         case ParamType::topic:
-            if (const Result<void> valid = check_topic_name(value); !valid) return valid.error();
-            return std::nullopt;
-        case ParamType::pattern:
-            if (const Result<Pattern> pattern = Pattern::parse(value); !pattern) return pattern.error();
-            return std::nullopt;
+        case ParamType::pattern: return validate_topic(value, type == ParamType::pattern);
         case ParamType::topic_part:
             if (value.size() <= kTopicNameBytesMax) return std::nullopt;
             return invalid("expected at most 255 bytes");
@@ -517,7 +530,15 @@ std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
         const Result<void> valid = check_topic_name(parsed.path_param);
         return valid ? std::nullopt : std::optional(HttpError{400, valid.error()});
     }
-    const bool has_topic = parsed.has("topic");
+    const Scope scope = parsed.scope();
+    const bool has_topic = scope.is_topic();
+    for (const char* name : {"topic_id", "position", "expect_position", "last"})
+        if (parsed.has(name) && scope.is_pattern())
+            return bad_request(fmt::format("cannot use `{}` with a pattern", name));
+    if (parsed.has("accepted_loss") && !scope.is_pattern())
+        return bad_request("`accepted_loss` requires a pattern as `topic`");
+    if (scope.is_pattern() && (parsed.flag("hold") || parsed.has("hold_max")))
+        return bad_request("the cursor of a pattern cannot have a hold", "set the hold on a cursor without `topic`");
     for (const char* name : {"topic_id", "position", "expect_position"})
         if (parsed.has(name) && !has_topic) return bad_request(fmt::format("`{}` requires `topic`", name));
     if (parsed.has("expect_position") && parsed.has("expect_lsn"))
@@ -528,7 +549,6 @@ std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
     if (has_topic && (parsed.has("lsn") || parsed.has("expect_lsn")))
         return bad_request("the cursor of a topic stores a position, not an LSN",
                            "use `position` and `expect_position`");
-    const Scope scope = parsed.scope();
     if (parsed.has(scope.key())) return std::nullopt;
     return bad_request(
         fmt::format("missing parameter `{}`: the {} of the next record to read", scope.key(), scope.unit()));

@@ -4,6 +4,8 @@
 #include <span>
 #include <utility>
 
+#include "base/check.h"
+
 namespace raftd::gateway {
 namespace {
 
@@ -127,6 +129,7 @@ void TailFanout::Channel::close() {
 
 std::shared_ptr<TailFanout::Channel> TailFanout::subscribe(const RecordFormat& format, Position next, Position end,
                                                            Lsn log_last) {
+    CHECK(!format.scope.is_pattern());  // its channel would receive the entire log
     size_t truncating = 0;
     for (auto [entry, last] = channels_.equal_range(format.scope.id()); entry != last; ++entry) {
         Channel& channel = *entry->second;

@@ -70,7 +70,8 @@ public:
 
     /// Returns the channel for a reader that needs the records starting at the position `next`, and whose own `tail`
     /// has caught up. Returns null if the reader must catch up again or if there are too many channels. A channel
-    /// of Kind::none keeps no records: it stops serving `next` when that record arrives, which wakes the reader.
+    /// of Kind::none keeps no records: it stops serving `next` when that record arrives, which wakes the reader. The
+    /// format's scope must not be a pattern.
     std::shared_ptr<Channel> subscribe(const RecordFormat& format, Position next, const client::TailStream& tail) {
         return subscribe(format, next, tail.last_position() + 1, tail.caught_up_lsn());
     }

@@ -25,6 +25,8 @@ view::Json to_json(const pb::CursorInfo& cursor) {
         json.add("topic", cursor.topic_name()).add("position", cursor.lsn()).add_null("lsn");
     else
         json.add("lsn", cursor.lsn());
+    if (cursor.topic() == 0 && !cursor.topic_name().empty())
+        json.add("topic", cursor.topic_name()).add("accepted_loss", cursor.accepted_loss());
     return json.add("hold", cursor.hold())
         .add("hold_max_bytes", view::null_if_empty(cursor.hold_bytes_max()))
         .add("hold_expired", cursor.hold_expired())
@@ -69,7 +71,8 @@ uint64_t parse_id(const std::string& text) {
     return is_numeric ? std::stoull(text) : 0;
 }
 
-pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scope, Position position) {
+pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scope, Position position,
+                                  Lsn accepted_loss) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_name(parsed.path_param);
@@ -78,6 +81,8 @@ pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scop
     else
         change.set_op(parsed.flag("advance") ? pb::CursorChange::ADVANCE : pb::CursorChange::SET);
     change.set_topic(raw(scope.id()));
+    if (scope.is_pattern()) change.set_pattern(scope.name());
+    change.set_accepted_loss(std::max(raw(accepted_loss), parsed.number("accepted_loss")));
     change.set_lsn(raw(position));
     change.set_hold(parsed.flag("hold") || parsed.has("hold_max"));
     change.set_hold_bytes_max(conf::parse_bytes(parsed.text("hold_max")).value_or(0));
@@ -198,6 +203,7 @@ public:
             if (!acquire_quota()) return false;
             const std::optional<Result<Position>> position = locate();
             if (!position) return false;
+            if (*position && lookup_) accepted_loss_ = lookup_->accepted_loss();
             lookup_.reset();
             if (!*position && position->error().reason == Reason::no_topic) return handle_deleted_topic(now);
             if (!*position) return respond_error(position->error());
@@ -244,9 +250,11 @@ private:
         return usage_.held(Resource::queries) != 0 || usage_.acquire(Resource::queries, 1);
     }
 
-    /// Returns the location whose position the request needs, or an empty string if it needs none.
+    /// Returns the location whose position the request needs, or an empty string if it needs none. The lookup of
+    /// a pattern's location also checks the feature level, because a leader of version 0.2.0 would ignore the pattern.
     std::string location_text() const {
         if (request_.route->operation == Operation::set_cursor) return request_.text(topic_.scope().key());
+        if (request_.route->operation == Operation::delete_cursor && topic_.scope().is_pattern()) return "1";
         return request_.flag("first") ? "first" : request_.text("before");
     }
 
@@ -256,7 +264,8 @@ private:
         if (location_text().empty()) return Position{};
         if (!lookup_) {
             const Location location = *view::parse_location(location_text(), context_.clock.wall_ms());
-            if (location.number()) return *location.number();
+            const bool needs_check = topic_.scope().is_pattern() && request_.number("expect_lsn") == 0;
+            if (location.number() && !needs_check) return *location.number();
             lookup_.emplace(context_.session, usage_, topic_.scope(), location);
         }
         return lookup_->poll();
@@ -290,7 +299,7 @@ private:
             default:
                 if (request_.flag("advance") && (request_.flag("hold") || request_.has("hold_max")))
                     return bad_request("`advance` leaves the hold unchanged, so it cannot be combined with a hold");
-                return start_change(cursor_change_request(request_, topic_.scope(), position_));
+                return start_change(cursor_change_request(request_, topic_.scope(), position_, accepted_loss_));
         }
         return std::nullopt;
     }
@@ -520,18 +529,24 @@ private:
         body.resize(body.size() - kEnd.size());
         if (response.retention)
             for (const pb::CursorInfo& cursor : response.retention->cursors())
-                body.append(body.back() == '[' ? "" : ",").append(to_json(cursor).text());
+                if (is_selected(cursor)) body.append(body.back() == '[' ? "" : ",").append(to_json(cursor).text());
         response = {};  // frees the list before the server copies the body (see quotas.cpp)
         body += kEnd;
         context_.http.respond(id_, with_cluster_header({200, {{"Content-Type", "application/json"}}}), std::move(body));
         return true;
     }
     bool respond_cursor(const LeaderResponse& response) {
-        if (response.retention && !response.retention->cursors().empty())
-            return respond_with_cluster(to_json(response.retention->cursors(0)));
-        return respond_error(error(Errc::not_found,
-                                   fmt::format("cursor {} does not exist", escape_invalid_utf8(request_.path_param)),
-                                   "GET /v1/cursors lists all cursors"));
+        const std::string name = escape_invalid_utf8(request_.path_param);
+        if (!response.retention || response.retention->cursors().empty())
+            return respond_error(error(Errc::not_found, fmt::format("cursor {} does not exist", name),
+                                       "GET /v1/cursors lists all cursors"));
+        const pb::CursorInfo& cursor = response.retention->cursors(0);
+        if (!is_selected(cursor)) return respond_error(proto::other_pattern_error(name, cursor.topic_name()));
+        return respond_with_cluster(to_json(cursor));
+    }
+    /// The leader does not select cursors by pattern, because they share their names with those of the entire log.
+    bool is_selected(const pb::CursorInfo& cursor) const {
+        return !topic_.name().ends_with('*') || cursor.topic_name() == topic_.name();
     }
 
     bool respond_retention(const LeaderResponse& response) {
@@ -626,6 +641,7 @@ private:
     uint64_t last_sequence_ = 0;            // from that first response
     std::optional<LocationLookup> lookup_;  // for position_
     Position position_{};                   // the result of locate()
+    Lsn accepted_loss_{};                   // for a pattern, the losses that precede position_
     bool has_tried_name_ = false;
     bool is_detached_ = false;
     std::optional<Error> out_of_range_;  // the leader's refusal, while the first LSN is being requested

@@ -44,6 +44,8 @@ public:
         }
         return locator_->poll();
     }
+    /// For a pattern, returns the loss that a reader at the position accepts. Requires that poll() has succeeded.
+    Lsn accepted_loss() const { return locator_->accepted_loss(); }
 
 private:
     using Extent = client::Locator::Extent;

@@ -7,6 +7,9 @@
 // A reader's progress is a record's position and how many bytes of that record's encoding remain to be sent. A reader
 // can therefore release all of its buffers at any time and fetch the records again later. That keeps memory bounded
 // without ever aborting a slow client.
+//
+// The positions of a pattern are LSNs with gaps, so the number of its records is not known in advance, and its reader
+// also advances without a record. Such a reader keeps its own tail, because only a member can detect its losses.
 #include <algorithm>
 
 #include "gateway/backend/leader_probe.h"
@@ -31,6 +34,8 @@ constexpr Duration kTimeSlice = milliseconds(100), kStallTimeout = seconds(1);
 /// An idle tail of a topic does not report the log's progress. If TailFanout rejects such a tail, the reader opens a
 /// new one after this time.
 constexpr Duration kResubscribeDelay = milliseconds(250);
+/// The event stream of a pattern reports its progress through other records at most this often.
+constexpr Duration kProgressInterval = seconds(1);
 /// A reader that waits for its topic awaits this ID, which no record has. The gateway wakes all such readers together
 /// once per second, so their lookups share requests to the leader.
 constexpr TopicId kFutureTopic{UINT64_MAX};
@@ -80,6 +85,7 @@ public:
             context_.http.abort_response(id_);  // lets the client try another gateway
             return true;
         }
+        if (scope().is_pattern() && is_event_stream()) send_progress(now);
         if (now >= heartbeat_at_) send_heartbeat(now);
         update_usage();
         if (tail_ && (now >= release_at() || (is_blocked() && usage_.is_over_limit(kDownload)))) {
@@ -112,9 +118,7 @@ private:
     /// Returns true if the response has ended, and false if the reader waits for its topic to be created.
     bool handle_lookup_error(const HttpError& http_error, Instant now) {
         if (http_error.error.reason != Reason::no_topic || !query_.tail.follow || topic_.required_id() != kNoTopic) {
-            if (!has_begun_) return respond_error(http_error);
-            context_.http.abort_response(id_);
-            return true;
+            return has_begun_ ? abort() : respond_error(http_error);
         }
         if (!std::exchange(is_awaiting_topic_, true)) {
             const std::string event_id = query_.start_in_future_topic();
@@ -145,6 +149,10 @@ private:
             client::TailStream& tail = context_.session.tail(*tail_);
             client::StreamRecord records[kRecordsPerRead];
             const size_t count = tail.next({records, std::min<uint64_t>(kRecordsPerRead, query_.count)});
+            if (scope().is_pattern() && !is_finding_end()) {
+                if (track_pattern(tail, {records, count}, now)) return true;
+                if (query_.count == 0) continue;
+            }
             if (is_finding_end() && (count > 0 || (tail.has_ended() && !tail.failure()))) {
                 last_ = count > 0 ? records[0].position_in(scope()) - 1 : tail.last_position();
                 close_tail();
@@ -168,6 +176,27 @@ private:
         return false;
     }
 
+    /// Advances the reader of a pattern to the first of `records`, or as far as `tail` has searched if there is none.
+    /// Returns true if the response has ended.
+    bool track_pattern(const client::TailStream& tail, std::span<const client::StreamRecord> records, Instant now) {
+        if (std::exchange(query_.tail.accepted_loss, tail.accepted_loss()) != tail.accepted_loss())
+            query_.set_source(cluster_, topic_.scope());
+        const Position next = records.empty() ? tail.next_position() : as_position(records[0].lsn);
+        // The headers wait as long as possible, because the search may still end with an error. An event stream starts
+        // earlier, because its client resumes where the search has stopped.
+        const bool is_searching = records.empty() && !tail.has_ended() && tail.last_position() != Position{};
+        const Instant begin_at = is_event_stream() ? opened_at_ + kProgressInterval : headers_deadline_;
+        if (!has_begun_ && is_searching && next != Position{} && now >= begin_at) {
+            if (!query_.tail.follow) last_ = std::min(last_, tail.last_position());
+            set_start_without_records(tail, now);
+        }
+        if (next_ == Position{} || next <= next_) return false;
+        if (unsent_bytes_ != 0) return abort();  // the topic of a partly sent record was deleted
+        set_position(next);
+        has_used_slice_ = true;
+        return false;
+    }
+
     /// Returns true while a range that ends at a time looks up its last position, which the headers need.
     bool is_finding_end() const { return !query_.tail.follow && query_.to_ms != kUnbounded && last_ == kNoLast; }
 
@@ -179,7 +208,9 @@ private:
         } else if (next_ != Position{}) {
             // Following makes a member that lags behind the previous member wait instead of ending early.
             options = {.from = next_, .follow = true, .scope = scope()};
-            if (query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
+            options.accepted_loss = query_.tail.accepted_loss;
+            if (scope().is_pattern() && last_ != kNoLast) options.to = last_;
+            if (!scope().is_pattern() && query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
         }
         options.with_trim_check = !has_begun_ && !is_finding_end();
         options.with_topic_names = !query_.is_single && query_.record_format.kind != FormatKind::framed;
@@ -223,11 +254,13 @@ private:
                                   (queued > 2 * io::kSmallWriteBytes ? queued : 0));
     }
 
-    /// Fixes the first position and expresses all bounds except a time as a number of records.
+    /// Sets the next position and expresses all bounds except a time as a number of records. For a pattern, that number
+    /// is known only at the end of the range.
     void set_position(Position first) {
         next_ = first;
         if (query_.tail.to) last_ = std::min(last_, *query_.tail.to);
-        if (last_ != kNoLast) query_.count = std::min(query_.count, std::max(last_ + 1, first) - first);
+        if (last_ != kNoLast && (first > last_ || !scope().is_pattern()))
+            query_.count = std::min(query_.count, std::max(last_ + 1, first) - first);
     }
 
     /// Sends the headers when the first record has arrived. Returns true if that completes the response.
@@ -256,10 +289,12 @@ private:
     void wait_at_end(const client::TailStream& tail) {
         has_used_slice_ = true;
         scope_end_ = tail.last_position() + 1;
-        const bool can_share = !is_bounded() && next_ != Position{};
+        const bool can_share = !is_bounded() && next_ != Position{} && !scope().is_pattern();
         if (can_share) channel_ = context_.fanout.subscribe(query_.record_format, next_, tail);
-        if (!channel_ && usage_.is_contended(kDownload))
-            channel_ = context_.fanout.subscribe({.kind = FormatKind::none, .scope = scope()}, awaited(), tail);
+        if (!channel_ && usage_.is_contended(kDownload)) {
+            const Scope watched = scope().is_pattern() ? Scope() : scope();  // any record may match a pattern
+            channel_ = context_.fanout.subscribe({.kind = FormatKind::none, .scope = watched}, awaited(), tail);
+        }
         needs_channel_ = can_share && scope().is_topic();
         if (channel_) release_buffers();
     }
@@ -277,9 +312,11 @@ private:
     void encode(std::span<const client::StreamRecord> records) {
         const bool has_suffix = is_event_stream() && is_bounded();
         needs_channel_ = false;
+        pending_positions_.clear();
         for (const client::StreamRecord& record : records) {
-            is_last_chunk_ = record.timestamp_ms > query_.to_ms;
+            is_last_chunk_ = record.timestamp_ms > query_.to_ms || record.position_in(scope()) > last_;
             if (is_last_chunk_) return;
+            pending_positions_.push_back(record.position_in(scope()));
             pending_.append(query_.record_format, record,
                             has_suffix ? query_.id_suffix(count_after(pending_.size() + 1)) : "");
         }
@@ -293,8 +330,9 @@ private:
     bool send_pending(Instant now) {
         for (uint64_t after = pending_sent_; after < pending_.size(); pending_sent_ = after) {
             if (!send_text(pending_.read(after, text_bytes_max()), now)) return false;
-            next_ = next_ + (after - pending_sent_);
             query_.count = count_after(after - pending_sent_);
+            reported_ = pending_positions_[after - 1] + 1;
+            set_position(after < pending_.size() ? pending_positions_[after] : reported_);
         }
         if (is_last_chunk_) query_.count = 0;
         pending_.clear(2 * kSendChunkBytes);
@@ -330,6 +368,15 @@ private:
     void send_id(const std::string& position) {
         context_.http.send_body(
             id_, "id: " + query_.record_format.id_prefix + position + query_.id_suffix(query_.count) + "\n\n");
+    }
+
+    /// Tells the client of a pattern's event stream that no matching record precedes next_.
+    void send_progress(Instant now) {
+        if (next_ <= reported_ || now < report_at_ || unsent_bytes_ > 0 || is_blocked()) return;
+        reported_ = next_;
+        report_at_ = now + kProgressInterval;
+        context_.http.send_body(id_, "event: progress\ndata: " + view::Json::object().add("next_lsn", next_).to_line());
+        send_id(std::to_string(raw(next_) - 1));
     }
 
     /// Sends a comment in an event stream, or a space in JSON lines, which parsers skip. The other formats
@@ -375,9 +422,13 @@ private:
             response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(raw(topic_.id())));
         const Position first = tail_ ? context_.session.tail(*tail_).trimmed_before() : Position{};
         if (first != Position{}) response_head.headers.emplace_back("Raftd-Trimmed-Before", std::to_string(raw(first)));
+        if (scope().is_pattern())
+            response_head.headers.emplace_back("Raftd-Accepted-Loss", std::to_string(raw(query_.tail.accepted_loss)));
         // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
         if (query_.tail.follow)
             response_head.headers.emplace_back("X-Accel-Buffering", "no");
+        else if (scope().is_pattern())
+            response_head.headers.emplace_back("Raftd-Last-Lsn", std::to_string(raw(last_)));
         else
             response_head.headers.emplace_back("Raftd-Count", std::to_string(query_.count));
         send_headers(response_head, now);
@@ -405,15 +456,18 @@ private:
         return true;
     }
 
+    /// Ends an incomplete response. Always returns true.
+    bool abort() {
+        context_.http.abort_response(id_);
+        return true;
+    }
+
     /// Returns true if the response has ended, and false if the reader continues with a new tail.
     bool handle_tail_end(const client::TailStream& tail, Instant now) {
         const auto& failure = tail.failure();
         const bool is_deleted = failure && failure->reason == Reason::no_topic;
         const bool can_look_up = is_deleted && topic_.invalidate();
-        if (has_begun_ && failure) {
-            context_.http.abort_response(id_);
-            return true;
-        }
+        if (has_begun_ && failure) return abort();
         if (can_look_up) {  // The cached ID was stale, and the name may belong to a newer topic.
             close_tail();
             last_ = kNoLast;
@@ -429,11 +483,14 @@ private:
         // Reading an empty log, or starting right after the last record, gives an empty result, not an error.
         const std::optional<Position> start = query_.tail.from.number();
         const bool is_next = start == tail.nearest_position() + 1 && !query_.is_single;
-        const bool is_empty = failure && failure->code == Errc::not_found && (!start || is_next);
+        const bool is_empty = failure && failure->code == Errc::not_found && !has_loss(*failure) && (!start || is_next);
         if (failure && !is_empty) return respond_error(tail_error(*failure, tail));
         if (query_.is_single) return respond_error(error(Errc::not_found, "the record does not exist"));
+        last_ = std::min(last_, tail.next_position() != Position{} ? tail.next_position() - 1 : tail.last_position());
         return finish(now);
     }
+
+    bool has_loss(const Error& failure) const { return scope().is_pattern() && failure.reason == Reason::trimmed; }
 
     HttpError timeout_error() const {
         if (tail_) return to_http_error(error(Errc::unavailable, "timed out waiting for a member to respond"));
@@ -444,6 +501,7 @@ private:
     HttpError tail_error(const Error& failure, const client::TailStream& tail) const {
         HttpError http_error = to_http_error(failure);
         if (failure.code != Errc::not_found) return http_error;
+        if (has_loss(failure)) return {410, failure, {{"accepted_loss", raw(tail.nearest_position())}}};
         const bool trimmed = tail.nearest_position() > query_.tail.from.number();
         http_error.status = trimmed ? 410 : 416;
         http_error.error.reason = trimmed ? Reason::trimmed : Reason::beyond_end;
@@ -463,18 +521,20 @@ private:
     uint64_t unsent_bytes_ = 0;  // remaining bytes of a partly sent record at next_; otherwise 0
     Position last_ = kNoLast;    // the last record of the range
     Position scope_end_{};       // after the last record of the scope, when the reader last caught up
+    Position reported_{};        // the client knows that it has received all records before this position
     bool has_begun_ = false;
     bool is_awaiting_topic_ = false;  // the response has begun, but the topic does not exist yet
 
     std::optional<client::TailId> tail_;
     uint64_t tail_bytes_ = 0;  // reserved for tail_
     EncodedRecords pending_;
-    uint64_t pending_sent_ = 0;    // the index in pending_ of the record at next_
-    bool needs_channel_ = false;   // tail_ reads a topic and has caught up, but TailFanout has rejected it
-    bool is_last_chunk_ = false;   // the record after pending_ is beyond query_.to_ms
-    bool has_used_slice_ = false;  // the reader has sent data or caught up since it opened tail_
+    std::vector<Position> pending_positions_;  // of the records in pending_
+    uint64_t pending_sent_ = 0;                // the index in pending_ of the record at next_
+    bool needs_channel_ = false;               // tail_ reads a topic and has caught up, but TailFanout has rejected it
+    bool is_last_chunk_ = false;               // the record after pending_ is beyond the range
+    bool has_used_slice_ = false;              // the reader has sent data or caught up since it opened tail_
     std::shared_ptr<TailFanout::Channel> channel_;
-    Instant opened_at_{}, sent_at_{}, progress_at_{}, heartbeat_at_{}, ran_at_{};
+    Instant opened_at_{}, sent_at_{}, progress_at_{}, heartbeat_at_{}, report_at_{}, ran_at_{};
 };
 
 }  // namespace

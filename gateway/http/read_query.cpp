@@ -46,6 +46,7 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     record_format.framing = view::find_framing(format).value_or(Framing::lines);
     record_format.encoding = view::find_encoding(parsed.text("data")).value_or(DataEncoding::automatic);
     tail.scope = parsed.scope();
+    tail.accepted_loss = Lsn{parsed.number("accepted_loss")};
     tail.follow = is_event_stream || parsed.flag("follow");
     tail.linearizable = !parsed.flag("stale") && !tail.follow;
     if (parsed.has("max_lag")) {
@@ -75,6 +76,7 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
     if (parsed.has("from") && parsed.has("last"))
         parse_error = bad_request("cannot combine `from` and `last`", "remove one of them");
     tail.from = From::last(parsed.has("last") ? parsed.number("last") : kDefaultRecordCount);
+    if (tail.scope.is_pattern()) tail.from = Lsn{1};  // a pattern cannot count back from its end
     if (parsed.has("from")) tail.from = *view::parse_location(parsed.text("from"), now_ms);
     if (!parsed.has("to") || parsed.text("to") == "end") {
         if (parsed.has("to") && tail.follow) parse_error = bad_request("cannot use to=end when following the log");
@@ -110,8 +112,9 @@ std::string ReadQuery::start_in_future_topic() {
 
 void ReadQuery::set_source(const std::string& cluster, const Scope& scope) {
     record_format.scope = tail.scope = scope;
-    if (record_format.kind == FormatKind::event_stream)
-        record_format.id_prefix = scope.is_topic() ? fmt::format("{}.{}-", cluster, scope.id()) : cluster + "-";
+    if (record_format.kind != FormatKind::event_stream) return;
+    record_format.id_prefix = scope.is_topic() ? fmt::format("{}.{}-", cluster, scope.id()) : cluster + "-";
+    if (scope.is_pattern()) record_format.id_prefix = fmt::format("{}.{}p-", cluster, tail.accepted_loss);
 }
 
 bool ReadQuery::resume(const std::string& id, const std::string& cluster) {
@@ -140,13 +143,17 @@ bool ReadQuery::resume(const std::string& id, const std::string& cluster) {
     return true;
 }
 
-/// `text` is the part of an event ID between the cluster and the position: ".TOPIC-" or "-".
+/// `text` is the part of an event ID between the cluster and the position: ".TOPIC-", ".LOSSp-" or "-".
 bool ReadQuery::resume_topic(std::string_view text) {
     uint64_t number = 0;
     if (text.starts_with('.') && !consume_number(text = text.substr(1), number)) text = {};
+    if (tail.scope.is_pattern() && text == "p-") {
+        tail.accepted_loss = std::max(tail.accepted_loss, Lsn{number});
+        return true;
+    }
     const Scope sent(TopicId{number});
     const bool has_other_id = tail.scope.id() != kNoTopic && tail.scope.id() != sent.id();
-    if (text != "-" || sent.is_topic() != tail.scope.is_topic() || has_other_id) {
+    if (text != "-" || tail.scope.is_pattern() || sent.is_topic() != tail.scope.is_topic() || has_other_id) {
         parse_error = bad_request("Last-Event-ID belongs to a stream with a different `topic` or `topic_id`",
                                   "resume a stream with its original URL");
         return false;

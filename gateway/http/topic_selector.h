@@ -11,6 +11,7 @@
 namespace raftd::gateway {
 
 /// The topic of one request. A request without a topic has an empty name and the ID kNoTopic, and is always resolved.
+/// A pattern has no ID either.
 class TopicSelector {
 public:
     /// A lookup that takes longer than `timeout` fails.
@@ -19,9 +20,9 @@ public:
     const std::string& name() const { return name_; }
     /// Returns the topic's ID, or kNoTopic until resolve() has succeeded.
     TopicId id() const { return id_; }
-    /// Returns the entire log, or the topic with its name and id().
+    /// Returns the entire log, the pattern, or the topic with its name and id().
     Scope scope() const { return name_.empty() ? Scope() : Scope(name_, id_); }
-    bool is_resolved() const { return name_.empty() || id_ != kNoTopic; }
+    bool is_resolved() const { return name_.empty() || id_ != kNoTopic || name_.ends_with('*'); }
     /// Returns the ID that the request requires the topic to have, or kNoTopic if any topic with the name is
     /// acceptable.
     TopicId required_id() const { return required_id_; }

@@ -217,6 +217,11 @@ class OpenApi(unittest.TestCase):
         client.call("POST", "/v1/trim?before=9&topic=audit/a", status=416)
         client.call("POST", "/v1/erase", status=204)
         self.assertEqual(client.call("GET", "/v1/topics/audit%2Fa?first")[1]["first_position"], 2)
+        client.call("GET", "/v1/records?topic=audit/*&from=first")
+        client.call("PUT", "/v1/cursors/audit?topic=audit/*&lsn=first", status=204)
+        loss = client.call("GET", "/v1/cursors/audit")[1]["accepted_loss"]
+        client.call("GET", f"/v1/records?topic=audit/*&accepted_loss={loss}")
+        client.call("GET", "/v1/records?topic=audit/*", status=410)
         client.call("GET", "/v1/retention/rules")
         client.call("POST", "/v1/retention/resume")
         self.assertEqual(client.call("DELETE", "/v1/retention/rules?pattern=audit/*")[1]["rules"], [])

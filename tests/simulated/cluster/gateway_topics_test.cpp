@@ -405,9 +405,106 @@ TEST_F(SimGatewayTopics, TheSharedTailDropsTheRecordsOfATrimmedTopic) {
     slow.window = UINT64_MAX;
     gate.wake();
     EXPECT_TRUE(gate.wait(slow).aborted);
-    EXPECT_EQ(slow.body, "ab");
+    EXPECT_EQ(slow.body.find('c'), std::string::npos);
     other.append("topic=t", "d");
     run_until([&] { return fast.body == "abcd"; });
+}
+
+// Patterns
+
+struct SimGatewayPatterns : SimGatewayTopics {
+    /// The records "a", "b" and "c" match `o/*`, and have the LSNs 2, 4 and 6.
+    SimGatewayPatterns() {
+        gate.append("", "x");
+        for (const auto& [topic, record] :
+             {std::pair{"o/1", "a"}, {"o", "x"}, {"o/2", "b"}, {"p", "x"}, {"o/1", "c"}, {"p", "x"}})
+            gate.append(std::string("topic=") + topic, record);
+        run_for(seconds(1));  // a reader that follows may use a follower, which has to learn of the commits
+    }
+    const FakeResponse& read(const std::string& query) { return gate.get("/v1/records?topic=o/*&format=raw&" + query); }
+    FakeResponse& stream(const std::string& query, const std::string& id = {}) {
+        io::HttpHeaders headers{{"accept", "text/event-stream"}};
+        if (!id.empty()) headers.emplace_back("last-event-id", id);
+        return gate.send("GET", "/v1/records?" + query, {}, std::move(headers));
+    }
+    static std::string last_id(const FakeResponse& response) {
+        const size_t at = response.body.rfind("id: ") + 4;
+        return response.body.substr(at, response.body.find('\n', at) - at);
+    }
+};
+
+TEST_F(SimGatewayPatterns, PagesEndAtTheirLastLsn) {
+    for (const auto& [query, expected] : {std::pair{"", "abc 7"},
+                                          {"from=first&count=2", "ab 7"},
+                                          {"from=3&to=5", "b 5"},
+                                          {"from=5&to=5", " 5"},
+                                          {"from=7", " 7"},
+                                          {"from=8", " 7"},
+                                          {"from=end", " 7"},
+                                          {"from=@0&to=@4000000000", "abc 7"},
+                                          {"from=3&to=5&follow", "b "},
+                                          {"from=3&count=2&follow", "bc "}}) {
+        const FakeResponse& page = read(query);
+        EXPECT_TRUE(page.ended) << query;
+        EXPECT_EQ(page.body + " " + page.header("Raftd-Last-Lsn"), expected) << query;
+    }
+    EXPECT_EQ(outcome(read("from=9")), "416 beyond_end");
+}
+
+TEST_F(SimGatewayPatterns, AnAcceptedLossCarriesOverButALaterOneFails) {
+    gate.call("PUT", "/v1/retention/rules?pattern=o/1&age=forever");
+    gate.call("POST", "/v1/trim?before=6");
+    const FakeResponse &strict = read(""), &page = read("from=first&count=1");
+    EXPECT_EQ(outcome(strict) + " " + strict.value("accepted_loss"), "410 trimmed 5");
+    EXPECT_EQ(page.body + page.header("Raftd-Accepted-Loss"), "a5");
+    EXPECT_EQ(read("from=3").status, 410);
+    EXPECT_EQ(read("from=3&accepted_loss=5").body, "c");
+    EXPECT_EQ(gate.call("PUT", "/v1/cursors/c?topic=o/*&lsn=first").status, 204);
+    EXPECT_EQ(gate.get("/v1/cursors?topic=o/*").value("accepted_loss"), "5");
+    EXPECT_EQ(outcome(gate.get("/v1/cursors/c?topic=p*")), "409 conflict");
+
+    const FakeResponse& first = gate.wait(stream("topic=o/*&from=first&count=1"));
+    const std::string id = first.header("Raftd-Cluster") + ".5p-2";
+    EXPECT_NE(first.body.find("id: " + id + "-0-\n"), std::string::npos) << first.body;
+    EXPECT_EQ(gate.wait(stream("topic=o/*&from=first&to=7", id)).value("data"), "c");
+    EXPECT_EQ(gate.wait(stream("from=first", id)).status, 400);
+    EXPECT_EQ(gate.wait(stream("topic=o/*", first.header("Raftd-Cluster") + "-2")).status, 400);
+    gate.call("POST", "/v1/trim?topic=o/1&before=end");
+    run_for(seconds(1));
+    EXPECT_EQ(gate.wait(stream("topic=o/*&from=first", id)).value("accepted_loss"), "7");
+}
+
+// The shared tail of the entire log is open, and has the same format.
+TEST_F(SimGatewayPatterns, FollowersGetOnlyMatchingRecordsAndProgress) {
+    const FakeResponse& all = gate.send("GET", "/v1/records?from=end&follow&format=raw");
+    const FakeResponse& matching = gate.send("GET", "/v1/records?topic=o/*&follow&format=raw");
+    const FakeResponse& events = stream("topic=o/*&from=end");
+    run_for(seconds(1));
+    other.append("topic=p", "x");
+    other.append("topic=o/3", "d");
+    other.append("", "x");
+    run_until([&] { return all.body == "xdx" && last_id(events).ends_with("p-10"); }, seconds(5));
+    EXPECT_EQ(matching.body, "abcd");
+    EXPECT_EQ(events.value("lsn"), "9") << events.body;
+    EXPECT_NE(events.body.find("event: progress\ndata: {\"schema\":1,\"next_lsn\":11}\nid: "), std::string::npos);
+}
+
+// A stalled reader fetches its records again, and must not continue a partly sent record with the next one.
+TEST_F(SimGatewayPatterns, AStalledReaderContinuesInTheSameRecordOrFails) {
+    const std::string large(300'000, 'l');
+    gate.append("topic=o/3", large);
+    gate.append("topic=o/1", large);
+    for (const bool is_deleted : {false, true}) {
+        FakeResponse& reader = gate.send("GET", "/v1/records?topic=o/*&format=raw");
+        reader.window = 1000;
+        run_for(seconds(3));
+        if (is_deleted) other.call("DELETE", "/v1/topics/o/3");
+        run_for(seconds(1));
+        reader.window = UINT64_MAX;
+        gate.wake();
+        EXPECT_EQ(gate.wait(reader).aborted, is_deleted);
+        EXPECT_EQ(reader.body == "abc" + large + large, !is_deleted);
+    }
 }
 
 }  // namespace

@@ -121,6 +121,31 @@ $ curl -X POST 'URL/v1/trim?topic=audit/logins&before=5000'
 - If the outcome of a trim is unknown and a retry could delete other records, the status is 424. Send the request in
   `resolve`, which has a number for `before` and the topic's ID.
 
+## Patterns
+
+A `topic` that ends with `*` is a pattern. It selects all topics whose names start with the rest, including those that
+are created later, and needs feature level 3. The records are in log order, and all numbers are LSNs:
+
+```
+$ curl 'URL/v1/records?topic=order/*&count=100'
+$ curl -X PUT 'URL/v1/cursors/report?topic=order/*&lsn=first'
+```
+
+The default start is LSN 1. `last` is not supported, and the records of deleted topics are omitted.
+
+**Pages.** A response has `Raftd-Last-Lsn` instead of `Raftd-Count`. If it has `count` records, continue after the LSN
+of its last record. Otherwise no further record matches, so continue after `Raftd-Last-Lsn`.
+
+**Trimmed records.** A read from an LSN fails with 410 if a matching topic may have lost records from that LSN on. If
+the read has already sent records, it is aborted, and the read that continues it gets the 410. A read from `first`,
+`end` or a time accepts the earlier losses, and reports them as one number in `Raftd-Accepted-Loss`. Pass that number as
+`accepted_loss` with the next page; event IDs already contain it. To skip a loss, repeat the read **from the same LSN**
+with the `accepted_loss` of the error, because other topics may still have records there.
+
+**Cursors.** The cursors of patterns and of the entire log share one set of names. Such a cursor stores `accepted_loss`
+with its LSN, and has no hold. While other records pass, an event stream sends at most one event per second that is
+named `progress`. Its data is `{"schema":1,"next_lsn":N}`, and a consumer can advance its cursor to that LSN.
+
 ## Binary records
 
 A record can contain any bytes, but a JSON string cannot. In the `jsonl` format and in event streams, each record
@@ -235,7 +260,7 @@ has accepted no data for a minute.
 
 **Detecting truncation.** Once records have been sent, a response ends normally only if it is complete. Otherwise the
 last chunk is missing or, with HTTP/1.0, the connection is reset, so `curl` exits with an error. Because some proxies
-hide an abort, a read without `follow` also reports the number of records in the `Raftd-Count` header.
+hide an abort, a read without `follow` or a pattern also reports the number of records in the `Raftd-Count` header.
 
 )";
 
@@ -257,10 +282,12 @@ for the same error (see `raftctl help exit-codes`). Some errors have additional 
 | 409 | `fenced`, `out_of_order`, `sequence_reused`, `expired` | stale producer state; see `epoch` or `last_sequence` |
 | 409 | `conflict` | another checkpoint for the same or a later LSN exists |
 | 409 | `conflict` | records cannot be trimmed or erased, because a member's data has diverged |
+| 409 | `conflict` | the cursor belongs to another pattern |
 | 409 | `topic_limit`, `rule_limit` | the cluster cannot hold more topics or retention rules |
 | 409 | `feature_level` | the request needs `raftctl feature raise` |
 | 409 | `wrong_cluster` | `Last-Event-ID`, `key`, `receipt` or `precondition` was issued before a restore |
 | 410 | `trimmed` | the record was trimmed; `first_lsn` or `first_position` gives the oldest available record |
+| 410 | `trimmed` | a topic that matches the pattern has lost records; `accepted_loss` allows the read to continue |
 | 411 | `bad_input` | the request needs a `Content-Length`; send 0 to append an empty record |
 | 412 | `condition_failed` | `expect_lsn` does not match the next LSN, which is given in `next_lsn` |
 | 412 | `condition_failed` | `expect_position` does not match the next position, which is given in `next_position` |

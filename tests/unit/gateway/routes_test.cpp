@@ -58,6 +58,23 @@ TEST(Routes, ValidateTopics) {
         EXPECT_TRUE(describe_routing("PUT", "/v1/cursors/c?" + bad).starts_with("400 ")) << bad;
 }
 
+// A pattern has no topic ID, so a request that ignored the pattern would apply to the entire log.
+TEST(Routes, AcceptPatternsOnlyForRangesAndCursors) {
+    for (const auto& [method, target] : {std::pair{"POST", "/v1/records?topic=a*"},
+                                         {"POST", "/v1/records?topic=*&expect_position=1"},
+                                         {"GET", "/v1/records/1?topic=a*"},
+                                         {"GET", "/v1/records?topic=a*b"},
+                                         {"GET", "/v1/records?topic=a*&last=1"},
+                                         {"GET", "/v1/records?topic=a*&topic_id=1"},
+                                         {"GET", "/v1/records?topic=a&accepted_loss=1"},
+                                         {"PUT", "/v1/cursors/c?topic=a*&position=1"},
+                                         {"PUT", "/v1/cursors/c?topic=a*&lsn=1&hold"},
+                                         {"DELETE", "/v1/topics/a*"}})
+        EXPECT_TRUE(describe_routing(method, target).starts_with("400 ")) << target;
+    EXPECT_EQ(describe_routing("PUT", "/v1/cursors/c?topic=*&lsn=1&expect_lsn=0&accepted_loss=0"),
+              "/v1/cursors/NAME c");
+}
+
 TEST(Routes, ValidateRetentionChanges) {
     for (const std::string bad : {"pattern=&age=1d", "pattern=a*b&age=1d", "pattern=**&age=1d", "pattern=a", "age=1d",
                                   "pattern=a&age=0", "pattern=a&age=1us", "pattern=a&age=7"})
