@@ -1,9 +1,13 @@
 """Event sourcing with one topic per order. The state of an order is computed from its events.
 
 Any number of processes can run concurrently. An order is never both shipped and canceled, and changes to different
-orders never conflict.
+orders never conflict. A projection reads the events of all orders in the order in which they happened.
+
+A cluster has at most 100,000 topics, so delete the topics of old orders, or store several orders in each topic. If the
+log has a retention policy, keep the events with: raftctl retention set --topic 'order/*' --forever
 
 usage: python3 event_sourcing.py URL ORDER EVENT     EVENT is placed, paid, shipped or canceled
+       python3 event_sourcing.py URL                 lists the orders to ship, in the order in which they were paid
 """
 
 import sys
@@ -43,7 +47,21 @@ def change_order(log, order, event):
                 raise
 
 
-if len(sys.argv) != 4:
+def list_orders_to_ship(log):
+    """Builds a projection from the events of all orders."""
+    waiting = {}  # by topic, in order of insertion
+    for record in log.tail(topic="order/*"):  # raises Refused if events were trimmed
+        if record.data == b"paid":
+            waiting[record.topic] = record.topic.removeprefix("order/")
+        else:
+            waiting.pop(record.topic, None)
+    return waiting.values()
+
+
+if len(sys.argv) not in (2, 4):
     sys.exit(__doc__)
 with raftd.Log(sys.argv[1]) as log:
-    print(" -> ".join(change_order(log, sys.argv[2], sys.argv[3])))
+    if len(sys.argv) == 2:
+        print("to ship:", *list_orders_to_ship(log))
+    else:
+        print(" -> ".join(change_order(log, sys.argv[2], sys.argv[3])))

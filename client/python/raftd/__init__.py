@@ -12,7 +12,8 @@ Log is the blocking client, and AsyncLog is its counterpart for asyncio. docs/gu
 
 from ._async_log import AsyncLog
 from ._log import Log
-from ._types import Checkpoint, CheckpointData, Committed, Cursor, Error, Record, Refused, Topic, Unknown
+from ._types import (Checkpoint, CheckpointData, Committed, Cursor, Error, Record, Refused, Retention, RetentionRule,
+                     Topic, Trimmed, Unknown)
 
 __all__ = ["AsyncLog", "Checkpoint", "CheckpointData", "Committed", "Cursor", "Error", "Log", "Record", "Refused",
-           "Topic", "Unknown"]
+           "Retention", "RetentionRule", "Topic", "Trimmed", "Unknown"]

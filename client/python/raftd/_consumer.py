@@ -3,9 +3,10 @@ behavior, which client/consumer.cpp shares."""
 
 import contextlib
 import inspect
+import math
 import time
 
-from ._topics import position_of, topic_query, unit_of
+from ._topics import Pattern, is_name, is_pattern, position_of, topic_query, unit_of
 from ._types import Error, Refused
 
 _COMMIT_RECORDS, _COMMIT_S = 100, 1.0
@@ -18,7 +19,7 @@ class Consumer:
 
     def __init__(self, log, name, follow, skip_trimmed, topic):
         self._log, self._name, self._follow, self._skip_trimmed = log, name, follow, skip_trimmed
-        self._topic = topic  # A name is replaced with a Topic before the first read.
+        self._topic = topic  # A name is replaced with a Topic or a Pattern before the first read.
         self._unit = unit_of(topic)
         self._next = 0  # the first unprocessed record
         self._stored = 0  # the last position that was read or written; 0 if the cursor does not exist
@@ -54,11 +55,16 @@ class Consumer:
                 self._next = first
 
     def _read(self):
-        if self._follow and isinstance(self._topic, str):
+        if self._follow and is_name(self._topic):
             self._topic = self._log._wait_for_topic(self._topic)
         last = self._find_last()
-        self._stored = self._next = self._retry(lambda: self._log.cursor(self._name, topic=self._topic)) or 0
-        self._next = self._next or self._find_new_start()
+        info = self._retry(lambda: self._log.cursor_info(self._name, topic=self._topic))
+        if is_pattern(self._topic):
+            self._topic = Pattern(self._topic, info.accepted_loss if info else 0)
+        elif info and is_pattern(info.topic):
+            raise Refused("conflict", f"cursor {self._name} belongs to the pattern {info.topic}", "pass it as topic=")
+        self._stored = position_of(info, self._topic) if info else 0
+        self._next = self._stored or self._find_new_start()
         while True:
             try:
                 # Creation is not retried, because waiting does not help if all cursor slots are in use.
@@ -72,7 +78,10 @@ class Consumer:
                 if self._stored and not self._skip_trimmed:
                     refusal.add_note("pass skip_trimmed=True to continue at the oldest available record")
                     raise
-                self._next = self._find_first()
+                if is_pattern(self._topic):  # Jumping ahead would skip the records of other topics.
+                    self._topic = Pattern(self._topic.name, refusal.details["accepted_loss"])
+                else:
+                    self._next = self._find_first()
 
     def _find_new_start(self):
         """Returns where the consumer starts if its cursor does not exist."""
@@ -94,9 +103,12 @@ class Consumer:
 
     def _read_from_next(self, last):
         attempted, due = self._next, time.monotonic() + _COMMIT_S
-        with contextlib.closing(self._log.tail(self._next, self._follow, topic=self._topic)) as records:
+        with contextlib.closing(self._open_tail(last)) as records:
             for record in records:
-                yield record
+                if isinstance(record, int):
+                    self._next = record
+                else:
+                    yield record
                 if self._next > last or self._next - attempted >= _COMMIT_RECORDS or time.monotonic() >= due:
                     try:
                         self._retry(self._commit)
@@ -107,6 +119,13 @@ class Consumer:
                     attempted, due = self._next, time.monotonic() + _COMMIT_S
                 if self._next > last:
                     last = self._find_last()
+
+    def _open_tail(self, last):
+        """Returns the records from `_next` on. For a pattern, an LSN among them skips records that do not match."""
+        if not is_pattern(self._topic):
+            return self._log.tail(self._next, self._follow, topic=self._topic)
+        to, timeout = (math.inf, math.inf) if self._follow else (last, self._log._timeout)
+        return self._log._read(None, self._next, to, timeout, self._topic, {})
 
     def _retry(self, action):
         """Returns action(). A consumer that follows the log repeats the action until an outage is over."""
@@ -141,4 +160,4 @@ class Consumer:
     def _read_cursor(self):
         with self._log._create_reader() as reader:
             reader._state.clear()  # The final commit may follow close().
-            return reader.cursor(self._name, topic=self._topic)
+            return reader.cursor(self._name, topic=self._topic.name if is_pattern(self._topic) else self._topic)

@@ -18,7 +18,7 @@ import traceback
 import types
 import urllib.parse
 
-from ._types import Record, Refused
+from ._types import Error, Record, Refused
 
 _ATTEMPT_S = 12  # After this time without a response, the next gateway is tried. A gateway gives up after 10 s.
 _STREAM_IDLE_S = 40  # A stream has a heartbeat every 15 s.
@@ -137,6 +137,12 @@ def is_temporary(status):
 def refusal_from(document) -> Refused:
     about = dict(document["error"])
     return Refused(about.pop("code"), about.pop("message"), about.pop("hint", None), about)
+
+
+def change_error(document, lost):
+    """Returns the exception for a failed change, of which `lost` attempts got no response."""
+    refusal = refusal_from(document)
+    return Error("unknown_outcome", f"the change may have taken effect: {refusal}") if lost else refusal
 
 
 def _is_readable(sock, wait=0):
@@ -412,8 +418,8 @@ class Gateways:
 
 
 def stream(gateways, start, last_event_id, get_wait=lambda: math.inf, query=None):
-    """Yields pairs of event ID and record from one connection. The record is None for an event that only has an ID.
-    Both are None if the stream has reached a bound in `query`.
+    """Yields pairs of event ID and record from one connection. The record is None for an event that only has an ID,
+    and the next LSN for the progress of a pattern. Both are None if the stream has reached a bound in `query`.
     Returns when the caller should reconnect, or when no record has arrived within get_wait() seconds."""
     def get_timeout():
         return max(min(get_wait(), _STREAM_IDLE_S), 0.001)
@@ -437,6 +443,8 @@ def stream(gateways, start, last_event_id, get_wait=lambda: math.inf, query=None
                     continue
                 if event.get(b"") == b"end":
                     yield None, None
+                if event.get(b"event") == b"progress":
+                    yield event[b"id"].decode(), json.loads(event[b"data"])["next_lsn"]
                 # An ID that starts with "any-" belongs to no cluster and only repeats `start`.
                 if b"id" in event and b"event" not in event and not event[b"id"].startswith(b"any-"):
                     gateways.check_cluster(event_id := event[b"id"].decode())

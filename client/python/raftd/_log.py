@@ -6,6 +6,7 @@ import copy
 import hashlib
 import inspect
 import itertools
+import json
 import math
 import os
 import time
@@ -15,10 +16,14 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from types import EllipsisType
 from typing import Any, Self, TypeVar
 
+from ._arguments import (check_location, check_number, check_seconds, check_text, check_topic_name, choose_location,
+                         condition_query)
 from ._consumer import Consumer
-from ._http import PAUSE_MAX_S, PAUSE_MIN_S, Gateways, TlsContext, parse_url, read_bytes, refusal_from, stream
+from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, Gateways, TlsContext, change_error, parse_url, read_bytes, refusal_from,
+                    stream)
 from ._producer import Producer, encode_records, to_bytes
-from ._topics import TopicIds, key_of, position_of, topic_path, topic_query, unit_of
+from ._retention import RetentionMethods
+from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, position_of, topic_path, topic_query, unit_of
 from ._types import Checkpoint, CheckpointData, Committed, Cursor, Data, Error, Record, Refused, Topic, Unknown
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
@@ -26,47 +31,6 @@ _TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "unknown_outcome")
 
 _Path = str | os.PathLike[str]
 _DataT = TypeVar("_DataT", bound=Data)
-
-
-def _check_number(name, value, minimum=1):
-    if isinstance(value, bool) or not isinstance(value, int):
-        raise TypeError(f"{name} must be an integer, got {type(value).__name__}")
-    if not minimum <= value < 1 << 64:
-        raise ValueError(f"{name} must be between {minimum} and 2**64 - 1, got {value}")
-
-
-def _check_location(name, value):
-    """Checks the type of a location. The gateway parses a string."""
-    if not isinstance(value, (str, int)):
-        raise TypeError(f'{name} must be a number, "first", "end", "@TIME" or "-2h", got {type(value).__name__}')
-    (_check_text if isinstance(value, str) else _check_number)(name, value)
-
-
-def _choose_location(at, lsn, topic):
-    """Returns the location that was passed as `at` or, for the entire log, as `lsn`."""
-    if lsn is None:
-        _check_location("at", at)
-        return at
-    if at is not None:
-        raise TypeError("pass only one of at and lsn")
-    if topic is not None:
-        raise ValueError("a topic numbers its records by position; pass at instead of lsn")
-    _check_number("lsn", lsn)
-    return lsn
-
-
-def _check_seconds(name, value):
-    if isinstance(value, bool) or not isinstance(value, int | float):
-        raise TypeError(f"{name} must be a number of seconds, got {type(value).__name__}")
-    if not value > 0:
-        raise ValueError(f"{name} must be positive, got {value}")
-
-
-def _check_text(name, value):
-    if not isinstance(value, str):
-        raise TypeError(f"{name} must be a string, got {type(value).__name__}")
-    if not value:
-        raise ValueError(f"{name} must not be empty")
 
 
 def _cursor_path(name):
@@ -78,31 +42,11 @@ def _cursor_name(document):
     return base64.b64decode(encoded).decode(errors="surrogateescape") if encoded else document["name"]
 
 
-def _condition_query(topic, expect_lsn, expect_position):
-    """Returns the query parameters for a topic and for the kind of condition that is given."""
-    query = topic_query(topic)
-    if expect_position is not None and topic is None:
-        raise ValueError("expect_position requires a topic")
-    if expect_position is not None and expect_lsn is not None:
-        raise ValueError("expect_lsn and expect_position cannot be combined; pass only one of them")
-    for name, value in (("expect_lsn", expect_lsn), ("expect_position", expect_position)):
-        if value is not None:
-            _check_number(name, value, minimum=0)
-            query[name] = value
-    return query
-
-
 def _checkpoint(document):
     return Checkpoint(*(document[key] for key in ("upto", "size", "sha256", "complete", "time_ms")))
 
 
-def _change_error(document, lost):
-    """Returns the exception for a failed change, of which `lost` attempts got no response."""
-    refusal = refusal_from(document)
-    return Error("unknown_outcome", f"the change may have taken effect: {refusal}") if lost else refusal
-
-
-class Log:
+class Log(RetentionMethods):
     """A client for one cluster.
 
     Threads can share a Log, and their appends are sent one at a time. A forked child gets its own connections and its
@@ -131,6 +75,9 @@ class Log:
     A `topic` argument is a name or a Topic. With a topic, records are addressed by their positions in the topic instead
     of by LSN. If the topic does not exist or was deleted, a method raises Refused with the code `no_topic` unless it is
     documented to create the topic or to wait for it.
+
+    tail(), consume() and the cursor methods also accept a pattern such as `order/*` as `topic`. A pattern selects the
+    records of all existing topics whose names start with that prefix. They are in log order and are addressed by LSN.
     """
 
     def __init__(self, *urls: str, producer: str | None = None, timeout: float = 10,
@@ -139,10 +86,10 @@ class Log:
         if not urls:
             raise ValueError("expected the URL of a gateway, like http://127.0.0.1:7301")
         for url in urls:
-            _check_text("a URL", url)
+            check_text("a URL", url)
         if producer is not None:
-            _check_text("producer", producer)
-        _check_seconds("timeout", timeout)
+            check_text("producer", producer)
+        check_seconds("timeout", timeout)
         headers = dict(headers or {})
         if token:
             if any(not url.startswith("https:") for url in urls):
@@ -230,7 +177,7 @@ class Log:
             records = records[0]
         if not records:
             raise ValueError("cannot append an empty batch: pass at least one record")
-        options = _condition_query(topic, expect_lsn, expect_position)
+        options = condition_query(topic, expect_lsn, expect_position)
         if expect_lsn == 0:
             raise ValueError("expect_lsn is 0, but LSNs start at 1: pass 1 to append only to an empty log, "
                              "or None to append without a condition")
@@ -301,7 +248,7 @@ class Log:
         self._check_named()
         # The cluster ignores the condition of a repeated batch. The expected position 2 only keeps the gateway from
         # recreating a deleted topic.
-        options = _condition_query(topic, None, None if topic is None else 2)
+        options = condition_query(topic, None, None if topic is None else 2)
         rest = iter(records)
         producer, state, batches = self._with_producer(take_over)
         count = sum(1 for _ in itertools.islice(rest, state["records"] - sum(batch["count"] for batch in batches)))
@@ -331,7 +278,7 @@ class Log:
         Raises:
             Refused: With the code `trimmed` if the record was trimmed, or `beyond_end` if it does not exist yet.
         """
-        at, query = _choose_location(at, lsn, topic), topic_query(topic)
+        at, query = choose_location(at, lsn, topic), topic_query(topic)
         found = self._get("/v1/records/" + urllib.parse.quote(str(at), safe=""), query, read=read_bytes)
         headers, name = found["headers"], query.get("topic")
         position = int(headers["Raftd-Position"]) if "Raftd-Position" in headers else None
@@ -358,13 +305,13 @@ class Log:
         failure. A RuntimeWarning reports that a time or `last` reaches back to records that were trimmed.
 
         Args:
-            start: The location of the first record. The default is `first` without a topic. With a topic, the default
-                is position 1, so the tail returns the complete history or fails.
+            start: The location of the first record. The default is `first` without a topic. With a topic or a
+                pattern, the default is 1, so the tail returns the complete history or fails.
             follow: Whether to wait for new records, and through outages, until close() is called. Such a tail also
                 waits for a topic that does not exist yet, and `end` and `last` then start at its first record. If
                 False, the tail ends with the record that was last when the tail started.
             last: If set, the tail starts with the last `last` records, or with the first record if the log has
-                fewer. Cannot be combined with `start`.
+                fewer. Cannot be combined with `start` or a pattern.
             to: If set, the tail ends after the record with this number at the latest, or before the first record that
                 is newer than this time. `end` is the default, and cannot be combined with `follow`.
             timeout: The longest wait for each record in seconds. The default is the Log's timeout, or no limit if
@@ -380,20 +327,22 @@ class Log:
         """
         if start is ...:
             start = 1 if topic is not None and last is None else "first"
-        _check_location("start", start)
+        check_location("start", start)
         if last is not None:
-            _check_number("last", last, minimum=0)
+            check_number("last", last, minimum=0)
             if start != "first":
                 raise ValueError("start and last cannot be combined; pass only one of them")
+            if is_pattern(topic):
+                raise ValueError("last cannot be used with a pattern; start at a time instead")
         if to is not None:
-            _check_location("to", to)
+            check_location("to", to)
         if to == "first":
             raise ValueError("to must be a number, end or a time")
         if to == "end" and follow:
             raise ValueError("to='end' cannot be combined with follow=True")
         if timeout is None:
             timeout = math.inf if follow else self._timeout
-        _check_seconds("timeout", timeout)
+        check_seconds("timeout", timeout)
         topic_query(topic)  # checks the argument before the first record is requested
         records = self._until_closed(self._tail(start, follow, to, timeout, last, topic), follow)
         next(records, None)
@@ -419,25 +368,28 @@ class Log:
             try:
                 located = locate()
             except Refused as refusal:
-                if refusal.code != "no_topic" or not follow or not isinstance(topic, str):
+                if refusal.code != "no_topic" or not follow or not is_name(topic):
                     raise
                 start, last = 1, None  # All records of the topic will be newer than this call.
         yield None
-        if not located and follow and isinstance(topic, str):
+        if not located and follow and is_name(topic):
             topic = self._wait_for_topic(topic, time.monotonic() + timeout)
         topic, number, newest = located or locate()
         if follow or number is not None:
             stop = min(to if isinstance(to, int) else math.inf, math.inf if follow else newest)
             query = {"to": to} if isinstance(to, str) and to != "end" else {}
-            yield from self._read(start, number, stop, timeout, topic, query)
+            with contextlib.closing(self._read(start, number, stop, timeout, topic, query)) as items:
+                yield from (item for item in items if isinstance(item, Record))
 
-    def _locate(self, start, follow, last, topic):
+    def _locate(self, start, follow, last, topic, warns=True):
         """Returns the Topic, the LSN or position at which a tail starts, and the last LSN or position if it is needed.
         The start is None for an absolute time that no record has reached yet."""
         if follow and isinstance(start, int):
             return topic, start, None
+        if is_pattern(topic) and not isinstance(start, int):
+            return self._locate_in_pattern(start, topic)
         topic, newest = self._find_last(topic)
-        unit, whole = unit_of(topic), "the log" if topic is None else f"topic {topic.name}"
+        unit, whole = unit_of(topic), f"topic {topic.name}" if isinstance(topic, Topic) else "the log"
         if isinstance(start, int):
             if start > newest + 1:
                 raise Refused("beyond_end", f"{unit} {start} is beyond the end of {whole}; the last {unit} is {newest}",
@@ -450,9 +402,19 @@ class Log:
             number = self._find_start(start, topic, newest)
             first = 1 if start in ("first", "end") else self._find_first(topic)
             is_clipped = first >= (number or newest + 1)
-        if is_clipped and first > 1:
+        if warns and is_clipped and first > 1:
             warnings.warn(f"the records of {whole} before {unit} {first} were trimmed", RuntimeWarning)
         return topic, number, newest
+
+    def _locate_in_pattern(self, start, pattern):
+        """Like _locate(), but returns a Pattern that accepts the losses so far. `start` is not a number."""
+        found = self._get("/v1/records", {"topic": pattern, "from": start, "count": 1, "bytes": 1}, read=read_bytes)
+        headers, newest = found["headers"], int(found["headers"]["Raftd-Last-Lsn"])
+        if "Raftd-Trimmed-Before" in headers and start not in ("first", "end"):
+            warnings.warn(f"some records of the topics that match {pattern} were trimmed", RuntimeWarning)
+        unreached = None if start.startswith("@") else newest + 1
+        number = json.loads(found["data"])["lsn"] if found["data"] else unreached
+        return Pattern(pattern, int(headers["Raftd-Accepted-Loss"])), number, newest
 
     def _wait_for_topic(self, name, end=math.inf):
         """Returns the Topic `name` as soon as it exists. Raises TimeoutError at the time `end`."""
@@ -482,9 +444,10 @@ class Log:
 
     def _read(self, start, number, to, timeout, topic, query):
         """Yields the records from `number` through `to`, or until the gateway reaches a bound in `query`. Starts at the
-        time `start` if `number` is None."""
+        time `start` if `number` is None. For a pattern, also yields the next LSN after records that do not match."""
         event_id, pause, end = None, PAUSE_MIN_S, time.monotonic() + timeout
-        query = {**query, **topic_query(topic)}
+        has_gaps = is_pattern(topic) and to < math.inf  # The record `to` may not match.
+        query = {**({"to": to} if has_gaps else {}), **query, **topic_query(topic)}
         # A gateway that hangs must leave time to try the others.
         attempt_s = timeout / min(len(self._targets), 3)
 
@@ -498,13 +461,16 @@ class Log:
             with contextlib.closing(stream(gateways, number or start, event_id, get_wait, query)) as events:
                 for event_id, record in events:
                     if event_id is None:
+                        yield from [to + 1] if has_gaps else []
                         return
                     if record is None:
                         continue
-                    number, pause = position_of(record, topic) + 1, PAUSE_MIN_S
+                    is_progress, pause = isinstance(record, int), PAUSE_MIN_S
+                    number = record if is_progress else position_of(record, topic) + 1
                     if number - 1 <= to:
                         yield record
-                    end = time.monotonic() + timeout
+                    if not is_progress or has_gaps:  # Only a tail with an end gets closer to it without a record.
+                        end = time.monotonic() + timeout
                     # A forked child must not read from its parent's connection.
                     if gateways.is_closed or pid != os.getpid() or number > to:
                         break
@@ -513,9 +479,9 @@ class Log:
                     pause = min(pause * 2, PAUSE_MAX_S)
 
     def _find_last(self, topic):
-        """Returns the current Topic and its last position, or None and the last LSN if `topic` is None."""
-        if topic is None:
-            return None, self._get("/v1/retention")["last_lsn"]
+        """Returns the current Topic and its last position, or `topic` and the last LSN if it is None or a pattern."""
+        if key_of(topic) == "lsn":
+            return topic, self._get("/v1/retention")["last_lsn"]
         query = topic_query(topic)
         found = self._get(topic_path(query["topic"]))
         if query.get("topic_id", found["id"]) != found["id"]:
@@ -548,7 +514,7 @@ class Log:
         A long list takes several requests, and may then omit topics that were created during the call.
         """
         if prefix != "":
-            _check_text("prefix", prefix)
+            check_text("prefix", prefix)
         found: list[Topic] = []
         query = {"prefix": prefix} if prefix else {}
         while True:
@@ -560,13 +526,18 @@ class Log:
 
     def topic(self, name: str) -> Topic | None:
         """Returns the topic `name`, or None if there is no such topic."""
-        _check_text("the topic name", name)
+        check_topic_name(name)
         try:
             return self._find_last(name)[0]
         except Refused as refusal:
             if refusal.code == "no_topic":
                 return None
             raise
+
+    def describe_topic(self, name: str) -> Topic:
+        """Returns the topic `name` with its `first_position`, for which the gateway has to read a record."""
+        check_topic_name(name)
+        return self._topic_ids.parse(self._get(topic_path(name), {"first": "true"}))
 
     def create_topic(self, name: str) -> Topic:
         """Creates the topic `name` unless it exists, and returns the topic.
@@ -575,11 +546,11 @@ class Log:
             Refused: With the code `bad_input` if the name is invalid, or `topic_limit` if there are too many topics.
             Error: With the code `unknown_outcome` if the topic may have been created.
         """
-        _check_text("the topic name", name)
+        check_topic_name(name)
         status, document, lost = self._get_producer().gateways.call(
             "PUT", topic_path(name), None, time.monotonic() + self._timeout)
         if status >= 300:
-            raise _change_error(document, lost)
+            raise change_error(document, lost)
         return self._topic_ids.parse(document)
 
     def delete_topic(self, topic: str | Topic) -> None:
@@ -590,12 +561,12 @@ class Log:
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
         if not isinstance(topic, Topic):  # With the ID, a retry cannot delete a newer topic of the same name.
-            _check_text("the topic name", topic)
+            check_topic_name(topic)
             topic = self._find_last(topic)[0]
         status, document, lost = self._get_producer().gateways.call(
             "DELETE", topic_path(topic.name), {"topic_id": topic.id}, time.monotonic() + self._timeout)
         if status >= 300 and not (lost and document["error"]["code"] == "no_topic"):
-            raise _change_error(document, lost)
+            raise change_error(document, lost)
 
     # Consumers and their cursors
 
@@ -608,7 +579,7 @@ class Log:
         records since the last update are delivered again. An exception from `handler` is propagated.
 
         Args:
-            cursor: The cursor's name. If the cursor does not exist, it is created at position 1 of `topic`, or else at
+            cursor: The cursor's name. If the cursor does not exist, it is created at 1 if `topic` is set, or else at
                 the first available record.
             handler: The function that processes a record.
             follow: Whether to wait for new records, for a topic that does not exist yet, and through outages, until
@@ -620,7 +591,8 @@ class Log:
             Refused: With the code `condition_failed` if another process moved the cursor, or `trimmed` if the next
                 record was trimmed. In the latter case, `details["first_lsn"]` is the oldest available LSN, or
                 `details["first_position"]` is the topic's oldest available position. With the code `conflict` if
-                `topic` is not set and the cursor does not exist, although a topic has a cursor with that name.
+                `topic` is not set and the cursor does not exist, although a topic has a cursor with that name, or if
+                the cursor belongs to another pattern.
             Error: With the code `unknown_outcome` if the final update of the cursor got no response.
             TimeoutError: `follow` is False, and the next record did not arrive within the Log's timeout.
         """
@@ -638,7 +610,7 @@ class Log:
         consumer.finish(None)
 
     def _create_consumer(self, cursor, handler, follow, skip_trimmed, topic):
-        _check_text("the cursor name", cursor)
+        check_text("the cursor name", cursor)
         topic_query(topic)  # checks the argument
         if not callable(handler):
             raise TypeError(f"handler must be callable, got {type(handler).__name__}")
@@ -649,9 +621,9 @@ class Log:
 
         In the name of a cursor, a byte that is not UTF-8 is a surrogate, as with the error handler `surrogateescape`.
         """
-        key = key_of(topic)
-        found = self._get("/v1/cursors", topic_query(topic))["cursors"]
-        return {_cursor_name(cursor): cursor[key] for cursor in found if cursor.get(key) is not None}
+        query = topic_query(topic)
+        return {_cursor_name(cursor): cursor[key_of(topic)] for cursor in self._get("/v1/cursors", query)["cursors"]
+                if cursor.get("topic") == query.get("topic")}
 
     def cursor(self, name: str, *, topic: str | Topic | None = None) -> int | None:
         """Returns the LSN or position of the consumer's next record, or None if there is no such cursor."""
@@ -660,7 +632,7 @@ class Log:
 
     def cursor_info(self, name: str, *, topic: str | Topic | None = None) -> Cursor | None:
         """Returns the position and lag of a cursor, or None if there is no such cursor."""
-        _check_text("the cursor name", name)
+        check_text("the cursor name", name)
         try:
             found = self._get(_cursor_path(name), topic_query(topic))
         except Refused as refusal:
@@ -668,7 +640,7 @@ class Log:
                 return None
             raise
         return Cursor(name, *map(found.get, ("lsn", "hold", "lag_records", "lag_seconds", "trimmed", "topic",
-                                             "position")))
+                                             "position", "accepted_loss")))
 
     def set_cursor(self, name: str, at: int | str | None = None, advance: bool = False, hold: bool = False, *,
                    expect_lsn: int | None = None, topic: str | Topic | None = None,
@@ -685,21 +657,21 @@ class Log:
                 change succeeds only if the cursor does not exist.
             topic: If set, the cursor belongs to this topic, and cannot have a hold. A trimmed position is accepted,
                 and reading from it then fails.
-            expect_position: Replaces `expect_lsn` for the cursor of a topic.
+            expect_position: Replaces `expect_lsn` for the cursor of a topic, but not of a pattern.
             lsn: Can replace `at` if there is no topic.
 
         Raises:
             Refused: The cursor was not changed. The code is `condition_failed` if the cursor was not where expected.
             Error: With the code `unknown_outcome` if the change may have taken effect.
         """
-        at = _choose_location(at, lsn, topic)
+        at = choose_location(at, lsn, topic)
         if advance and hold:
             raise ValueError("advance=True leaves the hold unchanged, so it cannot be combined with hold=True")
         if topic is not None and hold:
-            raise ValueError("the cursor of a topic cannot have a hold, because retention applies to the entire log")
-        if topic is not None and expect_lsn is not None:
+            raise ValueError("only a cursor of the entire log can have a hold; omit topic")
+        if key_of(topic) != "lsn" and expect_lsn is not None:
             raise ValueError("the cursor of a topic stores a position; pass expect_position instead of expect_lsn")
-        query = {**_condition_query(topic, expect_lsn, expect_position),
+        query = {**condition_query(topic, expect_lsn, expect_position),
                  **{flag: "true" for flag, is_set in (("advance", advance), ("hold", hold)) if is_set}}
         if isinstance(at, str):  # All attempts must set the same position in the same topic.
             topic, number, newest = self._locate(at, False, None, topic)
@@ -717,11 +689,11 @@ class Log:
         self._change_cursor(self._get_producer().gateways, "DELETE", name, topic_query(topic))
 
     def _change_cursor(self, gateways, method, name, query):
-        _check_text("the cursor name", name)
+        check_text("the cursor name", name)
         status, document, lost = gateways.change(
             method, _cursor_path(name), query, time.monotonic() + self._timeout, is_overwrite="advance" not in query)
         if status >= 300 and not (lost and method == "DELETE" and document["error"]["code"] == "not_found"):
-            raise _change_error(document, lost)
+            raise change_error(document, lost)
 
     # Checkpoints
 
@@ -746,12 +718,12 @@ class Log:
             Error: With the code `unknown_outcome` if the checkpoint may have been stored, or `damaged` if the stored
                 data has a different SHA-256 hash.
         """
-        _check_number("upto", upto)
+        check_number("upto", upto)
         data = to_bytes(data)
         status, document, lost = self._get_producer().gateways.call(
             "PUT", f"/v1/checkpoints/{upto}", None, time.monotonic() + self._timeout, data)
         if status >= 300:
-            raise _change_error(document, lost)
+            raise change_error(document, lost)
         _verify_checkpoint(upto, data, document["sha256"])
         return _checkpoint(document)
 
@@ -764,7 +736,7 @@ class Log:
             Error: With the code `damaged` if the data does not match its SHA-256 hash.
         """
         if upto is not None:
-            _check_number("upto", upto)
+            check_number("upto", upto)
         try:
             found = self._get(f"/v1/checkpoints/{upto or 'latest'}", read=read_bytes)
         except Refused as refusal:

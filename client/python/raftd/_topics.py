@@ -1,17 +1,28 @@
 """Topic arguments, and the topic IDs that a Log has seen."""
 
 import collections
+import dataclasses
 import urllib.parse
 
-from ._types import Topic
+from ._types import RetentionRule, Topic
 
 _REMEMBERED_MAX = 100_000  # A cluster has at most this many topics at a time.
 
 
+@dataclasses.dataclass(frozen=True)
+class Pattern:
+    """A pattern whose reader accepts that records before the LSN `accepted_loss` were trimmed."""
+
+    name: str
+    accepted_loss: int = 0
+
+
 def topic_query(topic):
-    """Returns the query parameters that select `topic`, which is a name, a Topic or None."""
+    """Returns the query parameters that select `topic`, which is a name, a pattern, a Topic, a Pattern or None."""
     if topic is None:
         return {}
+    if isinstance(topic, Pattern):
+        return {"topic": topic.name, "accepted_loss": topic.accepted_loss}
     if isinstance(topic, Topic):
         return {"topic": topic.name, "topic_id": topic.id}
     if not isinstance(topic, str):
@@ -21,9 +32,18 @@ def topic_query(topic):
     return {"topic": topic}
 
 
+def is_pattern(topic):
+    return isinstance(topic, Pattern) or (isinstance(topic, str) and topic.endswith("*"))
+
+
+def is_name(topic):
+    """Returns True if `topic` names one topic, which has yet to be looked up."""
+    return isinstance(topic, str) and not is_pattern(topic)
+
+
 def unit_of(topic):
     """Returns the word for a record's number in `topic`, or in the entire log if `topic` is None."""
-    return "LSN" if topic is None else "position"
+    return "LSN" if topic is None or is_pattern(topic) else "position"
 
 
 def key_of(topic):
@@ -38,6 +58,10 @@ def position_of(item, topic):
 
 def topic_path(name):
     return "/v1/topics/" + urllib.parse.quote(name, safe="")
+
+
+def parse_rule(document):
+    return RetentionRule(*map(document.get, ("pattern", "age_ms", "topics", "bytes")))
 
 
 class TopicIds:
@@ -59,7 +83,9 @@ class TopicIds:
     def parse(self, document):
         """Returns the Topic that a response describes, and remembers its ID."""
         self.remember(document["name"], document["id"])
-        return Topic(document["name"], document["id"], document["next_position"])
+        rule = parse_rule(document["rule"]) if document.get("rule") else None
+        return Topic(document["name"], document["id"], document["next_position"], rule,
+                     *map(document.get, ("bytes", "last_write_ms", "first_position")))
 
     def pin(self, query):
         """Returns `query` with the remembered ID of its topic, unless the query has an ID or none is known."""

@@ -36,6 +36,65 @@ class Committed:
 
 
 @dataclasses.dataclass(frozen=True)
+class RetentionRule:
+    """Keeps the topics that match a pattern for longer than the log.
+
+    Attributes:
+        pattern: A topic's name, which also covers its partitions, or a prefix followed by `*`.
+        age_ms: How long the rule keeps a record in milliseconds, or None for forever.
+        topics: The number of topics to which the rule applies. Is None in the rule of a Topic.
+        bytes: The approximate size of their available records. Is None in the rule of a Topic.
+    """
+
+    pattern: str
+    age_ms: int | None
+    topics: int | None = None
+    bytes: int | None = None
+
+
+@dataclasses.dataclass(frozen=True)
+class Retention:
+    """The retention policy, the extent of the log and the rules.
+
+    Attributes:
+        bytes: The limit on the size of the log, or None.
+        age_ms: The limit on the age of records in milliseconds, or None.
+        records: The limit on the number of records, or None.
+        first_lsn: The oldest available LSN of the entire log.
+        last_lsn: The newest LSN.
+        kept_bytes: The approximate size of the records from `first_lsn` on.
+        rules: The rules in order of pattern.
+        is_expiry_paused: Whether the cluster was restored from a backup, and its rules delete nothing yet.
+    """
+
+    bytes: int | None
+    age_ms: int | None
+    records: int | None
+    first_lsn: int
+    last_lsn: int
+    kept_bytes: int
+    rules: tuple[RetentionRule, ...]
+    is_expiry_paused: bool
+
+
+@dataclasses.dataclass(frozen=True)
+class Trimmed:
+    """The result of a trim.
+
+    Attributes:
+        first_lsn: The oldest available LSN of the entire log.
+        held_by: The name of the cursor whose hold stopped the trim at `first_lsn`, or None.
+        erasable_before: If not None, some of the records stay on disk until the log is trimmed before this LSN.
+        rules: After a trim of the entire log, the rules that still keep their topics.
+    """
+
+    first_lsn: int
+    held_by: str | None
+    erasable_before: int | None
+    rules: tuple[RetentionRule, ...]
+
+
+@dataclasses.dataclass(frozen=True)
 class Topic:
     """Describes a topic. As the `topic` argument of a method, a Topic never selects a newer topic with the same name.
 
@@ -43,11 +102,22 @@ class Topic:
         name: The topic's name.
         id: A number that is never reused, even if the topic is deleted and its name is reused.
         next_position: The position that the topic's next record would have received when this object was created.
+        rule: The retention rule that applies to the topic, or None if the log's policy applies.
+        bytes: The approximate size of the available records, or None if the gateway is too old to report it.
+        last_write_ms: The time of the last append in milliseconds since the Unix epoch, or None if it is unknown.
+        first_position: The oldest available position, or `next_position` if there is none. Only describe_topic() sets
+            this attribute.
+
+    Comparisons use only `name`, `id` and `next_position`.
     """
 
     name: str
     id: int
     next_position: int
+    rule: RetentionRule | None = dataclasses.field(default=None, compare=False)
+    bytes: int | None = dataclasses.field(default=None, compare=False)
+    last_write_ms: int | None = dataclasses.field(default=None, compare=False)
+    first_position: int | None = dataclasses.field(default=None, compare=False)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -61,8 +131,9 @@ class Cursor:
         lag_records: The number of records at or after the cursor, or None if the gateway is too old to report it.
         lag_seconds: The age of the oldest unprocessed record, 0 if there is none, or None if the age is unknown.
         is_trimmed: Whether the next record was trimmed, or None if the gateway is too old to report it.
-        topic: The name of the cursor's topic, or None if the cursor belongs to the entire log.
-        position: The position of the next record to process, or None if the cursor belongs to the entire log.
+        topic: The name of the cursor's topic, or its pattern, or None if the cursor belongs to the entire log.
+        position: The position of the next record to process, or None unless the cursor belongs to a topic.
+        accepted_loss: For the cursor of a pattern, the LSN before which its consumer accepts trimmed records.
     """
 
     name: str
@@ -73,6 +144,7 @@ class Cursor:
     is_trimmed: bool | None
     topic: str | None = None
     position: int | None = None
+    accepted_loss: int | None = None
 
 
 @dataclasses.dataclass(frozen=True)

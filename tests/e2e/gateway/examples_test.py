@@ -50,10 +50,13 @@ class Examples(unittest.TestCase):
         change(17, "paid", code=1)
         self.assertEqual([change(17, "placed"), change(18, "placed"), change(17, "paid")],
                          ["placed\n", "placed\n", "placed -> paid\n"])
+        self.log.append("placed", "paid", topic="order/16")
+        self.assertEqual(self.python("event_sourcing.py", self.url), "to ship: 17 16\n")
         with concurrent.futures.ThreadPoolExecutor(6) as threads:
             outputs = list(threads.map(lambda event: change(17, event, code=None), ["shipped", "canceled"] * 3))
         events = [record.data.decode() for record in self.log.tail(topic="order/17")]
         self.assertEqual((len(events), "".join(outputs)), (3, " -> ".join(events) + "\n"))
+        self.assertEqual(self.python("event_sourcing.py", self.url), "to ship: 16\n")
 
     @long_tier
     def test_change_feed(self):

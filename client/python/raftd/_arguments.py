@@ -1,0 +1,64 @@
+"""Checks of the arguments of Log's methods. Each function raises TypeError or ValueError for an invalid argument."""
+
+from ._topics import is_pattern, key_of, topic_query
+
+
+def check_number(name, value, minimum=1):
+    if isinstance(value, bool) or not isinstance(value, int):
+        raise TypeError(f"{name} must be an integer, got {type(value).__name__}")
+    if not minimum <= value < 1 << 64:
+        raise ValueError(f"{name} must be between {minimum} and 2**64 - 1, got {value}")
+
+
+def check_location(name, value):
+    """Checks the type of a location. The gateway parses a string."""
+    if not isinstance(value, (str, int)):
+        raise TypeError(f'{name} must be a number, "first", "end", "@TIME" or "-2h", got {type(value).__name__}')
+    (check_text if isinstance(value, str) else check_number)(name, value)
+
+
+def choose_location(at, lsn, topic):
+    """Returns the location that was passed as `at` or, for the entire log or a pattern, as `lsn`."""
+    if lsn is None:
+        check_location("at", at)
+        return at
+    if at is not None:
+        raise TypeError("pass only one of at and lsn")
+    if key_of(topic) != "lsn":
+        raise ValueError("a topic numbers its records by position; pass at instead of lsn")
+    check_number("lsn", lsn)
+    return lsn
+
+
+def check_seconds(name, value):
+    if isinstance(value, bool) or not isinstance(value, int | float):
+        raise TypeError(f"{name} must be a number of seconds, got {type(value).__name__}")
+    if not value > 0:
+        raise ValueError(f"{name} must be positive, got {value}")
+
+
+def check_text(name, value):
+    if not isinstance(value, str):
+        raise TypeError(f"{name} must be a string, got {type(value).__name__}")
+    if not value:
+        raise ValueError(f"{name} must not be empty")
+
+
+def check_topic_name(name):
+    check_text("the topic name", name)
+    if is_pattern(name):
+        raise ValueError(f"expected the name of one topic, got the pattern {name}")
+
+
+def condition_query(topic, expect_lsn, expect_position):
+    """Returns the query parameters for a topic and for the kind of condition that is given."""
+    query = topic_query(topic)
+    if expect_position is not None and key_of(topic) != "position":
+        raise ValueError("expect_position requires a topic")
+    if expect_position is not None and expect_lsn is not None:
+        raise ValueError("expect_lsn and expect_position cannot be combined; pass only one of them")
+    for name, value in (("expect_lsn", expect_lsn), ("expect_position", expect_position)):
+        if value is not None:
+            check_number(name, value, minimum=0)
+            query[name] = value
+    return query

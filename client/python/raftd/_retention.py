@@ -1,0 +1,109 @@
+"""The methods of Log that decide which records the cluster keeps."""
+
+import datetime
+import time
+from collections.abc import Callable
+from typing import Any
+
+from ._arguments import check_location, check_number, check_text
+from ._http import change_error
+from ._topics import is_pattern, parse_rule, topic_query
+from ._types import Retention, Topic, Trimmed
+
+
+def _format_age(age):
+    """Returns the parameter for an age. The gateway parses a string."""
+    if not isinstance(age, datetime.timedelta | str):
+        raise TypeError(f'age must be a timedelta, "forever" or a string such as "7d", got {type(age).__name__}')
+    if isinstance(age, str):
+        check_text("age", age)
+        return age
+    if age < datetime.timedelta(milliseconds=1):
+        raise ValueError(f"age must be at least 1 ms, got {age}")
+    return f"{age // datetime.timedelta(milliseconds=1)}ms"
+
+
+class RetentionMethods:
+    """A base class of Log. Each change needs the admin permission and asks for no confirmation. A change raises Refused
+    if it had no effect, and Error with the code `unknown_outcome` if it may have taken effect."""
+
+    _timeout: float
+    _get: Callable[..., Any]
+    _get_producer: Callable[..., Any]
+    _locate: Callable[..., Any]
+
+    def retention(self) -> Retention:
+        """Returns the retention policy, the extent of the log and the rules."""
+        policy, found = self._get("/v1/retention"), self._get("/v1/retention/rules")
+        return Retention(policy["bytes"], policy["age_ms"], policy["records"], policy["first_lsn"], policy["last_lsn"],
+                         policy["kept_bytes"], tuple(map(parse_rule, found["rules"])), found["expiry_paused"])
+
+    def set_retention(self, *, bytes: int | None = None, age: datetime.timedelta | str | None = None,
+                      records: int | None = None) -> None:
+        """Replaces the retention policy. A limit that is omitted is removed. `age` may be a string such as "7d"."""
+        query = {name: value for name, value in (("bytes", bytes), ("records", records)) if value is not None}
+        for name, value in query.items():
+            check_number(name, value)
+        self._change_retention("PUT", "/v1/retention", query if age is None else {**query, "age": _format_age(age)})
+
+    def set_retention_rule(self, pattern: str, age: datetime.timedelta | str) -> None:
+        """Creates or replaces the rule that keeps the topics that match `pattern` for longer than the log.
+
+        Args:
+            pattern: A topic's name, which also covers its partitions, or a prefix followed by `*`.
+            age: How long to keep a record: a timedelta, a string such as "7y", or "forever".
+
+        Raises:
+            Refused: With the code `rule_limit` if the cluster has 1,024 other rules.
+        """
+        check_text("pattern", pattern)
+        self._change_retention("PUT", "/v1/retention/rules", {"pattern": pattern, "age": _format_age(age)})
+
+    def delete_retention_rule(self, pattern: str) -> None:
+        """Removes the rule for `pattern`, if there is one.
+
+        Unless another rule covers them, its topics immediately lose the records that precede the start of the log.
+        """
+        check_text("pattern", pattern)
+        self._change_retention("DELETE", "/v1/retention/rules", {"pattern": pattern})
+
+    def resume_retention_rules(self) -> None:
+        """Lets the rules delete records again after the cluster was restored from a backup."""
+        self._change_retention("POST", "/v1/retention/resume", {})
+
+    def trim(self, before: int | str, *, topic: str | Topic | None = None) -> Trimmed:
+        """Deletes the records that precede the location `before`.
+
+        A trim of the entire log stops at the first cursor that has a hold, and topics with a rule keep their records. A
+        trim of `topic` ignores rules and holds. Its records stay visible in the entire log until that is trimmed.
+
+        Raises:
+            Refused: With the code `beyond_end` if `before` is after the next LSN or position.
+        """
+        check_location("before", before)
+        topic_query(topic)  # checks the argument
+        if is_pattern(topic):
+            raise ValueError("a trim applies to one topic, not to a pattern")
+        # All attempts must trim the same records of the same topic.
+        topic, number, newest = self._locate(before, False, None, topic, warns=False)
+        query = {"before": number or newest + 1, **topic_query(topic)}
+        found = self._change_retention("POST", "/v1/trim", query, has_precondition=topic is None)
+        return Trimmed(found["first_lsn"], found["held_by"], found["erasable_before_lsn"],
+                       tuple(map(parse_rule, found["rules"])))
+
+    def erase(self) -> None:
+        """Makes all members erase the trimmed, expired and deleted records from their disks now, not within a day.
+
+        Returns before the erasure is complete. `raftctl retention show` reports the progress.
+        """
+        self._change_retention("POST", "/v1/erase", {}, has_precondition=False)
+
+    def _change_retention(self, method, path, query, has_precondition=True):
+        gateways, end = self._get_producer().gateways, time.monotonic() + self._timeout
+        if has_precondition:
+            status, document, lost = gateways.change(method, path, query, end, is_overwrite="before" not in query)
+        else:
+            status, document, lost = gateways.call(method, path, query, end)
+        if status >= 300:
+            raise change_error(document, lost)
+        return document

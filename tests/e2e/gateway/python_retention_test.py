@@ -1,0 +1,92 @@
+"""Tests retention and pattern reads in the Python client."""
+
+import asyncio
+import concurrent.futures
+import datetime
+
+from client.python import raftd
+from tests.e2e.gateway.python_test import OneMember
+from tests.harness.cluster import main, until
+
+
+class Retention(OneMember):
+    def assert_refused(self, code, call, *arguments, **options):
+        with self.assertRaises(raftd.Refused) as caught:
+            call(*arguments, **options)
+        self.assertEqual(caught.exception.code, code)
+
+    def test_rules_and_trims(self):
+        log = self.log()
+        log.set_retention(records=10**6, age="1d")
+        log.set_retention_rule("audit/*", datetime.timedelta(days=2))
+        log.append("a", "b", topic="audit/a")
+        last = log.append("x", topic="debug").last_lsn
+        trimmed, found = log.trim("end"), log.retention()
+        self.assertEqual((trimmed.first_lsn, trimmed.held_by, trimmed.rules), (last + 1, None, found.rules))
+        self.assertEqual((found.bytes, found.age_ms, found.records), (None, 86_400_000, 10**6))
+        self.assertEqual([(rule.pattern, rule.topics) for rule in found.rules], [("audit/*", 1)])
+        self.assert_refused("trimmed", list, log.tail(topic="debug"))
+        self.assert_refused("beyond_end", log.trim, 4, topic="audit/a")
+        self.assert_refused("bad_input", log.set_retention_rule, "a*b", "forever")
+        self.assertRaises(ValueError, log.trim, 1, topic="audit/*")
+        self.assertRaises(TypeError, log.set_retention_rule, "audit/*", None)
+
+        async def trim_and_describe():
+            async with raftd.AsyncLog(self.url) as other:
+                await other.trim(2, topic="audit/a")
+                await other.erase()
+                return await other.describe_topic("audit/a")
+
+        topic = asyncio.run(trim_and_describe())
+        self.assertEqual((topic.first_position, topic.rule), (2, raftd.RetentionRule("audit/*", 172_800_000)))
+        self.assertEqual(topic.last_write_ms, log.get(2, topic=topic).timestamp_ms)
+        log.resume_retention_rules()
+        log.delete_retention_rule("audit/*")
+        self.assertEqual(log.describe_topic("audit/a").first_position, 3)
+
+    def test_a_pattern_is_read_in_log_order(self):
+        def read(*arguments, **options):
+            return [record.data.decode() for record in log.tail(*arguments, topic="order/*", **options)]
+
+        log = self.log()
+        self.assertEqual(read(), [])
+        lsns = [log.append(data, topic=topic).last_lsn for data, topic in (
+            ("a", "order/1"), ("x", "orders"), ("b", "order/2"), ("x", None), ("c", "order/1"), ("x", "mail"))]
+        self.assertEqual([read(), read("first"), read("-1h")], [["a", "b", "c"]] * 3)
+        self.assertEqual([read(lsns[1]), read(lsns[5]), read("end"), read("@4000000000")], [["b", "c"], [], [], []])
+        self.assertEqual([read(to=lsns[3]), read(to=lsns[3], follow=True)], [["a", "b"]] * 2)
+        self.assert_refused("bad_input", log.append, "d", topic="order/*")
+        self.assertRaises(ValueError, log.delete_topic, "order/*")
+        log.trim(2, topic="order/1")
+        self.assert_refused("trimmed", read)
+        self.assertEqual(read("first"), ["b", "c"])
+
+    def test_the_consumer_of_a_pattern_skips_only_trimmed_records(self):
+        def consume(name, **options):
+            records = []
+            log.consume(name, records.append, follow=False, topic="job/*", **options)
+            return [record.data.decode() for record in records]
+
+        log = self.log()
+        log.append("a", topic="job/1")
+        log.append("lost", "b", topic="job/2")
+        end = log.append("x").last_lsn + 1
+        log.trim(2, topic="job/2")
+        self.assert_refused("trimmed", consume, "jobs")
+        self.assertEqual((consume("jobs", skip_trimmed=True), log.cursor("jobs", topic="job/*")), (["a", "b"], end))
+        log.set_cursor("rest", "first", topic="job/*")
+        self.assertEqual(consume("rest"), ["a", "b"])
+        self.assertEqual((log.cursors(topic="job/*"), log.cursors()), ({"jobs": end, "rest": end}, {}))
+        for topic in (None, "j*"):
+            self.assert_refused("conflict", log.consume, "jobs", print, follow=False, topic=topic)
+        with concurrent.futures.ThreadPoolExecutor(1) as thread, self.log() as follower:
+            records = []
+            done = thread.submit(follower.consume, "jobs", records.append, topic="job/*")
+            log.append("c", topic="job/3")
+            end = log.append("x").last_lsn + 1
+            until(lambda: done.done() or log.cursor("jobs", topic="job/*") == end, "the cursor after the last record")
+        self.assertEqual((done.result(), [record.topic for record in records]), (None, ["job/3"]))
+
+
+if __name__ == "__main__":
+    main()
