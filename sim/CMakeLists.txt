@@ -9,11 +9,14 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         actors/corruption_injector.cpp
         actors/cursor_workers.cpp
         actors/fault_injector.cpp
+        actors/file_checker.cpp
         actors/knobs.cpp
         actors/log_operator.cpp
         actors/member_operator.cpp
         actors/membership_churn.cpp
+        actors/pattern_reader.cpp
         actors/progress_checker.cpp
+        actors/rule_operator.cpp
         actors/schedule.cpp
         actors/source_cluster.cpp
         actors/topic_operator.cpp
@@ -25,6 +28,7 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         checks/invariant_checker.cpp
         checks/log_time_checker.cpp
         checks/read_index_checker.cpp
+        checks/retention_checker.cpp
         checks/topic_checker.cpp
         commands.cpp
         containers.cpp

@@ -28,7 +28,7 @@ constexpr const char* kHelpFooter = R"(A scenario file consists of these lines:
                     during membership changes), restore (starting from a backup) or topics
   at SECONDS GROUP SEED
                     an event from topology, process, disk, clock, client, damage, change,
-                    retention, topic or gateway
+                    retention, topic, gateway or rule
   end SECONDS       stop injecting faults at this time and let the cluster recover
 
 A batch of 200 or more seeds without --nodes, --time or --scenario must also reach every coverage
@@ -73,7 +73,7 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
                [&](uint64_t n) { command.seeds = n; });
     parser.add_option("--profile P",
                       "swarm (default), quiet, crash, disk, network, damage, churn, install,\nbounded, restored, "
-                      "gateways, bootstrap or speed",
+                      "kept, gateways, bootstrap or speed",
                       [&](const std::string& name) { return (profile = parse_profile(name)).has_value(); });
     add_number("--nodes N", "number of members, 1 to 9 (default: random)", 1, 9,
                [&](uint64_t n) { run.members = static_cast<uint32_t>(n); });

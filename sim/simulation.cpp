@@ -2,11 +2,15 @@
 
 #include <algorithm>
 
+#include "base/alarm.h"
 #include "base/format.h"
 #include "sim/actors/cursor_workers.h"
+#include "sim/actors/file_checker.h"
 #include "sim/actors/log_operator.h"
 #include "sim/actors/membership_churn.h"
+#include "sim/actors/pattern_reader.h"
 #include "sim/actors/progress_checker.h"
+#include "sim/actors/rule_operator.h"
 #include "sim/actors/source_cluster.h"
 #include "sim/containers.h"
 #include "sim/gateways/workload.h"
@@ -40,6 +44,8 @@ public:
 
 private:
     void set_up();
+    void set_up_rules();
+    void call(const pb::Request& request, const std::string& description);
     void set_retention();
     void restore_from_source();
     void run_fault_phase();
@@ -56,6 +62,9 @@ private:
     void check_reader_failover(const std::set<uint32_t>& all);
     void check_dns_outage(const std::set<uint32_t>& all);
     std::string pending_cleanup(uint32_t member) const;
+    void wait_for_each(const std::set<uint32_t>& members, const std::function<std::string(uint32_t)>& find_problem);
+    void check_kept_files(const std::set<uint32_t>& all);
+    void check_erasure(const std::set<uint32_t>& all);
     template <class Done>
     void wait_for(Duration timeout, const std::string& description, Done&& done);
     Duration recovery_timeout() const { return knobs_.cluster.election_timeout * kRecoveryTimeouts; }
@@ -82,6 +91,9 @@ private:
     std::unique_ptr<MembershipChurn> churn_;
     std::unique_ptr<LogOperator> log_operator_;
     std::optional<TopicOperator> topic_operator_;
+    std::optional<RuleOperator> rule_operator_;
+    std::optional<FileChecker> file_checker_;
+    std::optional<PatternReader> pattern_reader_;
     std::optional<CursorWorkers> cursor_workers_;
     std::unique_ptr<ProgressChecker> progress_;
     std::optional<GatewayWorkload> gateways_;
@@ -121,7 +133,8 @@ void Simulation::set_up() {
     faults_ = std::make_unique<FaultInjector>(context_, *cluster_, clients_, knobs_);
     cluster_->disk(1).archive_delay = knobs_.slow_archives;
     churn_ = std::make_unique<MembershipChurn>(context_, *cluster_, clients_, *faults_, knobs_);
-    log_operator_ = std::make_unique<LogOperator>(context_, *cluster_, 198);
+    log_operator_ = std::make_unique<LogOperator>(context_, *cluster_, 198, source_ ? source_->first_lsn() : Lsn{1});
+    if (knobs_.rules) set_up_rules();
     if (knobs_.cursor_workers != 0) cursor_workers_.emplace(context_, *cluster_, 180, knobs_.cursor_workers);
     progress_ = std::make_unique<ProgressChecker>(context_, *cluster_, clients_, knobs_.rate_spread);
     if (knobs_.gateways) {
@@ -135,24 +148,43 @@ void Simulation::set_up() {
     for (auto& client : clients_) client->start();
 }
 
+void Simulation::set_up_rules() {
+    cluster_->add_retention_checker();
+    RetentionChecker& model = *cluster_->checker().retention;
+    if (source_) source_->replay(model);
+    coverage_.hit(CoveragePoint::kept_restored, !model.files(model.committed()).empty());
+    rule_operator_.emplace(context_, *cluster_, 194, knobs_.load.topics);
+    file_checker_.emplace(context_, *cluster_);
+    pattern_reader_.emplace(context_, *cluster_, *oracle_, 179, knobs_.load.expects_corruption);
+    if (!knobs_.loses_kept_files) return;
+    model.on_file_proposed = std::bind_front(&FaultInjector::on_kept_file_proposed, faults_.get());
+    faults_->on_disk_lost = std::bind_front(&MembershipChurn::replace, churn_.get());
+}
+
+/// Fails the run with `description` unless the retention request succeeds.
+void Simulation::call(const pb::Request& request, const std::string& description) {
+    ControlClient client(kernel_, context_.network, 197);
+    client.restart(cluster_->committed_addresses());
+    client.send(request);
+    wait_for(recovery_timeout(), description, [&] {
+        const std::optional<pb::Response> response = client.is_pending() ? std::nullopt : client.take_response();
+        return response && response->has_retained();
+    });
+}
+
 void Simulation::set_retention() {
-    ControlClient call(kernel_, context_.network, 197);
-    call.restart(cluster_->committed_addresses());
     pb::Request request;
     request.mutable_change_retention()->set_bytes(knobs_.retention_bytes);
     log_operator_->allow_trims();
-    call.send(request);
-    wait_for(recovery_timeout(), "cannot set the retention policy", [&] {
-        const std::optional<pb::Response> response = call.is_pending() ? std::nullopt : call.take_response();
-        return response && response->has_retained();
-    });
+    call(request, "cannot set the retention policy");
 }
 
 /// Restores the cluster from the backup of a source cluster. The source's clients keep running and are not
 /// told about the restore.
 void Simulation::restore_from_source() {
     source_ = std::make_unique<SourceCluster>(context_, knobs_.cluster, knobs_.source_members, knobs_.cluster.members,
-                                              knobs_.load.topics);
+                                              knobs_.load.topics, knobs_.rules);
+    if (knobs_.rules) source_->keep_topics(!knobs_.has_restore_point);
     source_->set_policy(knobs_.has_restore_point);
     if (!source_->run_until_backup(knobs_.one_uses_other_backup))
         fail_liveness("the source cluster did not take a snapshot");
@@ -176,6 +208,9 @@ void Simulation::run_fault_phase() {
             case Schedule::Group::retention: log_operator_->start_operation(event); break;
             case Schedule::Group::topic:
                 if (topic_operator_) topic_operator_->start_operation(event);
+                break;
+            case Schedule::Group::rule:
+                if (rule_operator_) rule_operator_->start_operation(event);
                 break;
             case Schedule::Group::gateway:
                 if (gateways_) gateways_->inject(event);
@@ -307,6 +342,10 @@ void Simulation::check_full_reads(const std::set<uint32_t>& healed) {
                  [&] { return client.full_read_end() >= 0; });
         if (client.full_read_end() < wanted)
             fail_run("n{} returned records up to LSN {}, expected at least {}", i, client.full_read_end(), wanted);
+        if (!pattern_reader_) continue;
+        pattern_reader_->read_all(i);
+        wait_for(catch_up_timeout(), fmt::format("cannot read all topics from n{}", i),
+                 [&] { return pattern_reader_->has_read_all(); });
     }
 }
 
@@ -359,6 +398,50 @@ std::string Simulation::pending_cleanup(uint32_t member) const {
     const auto leftovers = snapshot::find_leftovers(files, dir, *current);
     if (!leftovers) return leftovers.error().message;
     return leftovers->empty() ? "" : "did not remove " + leftovers->front();
+}
+
+/// Fails the run unless `find_problem` eventually returns an empty string for each of `members`.
+void Simulation::wait_for_each(const std::set<uint32_t>& members,
+                               const std::function<std::string(uint32_t)>& find_problem) {
+    for (uint32_t i : members) {
+        const Instant until = kernel_.now() + seconds(150);
+        for (std::string problem; !(problem = find_problem(i)).empty(); kernel_.run_until(kernel_.now() + seconds(1)))
+            if (kernel_.now() >= until) fail_liveness(fmt::format("n{} {}", i, problem));
+    }
+}
+
+/// Requires that old records expire, that kept files replace their sources, and that no alarm about them remains.
+void Simulation::check_kept_files(const std::set<uint32_t>& all) {
+    const RetentionChecker& model = *cluster_->checker().retention;
+    // A full table of kept files stops the copying until an operator gives up some records.
+    const auto is_full = [&] { return model.files(model.committed()).size() >= knobs_.cluster.state.keep.files_max; };
+    wait_for_each(all, [&](uint32_t i) -> std::string {
+        for (const auto& [name, id] : is_full() ? model.topics().existing() : std::map<std::string, TopicId>()) {
+            pb::Request request;
+            request.mutable_trim_topic()->set_topic(raw(id));
+            request.mutable_trim_topic()->set_before(raw(model.topics().at(id).next_position()));
+            call(request, "cannot trim a topic");
+        }
+        // Nothing expires while the clocks disagree.
+        if (const Lsn lsn = model.find_unexpired(RuleOperator::kShortAgeMaxMs); lsn != Lsn{} && !knobs_.time)
+            return fmt::format("has not expired LSN {}", lsn);
+        const std::string dump = cluster_->dump(i);
+        for (const AlarmKind kind : {AlarmKind::keeping_failed, AlarmKind::erasure_overdue, AlarmKind::snapshot,
+                                     AlarmKind::archiving_behind, AlarmKind::corrupt})
+            if (dump.find(fmt::format("alarm={}", alarm_name(kind))) != std::string::npos)
+                return fmt::format("still has the alarm {}", alarm_name(kind));
+        return file_checker_->find_obsolete(i);
+    });
+}
+
+/// Requires that every member erases the records that are due, either on request or because the delay has passed.
+void Simulation::check_erasure(const std::set<uint32_t>& all) {
+    const Index at{cluster_->checker().committed()};
+    pb::Request request;
+    request.mutable_erase();
+    if (kernel_.random.chance(0.5)) call(request, "cannot request an erasure");
+    wait_for_each(all, [&](uint32_t i) { return file_checker_->find_erasable(i, *oracle_, at); });
+    coverage_.hit(CoveragePoint::erasure_checked, cluster_->checker().retention->is_erasable(Lsn{1}, at));
 }
 
 /// Requires that a following reader leaves a member that is paused or cut off within three election timeouts. Among the
@@ -427,13 +510,14 @@ void Simulation::run() {
     churn_->stop();
     log_operator_->stop();
     topic_operator_.reset();
+    rule_operator_.reset();
     cursor_workers_.reset();
     for (auto& client : clients_) client->set_appending(false);
     cluster_->auto_restart = false;
     if (gateways_) gateways_->heal();
     std::set<uint32_t> healed = faults_->heal_majority();
-    if (knobs_.churn && knobs_.corruption && faults_->is_majority_lost())
-        return coverage_.hit(CoveragePoint::majority_corrupt);
+    const bool may_lose_majority = knobs_.loses_kept_files || (knobs_.churn && knobs_.corruption);
+    if (may_lose_majority && faults_->is_majority_lost()) return coverage_.hit(CoveragePoint::majority_corrupt);
     converge(healed, "after healing a majority");
     if (gateways_) gateways_->check_progress("after healing a majority");
     if (gateways_) gateways_->check_outage();
@@ -460,15 +544,18 @@ void Simulation::run() {
     log_operator_->check_trims();
     if (source_ && !source_->has_no_new_acks())
         fail_run("the restored cluster acknowledged an append that was sent to the source cluster");
+    if (knobs_.rules) {
+        check_kept_files(all);
+        check_erasure(all);
+        check_kept_files(all);
+        check_full_reads(all);
+    }
     for (uint32_t i : all) {
         const daemon::Node& node = *cluster_->node(i);
         if (node.state().applied() != node.core().commit()) fail_liveness("the replicated state is not up to date");
         cluster_->checker().check_state(i, node.state());
         if (const auto* snapshot = node.snapshot()) cluster_->checker().check_archives(i, snapshot->archives);
-        const Instant until = kernel_.now() + seconds(150);
-        for (std::string problem; !(problem = pending_cleanup(i)).empty();
-             kernel_.run_until(kernel_.now() + milliseconds(20)))
-            if (kernel_.now() >= until) fail_liveness(fmt::format("n{} {}", i, problem));
+        wait_for_each({i}, std::bind_front(&Simulation::pending_cleanup, this));
         cluster_->check_recovery(i);
     }
     if (knobs_.process) check_reader_failover(all);

@@ -36,6 +36,7 @@ raftd_add_sim_test(churn --profile churn FAST --seeds 4 LONG --seeds 200 --chang
 raftd_add_sim_test(install --profile install FAST --seeds 4 LONG --seeds 200)
 raftd_add_sim_test(bounded --profile bounded FAST --seeds 2 LONG --seeds 40)
 raftd_add_sim_test(restored --profile restored FAST --seeds 3 LONG --seeds 30)
+raftd_add_sim_test(kept --profile kept FAST --seeds 6 LONG --seeds 200)
 raftd_add_sim_test(bootstrap --profile bootstrap FAST --seeds 20 LONG --seeds 500)
 raftd_add_sim_test(gateways --profile gateways FAST --seeds 2 LONG --seeds 200 START_EARLY)
 raftd_add_sim_test(quiet --profile quiet FAST --seeds 5)
@@ -62,8 +63,8 @@ endif()
 
 # The target fast_tier builds all default targets except the programs that only the long tier runs. This section must
 # come after all other targets.
-set(long_tier_programs test_cli test_cluster test_crash test_disk_calls test_flips test_io test_kafka test_sim
-                       test_snapshot test_topics test_wal fuzz_replay_long raft_model raft_scenario)
+set(long_tier_programs test_cli test_cluster test_crash test_disk_calls test_flips test_io test_kafka test_keeping
+                       test_sim test_snapshot test_topics test_wal fuzz_replay_long raft_model raft_scenario)
 add_custom_target(fast_tier)
 set(directories ${PROJECT_SOURCE_DIR})
 while(directories)

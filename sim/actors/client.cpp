@@ -371,10 +371,13 @@ bool SimClient::open_topic_read(Instant now) {
     return is_due;
 }
 
-/// Opens a tail of an entire topic for read_all(), unless one is open or has completed. Returns true if it did.
+/// Opens a tail of an entire topic for read_all(), unless one is open or all have completed. Returns true if it did.
 bool SimClient::open_full_topic_read(Instant now) {
-    if (topic_reader_->is_open() || topic_reader_->is_complete()) return false;
-    topic_reader_->open({.member = full_read_member_, .scope = random_topic_name(random_, load_.topics)});
+    if (has_full_topic_read_ && topic_reader_->is_open()) return false;
+    if (std::exchange(has_full_topic_read_, false) && topic_reader_->is_complete()) unread_topics_.pop_back();
+    if (unread_topics_.empty()) return false;
+    topic_reader_->open({.member = full_read_member_, .scope = unread_topics_.back()});
+    has_full_topic_read_ = true;
     machine_->io().clock.wake_at(now + milliseconds(200));  // the tail may fail without any event
     return true;
 }
@@ -382,13 +385,17 @@ bool SimClient::open_full_topic_read(Instant now) {
 void SimClient::read_all(const std::string& name) {
     full_read_member_ = name;
     full_read_end_ = -1;
+    has_full_topic_read_ = false;
+    unread_topics_.clear();
+    for (uint32_t i = 1; i <= load_.topics && oracle_.has_rules(); ++i) unread_topics_.push_back(topic_name(i));
+    if (load_.topics != 0 && !oracle_.has_rules()) unread_topics_.push_back(random_topic_name(random_, load_.topics));
     if (full_read_) session_->close_tail(*full_read_);
     full_read_.reset();
     machine_->io().clock.wake_at(machine_->io().clock.now());
 }
 
 void SimClient::run_full_read() {
-    if (full_read_member_.empty() || full_read_end_ >= 0 || (topic_reader_ && !topic_reader_->is_complete())) return;
+    if (full_read_member_.empty() || full_read_end_ >= 0 || !unread_topics_.empty()) return;
     if (!full_read_) {
         client::TailRequest options{.with_topic_names = load_.topics != 0};
         options.member = full_read_member_;

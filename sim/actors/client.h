@@ -86,7 +86,7 @@ public:
     /// Starts following the log at `first`, with one tail that may use any member. Requires a load without `follow`.
     void follow_from(Lsn first);
     /// Starts reading the whole log from the member `name`, and retries until the read succeeds. If the load has
-    /// topics, first reads one entire topic from that member.
+    /// topics, first reads one entire topic from that member, or every topic if the run has rules.
     void read_all(const std::string& name);
     /// Returns the last LSN that read_all() read, or -1 if the read has not completed.
     int64_t full_read_end() const { return full_read_end_; }
@@ -148,6 +148,8 @@ private:
     std::optional<Instant> tail_opened_at_;  // empty if tail_ is tied to a member
     bool read_seen_ = false;
     std::string full_read_member_;
+    std::vector<std::string> unread_topics_;  // topic_reader_ is reading the last of them
+    bool has_full_topic_read_ = false;
     int64_t full_read_end_ = -1, full_read_lsn_ = 0;
 };
 

@@ -252,6 +252,7 @@ void Cluster::start_in(uint32_t member, Duration wait) { kernel_.schedule_in(wai
 void Cluster::start(uint32_t number) {
     Member& member = *members_[number];
     if (member.process != nullptr || member.retired) return;
+    if (on_starting) on_starting(number);
     network_.set_host_up(number, true);
     ++restarts_;
     ++member.start_count;
@@ -429,6 +430,12 @@ void Cluster::roll_back_disk(uint32_t number, const SimStorage& image) {
     trace(number, "has an old image of its disk");
 }
 
+snapshot::TopicTable& Cluster::corrupt_topics(uint32_t member) {
+    checker_.mark_divergent(member);
+    is_divergence_expected_ = true;
+    return const_cast<snapshot::TopicTable&>(node(member)->state().topics());
+}
+
 void Cluster::retire(uint32_t number) {
     kill(number);
     members_[number]->retired = true;
@@ -558,6 +565,17 @@ Cluster::Cluster(SimContext& context, const ClusterOptions& options, const std::
     }
 }
 
+void Cluster::add_retention_checker() {
+    daemon::State initial(options_.state, snapshot::genesis_point(genesis_), genesis_.feature_level,
+                          daemon::genesis_config(genesis_));
+    if (source_members_ != 0) {
+        SimFiles files(storage(source_members_ + 1));
+        const auto restored = snapshot::BackupReader::open_directory(files, std::string(kDataDir) + "/snapshot");
+        initial = std::move(daemon::State::load(options_.state, restored.value().open_state().value()).value());
+    }
+    checker_.retention.emplace(*checker_.topics, std::move(initial), coverage_);
+}
+
 /// Creates a data directory, as `raftctl init` and `raftctl member add` do.
 void Cluster::create_data_dir(uint32_t number, const snapshot::Genesis& genesis, Incarnation incarnation) {
     Member& member = *members_[number];
@@ -607,7 +625,8 @@ void Cluster::check_resource_use(uint32_t number, const daemon::Node& node) cons
     if (has_sized_disks() && free < options_.segment_bytes * options_.disk_free_reserve)
         fail_run("n{} has only {} bytes free on a disk of the documented size", number, free);
     // A false alarm would stop compaction for an hour.
-    if (node.has_divergent_member()) fail_run("n{} reports that the members have diverged: {}", number, node.dump());
+    if (node.has_divergent_member() && !is_divergence_expected_)
+        fail_run("n{} reports that the members have diverged: {}", number, node.dump());
 }
 
 /// A tail scans the log if the index lacks a row, so clients cannot detect that error.
@@ -633,7 +652,7 @@ void Cluster::check_snapshot(uint32_t number, io::Files& files) const {
     if (!state) fail_run("cannot read the snapshot of n{}: {}", number, state.error().message);
     const snapshot::SnapshotManifest& manifest = reader->snapshot();
     const bool restored = manifest.at.index == snapshot::genesis_point(reader->genesis()).index;
-    if ((manifest.log_start().index + 1 > state->first_index()) != manifest.has_trimmed_archives(restored))
+    if ((manifest.log_start().index + 1 > state->first_needed_index()) != manifest.has_trimmed_archives(restored))
         fail_run("the snapshot manifest of n{} and its state disagree about trimmed archives", number);
 }
 

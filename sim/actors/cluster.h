@@ -95,6 +95,10 @@ public:
     /// Returns the numbers of the machines that are not retired.
     std::vector<uint32_t> machines() const;
     InvariantChecker& checker() { return checker_; }
+    /// Gives the checker a RetentionChecker. Requires that it has a TopicChecker, and that no member has started.
+    void add_retention_checker();
+    /// If set, is called before each start of a member's process.
+    std::function<void(uint32_t member)> on_starting;
     Duration election_timeout() const { return options_.election_timeout; }
 
     /// Returns true if the disks have a fixed size for the whole run.
@@ -152,6 +156,11 @@ public:
     bool is_corrupt_or_stale(uint32_t member) const {
         return members_[member]->corruption_expected || members_[member]->stale;
     }
+    /// Returns true if the member's disk was rolled back or restored from the wrong backup.
+    bool is_stale(uint32_t member) const { return members_[member]->stale; }
+    /// Returns the running member's topic table for modification, as faulty memory or a bug might. From now on, the
+    /// member's state is not checked and members may report a divergence.
+    snapshot::TopicTable& corrupt_topics(uint32_t member);
     /// Kills the member and prevents it from starting again.
     void retire(uint32_t member);
     /// Returns the number of times the member has been started.
@@ -228,6 +237,7 @@ private:
     InvariantChecker checker_;
     std::optional<HistoryRecorder> recorder_;
     uint64_t restarts_ = 0;
+    bool is_divergence_expected_ = false;
 };
 
 }  // namespace raftd::sim

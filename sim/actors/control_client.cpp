@@ -14,9 +14,13 @@ void ControlClient::restart(std::vector<std::string> endpoints) {
     machine_->set_handler(session_.get());
 }
 
-void ControlClient::send(const pb::Request& request) {
-    session_->leader_call().start(request.SerializeAsString(), true);
+client::Session& ControlClient::session() {
     machine_->io().clock.wake_at(machine_->io().clock.now());
+    return *session_;
+}
+
+void ControlClient::send(const pb::Request& request) {
+    session().leader_call().start(request.SerializeAsString(), true);
 }
 
 std::optional<pb::Response> ControlClient::take_response() {

@@ -31,6 +31,8 @@ public:
     std::optional<pb::Response> take_response();
     /// Returns the member that sent the response most recently returned by take_response().
     NodeId responder() const { return responder_; }
+    /// Returns the session for other calls, and schedules a turn in which the session acts on them.
+    client::Session& session();
 
 private:
     Kernel& kernel_;

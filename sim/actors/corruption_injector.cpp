@@ -37,6 +37,26 @@ std::string CorruptionInjector::rot_disk(uint32_t member) {
     return "rot_" + kind;
 }
 
+bool CorruptionInjector::lose_disk(uint32_t member) {
+    if (!can_corrupt(member)) return false;
+    corrupted_.insert(member);
+    coverage_.hit(CoveragePoint::kept_disk_lost);
+    cluster_.expect_corruption(member);
+    cluster_.cut_power(member, CrashPolicy::lose_all());
+    cluster_.retire(member);
+    return true;
+}
+
+bool CorruptionInjector::rot_kept_file(uint32_t member, const std::string& name) {
+    SimStorage& storage = cluster_.storage(member);
+    const std::string path = std::string(Cluster::kDataDir) + "/snapshot/" + name;
+    if (!can_corrupt(member) || storage.size_of(path) == 0) return false;
+    corrupted_.insert(member);
+    coverage_.hit(CoveragePoint::kept_rotted);
+    cluster_.expect_corruption(member);
+    return storage.flip_bit(path, random_.below(storage.size_of(path)), static_cast<int>(random_.below(8)));
+}
+
 /// Saves the member's disk in the state that a power loss would leave now.
 void CorruptionInjector::save_image(uint32_t member) {
     SimStorage disk = cluster_.storage(member);

@@ -21,6 +21,11 @@ public:
     /// member's number in `member`. Returns the name of the action, or an empty string if no action was
     /// possible.
     std::string inject(uint32_t& member);
+    /// Destroys the member's disk, which retires the member. Returns false if too many members are affected already.
+    bool lose_disk(uint32_t member);
+    /// Flips a bit in the member's kept file `name`. Returns false if there is no such file, or if too many members
+    /// are affected already.
+    bool rot_kept_file(uint32_t member, const std::string& name);
 
 private:
     struct DiskImage {

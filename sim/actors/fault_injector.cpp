@@ -57,7 +57,7 @@ FaultInjector::FaultInjector(SimContext& context, Cluster& cluster, std::vector<
       clients_(clients),
       knobs_(knobs),
       random_(context.kernel.random.next()),
-      corruption_(cluster, context.coverage, random_, knobs.churn) {}
+      corruption_(cluster, context.coverage, random_, knobs.churn || knobs.loses_kept_files) {}
 
 void FaultInjector::start() {
     if (knobs_.time)
@@ -137,6 +137,14 @@ void FaultInjector::fire(uint32_t kind, uint64_t data) {
             break;
         case resume_member: cluster_.set_paused(member, false); break;
         case end_disk_fault: clear_disk_fault(member); break;
+        case lose_disk:
+            if (!corruption_.lose_disk(member)) break;
+            record("disk_lost", member);
+            on_disk_lost(member);
+            break;
+        case rot_kept_file:
+            if (corruption_.rot_kept_file(member, doomed_file_)) record("rot_kept", member);
+            break;
         default: UNREACHABLE();
     }
 }
@@ -282,6 +290,17 @@ void FaultInjector::inject_corruption() {
     uint32_t member = 0;
     std::string name = corruption_.inject(member);
     if (!name.empty()) record(name, member);
+}
+
+/// The disk is lost before or after the command reaches the followers, but usually before they have fetched the file.
+/// Corruption hits either that only copy, or any member's copy later.
+void FaultInjector::on_kept_file_proposed(uint32_t leader, const std::string& name) {
+    if (!random_.chance(0.3)) return;
+    const Duration soon = random_below(random_, milliseconds(random_.chance(0.3) ? 1 : 30));
+    if (random_.chance(0.6)) return kernel_.schedule_in(soon, actor_, lose_disk, leader);
+    doomed_file_ = name;
+    if (random_.chance(0.5)) return kernel_.schedule_in(soon, actor_, rot_kept_file, leader);
+    kernel_.schedule_in(random_below(random_, seconds(6)), actor_, rot_kept_file, random_member());
 }
 
 void FaultInjector::inject_client_fault() {

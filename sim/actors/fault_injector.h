@@ -24,6 +24,10 @@ public:
     void inject(Schedule::Event& event);
     /// Kills the member or cuts its power, and schedules a restart. Does nothing if the member is down.
     void crash_if_up(uint32_t member);
+    /// Sometimes schedules the loss of the leader's disk, or the corruption of the kept file `name`.
+    void on_kept_file_proposed(uint32_t leader, const std::string& name);
+    /// If set, is called after a member has lost its disk.
+    std::function<void(uint32_t member)> on_disk_lost;
     /// Stops injecting faults, heals and connects a random majority, and leaves every other member broken.
     /// Advances virtual time by about a second. Returns the healed members.
     std::set<uint32_t> heal_majority();
@@ -36,7 +40,7 @@ public:
     const std::map<std::string, uint64_t>& counts() const { return counts_; }
 
 private:
-    enum Kind : uint32_t { recovery_check, resume_member, end_disk_fault, resume_client };
+    enum Kind : uint32_t { recovery_check, resume_member, end_disk_fault, resume_client, lose_disk, rot_kept_file };
     void schedule_recovery_check();
     void record(std::string_view name, uint32_t member);
     void add_to_history(std::string_view name, uint32_t member);
@@ -68,6 +72,7 @@ private:
     CorruptionInjector corruption_;
     Schedule::Event* event_ = nullptr;  // the event being executed, if any
     bool is_stopped_ = false, is_majority_lost_ = false;
+    std::string doomed_file_;  // the kept file for the next `rot_kept_file`
     std::map<std::string, uint64_t> counts_;
 };
 

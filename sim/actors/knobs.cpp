@@ -3,8 +3,8 @@
 namespace raftd::sim {
 namespace {
 
-constexpr std::string_view kProfiles[] = {"swarm", "quiet",   "crash",    "disk",    "network",  "speed",    "damage",
-                                          "churn", "install", "restored", "bounded", "gateways", "bootstrap"};
+constexpr std::string_view kProfiles[] = {"swarm", "quiet",   "crash",    "disk",    "network",  "speed",     "damage",
+                                          "churn", "install", "restored", "bounded", "gateways", "bootstrap", "kept"};
 
 Duration random_time(Random& random, Duration low, Duration high) {
     return {static_cast<int64_t>(random.between(static_cast<uint64_t>(low.ns), static_cast<uint64_t>(high.ns)))};
@@ -49,6 +49,7 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
         case Profile::swarm:
         case Profile::restored:
         case Profile::gateways:
+        case Profile::kept:
             knobs.network = random.chance(0.5);
             knobs.topology = random.chance(0.5);
             knobs.process = random.chance(0.5);
@@ -134,7 +135,8 @@ void randomize_archives(Knobs& knobs, Profile profile, uint64_t seed) {
 void randomize_log_operator(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x7a11b0);
     knobs.log_operator = random.chance(profile == Profile::quiet || profile == Profile::bounded ? 0 : 0.35);
-    knobs.log_operator_every = random_time(random, milliseconds(300), seconds(4));
+    knobs.log_operator |= profile == Profile::kept;
+    knobs.log_operator_every = random_time(random, milliseconds(300), seconds(profile == Profile::kept ? 1 : 4));
     if (knobs.log_operator && random.chance(0.5))
         knobs.slow_archives = random_time(random, milliseconds(200), seconds(2));
     if (knobs.log_operator && random.chance(0.7)) knobs.cursor_workers = 3;
@@ -145,6 +147,7 @@ void randomize_log_operator(Knobs& knobs, Profile profile, uint64_t seed) {
 void randomize_restore(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0xf0e3e1);
     double chance = profile == Profile::swarm ? 0.06 : 0;
+    if (profile == Profile::kept) chance = 0.2;
     if (profile == Profile::restored) chance = 1;
     const bool on = random.chance(chance) && !knobs.corruption;
     const auto members = static_cast<uint32_t>(random.between(1, 3));
@@ -173,7 +176,7 @@ void randomize_segment_growth(Knobs& knobs, uint64_t seed) {
 /// Half of the runs use topics. Only those runs restore to a point, so the others do not depend on this function.
 void randomize_topics(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x70c0de ^ static_cast<uint64_t>(profile) << 32);
-    if (random.chance(0.5) || knobs.gateways) return;  // gateways have their own topics
+    if ((random.chance(0.5) && profile != Profile::kept) || knobs.gateways) return;  // gateways have their own topics
     knobs.load.topics = static_cast<uint32_t>(random.between(2, 6));
     if (random.chance(0.3)) knobs.cluster.state.topics.topics_max = random.between(1, knobs.load.topics - 1);
     knobs.topic_operator_every = random_time(random, milliseconds(300), seconds(4));
@@ -181,6 +184,22 @@ void randomize_topics(Knobs& knobs, Profile profile, uint64_t seed) {
     knobs.has_restore_point = random.chance(0.7) && !knobs.one_uses_other_backup;
     // A rebuild usually ends before the first reader arrives.
     knobs.cluster.rebuild_topic_rows = random.chance(0.6);
+}
+
+/// Most runs that have topics and trims also have rules. The delays are short enough for several rounds of erasure.
+void randomize_rules(Knobs& knobs, Profile profile, uint64_t seed) {
+    Random random(seed ^ 0x4ee9);
+    knobs.rules = knobs.log_operator && knobs.load.topics != 0 && (random.chance(0.7) || profile == Profile::kept);
+    if (!knobs.rules) return;
+    knobs.rule_operator_every = random_time(random, milliseconds(300), seconds(3));
+    knobs.topic_operator_every = knobs.topic_operator_every * static_cast<int64_t>(random.between(1, 4));
+    // CorruptionInjector cannot tell a minority of a restored cluster.
+    knobs.loses_kept_files = random.chance(0.5) && knobs.source_members == 0;
+    knobs.load.expects_corruption |= knobs.loses_kept_files;
+    snapshot::KeepLimits& limits = knobs.cluster.state.keep;
+    limits.erase_delay_ms = random.between(2'000, 40'000);
+    limits.snapshot_delay_ms = random.between(0, 5'000);
+    if (random.chance(0.2)) limits.files_max = random.between(2, 10);
 }
 
 /// In the profile `bounded`, the disks have the size that docs/reference/operations.md requires for the retention
@@ -265,6 +284,13 @@ void describe_topics_and_gateways(const Knobs& knobs, const auto& number) {
     if (topics_max < knobs.load.topics) number("topics_max", static_cast<double>(topics_max));
     number("no_rebuild", !knobs.cluster.rebuild_topic_rows);
     number("restore_point", knobs.source_members != 0 && knobs.has_restore_point);
+    if (knobs.rules) {
+        const snapshot::KeepLimits& limits = knobs.cluster.state.keep;
+        number("[rules] every_s", static_cast<double>(knobs.rule_operator_every.ns) / 1e9);
+        number("erase_delay_ms", static_cast<double>(limits.erase_delay_ms));
+        number("files_max", static_cast<double>(limits.files_max));
+        number("loses_kept_files", knobs.loses_kept_files);
+    }
     if (knobs.gateways) number("[gateways] every_s", static_cast<double>(knobs.gateway_every.ns) / 1e9);
 }
 
@@ -309,6 +335,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     // Most runs are short and a few are long: roughly log-uniform between 10 and 170 s.
     knobs.length = seconds(10) * (int64_t{1} << random.below(5)) + random_time(random, {}, seconds(10));
     if (profile == Profile::gateways) randomize_gateways(knobs, seed);
+    if (profile == Profile::kept) knobs.length = random_time(random, seconds(15), seconds(60));
     if (length) knobs.length = *length;
     randomize_archives(knobs, profile, seed);
     randomize_log_operator(knobs, profile, seed);
@@ -318,6 +345,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     randomize_segment_growth(knobs, seed);
     randomize_disks(knobs, profile, seed);
     randomize_topics(knobs, profile, seed);
+    randomize_rules(knobs, profile, seed);
     randomize_state_limits(knobs, profile, seed);
     return knobs;
 }

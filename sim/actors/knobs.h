@@ -29,7 +29,10 @@ struct Knobs {
     bool one_uses_other_backup = false;          // one member is restored from a different backup, same cluster ID
     bool has_restore_point = false;              // the restore drops the end of the backup
     Duration topic_operator_every = seconds(2);  // applies if `load` has topics
-    uint32_t operators = 1;                      // the number of operators that change the membership
+    bool rules = false;                          // enables retention per topic; requires topics and `log_operator`
+    Duration rule_operator_every = seconds(2);
+    bool loses_kept_files = false;  // a leader may lose its disk or a kept file that it has just proposed
+    uint32_t operators = 1;         // the number of operators that change the membership
     /// Each operator starts a change at intervals of one to three times this duration.
     Duration change_every_min = milliseconds(1700);
     double change_crash_chance = 0.15;    // probability of a crash after each step of a change

@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
-#include "snapshot/backup/backup_reader.h"
+#include "sim/actors/file_checker.h"
 
 namespace raftd::sim {
 namespace {
@@ -13,8 +13,8 @@ constexpr size_t kHoldsMax = 3;
 
 }  // namespace
 
-LogOperator::LogOperator(SimContext& context, Cluster& cluster, uint32_t host)
-    : SimActor(context), cluster_(cluster), client_(context.kernel, context.network, host) {}
+LogOperator::LogOperator(SimContext& context, Cluster& cluster, uint32_t host, Lsn first)
+    : SimActor(context), cluster_(cluster), client_(context.kernel, context.network, host), initial_first_(first) {}
 
 /// Each operation runs in a new process, like an invocation of raftctl.
 void LogOperator::start_operation(Schedule::Event& event) {
@@ -62,7 +62,7 @@ void LogOperator::send(Phase phase, pb::Request request) {
 
 void LogOperator::check_trims() const {
     const Lsn first = cluster_.checker().first_lsn();
-    if (!are_trims_allowed_ && first != Lsn{1})
+    if (!are_trims_allowed_ && first > initial_first_)
         fail_run("the records before LSN {} were deleted, but no operator has trimmed the log or set a policy", first);
 }
 
@@ -238,6 +238,8 @@ void LogOperator::check_backup() {
             "are missing",
             backup_lsn_min_);
     cluster_.checker().check_archives(backup_member_, backup->snapshot().archives);
+    if (checker.retention) check_live_records(*checker.retention, *backup);
+    coverage_.hit(CoveragePoint::kept_saved, !backup->snapshot().kept.empty());
 }
 
 }  // namespace raftd::sim

@@ -17,7 +17,8 @@ namespace raftd::sim {
 /// backup differs from the committed log.
 class LogOperator : public SimActor {
 public:
-    LogOperator(SimContext& context, Cluster& cluster, uint32_t host);
+    /// `first` is the LSN at which the log starts.
+    LogOperator(SimContext& context, Cluster& cluster, uint32_t host, Lsn first = Lsn{1});
 
     /// Starts an operation chosen by the event's seed and describes it in `event.description`. Does nothing
     /// if an operation is in progress.
@@ -52,6 +53,7 @@ private:
     Cluster& cluster_;
     Random random_{0};
     ControlClient client_;
+    const Lsn initial_first_;
     Schedule::Event* event_ = nullptr;
     bool is_stopped_ = false, ticking_ = false, are_trims_allowed_ = false;
     Phase phase_ = Phase::idle;

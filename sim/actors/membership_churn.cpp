@@ -40,6 +40,22 @@ void MembershipChurn::start_change(Schedule::Event& event) {
                             static_cast<uint64_t>(idle - operators_.begin()));
 }
 
+void MembershipChurn::replace(uint32_t lost) {
+    MemberOperator& admin = *operators_[0];
+    admin.abandon();
+    auto build_target = [&admin, lost](const pb::MemberList& list) -> std::optional<TargetMembers> {
+        TargetMembers target = client::copy_members(list);
+        if (std::erase_if(target, [lost](const pb::MemberInfo& member) { return member.id() == lost; }) == 0)
+            return target;
+        std::optional<pb::MemberInfo> added = admin.provision(list, 0, {});
+        if (!added) return std::nullopt;
+        added->set_promote(true);
+        target.push_back(*added);
+        return target;
+    };
+    admin.start({.kind = ChangeKind::replace, .target = build_target});
+}
+
 void MembershipChurn::stop() {
     is_stopped_ = true;
     for (auto& admin : operators_) admin->abandon();

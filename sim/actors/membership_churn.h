@@ -22,6 +22,8 @@ public:
     /// Makes an idle operator start a change chosen by the event's seed and describe it in
     /// `event.description`. Does nothing if all operators are busy.
     void start_change(Schedule::Event& event);
+    /// Starts to replace the member `lost` with a new machine, as soon as the cluster allows it.
+    void replace(uint32_t lost);
     /// Abandons the changes in progress and cancels the scheduled crashes and retirements.
     void stop();
     /// Starts a change that must succeed if the members in `healed` are healthy. The change removes unhealthy

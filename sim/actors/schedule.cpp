@@ -29,6 +29,7 @@ Schedule Schedule::generate(const Knobs& knobs, uint64_t seed) {
     // A quiet run is checked more strictly if it has no events.
     add(knobs.load.topics != 0 && !schedule.events.empty(), Group::topic, {}, knobs.topic_operator_every * 2);
     add(knobs.gateways, Group::gateway, {}, knobs.gateway_every * 2);
+    add(knobs.rules, Group::rule, {}, knobs.rule_operator_every * 2);
     std::ranges::stable_sort(schedule.events, {}, &Event::at);
     return schedule;
 }
@@ -45,6 +46,7 @@ void Schedule::apply_to(Knobs& knobs) const {
     if (disabled.contains("strikes")) knobs.change_crash_chance = 0;
     if (disabled.contains("restore")) knobs.source_members = 0;
     if (disabled.contains("topics")) knobs.load.topics = 0;
+    if (knobs.load.topics == 0) knobs.rules = knobs.loses_kept_files = false;
 }
 
 }  // namespace raftd::sim

@@ -14,9 +14,21 @@ namespace raftd::sim {
 /// The times of the faults, membership changes, trims and backups in a run.
 struct Schedule {
     /// The category of an event. kGroups has the corresponding names in scenario files.
-    enum class Group : uint8_t { topology, process, disk, clock, client, damage, change, retention, topic, gateway };
-    static constexpr std::array<std::string_view, 10> kGroups = {
-        "topology", "process", "disk", "clock", "client", "damage", "change", "retention", "topic", "gateway"};
+    enum class Group : uint8_t {
+        topology,
+        process,
+        disk,
+        clock,
+        client,
+        damage,
+        change,
+        retention,
+        topic,
+        gateway,
+        rule
+    };
+    static constexpr std::array<std::string_view, 11> kGroups = {
+        "topology", "process", "disk", "clock", "client", "damage", "change", "retention", "topic", "gateway", "rule"};
     /// The conditions that last for a whole run: delayed and lost frames, clock drift, crashes during
     /// membership changes, starting from another cluster's backup, and the use of topics.
     static constexpr std::array<std::string_view, 5> kConditions = {"network", "drift", "strikes", "restore", "topics"};

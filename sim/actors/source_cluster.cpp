@@ -16,9 +16,13 @@ ClusterOptions source_options(ClusterOptions options, uint32_t members) {
     return options;
 }
 
-std::string entries_of(const snapshot::BackupReader& backup) {
-    std::string entries;
+/// Appends the entries of `backup` that follow `entries`.
+void add_entries(const snapshot::BackupReader& backup, std::string& entries) {
+    Index last{};
+    for (EntryCursor cursor(as_bytes(entries)); const EntryHeader* header = cursor.next();) last = Index{header->index};
+    CHECK_LE(backup.snapshot().log_start().index, last);
     for (const snapshot::ArchiveInfo& archive : backup.snapshot().archives) {
+        if (archive.last() <= last) continue;
         auto reader = backup.open_archive(archive);
         CHECK(reader.has_value());
         for (size_t frame = 0; frame < reader->frames().size(); ++frame) {
@@ -27,13 +31,12 @@ std::string entries_of(const snapshot::BackupReader& backup) {
             entries += as_text(*content);
         }
     }
-    return entries;
 }
 
 }  // namespace
 
 SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members,
-                             uint32_t restored_members, uint32_t topics)
+                             uint32_t restored_members, uint32_t topics, bool has_rules)
     : kernel_(context.kernel),
       network_(context.network),
       cluster_(std::make_unique<Cluster>(context, source_options(options, members))),
@@ -49,6 +52,7 @@ SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options,
         clients_.push_back(std::make_unique<SimClient>(context, *oracle_, kFirstClient + i, names, load));
     }
     if (topics != 0) topic_operator_.emplace(context, *cluster_, 195, topics);
+    if (has_rules) cluster_->add_retention_checker();
     for (uint32_t i = 1; i <= members; ++i) cluster_->start(i);
     for (auto& client : clients_) client->start();
 }
@@ -60,16 +64,43 @@ void SourceCluster::call(const pb::Request& request) {
     for (const Instant until = kernel_.now() + kSourceCallTimeout; kernel_.now() < until;) {
         kernel_.run_until(kernel_.now() + milliseconds(20));
         const std::optional<pb::Response> response = client.is_pending() ? std::nullopt : client.take_response();
-        if (response && !response->has_error()) return;
+        // The topic of a trim may have been deleted.
+        if (response && (!response->has_error() || request.has_trim_topic())) return;
     }
-    throw Violation(FailureKind::liveness, "cannot set a hold or a policy in the source cluster");
+    throw Violation(FailureKind::liveness, "a request to the source cluster has failed");
+}
+
+void SourceCluster::end_archive() {
+    kernel_.run_until(kernel_.now() + seconds(1));
+    pb::Request request;
+    request.mutable_take_snapshot();
+    call(request);
+}
+
+void SourceCluster::keep_topics(bool expires) {
+    for (int i = 0; i < 3; ++i) end_archive();
+    // Only a backup from before the trim has all entries.
+    if (!run_until_backup(false)) throw Violation(FailureKind::liveness, "the source cluster did not take a snapshot");
+    backup_.clear();
+    pb::Request rule, topic_trim, trim;
+    rule.mutable_change_rule()->set_pattern(topic_name(1));
+    if (expires) rule.mutable_change_rule()->set_age_ms(static_cast<uint64_t>(kSourceLifetime.ns / 1'000'000));
+    call(rule);
+    topic_trim.mutable_trim_topic()->set_topic(raw(oracle_->topics().find(topic_name(1))));
+    topic_trim.mutable_trim_topic()->set_before(2);
+    call(topic_trim);
+    trim.mutable_trim()->set_before(records().size());
+    call(trim);
+    kernel_.run_until(kernel_.now() + seconds(2));  // for the copy
+    settled_ = cluster_->checker().commit_mark();
+    end_archive();
 }
 
 void SourceCluster::set_policy(bool with_hold) {
     pb::Request hold, policy;
     if (with_hold) {
         hold.mutable_change_cursor()->set_name("billing");
-        hold.mutable_change_cursor()->set_lsn(1);
+        hold.mutable_change_cursor()->set_lsn(raw(first_lsn()));
         hold.mutable_change_cursor()->set_hold(true);
         call(hold);
         policy.mutable_change_retention()->set_records(kernel_.random.between(1, kRecordsMin));
@@ -92,7 +123,7 @@ bool SourceCluster::run_until_backup(bool take_second) {
         kernel_.run_until(kernel_.now() + milliseconds(200));
         const daemon::Node* node = cluster_->node(1);
         if (node->snapshot() == nullptr || raw(node->snapshot()->at.lsn_next) <= kRecordsMin) continue;
-        if (node->snapshot()->at.index == snapshot_index) continue;
+        if (node->snapshot()->at.index == snapshot_index || node->snapshot()->at.lsn_next <= settled_.lsn_end) continue;
         kernel_.run_until(kernel_.now() + milliseconds(100));  // commit some records that the backup lacks
         SimFiles files(cluster_->storage(1));
         std::string tar = make_backup(files, std::string(Cluster::kDataDir) + "/snapshot");
@@ -104,14 +135,14 @@ bool SourceCluster::run_until_backup(bool take_second) {
         snapshot_index = cluster_->node(1)->snapshot()->at.index;
         SimStorage storage;
         SimFiles copies(storage);
-        entries_ = entries_of(write_and_open_backup(copies, "/save", backup_));
+        add_entries(write_and_open_backup(copies, "/save", backup_), entries_);
         if (!take_second) return true;
     }
     return !backup_.empty();
 }
 
 Lsn SourceCluster::choose_restore_point() {
-    const uint64_t lsn_min = kernel_.random.between(1, records().size());
+    const uint64_t lsn_min = kernel_.random.between(raw(settled_.lsn_end), records().size());
     for (EntryCursor cursor(as_bytes(entries_));;) {
         const Lsn last = point_after(*cursor.next()).lsn_next - 1;
         if (raw(last) < lsn_min) continue;

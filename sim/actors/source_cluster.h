@@ -20,8 +20,11 @@ public:
     /// Starts a cluster of `members` members and two clients. The clients also know the addresses of the next
     /// `restored_members` hosts, which the restored cluster will use. `topics` is the number of topic names to use.
     SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members, uint32_t restored_members,
-                  uint32_t topics = 0);
+                  uint32_t topics = 0, bool has_rules = false);
 
+    /// Sets a rule and trims a topic and the log, so that the backup has kept files. If `expires` is true, the rule's
+    /// age limit passes during the downtime of set_policy(). Requires `has_rules`.
+    void keep_topics(bool expires);
     /// Sets a retention policy that deletes nothing from this cluster, but would delete records from the restored
     /// cluster. If `with_hold` is true, the records are protected only by a hold, which a restore to a point drops.
     /// Otherwise they expire during a downtime, which shut_down() then adds.
@@ -39,10 +42,13 @@ public:
     /// Returns the last LSN of a random batch in backup(), and removes everything after that batch from the results of
     /// records() and replay().
     Lsn choose_restore_point();
-    /// Returns the records in backup(), in LSN order.
+    /// Returns the records up to the end of backup(), including trimmed ones, in LSN order.
     std::vector<RecordId> records() const;
-    /// Passes the entries in backup() to `checker` as committed.
+    /// Returns the log's trim point in backup().
+    Lsn first_lsn() const { return cluster_->checker().first_lsn(); }
+    /// Passes the entries up to the end of backup() to `checker` as committed.
     void replay(TopicChecker& checker) const;
+    void replay(RetentionChecker& checker) const { checker.restore(as_bytes(entries_)); }
     /// Returns true if no append of this cluster's clients was acknowledged after shut_down(). Such an
     /// acknowledgment could only come from the restored cluster.
     bool has_no_new_acks() const;
@@ -52,6 +58,7 @@ public:
 
 private:
     void call(const pb::Request& request);
+    void end_archive();
 
     Kernel& kernel_;
     SimNetwork& network_;
@@ -61,7 +68,8 @@ private:
     std::vector<std::unique_ptr<SimClient>> clients_;
     std::string backup_, later_backup_;
     std::optional<TopicOperator> topic_operator_;
-    std::string entries_;  // the encoded entries of backup_
+    std::string entries_;  // the encoded entries up to the end of backup_
+    CommitMark settled_;   // backups and restore points must follow this point
     uint64_t acked_at_shutdown_ = 0;
 };
 

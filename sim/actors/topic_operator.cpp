@@ -23,7 +23,7 @@ void TopicOperator::start_operation(Schedule::Event& event) {
     if (is_list) request_.mutable_get_topics();
     for (uint64_t count = is_list ? 0 : random.between(1, 2); count > 0; --count) {
         // The busiest topic is rarely deleted, so that its records span many archives.
-        const std::string name = fmt::format("t{}", random.between(random.chance(0.1) ? 1 : 2, name_count_));
+        const std::string name = topic_name(random.between(random.chance(0.1) ? 1 : 2, name_count_));
         event.description += " " + name;
         if (is_deletion)
             request_.mutable_delete_topics()->add_topics()->set_id(raw(cluster_.checker().topics->find(name)));
@@ -47,7 +47,7 @@ void TopicOperator::check_response(const pb::Topics& response) const {
             fail_run("a response has a wrong or stale state of topic {} ({})", topic.name, info.id());
     }
     for (uint32_t number = 1; request_.has_get_topics() && number <= name_count_; ++number) {
-        const std::string name = fmt::format("t{}", number);
+        const std::string name = topic_name(number);
         if (std::ranges::count(response.topics(), name, &pb::TopicInfo::name) == 0)
             topics.check_missing(name, kNoTopic, *sent_at_);
     }

@@ -12,8 +12,13 @@ static std::string describe(const Location& start) {
     return start == From::first() ? "first" : "end";
 }
 
+std::string topic_name(uint64_t number) {
+    static constexpr std::array kNames = {"t1", "t2", "t1:1", "u1", "t21", "t2:1"};
+    return kNames.at(number - 1);
+}
+
 std::string random_topic_name(Random& random, uint32_t count) {
-    return fmt::format("t{}", 1 + random.below(1 + random.below(count)));
+    return topic_name(1 + random.below(1 + random.below(count)));
 }
 
 client::TailRequest TopicReader::random_options(Random& random, const std::string& name) const {
@@ -64,7 +69,7 @@ void TopicReader::require(bool holds, std::string_view problem) const {
 
 /// Returns the position at which the tail starts if the member's log has the extent `mark`.
 Position TopicReader::start_at(const CommitMark& mark) const {
-    const Position first = topic().position_at(mark.first_lsn), end = topic().position_at(mark.lsn_end);
+    const Position first = oracle_.first_position(id_, mark), end = topic().position_at(mark.lsn_end);
     if (const auto number = options_.from.number()) return *number;
     if (const auto count = options_.from.count()) return std::max(first, end - std::min(raw(end), *count));
     if (const auto time_ms = options_.from.time_ms()) return std::max(first, topic().position_at_time(*time_ms));
@@ -89,7 +94,9 @@ void TopicReader::check_record(const client::StreamRecord& record) {
     require(record.topic == id_ && topic().name == options_.scope.name(), "returned a record of another topic");
     oracle_.on_delivered(record);
     if (next_ == Position{}) {
-        require(topic().deleted_at == Index{} || topic().deleted_at > visible_.index, "ignored the topic's deletion");
+        require(topic().exists_at(visible_.index), "ignored the topic's deletion");
+        require(record.position >= oracle_.first_position(id_, visible_), "returned a trimmed record");
+        coverage_.hit(CoveragePoint::kept_read, record.lsn < visible_.first_lsn);
         require(record.position >= start_at(visible_), "started too early");
         require(record.position <= start_at(oracle_.commit_mark()), "started too late");
         coverage_.hit(CoveragePoint::topic_start_trimmed,
@@ -115,7 +122,7 @@ void TopicReader::check_end(const client::TailStream& tail) {
         coverage_.hit(CoveragePoint::topic_read_deleted, next_ != Position{});
     } else if (failure->reason == Reason::trimmed) {
         require(tail.next_position() != Position{} && tail.next_position() < nearest &&
-                    nearest >= topic().position_at(visible_.first_lsn) && nearest <= topic().position_at(now.first_lsn),
+                    nearest >= oracle_.first_position(id_, visible_) && nearest <= oracle_.first_position(id_, now),
                 fmt::format("wrongly reported that the records before position {} were trimmed", nearest));
         coverage_.hit(CoveragePoint::topic_read_trimmed);
     } else if (failure->code == Errc::not_found && failure->reason != Reason::unknown_member) {

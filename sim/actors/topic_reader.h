@@ -6,7 +6,9 @@
 
 namespace raftd::sim {
 
-/// Returns one of the names t1 to t`count`. Higher numbers are rarer, so that some topics are sparse in the log.
+/// Returns the name of the topic `number`, from 1 to 6. The names share prefixes, and some of them are partitions.
+std::string topic_name(uint64_t number);
+/// Returns one of the first `count` names. Later names are rarer, so that some topics are sparse in the log.
 std::string random_topic_name(Random& random, uint32_t count);
 
 /// Runs one tail of a topic at a time and throws Violation if the tail differs from the committed log (P11).

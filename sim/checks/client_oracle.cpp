@@ -56,6 +56,19 @@ bool ClientOracle::decode(ByteView record, RecordId& id) {
            id.client != 0 && id.seq != 0;
 }
 
+std::vector<Lsn> ClientOracle::find_records(ByteView bytes) const {
+    std::vector<Lsn> lsns;
+    const std::string_view text = as_text(bytes);
+    constexpr auto kLastMagicByte = static_cast<char>(kRecordMagic >> 24);
+    for (size_t at = 2; (at = text.find(kLastMagicByte, at + 1)) != std::string_view::npos;) {
+        RecordId id;
+        if (at - 3 + kRecordBytesMin > text.size() || !decode(bytes.subspan(at - 3, kRecordBytesMin), id)) continue;
+        if (id.client >= records_by_client_.size() || id.seq >= records_by_client_[id.client].size()) continue;
+        if (const uint64_t lsn = records_by_client_[id.client][id.seq].lsn) lsns.push_back(Lsn{lsn});
+    }
+    return lsns;
+}
+
 ClientOracle::RecordState& ClientOracle::state_of(RecordId id) {
     if (id.client >= records_by_client_.size()) records_by_client_.resize(id.client + 1);
     auto& states = records_by_client_[id.client];

@@ -67,6 +67,15 @@ public:
     /// Checks the position or the refusal in the result of an append that was passed to on_submitted().
     void check_topic_result(RecordId first, const client::AppendReceipt& result);
     const TopicChecker& topics() const { return *checker_.topics; }
+    bool has_rules() const { return checker_.retention.has_value(); }
+    /// Returns the first position of the topic that is available in a log with the extent `mark`.
+    Position first_position(TopicId id, const CommitMark& mark) const {
+        return checker_.retention ? checker_.retention->first_position(id, mark.index)
+                                  : topics().at(id).position_at(mark.first_lsn);
+    }
+    /// Returns the LSN of each record whose first kRecordBytesMin bytes occur anywhere in `bytes`. Omits the records
+    /// whose LSN no client has learned.
+    std::vector<Lsn> find_records(ByteView bytes) const;
     CommitMark commit_mark() const { return checker_.commit_mark(); }
     uint64_t committed_time_ms() const { return checker_.committed_time_ms(); }
     uint64_t records_acked() const { return acked_; }

@@ -27,6 +27,8 @@ constexpr ProfileSet kInstall = profile_set({Profile::install, Profile::bounded}
 constexpr ProfileSet kRestored = profile_set({Profile::swarm, Profile::restored});
 constexpr ProfileSet kCorruption = profile_set({Profile::swarm, Profile::damage});
 constexpr ProfileSet kGateways = profile_set({Profile::gateways});
+constexpr ProfileSet kKept = profile_set({Profile::kept});
+constexpr ProfileSet kRules = profile_set({Profile::swarm, Profile::kept});
 
 struct PointInfo {
     std::string_view name;
@@ -154,6 +156,25 @@ constexpr PointInfo kPoints[] = {
     {"formed_after_loss", kBootstrap},
     {"volume_replaced", kBootstrap},
     {"later_member_joined", kBootstrap},
+    {"topic_trimmed", kKept},
+    {"records_expired", kKept},
+    {"kept_copied", kRules},
+    {"kept_rewritten", kKept},
+    {"kept_merged", kKept},
+    {"kept_rebuilt", kKept},
+    {"kept_fetched", kRules},
+    {"kept_snapshot_skipped", kKept},
+    {"kept_installed", kKept},
+    {"kept_saved", kKept},
+    {"kept_restored", kKept},
+    {"kept_read", kKept},
+    {"kept_disk_lost", kKept},
+    {"kept_rotted", kKept},
+    {"erasure_round", kRules},
+    {"erasure_checked", kKept},
+    {"pattern_read_kept", kKept},
+    {"pattern_trimmed", kKept},
+    {"pattern_resumed", kKept},
 };
 static_assert(std::size(kPoints) == kCoveragePointCount);
 

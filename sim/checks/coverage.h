@@ -13,19 +13,20 @@ namespace raftd::sim {
 
 /// Selects the kinds of faults that a run may inject.
 enum class Profile : uint8_t {
-    swarm,     // a random subset of the fault groups
-    quiet,     // no faults
-    crash,     // process faults
-    disk,      // process and disk faults
-    network,   // partitions, and lost, delayed or corrupt frames
-    speed,     // no faults and a fixed load, to measure the simulator
-    damage,    // process faults and corruption on disk
-    churn,     // membership changes under random faults
-    install,   // crashes and partitions with a short log, to force snapshot transfers
-    restored,  // like swarm, but the cluster starts from a backup
-    bounded,   // crashes and partitions with a retention policy and small disks
-    gateways,  // like swarm, with gateways and their HTTP and Kafka clients
-    bootstrap  // containers that start from blank volumes (sim/containers.h)
+    swarm,      // a random subset of the fault groups
+    quiet,      // no faults
+    crash,      // process faults
+    disk,       // process and disk faults
+    network,    // partitions, and lost, delayed or corrupt frames
+    speed,      // no faults and a fixed load, to measure the simulator
+    damage,     // process faults and corruption on disk
+    churn,      // membership changes under random faults
+    install,    // crashes and partitions with a short log, to force snapshot transfers
+    restored,   // like swarm, but the cluster starts from a backup
+    bounded,    // crashes and partitions with a retention policy and small disks
+    gateways,   // like swarm, with gateways and their HTTP and Kafka clients
+    bootstrap,  // containers that start from blank volumes (sim/containers.h)
+    kept        // like swarm, but always with topics, trims and retention rules
 };
 /// Returns the profile named `text`, or std::nullopt if there is none.
 std::optional<Profile> parse_profile(std::string_view text);
@@ -151,9 +152,28 @@ enum class CoveragePoint : uint8_t {
     revoked_token_refused,
     election_unnoticed,  // a consumer group stayed stable during an election
     rolling_restart_passed,
-    formed_after_loss,    // a cluster started although a volume was lost during its bootstrap
-    volume_replaced,      // a blank volume took the place of a member
-    later_member_joined,  // a container that is not an initial member joined
+    formed_after_loss,      // a cluster started although a volume was lost during its bootstrap
+    volume_replaced,        // a blank volume took the place of a member
+    later_member_joined,    // a container that is not an initial member joined
+    topic_trimmed,          // a trim of one topic removed records
+    records_expired,        // records reached the age limit of their rule
+    kept_copied,            // a kept file replaced archives
+    kept_rewritten,         // a kept file replaced one other kept file
+    kept_merged,            // a kept file replaced several others
+    kept_rebuilt,           // a leader wrote a committed kept file again because it lacked the file
+    kept_fetched,           // a member fetched a kept file
+    kept_snapshot_skipped,  // a member gave up a snapshot for which it lacked a kept file
+    kept_installed,         // a member installed a snapshot with kept files
+    kept_saved,             // a backup had kept files
+    kept_restored,          // the cluster started from a backup with kept files
+    kept_read,              // a tail of a topic started before the log's trim point
+    kept_disk_lost,         // a leader lost its disk just after proposing a kept file
+    kept_rotted,            // a kept file was corrupted
+    erasure_round,          // a leader finished a round of erasure
+    erasure_checked,        // the disks were searched for erased records at the end of a run
+    pattern_read_kept,      // a tail of a pattern returned a record before the log's trim point
+    pattern_trimmed,        // a tail of a pattern failed because records were lost
+    pattern_resumed,        // a tail of a pattern continued at a cursor
     count_,
 };
 inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);

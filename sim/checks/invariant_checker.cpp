@@ -170,6 +170,8 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
 
 void InvariantChecker::check_state(uint32_t number, const daemon::State& state) {
     if (state.applied() > Index{committed()}) fail(number, "applied an uncommitted entry");
+    if (members_[number].divergent) return;
+    if (retention) retention->check_state(number, state);
     if (topics && state.applied() == Index{committed()}) topics->check_table(state.topics());
     const uint64_t digest = state.digest();
     auto [at, is_new] = states_.try_emplace(state.applied(), StateDigest{digest, number});
@@ -186,16 +188,16 @@ void InvariantChecker::check_size_limit(uint32_t number, const daemon::State& st
     const uint64_t total = archives.bytes_total(), start = archives.marks().front().bytes_before;
     retained_bytes_max_ = std::max(retained_bytes_max_, total - std::min(total, trimmed_bytes_));
     trimmed_bytes_ = std::max(trimmed_bytes_, start);
-    const daemon::RetentionState& retention = state.retention();
+    const daemon::RetentionState& policy_state = state.retention();
     const uint64_t limit =
-        retention.policy().bytes != 0 ? retention.policy().bytes : 1 + state.point().chain % (total - start + 1);
-    const daemon::ArchiveMark& mark = retention.size_limit_mark(archives, limit);
+        policy_state.policy().bytes != 0 ? policy_state.policy().bytes : 1 + state.point().chain % (total - start + 1);
+    const daemon::ArchiveMark& mark = policy_state.size_limit_mark(archives, limit);
     const uint64_t kept_records = archives.record_bytes_total() - mark.record_bytes_before;
     const uint64_t kept = std::max(kept_records, total - mark.bytes_before - kept_records);
     const daemon::ArchiveLimits& limits = state.limits().archive;
     const uint64_t parts = std::max<uint64_t>((limits.marks_max - limits.marks_max / 64 - 3) / 2, 1);
     uint64_t excess_max = std::max(limits.bytes + entry_bytes_max_, retained_bytes_max_ / parts);
-    for (const auto& [id, checkpoint] : retention.checkpoints()) excess_max += checkpoint.received;
+    for (const auto& [id, checkpoint] : policy_state.checkpoints()) excess_max += checkpoint.received;
     if ((kept < limit && mark.bytes_before != start) || kept > limit + excess_max)
         fail(number, "a size limit of {} bytes keeps {} bytes, but the excess must be between 0 and {} bytes", limit,
              kept, excess_max);
@@ -238,6 +240,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
         member.chains.assign(committed_.begin(), committed_.begin() + static_cast<std::ptrdiff_t>(base) + 1);
         configs.install_snapshot(number, base);
         coverage_.hit(CoveragePoint::snapshot_installed);
+        coverage_.hit(CoveragePoint::kept_installed, retention && !retention->files(Index{base}).empty());
         keep = base;
         if (base > last || (base == last && end.chain != committed_[base]))
             fail(number, "installed a snapshot that conflicts with the committed log");
@@ -249,6 +252,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
             const Slice entry = node.log_entry(Index{at});
             entry_bytes_max_ = std::max<uint64_t>(entry_bytes_max_, entry.size());
             if (topics) topics->on_created(entry.view());
+            if (retention) retention->on_created(number, entry.view());
         }
         record_entry(number, *point, member.chains.back());
         member.chains.push_back(point->chain);
@@ -391,6 +395,7 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
         for (uint64_t at = known + 1; at <= to; ++at) {
             committed_.push_back(member.chains[at]);
             if (topics) topics->on_committed(member.chains[at]);
+            if (retention) retention->on_committed(member.chains[at]);
             if (find_version(at, member.chains[at])->term != last) coverage_.hit(CoveragePoint::old_term_committed);
         }
         configs.commit_upto(number, to);

@@ -14,7 +14,7 @@
 // - Retention: a size limit keeps at least its amount, and not much more (P7).
 // - Configurations: see sim/checks/config_checker.h. Only a committed configuration can make a member
 //   consider itself removed.
-// - Topics: see sim/checks/topic_checker.h.
+// - Topics: see sim/checks/topic_checker.h and sim/checks/retention_checker.h.
 //
 // The cost of a check is proportional to the changes in the turn.
 #pragma once
@@ -30,6 +30,7 @@
 #include "sim/checks/coverage.h"
 #include "sim/checks/log_time_checker.h"
 #include "sim/checks/read_index_checker.h"
+#include "sim/checks/retention_checker.h"
 #include "sim/checks/topic_checker.h"
 #include "sim/world/network.h"
 
@@ -75,6 +76,8 @@ public:
     /// Records that the member's disk was replaced by an old image. The member may run, but must never vote
     /// or acknowledge entries again.
     void mark_stale(uint32_t member) { members_[member].stale = true; }
+    /// Exempts the member's replicated state from all comparisons.
+    void mark_divergent(uint32_t member) { members_[member].divergent = true; }
     /// Adds the terms without an election winner to the coverage counters. Call once, at the end of a run.
     void count_lost_terms();
     /// Throws Violation if `state` has applied an uncommitted entry, or differs from the state that any
@@ -99,7 +102,8 @@ public:
 
     LogTimeChecker log_time;
     ConfigChecker configs;
-    std::optional<TopicChecker> topics;  // if needed, must be set before any member starts
+    std::optional<TopicChecker> topics;         // if needed, must be set before any member starts
+    std::optional<RetentionChecker> retention;  // likewise; requires `topics`
 
     /// Returns the highest index that any member has committed.
     uint64_t committed() const { return committed_.size() - 1; }
@@ -132,7 +136,7 @@ private:
         Instant stamped_at{};  // when the first of the consecutive entries with this timestamp was created
     };
     struct Member {
-        bool alive = false, stale = false;
+        bool alive = false, stale = false, divergent = false;
         std::vector<uint64_t> chains;  // the chain value of each entry in the log, by index
         // The index to which the latest turn truncated the log, if it did, and the last index before that
         // turn.

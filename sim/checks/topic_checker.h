@@ -26,7 +26,10 @@ public:
         Index deleted_at{};
         std::vector<Lsn> lsns{};  // LSN of each record, in order of position
         std::vector<uint64_t> times_ms{};
+        std::vector<Lsn> batch_ends{};  // the LSN after each batch
 
+        /// Returns false if the entry `at` or an earlier one has deleted the topic.
+        bool exists_at(Index at) const { return deleted_at == Index{} || deleted_at > at; }
         Position next_position() const { return Position{lsns.size() + 1}; }
         /// Returns the first position whose LSN is at least `lsn`, or next_position() if no record matches.
         Position position_at(Lsn lsn) const;
@@ -54,6 +57,10 @@ public:
     const Topic& at(TopicId id) const;
     /// Returns the ID of the topic that currently has `name`, or kNoTopic if the name is unused.
     TopicId find(const std::string& name) const;
+    /// Returns all topics, including the deleted ones.
+    const std::map<TopicId, Topic>& all() const { return topics_; }
+    /// Returns the IDs of the topics that are not deleted, by name.
+    const std::map<std::string, TopicId>& existing() const { return ids_; }
     TopicPosition locate(Lsn lsn) const {
         return raw(lsn) < locations_.size() ? locations_[raw(lsn)] : TopicPosition{};
     }

@@ -251,6 +251,7 @@ int SimStorage::rename(std::string_view from, std::string_view to) {
     unsynced_names_.push_back({NameChange::rename, std::string(from), std::string(to), inode});
     apply(visible_, unsynced_names_.back());
     inode->path = to;
+    if (on_name_changed) on_name_changed(from, to);
     return 0;
 }
 
@@ -266,6 +267,7 @@ int SimStorage::remove(std::string_view path) {
     retain_freed_blocks(*found->second);
     unsynced_names_.push_back({NameChange::remove, std::string(path), {}, nullptr});
     visible_.erase(found);
+    if (on_name_changed) on_name_changed(path, {});
     return 0;
 }
 

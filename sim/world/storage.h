@@ -205,6 +205,8 @@ public:
     const std::vector<RecordedCall>& recorded_calls() const { return recorded_calls_; }
     /// If set, called before each file system call to choose a fault. `number` counts the calls from 1.
     std::function<DiskFault(uint64_t number, const DiskCall& call)> fault_hook;
+    /// If set, called after a file was renamed, or with an empty `to` after it was removed. Is not copied.
+    std::function<void(std::string_view from, std::string_view to)> on_name_changed;
 
 private:
     struct NameChange {  // an unsynced change; `to` is set for a rename, `inode` except for a remove

@@ -30,3 +30,4 @@ raftd_add_unit_tests(kafka LONG
     SOURCES kafka_coordinator_test.cpp kafka_fairness_test.cpp kafka_producer_test.cpp kafka_test.cpp tokens_test.cpp
     LINK raftd_sim raftd_gateway)
 raftd_add_unit_tests(eraser LONG SOURCES eraser_test.cpp LINK raftd_sim)
+raftd_add_unit_tests(keeping LONG SOURCES keeping_test.cpp LINK raftd_sim)

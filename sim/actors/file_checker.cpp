@@ -1,0 +1,188 @@
+#include "sim/actors/file_checker.h"
+
+#include <algorithm>
+#include <charconv>
+
+#include "sim/world/files.h"
+
+namespace raftd::sim {
+namespace {
+
+using snapshot::ArchiveInfo;
+
+std::string snapshot_path(std::string_view name) { return fmt::format("{}/snapshot/{}", Cluster::kDataDir, name); }
+
+Result<std::string> decompress(io::Files& files, const std::string& path) {
+    TRY(reader, snapshot::ArchiveReader::open(files, path));
+    std::string content;
+    for (size_t frame = 0; frame < reader.frames().size(); ++frame) {
+        TRY(entries, reader.read_frame(frame));
+        content += as_text(entries);
+    }
+    return content;
+}
+
+/// Uses a scratch disk, because a call to a member's disk could trigger a fault.
+Result<std::string> decompress(ByteView archive) {
+    SimStorage storage;
+    SimFiles files(storage);
+    int error_code = 0;
+    const io::FileId file = files.open("/copy", io::OpenMode::truncate, error_code);
+    files.write(file, 0, archive);
+    files.close(file);
+    return decompress(files, "/copy");
+}
+
+void add_lsns(const std::string& entries, std::vector<Lsn>& lsns) {
+    for (EntryCursor cursor(as_bytes(entries)); const EntryHeader* header = cursor.next();)
+        for (uint32_t i = 0; header->kind == EntryKind::batch && i < header->record_count; ++i)
+            lsns.push_back(Lsn{header->lsn_first + i});
+}
+
+/// Returns a record that is live as of `at`, precedes `archived_from` and is not among the sorted LSNs `kept`, or 0.
+Lsn find_lost(const RetentionChecker& model, Index at, Lsn archived_from, const std::vector<Lsn>& kept) {
+    if (model.first_lsn(at) < archived_from) return model.first_lsn(at);
+    return model.find_live_unless(archived_from, at, [&](Lsn lsn) { return std::ranges::binary_search(kept, lsn); });
+}
+
+/// Returns the number at the start of `text`.
+Index leading_index(std::string_view text) {
+    uint64_t number = 0;
+    std::from_chars(text.data(), text.data() + text.size(), number);
+    return Index{number};
+}
+
+}  // namespace
+
+void check_live_records(const RetentionChecker& model, const snapshot::BackupReader& backup) {
+    const snapshot::SnapshotManifest& manifest = backup.snapshot();
+    std::vector<Lsn> kept;
+    for (const ArchiveInfo& file : manifest.kept) {
+        const Result<std::string> content = decompress(backup.files(), backup.path() + "/" + file.name());
+        if (!content) fail_run("invalid backup: {}", content.error().message);
+        add_lsns(*content, kept);
+    }
+    if (const Lsn lost = find_lost(model, manifest.at.index, manifest.log_start().lsn_next, kept); lost != Lsn{})
+        fail_run("invalid backup: it lacks LSN {}, which is live as of its entry {}", lost, manifest.at.index);
+}
+
+FileChecker::FileChecker(SimContext& context, Cluster& cluster)
+    : SimActor(context), cluster_(cluster), model_(*cluster.checker().retention) {
+    cluster_.on_starting = [this](uint32_t member) {
+        cluster_.storage(member).on_name_changed = std::bind_front(&FileChecker::on_name_changed, this, member);
+        refresh(member);
+        check_disk(member, "at its start");
+    };
+}
+
+FileChecker::~FileChecker() {
+    cluster_.on_starting = nullptr;
+    for (const auto& [member, known] : snapshots_) cluster_.storage(member).on_name_changed = nullptr;
+}
+
+/// Reads the member's durable manifest. Returns true if it has changed since the last call.
+bool FileChecker::refresh(uint32_t member) {
+    const SimStorage& storage = cluster_.storage(member);
+    DurableSnapshot& known = snapshots_[member];
+    std::vector<std::byte> current = storage.durable_bytes(snapshot_path("CURRENT"));
+    if (current == known.current) return false;
+    known = {std::move(current), std::nullopt};
+    const std::string_view line = as_text(ByteView(known.current));
+    const std::vector<std::byte> text = storage.durable_bytes(snapshot_path(line.substr(0, line.find(' '))));
+    if (auto parsed = snapshot::parse_snapshot_manifest(as_text(ByteView(text)))) known.manifest = std::move(*parsed);
+    return true;
+}
+
+void FileChecker::on_name_changed(uint32_t member, std::string_view from, std::string_view to) {
+    if (violation_ || !from.starts_with(snapshot_path(""))) return;
+    const std::string_view name = from.substr(from.rfind('/') + 1);
+    count_coverage(member, name, to.substr(to.rfind('/') + 1));
+    if (!snapshot::is_archive_name(name)) return;
+    const bool is_new = refresh(member);
+    const auto& manifest = snapshots_[member].manifest;
+    if (!is_new && (!manifest || manifest->find_file(name) == nullptr)) return;
+    try {
+        check_disk(member, fmt::format("after deleting {}", name));
+    } catch (const Violation& violation) {  // a background job must not throw
+        violation_ = violation;
+        kernel_.schedule_in(Duration{}, actor_, 0, 0);
+    }
+}
+
+void FileChecker::fire(uint32_t, uint64_t) { throw *violation_; }
+
+void FileChecker::count_coverage(uint32_t member, std::string_view from, std::string_view to) {
+    const daemon::Node* node = cluster_.node(member);
+    if (node == nullptr) return;
+    const auto is_absent = [&](const ArchiveInfo& file) {
+        return file.name() == to || !cluster_.storage(member).exists(snapshot_path(file.name()));
+    };
+    if (from == snapshot::ArchiveWriter::kKeptTempName && !to.empty()) {
+        const ArchiveInfo* replaced = snapshot::find_archive(model_.files(model_.committed()), leading_index(to));
+        coverage_.hit(CoveragePoint::kept_rebuilt, replaced != nullptr && is_absent(*replaced));
+    } else if (to.ends_with(".kept.zst")) {
+        coverage_.hit(CoveragePoint::kept_fetched);
+    } else if (to.empty() && snapshot::is_state_file_name(from)) {
+        const Index at = leading_index(from.substr(from.find('-') + 1));
+        const bool is_unpublished = node->snapshot() == nullptr || at > node->snapshot()->at.index;
+        coverage_.hit(CoveragePoint::kept_snapshot_skipped,
+                      is_unpublished && std::ranges::any_of(model_.files(at), is_absent));
+    }
+}
+
+void FileChecker::check_disk(uint32_t member, std::string_view occasion) {
+    const auto& manifest = snapshots_[member].manifest;
+    if (!manifest || cluster_.is_stale(member)) return;
+    const SimStorage& storage = cluster_.storage(member);
+    const std::vector<std::string> durable = storage.durable_paths();
+    const auto is_present = [&](const ArchiveInfo& file) {
+        const std::string path = snapshot_path(file.name());
+        return storage.exists(path) && std::ranges::binary_search(durable, path);
+    };
+    Lsn archived_from = manifest->at.lsn_next;
+    for (size_t i = manifest->archives.size(); i-- > 0 && is_present(manifest->archives[i]);)
+        archived_from = manifest->archives[i].before.lsn_next;
+    std::vector<Lsn> kept;
+    for (const ArchiveInfo& file : manifest->kept) {
+        if (!is_present(file)) continue;
+        std::vector<Lsn>& lsns = contents_[file.name()];
+        if (lsns.empty()) {
+            const Result<std::string> content = decompress(storage.durable_bytes(snapshot_path(file.name())));
+            if (!content && cluster_.is_corrupt_or_stale(member)) return;
+            if (!content)
+                fail_run("n{} lists the unreadable file {}: {}", member, file.name(), content.error().message);
+            add_lsns(*content, lsns);
+        }
+        kept.insert(kept.end(), lsns.begin(), lsns.end());
+    }
+    if (const Lsn lost = find_lost(model_, model_.committed(), archived_from, kept); lost != Lsn{})
+        fail_run("{}, n{} has no durable copy of the live record at LSN {}", occasion, member, lost);
+}
+
+std::string FileChecker::find_erasable(uint32_t member, const ClientOracle& oracle, Index at) const {
+    const SimStorage& storage = cluster_.storage(member);
+    for (const std::string& path : storage.paths()) {
+        const std::vector<std::byte> bytes = storage.visible_bytes(path);
+        std::vector<Lsn> lsns = oracle.find_records(bytes);
+        if (path.ends_with(".zst")) {
+            const Result<std::string> content = decompress(bytes);
+            if (!content) fail_run("n{} has the unreadable file {}: {}", member, path, content.error().message);
+            std::ranges::copy(oracle.find_records(as_bytes(*content)), std::back_inserter(lsns));
+        }
+        for (const Lsn lsn : lsns)
+            if (model_.is_erasable(lsn, at)) return fmt::format("has not erased LSN {} from {}", lsn, path);
+    }
+    return {};
+}
+
+std::string FileChecker::find_obsolete(uint32_t member) const {
+    const daemon::Node& node = *cluster_.node(member);
+    if (node.snapshot() == nullptr) return {};
+    const snapshot::SnapshotManifest& manifest = *node.snapshot();
+    if (manifest.kept != model_.files(model_.committed())) return "does not have the committed kept files";
+    if (manifest.archives.size() > 1 && manifest.archives.front().last() < node.state().first_index())
+        return "has not deleted the trimmed archive " + manifest.archives.front().name();
+    return {};
+}
+
+}  // namespace raftd::sim

@@ -1,0 +1,51 @@
+// Checks the members' disks against the model of live records (docs/decisions/0046-kept-files.md):
+// - Whenever a member deletes an archive or a kept file, and at each start, the files that a power loss would leave
+//   contain every live record up to its snapshot. Cluster::check_recovery() checks the log after the snapshot.
+// - A backup contains every record that is live in the backup's own state.
+// - After an erasure, no file contains an erased record.
+#pragma once
+
+#include <set>
+
+#include "sim/actors/cluster.h"
+#include "sim/checks/client_oracle.h"
+#include "snapshot/backup/backup_reader.h"
+
+namespace raftd::sim {
+
+/// Throws Violation if `backup`, which must be intact, lacks a record that is live as of its last entry.
+void check_live_records(const RetentionChecker& model, const snapshot::BackupReader& backup);
+
+/// Watches the disks of a cluster that has a RetentionChecker. Must be created before any member starts.
+class FileChecker : public SimActor {
+public:
+    FileChecker(SimContext& context, Cluster& cluster);
+    ~FileChecker() override;
+
+    /// Describes a record on the member's disk that is erasable as of the entry `at`, or returns an empty string if
+    /// there is none. Searches all files, and the decompressed content of archives and kept files.
+    std::string find_erasable(uint32_t member, const ClientOracle& oracle, Index at) const;
+    /// Describes a source that the running member should have replaced or deleted, or returns an empty string.
+    std::string find_obsolete(uint32_t member) const;
+    /// Throws the Violation that was found during a disk call.
+    void fire(uint32_t kind, uint64_t data) override;
+
+private:
+    /// The snapshot that a member would start with after a power loss.
+    struct DurableSnapshot {
+        std::vector<std::byte> current;                      // the content of CURRENT
+        std::optional<snapshot::SnapshotManifest> manifest;  // empty before the first snapshot, or if it is corrupt
+    };
+    bool refresh(uint32_t member);
+    void on_name_changed(uint32_t member, std::string_view from, std::string_view to);
+    void count_coverage(uint32_t member, std::string_view from, std::string_view to);
+    void check_disk(uint32_t member, std::string_view occasion);
+
+    Cluster& cluster_;
+    const RetentionChecker& model_;
+    std::map<uint32_t, DurableSnapshot> snapshots_;     // by member
+    std::map<std::string, std::vector<Lsn>> contents_;  // the records of each kept file, by its name
+    std::optional<Violation> violation_;
+};
+
+}  // namespace raftd::sim

@@ -1,0 +1,56 @@
+// A simulated client process that reads patterns, with and without a cursor.
+#pragma once
+
+#include "sim/actors/cluster.h"
+#include "sim/actors/control_client.h"
+#include "sim/checks/client_oracle.h"
+
+namespace raftd::sim {
+
+/// Runs one tail of a pattern at a time. Throws Violation if a tail leaves log order, returns a dead record, fails
+/// without a loss, or passes a record although the record's topic exists and the tail has not accepted its loss.
+class PatternReader : public SimActor {
+public:
+    /// Starts reading from random positions and members. Requires a cluster with a RetentionChecker. If
+    /// `expects_corruption` is true, a tail may fail with Errc::damaged.
+    PatternReader(SimContext& context, Cluster& cluster, ClientOracle& oracle, uint32_t host, bool expects_corruption);
+
+    /// Ends the random reads. Starts to read all topics from `member`, and retries until the read succeeds.
+    void read_all(uint32_t member);
+    /// Returns true once the latest read_all() has succeeded.
+    bool has_read_all() const { return full_read_member_ != 0 && phase_ == Phase::idle; }
+    void fire(uint32_t kind, uint64_t data) override;
+
+private:
+    enum class Phase : uint8_t { idle, load_cursor, read, store_cursor };
+    void begin();
+    void open_random_tail();
+    void on_cursor_loaded(const pb::Response& response);
+    void open(client::TailRequest options);
+    void poll();
+    void check_record(const client::TailStream& tail, const client::StreamRecord& record);
+    void pass(const client::TailStream& tail, Lsn end);
+    void check_end(const client::TailStream& tail);
+    void store_cursor(const client::TailStream& tail);
+    bool matches(const std::string& name) const;
+    void require(bool holds, std::string_view problem) const;
+
+    Cluster& cluster_;
+    ClientOracle& oracle_;
+    const RetentionChecker& model_;
+    ControlClient client_;
+    Random random_;
+    const bool expects_corruption_;
+    const std::string cursor_name_, cursor_pattern_;
+    std::set<std::pair<uint64_t, uint64_t>> stored_;  // the LSNs and accepted losses that were sent for the cursor
+    uint32_t full_read_member_ = 0;
+    Phase phase_ = Phase::idle;
+    Instant deadline_{};
+    bool has_cursor_ = false;  // the tail belongs to the cursor
+    client::TailId tail_{};
+    client::TailRequest options_;
+    CommitMark opened_at_, visible_;  // the tail must reflect at least `visible_`
+    Lsn next_{};                      // the records before this LSN are checked or not requested; 0 if unknown
+};
+
+}  // namespace raftd::sim

@@ -1,0 +1,74 @@
+#include "sim/actors/rule_operator.h"
+
+#include <algorithm>
+
+namespace raftd::sim {
+
+void RuleOperator::start_operation(Schedule::Event& event) {
+    if (sent_at_ && !client_.is_pending())
+        if (const auto response = client_.take_response()) check_response(*response);
+    Random random(event.seed);
+    request_.Clear();
+    const uint64_t choice = patterns_.empty() ? 0 : random.below(20);
+    if (choice < 10) {
+        event.description = change_rule(random);
+    } else if (choice < 17) {
+        event.description = trim_topic(random);
+    } else if (choice < 19) {
+        event.description = "erase";
+        request_.mutable_erase();
+    } else {
+        event.description = "resume";
+        request_.mutable_change_rule()->set_op(pb::RuleChange::RESUME);
+    }
+    sent_at_ = cluster_.checker().commit_mark();
+    client_.restart(cluster_.committed_addresses());
+    client_.send(request_);
+}
+
+std::string RuleOperator::change_rule(Random& random) {
+    static constexpr const char* kPatterns[] = {"t1", "t*", "*", "t1*", "t2", "t2*", "t1:1", "t1:*", "u1", "v*"};
+    pb::RuleChange& change = *request_.mutable_change_rule();
+    const bool exists = !patterns_.empty() && random.chance(0.6);
+    change.set_pattern(exists ? patterns_[random.below(patterns_.size())]
+                              : kPatterns[random.below(1 + random.below(std::size(kPatterns)))]);
+    std::erase(patterns_, change.pattern());
+    if (exists && random.chance(patterns_.empty() ? 0.2 : 0.5)) {
+        change.set_op(pb::RuleChange::REMOVE);
+        return "remove " + change.pattern();
+    }
+    patterns_.push_back(change.pattern());
+    if (random.chance(0.5)) change.set_age_ms(random.chance(0.2) ? 3'600'000 : random.between(1, kShortAgeMaxMs));
+    return fmt::format("set {} {}", change.pattern(), change.age_ms());
+}
+
+/// Usually trims only a few records, so that kept files become partly dead. Some trims are beyond the end.
+std::string RuleOperator::trim_topic(Random& random) {
+    const RetentionChecker& model = *cluster_.checker().retention;
+    const std::string name = random_topic_name(random, name_count_);
+    const TopicId id = model.topics().find(name);
+    if (id == kNoTopic) return change_rule(random);
+    const Position first = model.first_position(id, model.committed());
+    const uint64_t live = model.topics().at(id).next_position() - first;
+    request_.mutable_trim_topic()->set_topic(raw(id));
+    request_.mutable_trim_topic()->set_before(raw(first) + random.below(random.chance(0.8) ? live / 4 + 2 : live + 9));
+    return "trim " + name;
+}
+
+void RuleOperator::check_response(const pb::Response& response) const {
+    const RetentionChecker& model = *cluster_.checker().retention;
+    const Errc code = static_cast<Errc>(response.error().code());
+    if (!request_.has_trim_topic()) {
+        if (code == Errc::bad_input) fail_run("a valid request was refused: {}", response.error().message());
+        return;
+    }
+    const TopicId id{request_.trim_topic().topic()};
+    const Position before{request_.trim_topic().before()};
+    const TopicChecker::Topic& topic = model.topics().at(id);
+    if (!response.has_error() && model.first_position(id, model.committed()) < before)
+        fail_run("a trim of topic {} before position {} was acknowledged but had no effect", topic.name, before);
+    if (code == Errc::not_found && topic.deleted_at == Index{} && before <= topic.position_at(sent_at_->lsn_end))
+        fail_run("a trim of topic {} before position {} failed: {}", topic.name, before, response.error().message());
+}
+
+}  // namespace raftd::sim

@@ -1,0 +1,38 @@
+// A simulated operator for retention per topic.
+#pragma once
+
+#include "sim/actors/cluster.h"
+#include "sim/actors/control_client.h"
+#include "sim/actors/schedule.h"
+
+namespace raftd::sim {
+
+/// Sets and removes overlapping rules, trims topics and requests erasure, one request at a time. Throws Violation if a
+/// response contradicts the committed log.
+class RuleOperator {
+public:
+    /// No age limit that can be reached during a run is higher than this.
+    static constexpr uint64_t kShortAgeMaxMs = 30'000;
+
+    /// The operator uses `name_count` topic names. Requires a cluster with a RetentionChecker.
+    RuleOperator(SimContext& context, Cluster& cluster, uint32_t host, uint32_t name_count)
+        : cluster_(cluster), client_(context.kernel, context.network, host), name_count_(name_count) {}
+
+    /// Checks the response to the previous request, or abandons that request. Then sends a request chosen by the
+    /// event's seed and describes it in `event.description`.
+    void start_operation(Schedule::Event& event);
+
+private:
+    std::string change_rule(Random& random);
+    std::string trim_topic(Random& random);
+    void check_response(const pb::Response& response) const;
+
+    Cluster& cluster_;
+    ControlClient client_;
+    uint32_t name_count_;
+    pb::Request request_;
+    std::optional<CommitMark> sent_at_;
+    std::vector<std::string> patterns_;  // of the rules that probably exist
+};
+
+}  // namespace raftd::sim

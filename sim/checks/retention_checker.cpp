@@ -1,0 +1,167 @@
+#include "sim/checks/retention_checker.h"
+
+#include <algorithm>
+
+#include "base/codec.h"
+#include "proto/control.pb.h"
+#include "sim/checks/invariant_checker.h"
+
+namespace raftd::sim {
+
+RetentionChecker::RetentionChecker(const TopicChecker& topics, daemon::State initial, Coverage& coverage)
+    : topics_(topics), coverage_(coverage), log_(std::move(initial)) {
+    files_[Index{}] = log_.keeping().files();
+}
+
+void RetentionChecker::on_created(uint32_t leader, ByteView entry) {
+    EntryCursor cursor(entry);
+    const EntryHeader& header = *cursor.next();
+    uncommitted_[header.chain] = {header, header.kind != EntryKind::batch ? std::string(as_text(cursor.body())) : ""};
+    if (header.kind != EntryKind::command || !on_file_proposed) return;
+    const pb::Command command = daemon::decode_command(cursor.body());
+    const std::string& file = command.request().keep().copy().file();
+    if (file.empty()) return;
+    snapshot::ArchiveInfo info{.before = {}, .end = {}, .kind = snapshot::ArchiveKind::kept};
+    ByteReader reader(as_bytes(file));  // see docs/internals/formats.md
+    info.before = reader.get<LogPoint>();
+    info.end = reader.get<LogPoint>();
+    info.content_bytes = reader.get<uint64_t>();
+    info.file_bytes = reader.get<uint64_t>();
+    info.hash = reader.get<snapshot::ContentHash>();
+    on_file_proposed(leader, info.name());
+}
+
+void RetentionChecker::on_committed(uint64_t chain) {
+    const auto entry = uncommitted_.extract(chain);
+    CHECK(!entry.empty());
+    const auto& [header, body] = entry.mapped();
+    log_.apply(header, as_bytes(body));
+    if (header.kind != EntryKind::command) return;
+    apply_command(header, daemon::decode_command(as_bytes(body)).request());
+    follow_log_trim();
+    follow_files();
+}
+
+void RetentionChecker::restore(ByteView entries) {
+    trims_[Index{}].first = log_.first_lsn();
+    for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();)
+        if (header->kind == EntryKind::command) apply_command(*header, daemon::decode_command(cursor.body()).request());
+    is_paused_ = std::ranges::any_of(rules_, [](const auto& rule) { return rule.second != 0; });
+    follow_log_trim();
+}
+
+/// Returns the age limit of the rule for the topic `name`, or std::nullopt if there is no such rule.
+std::optional<uint64_t> RetentionChecker::age_limit_of(const std::string& name) const {
+    const size_t colon = name.rfind(':');  // in the simulator, a partition number follows every colon
+    for (size_t length = name.size() + 1; length-- > 0;) {
+        const std::string prefix = name.substr(0, length);
+        if ((length == name.size() || length == colon) && rules_.contains(prefix)) return rules_.at(prefix);
+        if (rules_.contains(prefix + "*")) return rules_.at(prefix + "*");
+    }
+    return std::nullopt;
+}
+
+/// Returns true if records have died.
+bool RetentionChecker::raise(TopicId id, Position first, Index at) {
+    if (first <= first_position(id, at)) return false;
+    first_positions_[id][at] = first;
+    return true;
+}
+
+void RetentionChecker::apply_command(const EntryHeader& header, const pb::Request& request) {
+    const Index at{header.index};
+    if (request.has_change_rule()) {
+        const pb::RuleChange& change = request.change_rule();
+        if (change.op() == pb::RuleChange::SET) rules_[change.pattern()] = change.age_ms();
+        if (change.op() == pb::RuleChange::REMOVE) rules_.erase(change.pattern());
+        if (change.op() == pb::RuleChange::RESUME || rules_.empty()) is_paused_ = false;
+    }
+    const TopicId trimmed{request.trim_topic().topic()};
+    if (const Position before{request.trim_topic().before()};
+        trimmed != kNoTopic && topics_.at(trimmed).exists_at(at) && before <= topics_.at(trimmed).next_position())
+        coverage_.hit(CoveragePoint::topic_trimmed, raise(trimmed, before, at));
+    if (request.keep().has_expire() && !is_paused_)
+        expire(header, request.keep().expire().age_ms(), Lsn{request.keep().expire().before()});
+    coverage_.hit(CoveragePoint::erasure_round, request.keep().has_purge());
+}
+
+void RetentionChecker::expire(const EntryHeader& header, uint64_t age_ms, Lsn before) {
+    const Index at{header.index};
+    for (const auto& [name, id] : topics_.existing()) {
+        const uint64_t limit_ms = age_limit_of(name).value_or(0);
+        const TopicChecker::Topic& topic = topics_.at(id);
+        const Position first = topic.position_at(std::min(before, first_lsn(at)));
+        if (limit_ms == 0 || limit_ms > age_ms || !raise(id, first, at)) continue;
+        if (const uint64_t actual_ms = header.timestamp_ms - topic.times_ms[raw(first) - 2]; actual_ms < limit_ms)
+            fail_run("entry {} expires position {} of topic {} after {} ms, but its rule keeps it for {} ms", at,
+                     first - 1, name, actual_ms, limit_ms);
+        coverage_.hit(CoveragePoint::records_expired);
+    }
+}
+
+/// Makes the topics without a rule start at the log's trim point.
+void RetentionChecker::follow_log_trim() {
+    const Trim trim{log_.first_lsn(), log_.archives().marks().front().lsn_first};
+    if (trim != trims_.rbegin()->second) trims_[committed()] = trim;
+    for (const auto& [name, id] : topics_.existing())
+        if (!age_limit_of(name)) raise(id, topics_.at(id).position_at(trim.first), committed());
+}
+
+void RetentionChecker::follow_files() {
+    const auto &before = files_.rbegin()->second, &after = log_.keeping().files();
+    if (before == after) return;
+    if (const auto added = std::ranges::mismatch(before, after).in2;
+        added != after.end() && !snapshot::contains_archive(before, *added)) {
+        const size_t replaced = before.size() + 1 - after.size();
+        coverage_.hit(CoveragePoint::kept_copied, replaced == 0);
+        coverage_.hit(CoveragePoint::kept_rewritten, replaced == 1);
+        coverage_.hit(CoveragePoint::kept_merged, replaced > 1);
+    }
+    files_[committed()] = after;
+}
+
+Position RetentionChecker::first_position(TopicId id, Index at) const {
+    const auto history = first_positions_.find(id);
+    if (history == first_positions_.end()) return Position{1};
+    const auto later = history->second.upper_bound(at);
+    return later == history->second.begin() ? Position{1} : std::prev(later)->second;
+}
+
+bool RetentionChecker::is_live(Lsn lsn, Index at) const {
+    const auto [id, position] = topics_.locate(lsn);
+    return id != kNoTopic && topics_.at(id).exists_at(at) && position >= first_position(id, at);
+}
+
+bool RetentionChecker::is_erasable(Lsn lsn, Index at) const {
+    if (lsn >= std::prev(trims_.upper_bound(at))->second.archive_first) return false;
+    const TopicId id = topics_.locate(lsn).topic;
+    return id == kNoTopic || !is_live(*std::ranges::upper_bound(topics_.at(id).batch_ends, lsn) - 1, at);
+}
+
+Lsn RetentionChecker::find_live_unless(Lsn end, Index at, const std::function<bool(Lsn)>& predicate) const {
+    for (const auto& [id, topic] : topics_.all()) {
+        if (!topic.exists_at(at)) continue;
+        for (size_t i = raw(first_position(id, at)) - 1; i < topic.lsns.size() && topic.lsns[i] < end; ++i)
+            if (!predicate(topic.lsns[i])) return topic.lsns[i];
+    }
+    return {};
+}
+
+Lsn RetentionChecker::find_unexpired(uint64_t age_ms) const {
+    return find_live_unless(first_lsn(committed()), committed(), [&](Lsn lsn) {
+        const uint64_t limit_ms = age_limit_of(topics_.at(topics_.locate(lsn).topic).name).value();
+        return is_paused_ || limit_ms == 0 || limit_ms > age_ms;
+    });
+}
+
+void RetentionChecker::check_state(uint32_t member, const daemon::State& state) const {
+    state.topics().visit({}, [&](const snapshot::NamedTopic& topic) {
+        const snapshot::TopicFloor floor = floor_of(topic, state.first_lsn());
+        const Position actual = std::max(floor.position, topics_.at(floor.topic).position_at(floor.lsn));
+        if (const Position expected = first_position(floor.topic, state.applied()); actual != expected)
+            fail_run("as of entry {}, topic {} starts at position {} on n{}, expected position {}", state.applied(),
+                     topic.name, actual, member, expected);
+    });
+}
+
+}  // namespace raftd::sim

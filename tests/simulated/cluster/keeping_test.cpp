@@ -1,0 +1,161 @@
+// Tests retention per topic under faults that random runs cannot produce, or whose repair they do not await. The
+// simulator's model checks every deletion and every read (sim/actors/file_checker.h).
+#include <gtest/gtest.h>
+
+#include "sim/actors/control_client.h"
+#include "sim/actors/file_checker.h"
+#include "tests/simulated/cluster/bit_rot_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+constexpr Duration kRoundDelay = seconds(20);
+
+ClusterOptions quick_erasure() {
+    ClusterOptions options = small_archives();
+    options.state.keep.erase_delay_ms = kRoundDelay.ns / 1'000'000;
+    options.state.keep.snapshot_delay_ms = 1000;
+    return options;
+}
+
+/// A cluster with several archives, in which a rule keeps the topics t1 and t2 forever.
+struct SimKeeping : SimFixture, testing::Test {
+    std::optional<FileChecker> files;
+    ControlClient admin{kernel, network, 190};
+
+    SimKeeping() : SimFixture(63, quick_erasure()) {}
+    void SetUp() override {
+        trace.enabled = std::getenv("RAFTD_TRACE") != nullptr;
+        cluster.checker().topics.emplace(100);
+        cluster.add_retention_checker();
+        files.emplace(*this, cluster);
+        start_all();
+        pb::Request request;
+        request.mutable_change_rule()->set_pattern("t*");
+        call(request);
+        start_writer({.appends_per_second = 100, .reads_per_second = 0, .topics = 2});
+        run_for(seconds(3));
+        writer->set_appending(false);
+        run_for(seconds(1));
+    }
+    RetentionChecker& model() { return *cluster.checker().retention; }
+    const std::vector<snapshot::ArchiveInfo>& kept_files() { return model().files(model().committed()); }
+    TopicId topic(const std::string& name) { return model().topics().find(name); }
+    void call(const pb::Request& request) {
+        admin.restart(cluster.committed_addresses());
+        admin.send(request);
+        run_until([&] { return !admin.is_pending(); });
+        const pb::Response response = admin.take_response().value();
+        ASSERT_FALSE(response.has_error()) << response.error().message();
+    }
+    void trim_log() {
+        pb::Request request;
+        request.mutable_trim()->set_before(raw(cluster.checker().committed_lsn_end()) - 1);
+        call(request);
+    }
+    void write_for(Duration time) {
+        writer->set_appending(true);
+        run_for(time);
+        writer->set_appending(false);
+    }
+    bool has_alarm(uint32_t member, const std::string& alarm) {
+        return cluster.dump(member).find("alarm=" + alarm) != std::string::npos;
+    }
+    void await_replacement(const std::vector<uint32_t>& members) {
+        for (uint32_t member : members) run_until([&] { return files->find_obsolete(member).empty(); });
+        EXPECT_FALSE(kept_files().empty());
+    }
+};
+
+// Without the members' own check, a bug or faulty memory in one leader would destroy every copy of a record.
+TEST_F(SimKeeping, MembersKeepTheirSourcesIfTheCopyOmitsALiveBatch) {
+    Position& first = cluster.corrupt_topics(leader()).find_details(topic("t1"))->first_position;
+    first = Position{20};
+    model().on_file_proposed = [&](uint32_t, const std::string&) { first = {}; };
+    trim_log();
+    for (uint32_t member = 1; member <= 3; ++member) run_until([&] { return has_alarm(member, "snapshot"); });
+    write_for(seconds(2));
+    run_for(kRoundDelay * 3);
+    EXPECT_EQ(first, Position{});
+    for (uint32_t member = 1; member <= 3; ++member) EXPECT_TRUE(has_alarm(member, "snapshot"));
+    expect_full_reads();
+}
+
+// The operator may need the dead records to find the cause of the divergence.
+TEST_F(SimKeeping, DivergenceStopsRewritesAndErasure) {
+    trim_log();
+    await_replacement({1, 2, 3});
+    cluster.corrupt_topics(follower()).find_details(topic("t1"))->bytes += 1;
+    write_for(seconds(2));
+    ASSERT_TRUE(cluster.node(leader())->has_divergent_member());
+    const std::vector<snapshot::ArchiveInfo> before = kept_files();
+    pb::Request request;
+    request.mutable_delete_topics()->add_topics()->set_id(raw(topic("t1")));
+    call(request);
+    run_for(kRoundDelay * 3);
+    EXPECT_EQ(kept_files(), before);
+    EXPECT_EQ(coverage[CoveragePoint::erasure_round], 0u);
+    for (uint32_t member = 1; member <= 3; ++member)
+        EXPECT_NE(files->find_erasable(member, oracle, model().committed()), "");
+}
+
+TEST_F(SimKeeping, DeletedTopicIsErasedAfterTheDelay) {
+    trim_log();
+    await_replacement({1, 2, 3});
+    pb::Request request;
+    request.mutable_delete_topics()->add_topics()->set_id(raw(topic("t2")));
+    call(request);
+    EXPECT_NE(files->find_erasable(1, oracle, model().committed()), "");
+    run_for(kRoundDelay * 2);
+    for (uint32_t member = 1; member <= 3; ++member)
+        EXPECT_EQ(files->find_erasable(member, oracle, model().committed()), "");
+    expect_full_reads();
+}
+
+TEST_F(SimKeeping, NextLeaderRebuildsAFileThatIsLostWithItsAuthor) {
+    const uint32_t author = leader();
+    trim_log();
+    run_until([&] { return !kept_files().empty(); });
+    cluster.retire(author);
+    await_replacement(cluster.machines());
+    EXPECT_GT(coverage[CoveragePoint::kept_rebuilt], 0u);
+}
+
+// The followers cannot fetch the file, so the leader must not give up its sources for it.
+TEST_F(SimKeeping, LeaderReplacesTheOnlyCopyOfAFileIfItIsCorrupt) {
+    bool is_corrupted = false;
+    cluster.expect_corruption(leader());
+    model().on_file_proposed = [&](uint32_t author, const std::string& name) {
+        if (!std::exchange(is_corrupted, true)) cluster.storage(author).flip_bit("/data/snapshot/" + name, 100, 0);
+    };
+    trim_log();
+    run_until([&] { return !kept_files().empty(); });
+    await_replacement({1, 2, 3});
+    expect_full_reads();
+}
+
+// A member without rules skips the trimmed entries that it has not archived yet. With rules it must read them, but it
+// need not exit if they are unreadable and a kept file has replaced them.
+TEST_F(SimKeeping, SlowMemberSurvivesTheLossOfEntriesThatKeptFilesReplace) {
+    const uint32_t slow = follower();
+    cluster.disk(slow).archive_delay = seconds(2);
+    write_for(seconds(6));
+    const Index lost = cluster.node(slow)->snapshot()->at.index + 150;
+    ASSERT_LT(lost + 200, model().committed());
+    cluster.expect_corruption(slow);
+    for (const wal::GroupLocation& group : wal::group_locations(cluster.storage(slow), "/data/wal/"))
+        if (group.first <= lost && lost <= group.last) cluster.storage(slow).flip_bit(group.path, group.offset + 60, 3);
+    trim_log();
+    for (uint32_t member = 1; member <= 3; ++member)
+        if (member != slow) await_replacement({member});
+    cluster.reset_disk(slow);
+    run_until([&] { return cluster.node(slow)->has_holes(); });
+    run_until([&] { return !cluster.is_up(slow) || !cluster.node(slow)->has_holes(); });
+    ASSERT_TRUE(cluster.is_up(slow)) << cluster.last_exit_message(slow);
+    EXPECT_EQ(cluster.node(slow)->repair_counts().holes, 0u);
+    await_replacement({slow});
+    expect_full_reads();
+}
+
+}  // namespace
+}  // namespace raftd::sim
