@@ -283,8 +283,9 @@ void Keeper::queue_surveys() {
 }
 
 bool Keeper::survey() {
-    // A round ignores later deaths, so that it ends.
-    if (!plan_.round && context_.now >= plan_.next_survey_at) queue_surveys();
+    // A round ignores later deaths, so that it ends. However, a round that is stuck may need the room that they free.
+    const bool is_stuck = !plan_.failures.empty() || (has_uncopied() && is_table_full());
+    if ((!plan_.round || is_stuck) && context_.now >= plan_.next_survey_at) queue_surveys();
     if (!can_try(Task::survey)) return false;
     std::vector<ArchiveInfo> chosen;
     auto next = plan_.unsurveyed.upper_bound(plan_.last_surveyed);
@@ -374,8 +375,7 @@ bool Keeper::rewrite() {
 }
 
 bool Keeper::copy() {
-    if (!has_uncopied() || !can_try(Task::copy) || !has_room()) return false;
-    if (keeping().files().size() >= state_.limits().keep.files_max) return false;
+    if (!has_uncopied() || !can_try(Task::copy) || !has_room() || is_table_full()) return false;
     const Index first = state_.first_needed_index();
     Index last = std::min(state_.first_index() - 1, first + (snapshot::kKeptRangeMax - 1));
     if (is_space_tight()) {  // free the sources after about one archive
@@ -394,8 +394,7 @@ bool Keeper::copy() {
 bool Keeper::merge() {
     const auto& current = compaction_.current();
     if (!current || current->at.index == plan_.merge_checked || !can_try(Task::merge)) return false;
-    const bool is_full = keeping().files().size() >= state_.limits().keep.files_max;
-    if (!has_room() || (is_space_tight() && !is_full)) return false;
+    if (!has_room() || (is_space_tight() && !is_table_full())) return false;
     const std::vector<ArchiveInfo>& files = keeping().files();
     const auto is_listed = [&](const ArchiveInfo& file) { return snapshot::contains_archive(current->kept, file); };
     for (std::span<const ArchiveInfo> rest(files);;) {

@@ -76,6 +76,7 @@ private:
     bool is_proposing() const;
     bool can_try(Task task) const;
     bool has_uncopied() const { return state_.first_needed_index() < state_.first_index(); }
+    bool is_table_full() const { return keeping().files().size() >= state_.limits().keep.files_max; }
     uint64_t available_bytes() const;
     bool is_space_tight() const { return available_bytes() < 4 * state_.limits().archive.bytes; }
     bool has_room() const;
