@@ -75,12 +75,19 @@ struct Compaction::Job {
         for (const Slice& slice : entries) TRY_VOID(builder->add(files, slice.view(), new_archives));
         return {};
     }
+    /// Verifies the checksums of a kept file, which may have been waiting for its snapshot for a long time.
+    Result<void> check_frames(io::Files& files, const snapshot::ArchiveInfo& file) const {
+        TRY(reader, snapshot::ArchiveReader::open(files, dir, file));
+        for (size_t frame = 0; frame < reader.frames().size(); ++frame) TRY_VOID(reader.read_compressed_frame(frame));
+        TRY_VOID(reader.verify_topic_rows());
+        return {};
+    }
     /// Verifies that the manifest loses no live batch. The leader's word is not enough, because its copy may be wrong.
     Result<void> check_replacements(io::Files& files) {
         for (const snapshot::ArchiveInfo& file : new_kept)
-            if (const auto reader = snapshot::ArchiveReader::open(files, dir, file); !reader) {
+            if (const Result<void> intact = check_frames(files, file); !intact) {
                 unreadable = file;
-                return reader.error();
+                return intact;
             }
         for (const snapshot::ArchiveInfo& source : sources)
             TRY_VOID(check_replacement(files, dir, source, manifest->kept, kept_topics));
