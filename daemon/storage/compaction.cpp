@@ -53,6 +53,7 @@ void Compaction::end_turn() {
         needed_from_ = trimmed;
     poll_saved_state();
     update_kept_files();
+    if (lost_upto_ > archived_upto().index && is_idle()) skip_lost_entries();
     // Free disk space first. Otherwise the following steps could keep failing for lack of space.
     if (can_prune()) prune_archives();
     if (is_idle() && !paused_ && target_ && !is_blocked() && context_.now >= next_run_at()) resume();
@@ -80,15 +81,29 @@ void Compaction::on_file_restored(std::string name) {
     sweep_due_ = true;
 }
 
-/// Returns the first entry that the current snapshot must keep in archives. Archives with live batches stay until a
-/// snapshot lists the kept files that replace them.
-Index Compaction::first_retained() const {
+/// Returns the first entry that a snapshot with the files `kept` must have in archives. Archives with live batches
+/// stay until a snapshot lists the kept files that replace them.
+Index Compaction::first_retained(const std::vector<snapshot::ArchiveInfo>& kept) const {
     const State& state = applier_.state();
     if (state.keeping().rules().empty()) return std::max(state.first_index(), trimmed_before_);
     const Index first = state.first_needed_index();
     for (const auto& file : snapshot::find_overlapping(state.keeping().files(), reader_.base().index + 1, first))
-        if (!current_ || !snapshot::contains_archive(current_->kept, file)) return std::min(first, file.first());
+        if (!snapshot::contains_archive(kept, file)) return std::min(first, file.first());
     return first;
+}
+
+/// Finds a target that does not need the entries through `lost_upto_`, because its kept files replace them.
+void Compaction::skip_lost_entries() {
+    while (target_) {
+        const Index first = std::min(applier_.state().archives().marks().front().first, target_->point.archive_first);
+        if (lost_upto_ < first && first <= first_retained(target_->point.kept)) {
+            needed_from_ = first;
+            return;
+        }
+        if (queued_.empty()) return;
+        discard_state(*target_);
+        select_next_target();
+    }
 }
 
 /// Determines which kept files the target lacks, and discards the unlisted files that no snapshot will need.
@@ -638,7 +653,13 @@ void Compaction::update_backpressure() {
 }
 
 bool Compaction::discard_through(Index upto) {
-    if (!current_ || upto > current_->at.index || upto >= applier_.state().first_index()) return false;
+    const State& state = applier_.state();
+    if (upto > snapshot_end().index &&
+        upto < std::min(state.archives().marks().front().first, state.first_needed_index())) {
+        lost_upto_ = std::max(lost_upto_, upto);
+        return true;
+    }
+    if (!current_ || upto > current_->at.index || upto >= state.first_index()) return false;
     const raft::Status view = replica_.core().status();
     if (current_->at.index > std::min(view.commit, view.durable)) return false;
     if (wal_.base_after_drop(current_->at.index, 0).index < upto) return false;  // newer entries share its segment

@@ -121,8 +121,9 @@ public:
     /// snapshot needs it.
     void on_file_restored(std::string name);
     /// Schedules the log's entries through `upto` to be dropped regardless of `wal_keep_bytes`, for use when
-    /// they cannot be repaired. Returns false and does nothing unless the entries are trimmed and their
-    /// segments are covered by the current snapshot.
+    /// they cannot be repaired. Returns false and does nothing unless the entries are trimmed, their live batches
+    /// are copied, and the current snapshot covers either their segments or none of the entry `upto`. In the latter
+    /// case, a later snapshot skips the entries, and the call must be repeated after that snapshot.
     bool discard_through(Index upto);
     /// Schedules all segments that the current snapshot covers to be dropped, regardless of `wal_keep_bytes` and of
     /// transfers. Requires a current snapshot.
@@ -194,7 +195,9 @@ private:
     void limit_log_size();
     void check_open_archive();
     void drop_segments();
-    Index first_retained() const;
+    Index first_retained() const { return first_retained(reader_.kept_files()); }
+    Index first_retained(const std::vector<snapshot::ArchiveInfo>& kept) const;
+    void skip_lost_entries();
     void update_kept_files();
     bool is_blocked() const { return !missing_.empty() && position().index == target_->point.at.index; }
     void retry_later(const std::string& reason);
@@ -250,6 +253,7 @@ private:
     Progress progress_;
     Index needed_from_{};     // first entry of the oldest needed archive
     Index trimmed_before_{};  // see note_trim()
+    Index lost_upto_{};       // the last unarchived entry that was passed to discard_through()
 
     // Kept files
     std::map<std::string, snapshot::ArchiveInfo> unlisted_;  // by name; on disk, but not in the current snapshot
