@@ -137,7 +137,7 @@ bool Eraser::is_fetching() const {
 void Eraser::list_snapshot_dir() {
     const auto& current = compaction_.current();
     if (!current || current->at.index < round_->record.purged_at ||
-        current->log_start().index + 1 < round_->record.purged_first || is_fetching())
+        current->archives.front().last() < round_->record.purged_first || is_fetching())
         return;
     auto job = std::make_unique<ListJob>(ListJob{context_.dir.path + "/snapshot"});
     // The writers of these files use the same work queue, so they cannot start before this job has run.
