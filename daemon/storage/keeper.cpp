@@ -191,12 +191,17 @@ bool Keeper::end_archive() {
 bool Keeper::begin_round() {
     const snapshot::KeepRecord& record = keeping().record();
     const uint64_t now_ms = raw(context_.log_time(replica_.buffer().end().timestamp_ms));
-    const bool is_due = record.death_ms != 0 && now_ms >= record.death_ms + state_.limits().keep.erase_delay_ms;
+    const uint64_t delay_ms = state_.limits().keep.erase_delay_ms;
+    if (record.death_ms != 0 && !plan_.round)
+        plan_.round_at = std::min(plan_.round_at, context_.now + milliseconds(static_cast<int64_t>(delay_ms)));
+    const bool is_due =
+        record.death_ms != 0 && (now_ms >= record.death_ms + delay_ms || context_.now >= plan_.round_at);
     if (plan_.round || (!is_due && record.erase_requested <= record.purged_upto)) return false;
     // If all records of the open archive are trimmed, ending the archive makes them erasable.
     if (state_.first_lsn() == state_.point().lsn_next && state_.archives().open_records(state_.point()) != 0)
         return end_archive();
     plan_.round = {state_.applied(), state_.first_index(), state_.point().timestamp_ms};
+    plan_.round_at = kNever;
     queue_surveys();
     return false;
 }
