@@ -59,7 +59,7 @@ void add_topic_retention(const snapshot::TopicRetention& keeping, Json& json) {
         rules.add(Json::object().add("pattern", pattern.text()).add("age_ms", null_if_empty(age_ms)));
     for (const snapshot::ArchiveInfo& file : keeping.files()) files.add(Json::object().add("name", file.name()));
     json.add("rules", rules).add("kept_files", files).add("first_uncopied_index", raw(keeping.record().uncopied));
-    json.add("rules_paused", keeping.record().is_expiry_paused != 0);
+    json.add("expiry_paused", keeping.record().is_expiry_paused != 0);
 }
 
 Json stored_state_to_json(const StoredState& state) {

@@ -52,7 +52,8 @@ raftd_e2e_programs(records checkpoint consumer data exactly_once kv lag location
     topic_retention topics)
 raftd_e2e_programs(membership apply churn feature member member_change member_limits member_mistakes readdress
     recover)
-raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck repair restore snapshot state verify)
+raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck kept_files repair restore snapshot state
+    verify)
 raftd_e2e_programs(daemon bounded graceful_stop hostnames limit_alarms limits metrics reload service)
 raftd_e2e_programs(kafka confluent_kafka kafka_clients kafka_limits kafka_listeners kafka_requests kcat)
 raftd_e2e_programs(security external_ca malformed_input names ownership tls tls_files)

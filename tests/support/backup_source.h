@@ -41,6 +41,7 @@ struct BackupSource {
     std::vector<LogPoint> archive_ends;
     std::map<uint64_t, Record> records;  // by LSN
     std::vector<uint64_t> batch_ends;    // the last LSN of each batch
+    std::function<void()> on_applied = [] {};
 
     /// Builds `rounds` rounds of about 13 entries each, followed by an archive boundary.
     explicit BackupSource(uint64_t rounds = 6) {
@@ -60,6 +61,7 @@ struct BackupSource {
         entries.insert(entries.end(), entry.body.begin(), entry.body.end());
         if (daemon::apply(state, entry).ends_archive) archive_ends.push_back(log.end);
         log.now_ms += 10;
+        on_applied();
     }
     void write_records(uint32_t count, uint64_t producer, uint64_t sequence) {
         std::vector<std::string> texts;

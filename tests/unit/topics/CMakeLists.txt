@@ -3,6 +3,7 @@ raftd_add_unit_tests(topics LONG
         ../daemon/node_harness.cpp
         keeper_test.cpp
         kept_file_test.cpp
+        kept_restore_test.cpp
         rule_state_test.cpp
         topic_archive_test.cpp
         topic_client_test.cpp

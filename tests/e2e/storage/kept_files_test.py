@@ -1,0 +1,136 @@
+"""Tests that the records which only kept files have survive backups, restores, recoveries, corruption and the
+replacement of a member."""
+
+import json
+import unittest
+
+from tests.harness.cluster import Cluster, long_tier, main, until
+from tests.harness.corruption import data_files, flip
+
+AUDIT = [f"audit {n}" for n in range(1, 7)]
+
+
+def document(cluster, *arguments):
+    return json.loads(cluster.run(*arguments, "-o", "json").stdout)
+
+
+def kept_files(cluster, name):
+    return data_files(cluster, name, "snapshot/*.kept.zst")
+
+
+def listed(cluster, name):
+    return [file["hash"][:32] for file in document(cluster, "snapshot", "list", name)["kept_files"]]
+
+
+def read_audit(cluster, *flags):
+    return cluster.run("tail", "--topic", "audit", "--from", "first", *flags).stdout.splitlines()
+
+
+def trim_past_audit(cluster):
+    """Leaves only LSN 8 in the log, and returns when the leader has committed a kept file."""
+    cluster.run("retention", "set", "--topic", "audit", "--age", "7d")
+    cluster.run("append", "--topic", "audit", "--batch", 1, *AUDIT[:3])
+    cluster.run("append", "--topic", "debug", "noise")
+    cluster.run("append", "--topic", "audit", "--batch", 1, *AUDIT[3:])
+    cluster.run("snapshot", "take")
+    cluster.run("append", "last")
+    cluster.run("trim", "--before", 8, "--yes")
+    until(lambda: document(cluster, "retention", "show")["kept_file_bytes"], "the kept file")
+
+
+def keep_audit(cluster):
+    """Returns when the records of `audit` are only in a kept file."""
+    trim_past_audit(cluster)
+    cluster.run("snapshot", "take")
+    for name in cluster.names:
+        shown = document(cluster, "snapshot", "list", name)
+        assert len(shown["kept_files"]) == 1 and shown["first_lsn"] == 8, shown
+
+
+def start_restored(cluster, source, name, *flags):
+    """Restores `source` in the cluster's parent directory, switches to the new cluster and returns the output."""
+    cluster.run("stop")
+    created = document(cluster, "snapshot", "restore", source, "../" + name, *flags)
+    cluster.dir = cluster.work / name
+    cluster.run("start")
+    return created
+
+
+class KeptFiles(unittest.TestCase):
+    def test_restore_has_the_kept_records_and_pauses_the_rules(self):
+        with Cluster(1) as cluster:
+            keep_audit(cluster)
+            cluster.run("snapshot", "save", "../backup.tar")
+            files = document(cluster, "snapshot", "verify", "../backup.tar")["files"]
+            self.assertEqual((files[0]["kept_files"], files[1]["kept"], files[1]["records"]), (1, True, None))
+            created = start_restored(cluster, "../backup.tar", "new")
+            self.assertEqual(read_audit(cluster), AUDIT)
+            self.assertTrue(document(cluster, "retention", "show")["expiry_paused"])
+            cluster.run(*created["resume_rules"].split()[1:], "--yes")
+            self.assertFalse(document(cluster, "retention", "show")["expiry_paused"])
+
+    @long_tier
+    def test_restore_undoes_a_trim_as_far_as_the_backup_has_the_records(self):
+        with Cluster(1) as cluster:
+            keep_audit(cluster)
+            cluster.run("trim", "--topic", "audit", "--before", 3, "--yes")
+            cluster.run("snapshot", "save", "../before.tar")
+            cluster.run("snapshot", "save", "--into", "../backup")
+            old = listed(cluster, "n1")
+            cluster.run("trim", "--topic", "audit", "--before", 5, "--yes")  # more than half of the file is dead
+            until(lambda: cluster.run("snapshot", "take") and listed(cluster, "n1") != old, "the rewrite")
+            cluster.run("snapshot", "save", "--into", "../backup")
+            saved = [path.name.split("-")[2][:32] for path in (cluster.work / "backup").glob("*.kept.zst")]
+            self.assertEqual(saved, listed(cluster, "n1"))
+            refused = cluster.run("snapshot", "restore", "../backup", "../partial", "--to", 8, check=False)
+            self.assertIn("1 topic may lack old records that were removed after the restore point: audit",
+                          refused.stderr)
+            self.assertFalse(refused.returncode == 0 or (cluster.work / "partial").exists())
+            created = start_restored(cluster, "../backup", "partial", "--to", 8, "--yes")
+            self.assertEqual((created["incomplete_topics"], read_audit(cluster)), ([{"name": "audit"}], AUDIT[4:]))
+            created = start_restored(cluster, "../before.tar", "complete", "--to", 8)
+            self.assertEqual((created["incomplete_topics"], read_audit(cluster)), ([], AUDIT))
+
+    @long_tier
+    def test_recovered_member_writes_the_kept_file_that_its_log_commits(self):
+        with Cluster(1) as cluster:
+            # A recovery takes only the files of the snapshot, and the next one follows five seconds after the copy.
+            trim_past_audit(cluster)
+            cluster.kill("n1")
+            created = document(cluster, "recover", "--force-new-cluster", "n1/data", "--into", "../new", "--yes")
+            self.assertEqual(created["resume_rules"], "raftctl retention set --resume")
+            cluster.dir = cluster.work / "new"
+            cluster.run("start")
+            cluster.run("snapshot", "take")
+            self.assertEqual(len(listed(cluster, "n1")), 1)
+            self.assertEqual(read_audit(cluster), AUDIT)
+            cluster.run("stop")
+            self.assertTrue(document(cluster, "debug", "state", "n1")["expiry_paused"])
+            self.assertIn("1 kept file", cluster.run("fsck", "n1").stdout)
+
+    @long_tier
+    def test_members_repair_and_fetch_kept_files(self):
+        with Cluster(3) as cluster:
+            for name in cluster.names:
+                cluster.configure(name, "log", scrub_rate="0")
+            keep_audit(cluster)
+            [corrupt], [deleted] = kept_files(cluster, "n2"), kept_files(cluster, "n3")
+            intact = corrupt.read_bytes()
+            flip(corrupt, 20)
+            deleted.unlink()
+            found = json.loads(cluster.run("verify", "--deep", "-o", "json", check=False).stdout)["differences"]
+            self.assertEqual([(each["member"], each["file"]) for each in found],
+                             [(name, "snapshot/" + corrupt.name) for name in ("n2", "n3")])
+            until(lambda: deleted.exists() and corrupt.read_bytes() == deleted.read_bytes() == intact, "the repairs")
+            cluster.run("stop", "n3")
+            flip(deleted, 20)
+            checked = cluster.run("fsck", "n3", check=False)
+            self.assertEqual((checked.returncode, deleted.name in checked.stdout), (8, True))
+            cluster.run("member", "replace", "n3", "--local", "--yes")
+            until(lambda: listed(cluster, "n3"), "the snapshot of the new member")
+            self.assertEqual(read_audit(cluster, "--member", "n3"), AUDIT)
+            self.assertIn("1 kept file", cluster.run("verify", "--deep").stdout)
+
+
+if __name__ == "__main__":
+    main()

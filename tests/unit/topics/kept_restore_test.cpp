@@ -1,0 +1,315 @@
+// Tests the restore of topics that rules keep. A floor that is too low revives deleted records or makes a read fail,
+// and a floor that is too high loses records without a warning.
+#include "snapshot/backup/restored_topics.h"
+#include "tests/support/backup_source.h"
+#include "tests/support/faulty_files.h"
+
+namespace raftd::snapshot {
+namespace {
+
+/// A log whose commands are built as a leader builds them, with real kept files.
+struct KeptLog : BackupSource {
+    using Lsns = std::set<Lsn>;
+    struct Restored {
+        daemon::State state;
+        std::vector<std::string> incomplete;
+        Lsns stored;  // the records in the files that the new cluster does not delete without copying them
+    };
+    fakes::FaultyFiles files;
+    std::optional<BackupReader> backup;
+
+    KeptLog() : BackupSource(0) {
+        files.create_dir("/member");
+        apply_entry(log.raise_feature(kTopicsFeatureLevel));
+    }
+    void run(const pb::Command& command) { apply_entry(log.add(command)); }
+    NamedTopic topic(const std::string& name) const {
+        return state.topics().describe(state.topics().find(name)->id).value();
+    }
+    /// Appends `count` batches of two records, and creates the topic if necessary.
+    void append(const std::string& name, int count = 1) {
+        pb::Command create;
+        create.mutable_request()->mutable_create_topics()->add_names(name);
+        if (state.topics().find(name) == nullptr) run(create);
+        for (const std::vector<std::byte> body(8); count-- > 0;) {
+            EntryHeader draft = make_batch_header(2, body);
+            draft.topic = topic(name).record.id, draft.position = topic(name).record.next_position;
+            apply_entry(log.add(EntryKind::batch, body, draft));
+        }
+    }
+    pb::Command deletion(const std::string& name) const {
+        pb::Command command;
+        pb::TopicInfo& info = *command.mutable_request()->mutable_delete_topics()->add_topics();
+        const TopicFloor floor = floor_of(topic(name), state.first_lsn());
+        info.set_id(raw(floor.topic)), info.set_name(name);
+        info.set_next_position(raw(topic(name).record.next_position));
+        if (state.feature_level() < kTopicRetentionFeatureLevel) return command;
+        info.set_position_floor(raw(floor.position)), info.set_lsn_floor(raw(floor.lsn));
+        command.set_floors_index(raw(state.applied()));
+        return command;
+    }
+    pb::Command topic_trim(const std::string& name, uint64_t before) const {
+        pb::Command command;
+        pb::TrimTopic& trim = *command.mutable_request()->mutable_trim_topic();
+        trim.set_topic(raw(topic(name).record.id)), trim.set_before(before);
+        trim.set_previous(raw(topic(name).details.first_position));
+        return command;
+    }
+    /// Returns the command that sets a rule, or that removes it if there is no age.
+    pb::Command rule(const std::string& pattern, std::optional<uint64_t> age_ms) const {
+        pb::Command command;
+        pb::RuleChange& change = *command.mutable_request()->mutable_change_rule();
+        change.set_op(age_ms ? pb::RuleChange::SET : pb::RuleChange::REMOVE);
+        change.set_pattern(pattern), change.set_age_ms(age_ms.value_or(0));
+        const auto& rules = state.keeping().rules();
+        if (const auto old = rules.find(Pattern::parse(pattern).value()); old != rules.end())
+            change.set_previous_age_ms(old->second);
+        record_rule_floors(state.topics(), state.keeping(), state.applied(), command);
+        return command;
+    }
+    pb::Command expiry(uint64_t age_ms, uint64_t before) const {
+        pb::Command command;
+        command.mutable_request()->mutable_keep()->mutable_expire()->set_age_ms(age_ms);
+        command.mutable_request()->mutable_keep()->mutable_expire()->set_before(before);
+        record_rule_floors(state.topics(), state.keeping(), state.applied(), command);
+        return command;
+    }
+    /// Replaces the kept files in a range of entries with one that has the live batches.
+    void copy(Index first, Index last) {
+        KeptFileWriter writer("/member", collect_kept_topics(state.topics()), 1, UINT64_MAX);
+        LogPoint before = genesis_point(genesis);
+        for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next(); before = point_after(*header))
+            if (header->index >= raw(first) && header->index <= raw(last))
+                writer.add(files, before, cursor.entry()).value();
+        pb::Command command;
+        pb::KeepStep::Copy& step = *command.mutable_request()->mutable_keep()->mutable_copy();
+        step.set_first(raw(first)), step.set_last(raw(last));
+        step.set_files_changed(raw(state.keeping().record().files_changed));
+        if (const auto file = writer.finish(files).value()) step.set_file(encode_kept_file(*file));
+        run(command);
+    }
+    /// Ends the archive and trims all records but one new record.
+    void trim_and_copy() {
+        add_archives(1);
+        write_records(1, 0, 0);
+        apply_entry(log.trim(raw(log.end.lsn_next) - 1));
+        copy(state.first_needed_index(), state.first_index() - 1);
+    }
+    void save() {
+        do add_archives(1);
+        while (state.archives().open().entries != 0);  // the record itself may have ended the archive
+        write_snapshot(files, "/member");
+        SnapshotManifest manifest = read_current(files, "/member").value().snapshot.value();
+        manifest.kept = state.keeping().files();
+        std::erase_if(manifest.archives, [&](auto& archive) { return archive.last() < state.first_needed_index(); });
+        EXPECT_TRUE(publish(files, "/member", manifest));
+        backup = BackupReader::open_directory(files, "/member").value();
+        EXPECT_TRUE(backup->verify());
+    }
+    Restored restore(std::optional<uint64_t> time_ms) {
+        RestorePlan plan{{7, 8}, "other", {{NodeId{7}, "m1", "h:1", "h:2", {5, 6}, false, 0}}, std::nullopt};
+        if (time_ms) plan.restore_point = find_restore_point(*backup, {RestoreTarget::By::time_ms, *time_ms}).value();
+        const std::string data = "/restored" + std::to_string(time_ms.value_or(0)), dir = data + "/snapshot";
+        const SnapshotManifest manifest = restore_data_dir(files, data, *backup, plan, NodeId{7}).value().snapshot;
+        Restored result{daemon::State::load(limits, StateFile::open(files, dir, manifest.state).value()).value(),
+                        restore_topics(*backup, plan.restore_point, plan.should_continue).value().incomplete,
+                        {}};
+        EXPECT_EQ(manifest.kept, result.state.keeping().files());
+        const Index needed = result.state.first_needed_index();
+        EXPECT_TRUE(result.state.keeping().rules().empty() || manifest.log_start().index < needed);
+        for (size_t i = 0; i < manifest.file_count(); ++i) {
+            ArchiveReader reader = ArchiveReader::open(files, dir, manifest.file(i)).value();
+            for (EntryCursor cursor(reader.read_frame(0).value()); const EntryHeader* header = cursor.next();)
+                for (uint32_t n = 0; n < header->record_count; ++n)
+                    if (i < manifest.kept.size() || header->index >= raw(needed))
+                        result.stored.insert(Lsn{header->lsn_first + n});
+        }
+        return result;
+    }
+    /// Returns the records of the topic `id` in `of`: those that are live, or else those that are dead.
+    Lsns select(const daemon::State& of, TopicId id, bool is_live = true) const {
+        const TopicFloor floor = floor_of(of.topics().describe(id).value(), of.first_lsn());
+        Lsns lsns;
+        for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();)
+            if (header->topic == id && header->index <= raw(of.applied()))
+                for (uint32_t n = 0; n < header->record_count; ++n)
+                    if ((n >= floor.count_dead(*header)) == is_live) lsns.insert(Lsn{header->lsn_first + n});
+        return lsns;
+    }
+    daemon::State clone() const {
+        MemoryStore store;
+        EXPECT_TRUE(store.write(state.encode()));
+        return daemon::State::load(limits, store).value();
+    }
+
+    /// Applies a random operation. Trims the log only if `can_trim` is true.
+    void step(Random& random, bool can_trim) {
+        static const std::string kNames[] = {"a/1", "a/2", "b"}, kPatterns[] = {"*", "a/*", "a/1", "b"};
+        const std::string &name = kNames[random.below(3)], &pattern = kPatterns[random.below(4)];
+        const uint64_t choice = random.below(40), first = raw(state.first_lsn());
+        if (choice < 18 || state.topics().find(name) == nullptr) return append(name);
+        if (choice == 18 && random.chance(0.5)) return run(deletion(name));
+        if (state.feature_level() < kTopicRetentionFeatureLevel) return;
+        const auto any_rule = [&] {
+            return rule(pattern, random.chance(0.25) ? std::nullopt : std::optional(random.below(3)));
+        };
+        const auto any_trim = [&] { return topic_trim(name, 1 + random.below(raw(topic(name).record.next_position))); };
+        const auto any_expiry = [&] { return expiry(1 + random.below(2), 1 + random.below(first)); };
+        const std::vector<ArchiveInfo>& kept = state.keeping().files();
+        if (choice < 21) {  // two commands are in flight, so the second has outdated floors
+            const pb::Command second = choice == 19 ? deletion(name) : any_rule();
+            run(choice == 19 && random.chance(0.5) ? any_trim() : any_expiry());
+            run(second);
+        } else if (choice < 24) {
+            run(any_rule());
+        } else if (choice < 26) {
+            run(any_trim());
+        } else if (choice < 30) {
+            run(any_expiry());
+        } else if (choice < 34 && can_trim) {
+            apply_entry(log.trim(random.between(first, raw(log.end.lsn_next))));
+        } else if (const Index needed = state.first_needed_index(); needed < state.first_index()) {
+            copy(needed, Index{random.between(raw(needed), raw(state.first_index()) - 1)});
+        } else if (!kept.empty() && random.chance(0.3)) {
+            const ArchiveInfo file = kept[random.below(kept.size())];
+            copy(file.first(), file.last());
+        }
+    }
+};
+
+/// A log in which `audit` has a kept file with the positions 1 to 10, of which 1 to 4 have expired.
+struct KeptRestore : testing::Test, KeptLog {
+    TopicId audit;
+    uint64_t before_accident;
+    Lsns expected;
+
+    KeptRestore() {
+        apply_entry(log.raise_feature(kTopicRetentionFeatureLevel));
+        run(rule("audit", 9000));
+        run(rule("debug", 10));
+        append("audit", 2);
+        const uint64_t expired = raw(log.end.lsn_next);
+        append("audit", 3);
+        append("debug");
+        audit = topic("audit").record.id;
+        trim_and_copy();
+        run(expiry(9000, expired));
+        run(expiry(10, raw(state.first_lsn())));
+        trim_and_copy();  // removes those commands
+        before_accident = log.end.timestamp_ms;
+        expected = select(state, audit);
+        EXPECT_EQ(expected.size(), 6u);
+    }
+    void expect_undone() {
+        save();
+        const Restored restored = restore(before_accident);
+        EXPECT_EQ(select(restored.state, audit), expected);
+        EXPECT_EQ(restored.state.keeping().rule_of(restored.state.topics().describe(audit).value())->second, 9000u);
+        EXPECT_TRUE(restored.incomplete.empty());
+    }
+};
+
+TEST_F(KeptRestore, UndoesTrimOfTopic) {
+    run(topic_trim("audit", 9));
+    expect_undone();
+}
+
+TEST_F(KeptRestore, UndoesDeletion) {
+    run(deletion("audit"));
+    expect_undone();
+}
+
+TEST_F(KeptRestore, UndoesShortenedRule) {
+    run(rule("audit", 10));
+    run(expiry(10, raw(state.first_lsn())));
+    ASSERT_TRUE(select(state, audit).empty());
+    expect_undone();
+}
+
+TEST_F(KeptRestore, UndoesRemovedRule) {
+    run(rule("audit", std::nullopt));
+    expect_undone();
+}
+
+TEST_F(KeptRestore, NamesTopicWhoseRecordsHaveLeftTheFiles) {
+    run(topic_trim("audit", 8));
+    copy(state.keeping().files().at(0).first(), state.keeping().files().at(0).last());
+    save();
+    const Restored restored = restore(before_accident);
+    EXPECT_EQ(restored.incomplete, std::vector<std::string>{"audit"});
+    EXPECT_EQ(select(restored.state, audit), Lsns(std::next(expected.begin(), 2), expected.end()));
+}
+
+TEST_F(KeptRestore, PausesExpiryAndRepeatsErasure) {
+    pb::Command erase, purge;
+    erase.mutable_request()->mutable_erase();
+    run(erase);
+    purge.mutable_request()->mutable_keep()->mutable_purge()->set_upto(raw(state.applied()));
+    run(purge);
+    save();
+    const KeepRecord earlier = restore(before_accident).state.keeping().record();
+    EXPECT_GT(earlier.erase_requested, earlier.purged_upto);
+    EXPECT_NE(earlier.death_ms, 0u);
+    EXPECT_EQ(earlier.is_expiry_paused, 1u);
+    KeepRecord paused = state.keeping().record();
+    paused.is_expiry_paused = 1;
+    EXPECT_EQ(restore(std::nullopt).state.keeping().record(), paused);
+}
+
+TEST_F(KeptRestore, RejectsManifestWithoutTheKeptFiles) {
+    save();
+    SnapshotManifest manifest = backup->snapshot();
+    manifest.kept.clear();
+    ASSERT_TRUE(publish(files, "/member", manifest));
+    const BackupReader forged = BackupReader::open_directory(files, "/member").value();
+    EXPECT_EQ(restore_topics(forged, std::nullopt, [] { return true; }).error().code, Errc::damaged);
+}
+
+void expect_same_topic(const KeptLog& log, const daemon::State& then, const KeptLog::Restored& restored,
+                       const NamedTopic& original) {
+    SCOPED_TRACE(original.name);
+    const TopicId id = original.record.id;
+    const NamedTopic topic = restored.state.topics().describe(id).value();
+    EXPECT_EQ(topic.record.next_position, original.record.next_position);
+    EXPECT_EQ(topic.details.rule, original.details.rule);
+    const KeptLog::Lsns live = log.select(restored.state, id), dead = log.select(restored.state, id, false);
+    KeptLog::Lsns expected = log.select(then, id);
+    if (topic.details.rule == 0) expected.erase(expected.begin(), expected.lower_bound(restored.state.first_lsn()));
+    EXPECT_TRUE(std::ranges::includes(expected, live)) << "a dead record is live again";
+    EXPECT_TRUE(std::ranges::includes(restored.stored, live)) << "no file has a live record";
+    EXPECT_TRUE(live == expected || std::ranges::count(restored.incomplete, topic.name) == 1) << "a loss is not named";
+    EXPECT_TRUE(dead.empty() || *dead.rbegin() < loss_end_of(topic, restored.state.first_lsn()));
+}
+
+// The oracle is the state that the original cluster had after each step.
+TEST_F(KeptRestore, MatchesTheStateAtEachPoint) {
+    uint64_t complete = 0, incomplete = 0;
+    // Seed 94 deletes a topic with outdated floors. In seed 97, an archive has batches that its kept file omits.
+    for (const uint64_t seed : {1u, 2u, 3u, 4u, 5u, 6u, 7u, 10u, 94u, 97u}) {
+        KeptLog model;
+        Random random(seed);
+        std::map<uint64_t, daemon::State> states;  // by time
+        model.on_applied = [&] { states.emplace(model.log.end.timestamp_ms, model.clone()); };
+        for (int step = 0; step < 160; ++step) {
+            if (step == 10) model.apply_entry(model.log.raise_feature(kTopicRetentionFeatureLevel));
+            model.step(random, seed % 10 != 0 && step < 130);
+        }
+        model.save();
+        for (const auto& item : states) {
+            const daemon::State& then = item.second;
+            if (then.point().lsn_next <= model.state.first_lsn()) continue;
+            SCOPED_TRACE(testing::Message() << "seed " << seed << ", entry " << raw(then.applied()));
+            const Restored restored = model.restore(item.first);
+            ASSERT_EQ(restored.state.topics().size(), then.topics().size());
+            ASSERT_TRUE(restored.state.keeping().rules() == then.keeping().rules());
+            then.topics().visit({}, [&](const NamedTopic& topic) { expect_same_topic(model, then, restored, topic); });
+            ASSERT_FALSE(HasFailure());
+            ++(restored.incomplete.empty() ? complete : incomplete);
+        }
+    }
+    EXPECT_GT(incomplete, 0u);
+    EXPECT_GT(complete, incomplete);
+}
+
+}  // namespace
+}  // namespace raftd::snapshot
