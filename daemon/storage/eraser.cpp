@@ -88,9 +88,13 @@ Eraser::Eraser(Context& context, const Replica& replica, const State& state, wal
       repair_(repair),
       keeper_(keeper),
       erased_(read_erased(context.world.files, context.dir.path)),
-      catching_up_since_(context.now) {}
+      catching_up_since_(context.now) {
+    const Index boundary = state.archives().open_first() - 1;
+    if (context.dir.base.index < boundary && boundary < state.applied()) missed_boundary_ = boundary;
+}
 
 void Eraser::on_applied(const EntryHeader& header, const ApplyResult& effects) {
+    if (effects.ends_archive) missed_boundary_.reset();
     if (effects.keeping && state_.keeping().record().purged_at == Index{header.index}) begin_round(true);
 }
 
@@ -136,9 +140,8 @@ bool Eraser::is_fetching() const {
 
 void Eraser::list_snapshot_dir() {
     const auto& current = compaction_.current();
-    if (!current || current->at.index < round_->record.purged_at ||
-        current->archives.front().last() < round_->record.purged_first || is_fetching())
-        return;
+    if (!current || current->at.index < round_->record.purged_at) return compaction_.request_boundary(missed_boundary_);
+    if (current->archives.front().last() < round_->record.purged_first || is_fetching()) return;
     auto job = std::make_unique<ListJob>(ListJob{context_.dir.path + "/snapshot"});
     // The writers of these files use the same work queue, so they cannot start before this job has run.
     for (const char* name : {snapshot::ArchiveWriter::kTempName, snapshot::ArchiveWriter::kKeptTempName})

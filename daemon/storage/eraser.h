@@ -65,6 +65,8 @@ private:
     const Keeper& keeper_;
     Index erased_;
     std::optional<Round> round_;
+    /// The last archive boundary, if the state had passed it at startup and will therefore take no snapshot there.
+    std::optional<Index> missed_boundary_;
     bool is_job_running_ = false;
     Instant retry_at_{};
     Instant catching_up_since_;  // the alarm waits for a member that has just learned of old rounds

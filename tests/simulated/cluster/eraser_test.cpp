@@ -152,6 +152,31 @@ TEST_F(SimEraser, LateMemberGetsOneBoundary) {
     EXPECT_EQ(state(other).archives().marks().size(), marks + 1);
 }
 
+// A member that starts with a long backlog of archives takes its next snapshot only when another archive ends.
+TEST_F(SimEraser, MemberThatMissedItsSnapshotAsksForAnother) {
+    const uint32_t late = follower();
+    cluster.storage(late).fault_hook = [](uint64_t, const DiskCall& call) {
+        return DiskFault{call.op == DiskOp::write && call.path.ends_with("/archive.tmp") ? EIO : 0};
+    };
+    trim();
+    run_until([&] { return state(late).archives().marks().size() > 10; });
+    stop_appending();
+    pb::Request request;
+    request.mutable_erase();
+    send(request);
+    run_until([&] { return is_erased(leader()); });
+    request.mutable_change_retention()->set_records(1'000'000);
+    send(request);
+    run_until([&] { return state(late).archives().open().changes != 0; });
+    cluster.stop(late);
+    run_until([&] { return !cluster.is_up(late); });
+    cluster.storage(late).fault_hook = nullptr;
+    cluster.start(late);
+    run_until([&] { return cluster.is_serving(late); });
+    ASSERT_NE(state(late).archives().open().changes, 0u);  // the state was not rebuilt
+    expect_erased(seconds(10));
+}
+
 TEST_F(SimBusyEraser, MemberThatInstallsASnapshotConverges) {
     const uint32_t late = follower();
     cluster.kill(late);
