@@ -56,6 +56,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         state/producer_table.cpp
         state/retention.cpp
         state/state.cpp
+        state/state_loader.cpp
         storage/auto_trimmer.cpp
         storage/compaction.cpp
         storage/divergence_detector.cpp

@@ -162,9 +162,7 @@ void Compaction::on_kept_file_unavailable(const std::string& reason) {
         if (++unavailable_count_ >= kUnavailableReportedAfter) report_error(reason);
         return;
     }
-    limit_queued_states(1);
-    discard_state(*target_);
-    select_next_target();
+    for (; !queued_.empty(); select_next_target()) discard_state(*target_);
 }
 
 /// Submits a job that only deletes superseded files. Other jobs delete such files too, because separate jobs

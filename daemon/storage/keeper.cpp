@@ -167,13 +167,14 @@ bool Keeper::decide() {
 bool Keeper::request_snapshot() {
     const snapshot::KeepRecord& record = keeping().record();
     const Index open_first = state_.archives().open_first();
-    if (std::max(record.files_changed, record.purged_at) < open_first || state_.archives().open().changes == 0 ||
-        (record.purged_at < open_first && compaction_.has_same_kept_files())) {
+    const bool has_new_files = record.files_changed >= open_first && !compaction_.has_same_kept_files();
+    if (!has_new_files && record.purged_at < open_first) {
         plan_.snapshot_at = kNever;
         return false;
     }
     const auto delay = milliseconds(static_cast<int64_t>(state_.limits().keep.snapshot_delay_ms));
     plan_.snapshot_at = std::min(plan_.snapshot_at, context_.now + delay);
+    if (plan_.snapshot_at > context_.now) next_check_at_ = std::min(next_check_at_, plan_.snapshot_at);
     const bool is_urgent = record.purged_at >= open_first || !has_room();
     return (is_urgent || context_.now >= plan_.snapshot_at) && end_archive();
 }

@@ -3,6 +3,17 @@
 #include "proto/control.pb.h"
 
 namespace raftd::proto {
+namespace {
+
+constexpr RequestProperties kOverwrite{
+    .is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = true};
+
+constexpr RequestProperties large(RequestProperties properties) {
+    properties.may_be_large = true;
+    return properties;
+}
+
+}  // namespace
 
 // The switch has no default, so that the compiler reports a request without a row.
 #pragma GCC diagnostic push
@@ -24,8 +35,7 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kKeep: return {.is_command = true, .is_essential = true};
         case Kind::kChangeRule:
         case Kind::kChangeRetention:
-        case Kind::kCommitOffsets:
-            return {.is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = true};
+        case Kind::kCommitOffsets: return kOverwrite;
         case Kind::kChangeCursor: {
             const bool is_advance = request.change_cursor().op() == pb::CursorChange::ADVANCE;
             return {.is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = !is_advance};
@@ -33,12 +43,7 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kChangeCursorIf: return {.needs_precondition = true, .is_overwrite = true};  // logged as above
         case Kind::kPutCheckpoint: return {.is_command = true, .may_be_large = true};
         case Kind::kStoreGroups: return {.is_command = true, .may_be_large = true, .is_essential = true};
-        case Kind::kChangeTokens:
-            return {.is_command = true,
-                    .may_be_large = true,
-                    .is_essential = true,
-                    .needs_precondition = true,
-                    .is_overwrite = true};
+        case Kind::kChangeTokens: return large(kOverwrite);
         case Kind::kCloseProducer:
         case Kind::kChangeGateway:
         case Kind::kRaiseFeature:

@@ -1,0 +1,193 @@
+// Loads a State from its store. The store's contents are untrusted: invalid values are treated as corruption, and the
+// state is then rebuilt from the log.
+#include "base/codec.h"
+#include "base/format.h"
+#include "daemon/state/state.h"
+#include "proto/proxied_producer.h"
+
+namespace raftd::daemon {
+
+using namespace snapshot;
+
+/// Decodes the store's keys in order, then validates them and assembles a State.
+class State::Loader {
+public:
+    explicit Loader(const StateLimits& limits) : keeping_(limits.keep) {}
+
+    bool decode_entry(std::string_view key, std::string_view value) {
+        if (key == kStateHeaderKey) {
+            header_ = decode_state_header(value);
+            return header_.has_value();
+        }
+        if (key == kGatewaysKey) return gateways_.decode(value);
+        if (auto id = parse_state_key(key, kProducerKeys)) return decode_producer(*id, value);
+        if (auto id = parse_results_key(key)) return decode_result_block(*id, key, value);
+        if (auto id = parse_results_key(key, kPositionKeys)) return decode_positions(*id, key, value);
+        if (auto first = parse_state_key(key, kTopicKeys)) return topics_.decode_block(TopicId{*first}, value);
+        if (auto first = parse_state_key(key, kTopicDetailKeys)) return topics_.decode_details(TopicId{*first}, value);
+        if (TopicRetention::owns_key(key)) return keeping_.decode_entry(key, value);
+        if (auto id = parse_state_key(key, kUsedIdKeys)) return used_ids_.insert(NodeId{*id}).second && value.empty();
+        if (auto index = parse_state_key(key, kConfigKeys)) {
+            configs_[Index{*index}] = value;
+            return decode_cluster_config(Index{*index}, as_bytes(value)).has_value();
+        }
+        if (auto first = parse_state_key(key, kArchiveMarkKeys)) {
+            auto mark = decode_archive_mark(value);
+            return mark && marks_.emplace(Index{*first}, *mark).second;
+        }
+        if (auto number = parse_state_key(key, kEvictedProducerKeys)) {
+            auto name = decode_evicted_producer(value);
+            return name && evicted_.emplace(*number, *name).second;
+        }
+        // Retention keys are decoded in finish(), because that requires the header.
+        return RetentionState::owns_key(key) && retention_.emplace(key, value).second;
+    }
+
+    /// Returns the assembled state, or std::nullopt if the decoded values are inconsistent.
+    std::optional<State> finish(const StateLimits& limits, const LogPoint& applied) {
+        if (!header_ || !(limits_of(*header_, limits) == limits) || !topics_.is_consistent(applied.index) ||
+            !keeping_.is_consistent(applied.index, topics_) || configs_.size() > kConfigsKept ||
+            (!configs_.empty() && configs_.rbegin()->first > applied.index))
+            return std::nullopt;
+        State state(limits, applied, header_->feature_level);
+        state.used_ids_ = std::move(used_ids_);
+        state.configs_ = std::move(configs_);
+        state.topics_ = std::move(topics_);
+        state.keeping_ = std::move(keeping_);
+        state.gateways_ = std::move(gateways_);
+        if (!restore_archives(state) || !restore_retention(state) || !restore_producers(state) ||
+            !state.evicted_.load(*header_, evicted_))
+            return std::nullopt;
+        return state;
+    }
+
+private:
+    /// Takes the limits that the header does not store from `defaults`.
+    static StateLimits limits_of(const StateHeader& header, const StateLimits& defaults) {
+        return {header.producers_max,
+                header.results_each_max,
+                header.results_total_max,
+                header.producer_idle_ms,
+                {header.archive_bytes_max, header.archive_entries_max, header.archive_marks_max,
+                 defaults.archive.log_bytes},
+                {header.cursors_max, header.checkpoints_max, header.uploads_max, header.upload_distance},
+                header.evicted_max,
+                defaults.topics,
+                defaults.proxied_max,
+                defaults.proxied_idle_ms,
+                defaults.keep};
+    }
+
+    bool decode_result_block(uint64_t id, std::string_view key, std::string_view value) {
+        const auto decoded = decode_results(value);
+        if (!decoded) return false;
+        std::vector<BatchResult>& results = results_[id];
+        result_blocks_[std::string(key.substr(1))] = {results.size(), decoded->size()};
+        for (const BatchResultRecord& record : *decoded) results.push_back({record});
+        return true;
+    }
+
+    /// Relies on the keys of all results sorting before the keys of their positions.
+    bool decode_positions(uint64_t id, std::string_view key, std::string_view value) {
+        const auto block = result_blocks_.find(key.substr(1));
+        if (block == result_blocks_.end()) return false;
+        ByteReader reader(as_bytes(value));
+        for (BatchResult& result : std::span(results_[id]).subspan(block->second.first, block->second.second))
+            result.position = reader.get<Position>();
+        return reader.is_at_end();
+    }
+
+    bool decode_producer(uint64_t id, std::string_view value) {
+        auto decoded = decode_producer_record(value);
+        if (!decoded || id == 0 || decoded->name.size() > kProducerNameBytesMax) return false;
+        Producer& producer = producers_[id];
+        producer.id = id;
+        producer.epoch = decoded->record.epoch;
+        producer.last_sequence = decoded->record.last_sequence;
+        producer.records = decoded->record.records;
+        producer.opened_index = decoded->record.opened_index;
+        producer.last_used_ms = decoded->record.last_used_ms;
+        producer.history_unknown = decoded->record.history_unknown != 0;
+        producer.is_gateway_only = decoded->record.is_gateway_only != 0;
+        producer.is_proxied = decoded->record.is_proxied != 0;
+        if (producer.is_proxied) producer.results = BatchResults(true);
+        producer.name = decoded->name;
+        return decoded->record.opened_index >= id;
+    }
+
+    bool restore_archives(State& state) {
+        const OpenArchive open{header_->archive_bytes, header_->archive_entries, header_->archive_changes,
+                               header_->archive_record_bytes};
+        auto archives = ArchiveBounds::load(state.limits_.archive, marks_, open, state.point_);
+        if (archives) state.archives_ = std::move(*archives);
+        return archives.has_value();
+    }
+
+    bool restore_retention(State& state) {
+        RetentionState retention(state.limits_.retention, Lsn{}, header_->feature_level);
+        for (const auto& [key, value] : retention_)
+            if (!retention.decode_entry(key, value)) return false;
+        if (!retention.is_consistent(state.point_, state.archives_.bytes_total(), state.topics_)) return false;
+        state.retention_ = std::move(retention);
+        return true;
+    }
+
+    bool restore_producers(State& state) {
+        for (const auto& [id, results] : results_) {
+            const auto owner = producers_.find(id);
+            if (owner == producers_.end() || !are_consistent(results, owner->second, state)) return false;
+            for (const BatchResult& result : results) state.add_result(owner->second, result);
+        }
+        for (auto& [id, producer] : producers_) {
+            if (producer.opened_index > raw(state.applied())) return false;
+            if (state.producer_count(producer.is_proxied) >= state.producers_max(producer.is_proxied)) return false;
+            if (!producer.name.empty() && state.find(producer.name, producer.is_proxied) != nullptr) return false;
+            state.add_producer(std::move(producer));
+        }
+        return true;
+    }
+
+    /// Returns true if `results` has consecutive sequence numbers that end at the producer's last, in log order.
+    static bool are_consistent(const std::vector<BatchResult>& results, const Producer& producer, const State& state) {
+        const uint64_t last = producer.last_sequence;
+        const uint64_t count_max = producer.is_proxied ? proto::kProxiedResultsMax : state.limits_.results_each_max;
+        uint64_t remaining = results.size(), previous_index = 0;
+        for (const BatchResult& result : results) {
+            if (result.sequence_low != static_cast<uint32_t>(last - --remaining) || result.index <= previous_index)
+                return false;
+            previous_index = result.index;
+        }
+        return results.size() <= count_max && previous_index <= raw(state.applied());
+    }
+
+    std::optional<StateHeader> header_;
+    std::map<uint64_t, Producer> producers_;
+    std::map<uint64_t, std::vector<BatchResult>> results_;
+    /// The start and size of each block within results_, by its key without the kind.
+    std::map<std::string, std::pair<size_t, size_t>, std::less<>> result_blocks_;
+    TopicTable topics_;
+    TopicRetention keeping_;
+    GatewayRegistry gateways_;
+    std::set<NodeId> used_ids_;
+    std::map<Index, std::string> configs_;
+    std::map<Index, ArchiveMarkRecord> marks_;
+    std::map<std::string, std::string> retention_;  // undecoded retention keys
+    std::map<uint64_t, EvictedProducer> evicted_;
+};
+
+Result<State> State::load(const StateLimits& limits, const Store& store) {
+    TRY(mark, store.marker());
+    if (!mark) return error(Errc::not_found, "the state store is empty");
+    Loader loader(limits);
+    std::optional<std::string> bad_key;
+    TRY_VOID(store.for_each([&](std::string_view key, std::string_view value) {
+        if (!bad_key && !loader.decode_entry(key, value)) bad_key = key;
+    }));
+    if (bad_key)
+        return error(Errc::damaged, fmt::format("invalid value for a key of kind '{}'", bad_key->substr(0, 1)));
+    std::optional<State> state = loader.finish(limits, mark->applied);
+    if (!state) return error(Errc::damaged, "the stored values are inconsistent or do not match this version's limits");
+    return std::move(*state);
+}
+
+}  // namespace raftd::daemon
