@@ -33,7 +33,6 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kTrimTopic:
         case Kind::kErase:
         case Kind::kKeep: return {.is_command = true, .is_essential = true};
-        case Kind::kChangeRule:
         case Kind::kChangeRetention:
         case Kind::kCommitOffsets: return kOverwrite;
         case Kind::kChangeCursor: {
@@ -43,6 +42,7 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kChangeCursorIf: return {.needs_precondition = true, .is_overwrite = true};  // logged as above
         case Kind::kPutCheckpoint: return {.is_command = true, .may_be_large = true};
         case Kind::kStoreGroups: return {.is_command = true, .may_be_large = true, .is_essential = true};
+        case Kind::kChangeRule:  // the leader adds the floors of all rules
         case Kind::kChangeTokens: return large(kOverwrite);
         case Kind::kCloseProducer:
         case Kind::kChangeGateway:

@@ -126,6 +126,14 @@ TEST_F(Keeping, RefusesInvalidRequests) {
     EXPECT_TRUE(is_error(rpc(trim_of(audit + 1)), Errc::not_found, Reason::no_topic));
 }
 
+TEST_F(Keeping, AcceptsRulesUpToTheLimit) {
+    add_and_trim();
+    for (uint64_t i = 1; i < state().limits().keep.rules_max; ++i)
+        ASSERT_TRUE(rpc(fmt::format("change_rule {{ pattern: 'r{}' }}", i)).has_retained()) << i;
+    EXPECT_TRUE(is_error(rpc("change_rule { pattern: 'more' }"), Errc::conflict, Reason::rule_limit));
+    EXPECT_TRUE(rpc("change_rule { op: REMOVE pattern: 'r1' }").has_retained());
+}
+
 TEST(KeepingFollower, KeepsItsSourcesIfTheLeaderOmitsALiveBatch) {
     NodeHarness harness;
     FakeLeader leader(harness);
