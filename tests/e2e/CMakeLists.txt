@@ -48,7 +48,7 @@ endfunction()
 
 raftd_e2e_programs(cli append_tail completion config confirm debug follow help init output run running start status
     stop_restart timeline transcript why)
-raftd_e2e_programs(records checkpoint consumer data exactly_once kv lag locations retention tail time
+raftd_e2e_programs(records checkpoint consumer data exactly_once kv lag locations patterns retention tail time
     topic_retention topics)
 raftd_e2e_programs(membership apply churn feature member member_change member_limits member_mistakes readdress
     recover)

@@ -5,6 +5,7 @@ raftd_add_unit_tests(topics LONG
         kept_file_test.cpp
         kept_restore_test.cpp
         rule_state_test.cpp
+        kept_tail_test.cpp
         topic_archive_test.cpp
         topic_client_test.cpp
         topic_requests_test.cpp

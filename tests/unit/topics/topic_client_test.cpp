@@ -32,6 +32,22 @@ struct TopicClient : testing::Test {
                 log.view().first(log.end_offsets[entry]).subspan(entry == 0 ? 0 : log.end_offsets[entry - 1]));
         return {frame.view().begin(), frame.view().end()};
     }
+    /// Returns a frame of the pattern `t*`, in which kTopic is `t` and the other topic is `other`.
+    Payload pattern_frame(uint64_t next, const std::vector<size_t>& entries, uint64_t accepted_loss = 0,
+                          uint64_t skipped = 0, std::string_view other = "tx") const {
+        ByteWriter details, frame;
+        for (size_t entry : entries)
+            details.put(proto::PatternBatch{entry == 0 ? log.before.chain : log.points[entry - 1].chain,
+                                            std::exchange(skipped, 0)});
+        details.put(kTopic), details.put_text("t");
+        if (!other.empty()) details.put(kTopic + 1), details.put_text(other);
+        frame.put(proto::PatternData{static_cast<uint32_t>(sizeof(proto::PatternData) + details.view().size()), 0,
+                                     entries.size(), Lsn{next}, Lsn{7}, Lsn{accepted_loss}});
+        frame.put_bytes(details.view());
+        const Payload batches = topic_frame(1, entries);
+        frame.put_bytes(ByteView(batches).subspan(proto::fixed_size(batches)));
+        return {frame.view().begin(), frame.view().end()};
+    }
     /// Returns a frame of a tail of the entire log with `names` and `entries`.
     static Payload log_frame(ByteView names, ByteView entries) {
         ByteWriter frame;
@@ -105,6 +121,37 @@ TEST_F(TopicClient, RejectsMalformedTopicData) {
     for (const Payload& frame : invalid) EXPECT_EQ(read(from(1), {frame}), "damaged") << &frame - invalid;
     EXPECT_EQ(read(from(3), {topic_frame(3, {0})}), "damaged");
     EXPECT_EQ(read(from(0), {topic_frame(0, {})}), "damaged");
+}
+
+TEST_F(TopicClient, PatternRequiresLogOrderAndConsecutivePositions) {
+    const TailRequest strict{.from = From::lsn(1), .scope = "t*"}, rest{.scope = "t*"};
+    EXPECT_EQ(read(strict, {pattern_frame(5, {0, 1}), pattern_frame(8, {2, 3})}), "t1a t2b tx1x tx2y t3c t4d t5e ");
+    EXPECT_EQ(read(rest, {pattern_frame(7, {0, 2}, 2, 1)}), "t2b t3c t4d ");
+    EXPECT_EQ(read(rest, {pattern_frame(8, {0, 3}, 7)}), "t1a t2b t5e ") << "the gap is an accepted loss";
+    EXPECT_EQ(read(rest, {pattern_frame(8, {0, 3}, 3)}), "damaged");
+    EXPECT_EQ(read(strict, {pattern_frame(3, {0}), pattern_frame(8, {3})}), "t1a t2b damaged");
+    EXPECT_EQ(read(strict, {pattern_frame(5, {}), pattern_frame(5, {1})}), "damaged");
+    const Payload valid = pattern_frame(5, {0, 1});
+    Payload flipped = valid;
+    flipped.back() ^= std::byte{1};
+    const Payload invalid[] = {pattern_frame(8, {1, 0}),         pattern_frame(8, {0, 0}),
+                               pattern_frame(3, {0, 1}),         pattern_frame(8, {0}, 7),
+                               pattern_frame(8, {0}, 0, 2),      pattern_frame(8, {1}, 0, 0, "x"),
+                               pattern_frame(8, {1}, 0, 0, ""),  flipped,
+                               {valid.begin(), valid.end() - 1}, {valid.begin(), valid.begin() + 16}};
+    for (const Payload& frame : invalid) EXPECT_EQ(read(strict, {frame}), "damaged") << &frame - invalid;
+}
+
+// Version 0.2.0 refuses the unknown flag.
+TEST_F(TopicClient, PatternOnOldMemberNamesTheCause) {
+    fakes::FakeCluster cluster(1);
+    cluster.member(1).tail_code = proto::TailCode::bad_request;
+    Session session(cluster, cluster, {.endpoints = cluster.addresses()});
+    cluster.attach(session);
+    TailStream& tail = session.tail(session.open_tail({.scope = "t*"}));
+    session.end_turn(cluster.now());
+    cluster.run_for(seconds(1));
+    EXPECT_EQ(tail.failure().value_or(Error{}).reason, Reason::feature_level);
 }
 
 // Names reach terminals and HTTP headers, so they are validated.

@@ -1,0 +1,97 @@
+"""Tests reads and cursors of patterns through raftctl, including the hints of their errors."""
+
+import json
+import unittest
+
+from tests.e2e.records.topics_test import append, background, objects, run_hint, tail
+from tests.harness.cluster import TIMEOUT, Cluster, main, until
+
+ORDERS = ("--topic", "order/*")
+ECHO = ("--exec", "cat; echo")
+
+
+def add_orders(cluster):
+    """Appends records that are named after their LSNs. The LSNs 1, 2, 4 and 6 belong to orders."""
+    for topic, *records in (("order/1", 1, 2), (None, 3), ("order/2", 4), ("other", 5), ("order/1", 6)):
+        append(cluster, topic, *records)
+
+
+def cursor(cluster, name):
+    return json.loads(cluster.run("cursor", "get", name, *ORDERS, "-o", "json").stdout)
+
+
+class Patterns(unittest.TestCase):
+    def fails(self, cluster, code, *arguments):
+        done = cluster.run(*arguments, check=False)
+        self.assertEqual(done.returncode, code, f"{arguments}: {done.stderr}")
+        return done
+
+    def test_reads(self):
+        with Cluster(1, gateways=0) as cluster:
+            add_orders(cluster)
+            self.assertEqual([(r["lsn"], r["topic"], r["position"]) for r in objects(cluster, "tail", *ORDERS)],
+                             [(1, "order/1", 1), (2, "order/1", 2), (4, "order/2", 1), (6, "order/1", 3)])
+            for flags, expected in (("--from 2 --to 5", "24"), ("--from -1h --count 3", "124"), ("-n all", "1246"),
+                                    ("--from end", ""), ("-f --to 5", "124")):
+                self.assertEqual(tail(cluster, "order/*", *flags.split()), list(expected), flags)
+            self.assertEqual(cluster.run("get", *ORDERS, 4).stdout, "4")
+            self.fails(cluster, 6, "get", *ORDERS, 5)
+            self.assertIn("no topic matches", cluster.run("tail", "--topic", "odrer/*").stderr)
+            self.assertEqual(run_hint(cluster, self.fails(cluster, 2, "tail", *ORDERS, "-n", 2)).split(), list("1246"))
+            for line in ("append x", "get end", "cursor set c 1 --hold", "cursor set c 1 --expect-position 1",
+                         "cursor set c 1 --topic-id 1"):
+                self.fails(cluster, 2, *line.split(), *ORDERS)
+            self.fails(cluster, 2, "tail", "--topic", "a*b")
+
+            cluster.run("trim", "--before", 2, "--yes")
+            self.assertEqual(run_hint(cluster, self.fails(cluster, 6, "tail", *ORDERS)).split(), list("246"))
+            strict = self.fails(cluster, 6, "tail", *ORDERS, "--from", "-1h", "--strict")
+            self.assertEqual(run_hint(cluster, strict).split(), list("246"))
+            cluster.run("topic", "delete", "order/1", "--yes")
+            self.assertEqual(tail(cluster, "order/*"), ["4"])
+
+    def test_consumers_skip_only_lost_records(self):
+        with Cluster(1, gateways=0) as cluster:
+            cluster.run("retention", "set", "--topic", "order/2", "--forever", "--yes")
+            append(cluster, "order/2", 1, 2)
+            append(cluster, "order/1", 3, 4)
+            cluster.run("trim", "--before", 4, "--yes")
+            consume = ("tail", *ORDERS, "--cursor", "c")
+            self.assertIn("--skip-trimmed", self.fails(cluster, 6, *consume, *ECHO).stderr)
+            self.assertTrue(cursor(cluster, "c")["trimmed"])
+            self.fails(cluster, 6, *consume)
+            self.assertEqual(cluster.run(*consume, "--skip-trimmed").stdout.split(), list("124"))
+            self.assertEqual(cluster.run(*consume, *ECHO, "--skip-trimmed", "--count", 1).stdout.split(), ["1"])
+            self.assertEqual(cluster.run(*consume, *ECHO).stdout.split(), list("24"))
+
+            run_hint(cluster, self.fails(cluster, 6, "tail", *ORDERS, "--cursor", "d"))
+            failed = self.fails(cluster, 1, "tail", *ORDERS, "--cursor", "d", "--exec", "false")
+            failed.stderr = "hint: " + failed.stderr.split("to skip it, run ")[1]
+            run_hint(cluster, failed)
+            self.assertEqual(tail(cluster, "order/*", "--cursor", "d"), list("24"))
+
+            for other in ((), ("--topic", "order*")):
+                for line in ("tail --cursor c", "tail --cursor c --exec true", "cursor set c end", "cursor get c"):
+                    refused = self.fails(cluster, 7, *line.split(), *other)
+                    self.assertIn("belongs to the pattern order/*", refused.stderr)
+            self.fails(cluster, 7, "cursor", "set", "c", "end", *ORDERS, "--expect-lsn", 1)
+            cluster.run("cursor", "delete", "c", *ORDERS)
+            self.assertEqual([(c["name"], c["topic"], c["lsn"]) for c in objects(cluster, "cursor", "list", *ORDERS)],
+                             [("d", "order/*", 2)])
+
+    def test_follower_saves_progress_and_survives_its_member(self):
+        with Cluster(3, gateways=0) as cluster:
+            with background(cluster, "tail", "-f", *ORDERS, "--cursor", "c", *ECHO, "--count", "5") as consumer:
+                add_orders(cluster)
+                self.assertEqual([consumer.stdout.readline().strip() for _ in range(4)], list("1246"))
+                append(cluster, "other", 7, 8)
+                until(lambda: cursor(cluster, "c")["lsn"] == 9, "the cursor passes the other records")
+                cluster.run("trim", "--before", 9, "--yes")
+                cluster.kill(*cluster.names)
+                cluster.run("start")
+                append(cluster, "order/3", 9)
+                self.assertEqual((consumer.communicate(timeout=TIMEOUT)[0], consumer.returncode), ("9\n", 0))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,292 @@
+// Tests tails of kept topics and of patterns at the frame level. The result of a read must depend only on the
+// replicated state, whichever files contain the records, and a reader must never pass a lost record without an error.
+#include "tests/unit/topics/topic_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+using Code = proto::TailCode;
+
+struct KeptTails : TopicFixture {
+    TopicId a = kNoTopic, b = kNoTopic, debug = kNoTopic;
+
+    void SetUp() override {
+        harness.options.settings.log.buffer_bytes = 64u << 10;
+        harness.options.settings.log.scrub_rate = 0;
+        harness.options.settings.snapshot.wal_keep_bytes = 0;
+        start_as_leader();
+        a = create("audit/a"), b = create("audit/b"), debug = create("debug");
+        ASSERT_TRUE(rpc("change_rule { pattern: 'audit/*' }").has_retained());
+    }
+    void TearDown() override { EXPECT_EQ(harness.node().dump().find("alarm=corrupt"), std::string::npos); }
+    /// Each round takes five LSNs: three records of `a` in one batch, one of `debug` and one of `b`.
+    void add_rounds(int rounds, size_t bytes = 1) {
+        for (int i = 0; i < rounds; ++i) add(a, 3, bytes), add(debug, 1, bytes), add(b, 1, bytes);
+    }
+    /// Adds the LSNs 1 to 150 in three archives, and ten more.
+    void fill() {
+        for (int i = 0; i < 3; ++i) add_rounds(10, 4000), take_snapshot();
+        add_rounds(2);
+        ASSERT_TRUE(harness.run_until([&] { return harness.node().state().applied() == last(); }));
+    }
+    /// Waits until the snapshot has exactly the files that the state needs.
+    void wait_for_files() {
+        const daemon::State& state = harness.node().state();
+        const auto is_settled = [&] {
+            const snapshot::SnapshotManifest& snapshot = *harness.node().snapshot();
+            return snapshot.kept == state.keeping().files() && state.first_needed_index() == state.first_index() &&
+                   (snapshot.log_start().index + 1 >= state.first_index() || snapshot.archives.size() == 1);
+        };
+        for (int i = 0; i < 100 && !is_settled(); ++i) harness.run_for(milliseconds(200));
+        ASSERT_TRUE(is_settled());
+    }
+    /// Makes the leader rewrite the kept files without their dead batches.
+    void rewrite() {
+        const auto before = harness.node().state().keeping().files();
+        rpc("erase {}");
+        ASSERT_TRUE(harness.run_until([&] { return harness.node().state().keeping().files() != before; }));
+        wait_for_files();
+    }
+    void trim_topic(TopicId topic, uint64_t before) {
+        ASSERT_TRUE(rpc(fmt::format("trim_topic {{ topic: {} before: {} }}", topic, before)).has_retained());
+    }
+    void grant(uint32_t stream, uint64_t bytes) {
+        send_fixed(proto::FrameType::tail_credit, stream, proto::TailCredit{sizeof(proto::TailCredit), 0, bytes});
+    }
+    uint64_t now_ms() { return rpc("retention {}").retained().time_ms(); }
+
+    uint32_t open_pattern(std::string_view pattern, const TopicRead& read, uint64_t accepted_loss = 0) {
+        const auto size = static_cast<uint32_t>(sizeof(proto::PatternTailOpen) + pattern.size());
+        const proto::TailOpen open{size,       read.flags | proto::kTailPattern, read.start, 0, read.value, read.to,
+                                   read.credit};
+        ByteWriter request;
+        request.put(proto::PatternTailOpen{{open, 0}, Lsn{accepted_loss}}), request.put_bytes(as_bytes(pattern));
+        const uint32_t stream = new_stream();
+        harness.deliver(harness.client(), proto::make_frame(proto::FrameType::tail_open, stream, request.view()),
+                        false);
+        return stream;
+    }
+    /// Runs for `time` and returns the LSNs that the tail has received. Stores the last frame in `last_frame`.
+    TailResult collect_lsns(uint32_t stream, Duration time = milliseconds(500)) {
+        harness.run_for(time);
+        TailResult result;
+        frame_count = 0;
+        for (const NodeHarness::SentFrame& sent : harness.unhandled) {
+            if (sent.header.stream != stream) continue;
+            EXPECT_FALSE(result.code) << "a frame after the end";
+            const Slice payload = sent.payload();
+            ByteReader fixed(payload.view());
+            if (sent.type() == proto::FrameType::tail_end) {
+                const auto end = fixed.get<proto::TailEnd>();
+                result.code = end.code, result.value = end.lsn;
+                continue;
+            }
+            last_frame = fixed.get<proto::PatternData>();
+            ++frame_count;
+            for (EntryCursor cursor(payload.view().subspan(last_frame.size)); const auto* header = cursor.next();) {
+                const auto batch = fixed.get<proto::PatternBatch>();
+                EXPECT_EQ(header->chain, chain_after(batch.previous_chain, *header));
+                for (uint64_t i = batch.skipped; i < header->record_count; ++i)
+                    result.positions.push_back(header->lsn_first + i);
+            }
+        }
+        return result;
+    }
+    TailResult read_audit(const TopicRead& read, uint64_t accepted_loss = 0) {
+        return collect_lsns(open_pattern("audit/*", read, accepted_loss));
+    }
+    /// Returns the LSNs of the audit topics from `first` to `last`, without those of `a` before `first_of_a`.
+    static Positions audit(uint64_t first, uint64_t last, uint64_t first_of_a = 1) {
+        Positions lsns = range(first, last);
+        std::erase_if(lsns, [&](uint64_t lsn) { return lsn % 5 == 4 || (lsn % 5 != 0 && lsn < first_of_a); });
+        return lsns;
+    }
+    static TailResult ended(Positions lsns) { return {std::move(lsns), Code::end, 160}; }
+    static TailResult trimmed(uint64_t value, Positions positions = {}) {
+        return {std::move(positions), Code::trimmed, value};
+    }
+
+    proto::PatternData last_frame{};
+    uint64_t frame_count = 0;
+};
+
+TEST_F(KeptTails, TopicIsTheSameBeforeAndAfterItsArchivesAreReplaced) {
+    add_rounds(5, 4000);
+    harness.run_for(milliseconds(10));
+    const uint64_t middle_ms = now_ms();
+    add_rounds(5, 4000), take_snapshot();
+    for (int i = 0; i < 2; ++i) add_rounds(10, 4000), take_snapshot();
+    trim(120);
+    for (const bool is_replaced : {false, true}) {
+        SCOPED_TRACE(is_replaced);
+        if (is_replaced) wait_for_files();
+        EXPECT_EQ(harness.node().snapshot()->kept.empty(), !is_replaced);
+        EXPECT_EQ(read(a, {Start::lsn, 1}), through(1, 90));
+        EXPECT_EQ(read(a, {Start::lsn, 41}), through(41, 90));
+        EXPECT_EQ(read(b, {}), through(1, 30));
+        EXPECT_EQ(read(a, {Start::time_ms, middle_ms}), through(16, 90));
+        EXPECT_EQ(read(debug, {}), through(25, 30));
+        EXPECT_EQ(read(debug, {Start::lsn, 24}), trimmed(25));
+        EXPECT_EQ(read_audit({Start::time_ms, middle_ms}).positions, audit(26, 150));
+    }
+}
+
+// The trims fall inside and between batches, in kept files, in an archive and in memory.
+TEST_F(KeptTails, TopicStartsAfterEveryTrimOfIt) {
+    fill();
+    trim(110);
+    wait_for_files();
+    for (const uint64_t before : {2, 4, 35, 61, 80, 95, 97}) {
+        SCOPED_TRACE(before);
+        trim_topic(a, before);
+        if (before == 35) rewrite();
+        EXPECT_EQ(read(a, {}), through(before, 96));
+        EXPECT_EQ(read(a, {Start::last_n, 1000}), through(before, 96));
+        EXPECT_EQ(read(a, {Start::time_ms, 1}), through(before, 96));
+        EXPECT_EQ(read(a, {Start::lsn, 1}), trimmed(before));
+    }
+    trim_topic(debug, 3);
+    EXPECT_EQ(read(debug, {Start::lsn, 2}), trimmed(23)) << "the trim of the log has removed more";
+}
+
+TEST_F(KeptTails, SlowReadersSurviveRewritesAndNoticeTrims) {
+    fill();
+    const uint32_t of_a = open_tail(a, {.credit = 1}), of_b = open_tail(b, {.credit = 1});
+    const uint32_t of_both = open_pattern("audit/*", {.credit = 1});
+    harness.run_for(milliseconds(100));
+    trim(110);
+    wait_for_files();
+    for (const uint32_t stream : {of_a, of_b, of_both}) grant(stream, 1);
+    EXPECT_EQ(collect_lsns(of_both), (TailResult{audit(1, 5), {}, 0}));
+    trim_topic(a, 50);
+    rewrite();
+    for (const uint32_t stream : {of_a, of_b, of_both}) grant(stream, kAmpleCredit);
+    EXPECT_EQ(collect(of_a), trimmed(50, range(1, 6)));
+    EXPECT_EQ(collect(of_b), through(1, 32));
+    const TailResult both = collect_lsns(of_both);
+    EXPECT_EQ(both, trimmed(both.value, audit(1, 5)));
+    EXPECT_EQ(read_audit({Start::lsn, 6}, both.value), ended(audit(6, 160, 82)));
+}
+
+// The snapshot's state precedes the trims, but their archives are gone. Its floors would let a reader skip a hole.
+TEST_F(KeptTails, MemberThatHasNotReappliedItsTrimsReportsLag) {
+    fill();
+    trim_topic(a, 70), trim_topic(b, 25), trim(110);
+    wait_for_files();
+    ASSERT_GT(harness.node().snapshot()->log_start().lsn_next, Lsn{1});
+    harness.start();
+    ASSERT_EQ(harness.node().state().first_lsn(), Lsn{1});
+    const uint32_t topic = open_tail(a, {}), pattern = open_pattern("audit/*", {Start::lsn, 1});
+    EXPECT_EQ(collect(topic, milliseconds(10)), (TailResult{{}, Code::lagging, 0}));
+    EXPECT_EQ(collect_lsns(pattern, milliseconds(10)), (TailResult{{}, Code::lagging, 0}));
+}
+
+TEST_F(KeptTails, CursorsAreTrimmedOnlyBelowTheFloor) {
+    fill();
+    for (const TopicId topic : {a, b, debug}) rpc(fmt::format("change_cursor {{ name: 'c' lsn: 5 topic: {} }}", topic));
+    rpc("change_cursor { name: 'p' lsn: 5 pattern: 'audit/*' }");
+    trim(110);
+    wait_for_files();
+    const auto describe = [&] {
+        rpc("cursors {}");
+        harness.run_for(seconds(2));
+        std::string text;
+        const pb::Response response = rpc("cursors {}");
+        for (const pb::CursorInfo& cursor : response.retained().cursors())
+            text +=
+                cursor.topic_name() + (cursor.is_trimmed() ? "=trimmed" : "") + (cursor.has_lag_ms() ? "=old " : " ");
+        return text;
+    };
+    EXPECT_EQ(describe(), "audit/* audit/a=old audit/b=old debug=trimmed ");
+    trim_topic(a, 6);
+    EXPECT_EQ(describe(), "audit/*=trimmed audit/a=trimmed audit/b=old debug=trimmed ");
+    rpc("change_cursor { op: ADVANCE name: 'p' lsn: 5 pattern: 'audit/*' accepted_loss: 100 }");
+    EXPECT_EQ(describe(), "audit/* audit/a=trimmed audit/b=old debug=trimmed ");
+}
+
+TEST_F(KeptTails, PatternResolvesEveryStart) {
+    EXPECT_EQ(read_audit({}), (TailResult{{}, Code::end, 0}));
+    fill();
+    trim(110);
+    wait_for_files();
+    EXPECT_EQ(read_audit({}), ended(audit(1, 160)));
+    EXPECT_EQ(last_frame.flags, proto::kTailCaughtUp);
+    for (const uint64_t lsn : {1, 2, 4, 77, 100, 101, 124, 152, 160})
+        EXPECT_EQ(read_audit({Start::lsn, lsn}), ended(audit(lsn, 160))) << lsn;
+    EXPECT_EQ(read_audit({Start::lsn, 7, 19}), ended(audit(7, 19)));
+    EXPECT_EQ(read_audit({Start::lsn, 161}), (TailResult{{}, Code::beyond_end, 160}));
+    EXPECT_EQ(read_audit({Start::end}), ended({}));
+    EXPECT_EQ(read_audit({Start::time_ms, now_ms() + 60'000}), ended({}));
+    EXPECT_EQ(last_frame.next, Lsn{});
+    EXPECT_EQ(collect_lsns(open_pattern("none/*", {Start::lsn, 1})), ended({}));
+    for (const Start start : {Start::last_n, Start::index}) EXPECT_EQ(read_audit({start, 1}).code, Code::bad_request);
+    for (const char* invalid : {"", "audit/a", "a*b*", "a b*"})
+        EXPECT_EQ(collect_lsns(open_pattern(invalid, {})).code, Code::bad_request) << invalid;
+}
+
+TEST_F(KeptTails, PatternIsStrictUnlessTheLossIsAccepted) {
+    fill();
+    trim_topic(a, 8);  // LSN 12
+    const TailResult exact = read_audit({Start::lsn, 10});
+    EXPECT_EQ(exact, trimmed(exact.value, {10}));
+    EXPECT_EQ(read_audit({Start::lsn, 12}), ended(audit(12, 160))) << "the log still shows which records are dead";
+    EXPECT_EQ(read_audit({}), ended(audit(1, 160, 12)));
+    EXPECT_EQ(last_frame.accepted_loss, Lsn{exact.value});
+    EXPECT_NE(last_frame.flags & proto::kTailClipped, 0u);
+    trim(110);
+    wait_for_files();
+    EXPECT_EQ(read_audit({Start::lsn, 1}), trimmed(exact.value));
+    EXPECT_EQ(read_audit({Start::lsn, 1}, exact.value), ended(audit(1, 160, 12)));
+    EXPECT_EQ(collect_lsns(open_pattern("*", {Start::lsn, 109}, exact.value)), trimmed(110));
+    EXPECT_EQ(collect_lsns(open_pattern("*", {Start::lsn, 110})), ended(range(110, 160)));
+    rpc(deletion_of(a)), rpc(deletion_of(debug));
+    EXPECT_EQ(collect_lsns(open_pattern("*", {Start::lsn, 1})), ended(audit(1, 160, 161)));
+}
+
+TEST_F(KeptTails, PatternFollowsNewTopicsAndReportsProgress) {
+    const uint32_t stream = open_pattern("new/*", {Start::lsn, 1, 0, proto::kTailFollow});
+    add_rounds(10);
+    EXPECT_EQ(collect_lsns(stream), TailResult{});
+    EXPECT_EQ(last_frame.next, Lsn{51});
+    const uint64_t frames = frame_count;
+    EXPECT_LT(frames, 10u);
+    rpc("change_cursor { name: 'p' lsn: 51 pattern: 'new/*' }");
+    trim(51);
+    EXPECT_EQ(collect_lsns(stream), TailResult{});
+    EXPECT_EQ(frame_count, frames) << "commands are not progress";
+    add(create("new/1"), 2), add(kNoTopic), add(create("new/2"));
+    EXPECT_EQ(collect_lsns(stream), (TailResult{{51, 52, 54}, {}, 0}));
+}
+
+TEST_F(KeptTails, CursorBelongsToOnePattern) {
+    const auto change = [&](const std::string& fields) { return rpc("change_cursor { lsn: 1 " + fields + " }"); };
+    ASSERT_TRUE(change("name: 'log'").has_retained());
+    ASSERT_TRUE(change("name: 'p' pattern: 'audit/*'").has_retained());
+    for (const std::string op : {"op: SET ", "op: ADVANCE "}) {
+        EXPECT_TRUE(is_error(change(op + "name: 'p'"), Errc::conflict, "belongs to the pattern audit/*"));
+        EXPECT_TRUE(is_error(change(op + "name: 'p' pattern: 'a*'"), Errc::conflict, "belongs to the pattern"));
+        EXPECT_TRUE(is_error(change(op + "name: 'log' pattern: 'a*'"), Errc::conflict, "belongs to the entire log"));
+    }
+    for (const char* fields : {"pattern: 'a'", "pattern: '*a*'", "pattern: 'a*' hold: true", "pattern: 'a*' topic: 1"})
+        EXPECT_TRUE(is_error(change(std::string("name: 'new' ") + fields), Errc::bad_input, "pattern")) << fields;
+    EXPECT_TRUE(change("op: REMOVE name: 'p'").has_retained());
+}
+
+struct KeptTailsAtLevel2 : KeptTails {
+    void SetUp() override {
+        harness.genesis.feature_level = 2;
+        start_as_leader();
+    }
+};
+
+TEST_F(KeptTailsAtLevel2, PatternsNeedLevel3) {
+    add(create("audit/a"));
+    EXPECT_EQ(read_audit({}).code, Code::feature_level);
+    EXPECT_TRUE(
+        is_error(rpc("change_cursor { name: 'p' lsn: 1 pattern: 'a*' }"), Errc::conflict, Reason::feature_level));
+    ASSERT_TRUE(rpc("raise_feature { to: 3 }").has_features());
+    EXPECT_EQ(read_audit({Start::lsn, 1}), (TailResult{{1}, Code::end, 1}));
+}
+
+}  // namespace
+}  // namespace raftd::sim
