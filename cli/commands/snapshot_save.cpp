@@ -301,7 +301,7 @@ void add_snapshot_save(Command& snapshot) {
     const Flag file = info.add_string("FILE", options.file, "file to create, or `-` for standard output");
     const Flag into = info.add_string("--into DIR", options.dir,
                                       "create or update the backup in this directory, fetching only missing archives");
-    info.require_one_of(file, into);
+    info.require_one_of(file.excludes(into), into);
     info.add_string("--member MEMBER", options.node, "member to download from; default: any up-to-date member");
     info.add_flag("--force", options.force, "replace an existing FILE after the new backup is complete").excludes(into);
 }

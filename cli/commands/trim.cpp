@@ -52,8 +52,6 @@ ExitCode finish_trim(const Context& context, ClusterConnection& connection, cons
 }
 
 Result<ExitCode> run_erase(const Context& context, const TrimOptions& options) {
-    if (!options.erase)
-        return error(Errc::bad_input, Reason::usage, "--before or --erase is required", "raftctl trim --help");
     TRY(connection, connect(context));
     if (auto exit = confirm(context, connection.cluster, options.confirm, {})) return *exit;
     return finish_trim(context, connection, options, Json::object());
@@ -112,9 +110,11 @@ void add_trim(Command& raftctl) {
                            "first record to keep: an LSN, first, @TIME or -2h; end deletes all records");
     add_topic_flag(command, options.topic, "trim only this topic, even if a rule keeps it; a number is then a position")
         .needs(before);
-    command.add_flag("--erase", options.erase,
-                     "erase deleted records from the members' disks now instead of within a day, and wait for it; "
-                     "works without --before");
+    const Flag erase =
+        command.add_flag("--erase", options.erase,
+                         "erase deleted records from the members' disks now instead of within a day, and wait for it; "
+                         "works without --before");
+    command.require_one_of(before, erase);
     command.add_confirm_flags(options.confirm);
 }
 

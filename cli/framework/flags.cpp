@@ -281,7 +281,6 @@ Flag Command::add_enum(const std::string& name, const std::string& description, 
 }
 
 void Command::require_one_of(Flag first, Flag second) {
-    first.excludes(second);
     app_->callback([first, second] {
         if (first.option_->count() + second.option_->count() == 0)
             throw CLI::RequiredError(first.option_->get_name() + " or " + second.option_->get_name());

@@ -139,7 +139,7 @@ public:
     using ValueParser = std::function<std::string(const std::string& text)>;
     /// Declares a parameter whose value is handled by `parser`.
     Flag add_custom(const std::string& name, const std::string& description, ValueParser parser);
-    /// Makes it an error to give both of two parameters or neither. Call this at most once per command.
+    /// Makes it an error to give neither of two parameters. Call this at most once per command.
     void require_one_of(Flag first, Flag second);
     /// Declares -V and --version, which run the `version` command. Call this only on the root command.
     void add_version_flag();
