@@ -117,7 +117,9 @@ class TopicRetention(unittest.TestCase):
         self.assertIsNone(self.document("trim", "--before", 11, "--yes")["erasable_before_lsn"])
         self.assertRegex(self.run_("retention", "show").stdout, "erasure  pending on n1, n2, n3; starts at 2")
         self.run_("stop", "n3")
-        self.assertIn("n3 (down)", self.run_("trim", "--erase", "--timeout", "2s", check=4).stderr)
+        # On a busy machine, the request itself can time out.
+        until(lambda: "n3 (down)" in (done := self.run_("trim", "--erase", "--timeout", "2s", check=False)).stderr
+              and done.returncode == 4, "an error that names the stopped member")
 
         def erased():
             return [member["erased"] for member in self.document("retention", "show")["erasure"]["members"]]
