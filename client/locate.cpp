@@ -30,8 +30,10 @@ Result<Start> find_start(Client& client, const Location& location, const Scope& 
         found = info.scope();
         extent.end = info.next_position;
     } else {
-        TRY(log, client.retention());
-        extent = {as_position(log.first_lsn), as_position(log.next_lsn)};
+        pb::Request request;
+        request.mutable_retention();  // Client::retention() would also make the leader visit the topics of all rules
+        TRY(log, Internals::of(client)->call_retention(request));
+        extent = {Position{log->first_lsn()}, Position{log->last_lsn() + 1}};
     }
     Client::Impl& impl = *Internals::of(client);
     const auto use = impl.use_check.enter();

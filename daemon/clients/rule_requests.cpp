@@ -106,7 +106,11 @@ void RetentionRequests::handle_erase(const Requester& from, const pb::Request& r
 Lsn RetentionRequests::find_erasable_before(Lsn end) const {
     const auto& marks = state_.archives().marks();
     const auto after = std::ranges::lower_bound(marks, end, {}, &ArchiveMark::lsn_first);
-    const Lsn archive_end = after != marks.end() ? after->lsn_first : state_.point().lsn_next;
+    Lsn archive_end = after != marks.end() ? after->lsn_first : state_.point().lsn_next;
+    // A checkpoint keeps its archives until a trim passes the record that follows the checkpoint.
+    for (const auto& [id, checkpoint] : state_.retention().checkpoints())
+        if (end > marks.front().lsn_first && (after == marks.end() || Index{id} < after->first))
+            archive_end = std::max(archive_end, checkpoint.upto + 2);
     return archive_end > state_.first_lsn() ? archive_end : Lsn{};
 }
 

@@ -134,6 +134,18 @@ TEST_F(Keeping, AcceptsRulesUpToTheLimit) {
     EXPECT_TRUE(rpc("change_rule { op: REMOVE pattern: 'r1' }").has_retained());
 }
 
+TEST_F(Keeping, TrimReportsThatACheckpointPreventsErasure) {
+    add(debug, 4);
+    ASSERT_TRUE(
+        rpc("put_checkpoint { upto: 4 size: 1 data: 'x' sha256: '" + std::string(32, 'a') + "' }").has_retained());
+    take_snapshot();
+    add(debug, 1);
+    take_snapshot();
+    EXPECT_EQ(rpc("trim { before: 3 }").retained().erasable_before(), 6u);
+    EXPECT_EQ(rpc("trim { before: 5 }").retained().erasable_before(), 6u);
+    EXPECT_EQ(rpc("trim { before: 6 }").retained().erasable_before(), 0u);
+}
+
 TEST(KeepingFollower, KeepsItsSourcesIfTheLeaderOmitsALiveBatch) {
     NodeHarness harness;
     FakeLeader leader(harness);
