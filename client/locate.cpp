@@ -2,6 +2,7 @@
 
 #include "client/client_impl.h"
 #include "client/locator.h"
+#include "proto/control.pb.h"
 
 namespace raftd {
 
