@@ -63,6 +63,7 @@ private:
     void check_dns_outage(const std::set<uint32_t>& all);
     std::string pending_cleanup(uint32_t member) const;
     void wait_for_each(const std::set<uint32_t>& members, const std::function<std::string(uint32_t)>& find_problem);
+    void trim_topics(uint64_t divisor);
     void check_kept_files(const std::set<uint32_t>& all);
     void check_erasure(const std::set<uint32_t>& all);
     template <class Done>
@@ -134,6 +135,7 @@ void Simulation::set_up() {
     cluster_->disk(1).archive_delay = knobs_.slow_archives;
     churn_ = std::make_unique<MembershipChurn>(context_, *cluster_, clients_, *faults_, knobs_);
     log_operator_ = std::make_unique<LogOperator>(context_, *cluster_, 198, source_ ? source_->first_lsn() : Lsn{1});
+    log_operator_->sets_holds = knobs_.sets_holds;
     if (knobs_.rules) set_up_rules();
     if (knobs_.cursor_workers != 0) cursor_workers_.emplace(context_, *cluster_, 180, knobs_.cursor_workers);
     progress_ = std::make_unique<ProgressChecker>(context_, *cluster_, clients_, knobs_.rate_spread);
@@ -410,18 +412,26 @@ void Simulation::wait_for_each(const std::set<uint32_t>& members,
     }
 }
 
+/// Trims the oldest live records of each topic, namely one in `divisor`.
+void Simulation::trim_topics(uint64_t divisor) {
+    const RetentionChecker& model = *cluster_->checker().retention;
+    for (const auto& [name, id] : model.topics().existing()) {
+        const Position first = model.first_position(id, model.committed());
+        pb::Request request;
+        request.mutable_trim_topic()->set_topic(raw(id));
+        request.mutable_trim_topic()->set_before(raw(first) +
+                                                 (model.topics().at(id).next_position() - first) / divisor);
+        call(request, "cannot trim topic " + name);
+    }
+}
+
 /// Requires that old records expire, that kept files replace their sources, and that no alarm about them remains.
 void Simulation::check_kept_files(const std::set<uint32_t>& all) {
     const RetentionChecker& model = *cluster_->checker().retention;
     // A full table of kept files stops the copying until an operator gives up some records.
     const auto is_full = [&] { return model.files(model.committed()).size() >= knobs_.cluster.state.keep.files_max; };
     wait_for_each(all, [&](uint32_t i) -> std::string {
-        for (const auto& [name, id] : is_full() ? model.topics().existing() : std::map<std::string, TopicId>()) {
-            pb::Request request;
-            request.mutable_trim_topic()->set_topic(raw(id));
-            request.mutable_trim_topic()->set_before(raw(model.topics().at(id).next_position()));
-            call(request, "cannot trim a topic");
-        }
+        if (is_full()) trim_topics(1);
         // Nothing expires while the clocks disagree.
         if (const Lsn lsn = model.find_unexpired(RuleOperator::kShortAgeMaxMs); lsn != Lsn{} && !knobs_.time)
             return fmt::format("has not expired LSN {}", lsn);
@@ -436,6 +446,7 @@ void Simulation::check_kept_files(const std::set<uint32_t>& all) {
 
 /// Requires that every member erases the records that are due, either on request or because the delay has passed.
 void Simulation::check_erasure(const std::set<uint32_t>& all) {
+    if (kernel_.random.chance(0.7)) trim_topics(16);  // too few for a rewrite to be worthwhile
     const Index at{cluster_->checker().committed()};
     pb::Request request;
     request.mutable_erase();

@@ -200,6 +200,22 @@ void randomize_rules(Knobs& knobs, Profile profile, uint64_t seed) {
     limits.erase_delay_ms = random.between(2'000, 40'000);
     limits.snapshot_delay_ms = random.between(0, 5'000);
     if (random.chance(0.2)) limits.files_max = random.between(2, 10);
+    if (profile != Profile::kept) return;
+    // Merges need many small files, and therefore small archives and frequent trims.
+    const bool is_steady = random.chance(0.4);
+    knobs.sets_holds = !is_steady && random.chance(0.5);
+    knobs.cursor_workers = 0;
+    knobs.load.appends_per_second = std::min(knobs.load.appends_per_second, 30.0 / knobs.clients);
+    knobs.load.bytes_max = std::min(knobs.load.bytes_max, 1000u);
+    knobs.cluster.state.archive.bytes = uint64_t{16u << 10} << random.below(2);
+    knobs.cluster.state.archive.entries = uint64_t{24} << random.below(3);
+    if (!is_steady) return;
+    knobs.log_operator_every = milliseconds(200);
+    knobs.rule_operator_every = seconds(3);
+    knobs.load.appends_per_second = 30.0 / knobs.clients;
+    knobs.load.bytes_max = std::min(knobs.load.bytes_max, 40u);
+    knobs.cluster.state.archive.bytes = 16u << 10;
+    knobs.cluster.state.archive.entries = 16;
 }
 
 /// In the profile `bounded`, the disks have the size that docs/reference/operations.md requires for the retention
@@ -335,7 +351,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     // Most runs are short and a few are long: roughly log-uniform between 10 and 170 s.
     knobs.length = seconds(10) * (int64_t{1} << random.below(5)) + random_time(random, {}, seconds(10));
     if (profile == Profile::gateways) randomize_gateways(knobs, seed);
-    if (profile == Profile::kept) knobs.length = random_time(random, seconds(15), seconds(60));
+    if (profile == Profile::kept) knobs.length = random_time(random, seconds(10), seconds(35));
     if (length) knobs.length = *length;
     randomize_archives(knobs, profile, seed);
     randomize_log_operator(knobs, profile, seed);

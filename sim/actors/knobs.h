@@ -21,6 +21,7 @@ struct Knobs {
              clients_every = seconds(20), corruption_every = seconds(5);
     bool log_operator = false;  // enables trims, holds, checkpoints and backups
     Duration log_operator_every = seconds(2);
+    bool sets_holds = true;        // if false, that operator trims instead
     uint32_t cursor_workers = 0;   // the number of workers that race for compare-and-sets of one cursor
     uint64_t retention_bytes = 0;  // retention policy set before the clients start; 0 for none
     /// A delay added to each archive job of n1 until its disk is healed, so that trims overtake archiving.

@@ -112,7 +112,8 @@ void LogOperator::on_response(const pb::Response& response) {
 void LogOperator::choose_operation(const pb::RetentionInfo& retention) {
     pb::Request request;
     const uint64_t retained_count = retention.last_lsn() + 1 - retention.first_lsn();
-    switch (random_.below(10)) {
+    const uint64_t choice = random_.below(10);
+    switch (!sets_holds && choice >= 4 && choice <= 6 ? 0 : choice) {
         case 0:
         case 1:
         case 2: {

@@ -31,6 +31,8 @@ public:
     /// Calls check_trims() for the last time. Must be called before a trim or a policy is requested.
     void allow_trims();
 
+    bool sets_holds = true;  // if false, the operator trims the log instead
+
     void fire(uint32_t kind, uint64_t data) override;
 
 private:
