@@ -82,6 +82,7 @@ void SourceCluster::keep_topics(bool expires) {
     // Only a backup from before the trim has all entries.
     if (!run_until_backup(false)) throw Violation(FailureKind::liveness, "the source cluster did not take a snapshot");
     backup_.clear();
+    topic_operator_.reset();  // a restore cannot undo the deletion of a topic whose kept file was rewritten
     pb::Request rule, topic_trim, trim;
     rule.mutable_change_rule()->set_pattern(topic_name(1));
     if (expires) rule.mutable_change_rule()->set_age_ms(static_cast<uint64_t>(kSourceLifetime.ns / 1'000'000));
