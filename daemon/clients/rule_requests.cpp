@@ -2,7 +2,6 @@
 #include "base/format.h"
 #include "daemon/clients/retention_requests.h"
 #include "proto/control.pb.h"
-#include "snapshot/backup/restored_topics.h"
 
 namespace raftd::daemon {
 

@@ -4,7 +4,6 @@
 
 #include "base/check.h"
 #include "proto/control.pb.h"
-#include "snapshot/backup/restored_topics.h"
 
 namespace raftd::daemon {
 namespace {

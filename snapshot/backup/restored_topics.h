@@ -9,15 +9,7 @@
 #include "snapshot/backup/restore.h"
 #include "snapshot/state/topic_retention.h"
 
-namespace raftd::pb {
-class Command;
-}  // namespace raftd::pb
-
 namespace raftd::snapshot {
-
-/// Records the floors of each rule's topics, as of the entry `applied`, in a `command` that changes a rule or expires
-/// records. The leader calls this function, because the commands that set those floors may be trimmed before a restore.
-void record_rule_floors(const TopicTable& topics, const TopicRetention& keeping, Index applied, pb::Command& command);
 
 /// The topics and their retention in a restored cluster.
 struct RestoredTopics {

@@ -77,6 +77,23 @@ KeptTopics collect_kept_topics(const TopicTable& topics, Index first, Index last
     return kept;
 }
 
+void record_rule_floors(const TopicTable& topics, const TopicRetention& keeping, Index applied, pb::Command& command) {
+    command.set_floors_index(raw(applied));
+    for (const auto& rule : keeping.rules()) {
+        Lsn lowest{UINT64_MAX}, highest{};
+        topics.visit(rule.first.literal(), [&](const NamedTopic& topic) {
+            if (!is_governed_by(topic, rule.first)) return;
+            const TopicDetails& details = topic.details;
+            highest = std::max(highest, details.first_lsn);
+            if (details.first_lsn < details.end_lsn)
+                lowest = std::min(lowest, std::max(details.first_lsn, details.begin_lsn));
+        });
+        pb::Command::RuleFloors& floors = *command.add_rule_floors();
+        floors.set_lowest(raw(std::min(lowest, highest)));
+        floors.set_highest(raw(highest));
+    }
+}
+
 std::string encode_kept_file(const ArchiveInfo& file) {
     const KeptFileRecord record{file.before, file.end, file.content_bytes, file.file_bytes, file.hash};
     return {reinterpret_cast<const char*>(&record), sizeof record};

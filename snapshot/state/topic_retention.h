@@ -14,6 +14,7 @@
 #include "snapshot/state/topic_table.h"
 
 namespace raftd::pb {
+class Command;
 class KeepStep;
 class RuleChange;
 }  // namespace raftd::pb
@@ -151,5 +152,9 @@ private:
     std::vector<ArchiveInfo> files_;
     KeepRecord record_;
 };
+
+/// Records the floors of each rule's topics, as of the entry `applied`, in a `command` that changes a rule or expires
+/// records. The leader calls this function, because the commands that set those floors may be trimmed before a restore.
+void record_rule_floors(const TopicTable& topics, const TopicRetention& keeping, Index applied, pb::Command& command);
 
 }  // namespace raftd::snapshot
