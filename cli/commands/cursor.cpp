@@ -267,7 +267,7 @@ Result<ExitCode> cursor_delete(const Context& context, const CursorFlags& option
     TRY(connection, connect(context));
     const auto scope = find_scope(context, connection.client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
-    auto loss = !scope->is_log() ? std::string() : preview_hold_release(connection.client, options.name, {});
+    auto loss = scope->is_log() ? preview_hold_release(connection.client, options.name, {}) : std::string();
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     auto result = connection.client.delete_cursor(options.name, *scope);
     if (!result && result.error().code == Errc::not_found && scope->is_log())

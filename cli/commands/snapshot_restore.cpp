@@ -403,15 +403,6 @@ void warn_about_restore(Context context, const std::string& warning) {
     print_note(context, "warning: " + warning);
 }
 
-/// Returns the first few `items`, followed by the number of the others.
-std::string format_first_items(const std::vector<std::string>& items) {
-    constexpr size_t kItemsMax = 10;
-    std::string text;
-    for (size_t i = 0; i < std::min(items.size(), kItemsMax); ++i)
-        text += (i == 0 ? "" : ", ") + escape_unprintable(items[i]);
-    return items.size() > kItemsMax ? fmt::format("{} and {} more", text, items.size() - kItemsMax) : text;
-}
-
 void warn_about_retention(const Context& context, const SuspendedRetention& retention) {
     std::vector<std::string> holds;
     for (const auto& [name, hold] : retention.dropped_holds)
@@ -419,9 +410,10 @@ void warn_about_retention(const Context& context, const SuspendedRetention& rete
             fmt::format("{} (LSN {}{})", name, hold.lsn,
                         hold.hold_bytes_max == 0 ? "" : " with --hold-max " + conf::format_bytes(hold.hold_bytes_max)));
     if (!holds.empty())
-        print_note(context, fmt::format("warning: the new cluster lacks {}: {}. Before you delete records, protect "
-                                        "them again with raftctl cursor set NAME LSN --hold",
-                                        format_count(holds.size(), "hold"), format_first_items(holds)));
+        print_note(context,
+                   fmt::format("warning: the new cluster lacks {}: {}. Before you delete records, protect "
+                               "them again with raftctl cursor set NAME LSN --hold",
+                               format_count(holds.size(), "hold"), escape_unprintable(format_short_list(holds))));
     if (!retention.resume_command.empty())
         print_note(context,
                    "warning: the retention policy is off in the new cluster, so that no restored record is deleted. To "
@@ -479,7 +471,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
         warn_about_restore(context, fmt::format("{} may lack old records that were removed after the restore point: "
                                                 "{}. An earlier backup may have these records",
                                                 format_count(suspended.incomplete_topics.size(), "topic"),
-                                                format_first_items(suspended.incomplete_topics)));
+                                                escape_unprintable(format_short_list(suspended.incomplete_topics))));
     return suspended;
 }
 
