@@ -15,7 +15,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         clients/member_requests.cpp
         clients/membership_plan.cpp
         clients/pattern_tail.cpp
-    clients/pending_requests.cpp
+        clients/pending_requests.cpp
         clients/producer_service.cpp
         clients/request_router.cpp
         clients/responses.cpp

@@ -159,7 +159,8 @@ void Eraser::on_list_done(const ListJob& job) {
     for (const std::string& name : job.names) {
         const std::string file(name.ends_with(".part") ? snapshot::strip_partial_suffix(name) : name);
         if (!snapshot::is_archive_name(file) || compaction_.is_using(file) || keeper_.is_using(file)) continue;
-        compaction_.on_file_restored(remaining = name);
+        remaining = name;
+        compaction_.on_file_restored(name);
     }
     round_->is_snapshot_dir_clean = remaining.empty();
     if (remaining.empty()) return;

@@ -80,7 +80,6 @@ struct Keeper::CopyJob {
 /// Counts the live and dead records of some kept files.
 struct Keeper::SurveyJob {
     std::string dir;
-    Term term;
     Instant started_at;
     std::vector<ArchiveInfo> surveyed;
     snapshot::KeptTopics topics;
@@ -306,7 +305,7 @@ bool Keeper::survey() {
     plan_.last_surveyed = chosen.back().first();
     snapshot::KeptTopics topics = collect_kept_topics(state_.topics(), chosen.front().first(), chosen.back().last());
     auto job = std::make_unique<SurveyJob>(
-        SurveyJob{context_.dir.path + "/snapshot", plan_.term, context_.now, std::move(chosen), std::move(topics)});
+        SurveyJob{context_.dir.path + "/snapshot", context_.now, std::move(chosen), std::move(topics)});
     is_waiting_ = true;
     context_.world.worker.submit(io::WorkQueue::compact, std::move(job),
                                  [this](std::unique_ptr<SurveyJob> done) { on_survey_done(*done); });
@@ -371,7 +370,8 @@ bool Keeper::rewrite() {
     auto chosen = std::find_if(plan_.wasteful.upper_bound(plan_.last_rewritten), plan_.wasteful.end(), is_worthwhile);
     if (chosen == plan_.wasteful.end()) chosen = std::ranges::find_if(plan_.wasteful, is_worthwhile);
     if (chosen == plan_.wasteful.end()) return false;
-    const ArchiveInfo& file = *snapshot::find_archive(keeping().files(), plan_.last_rewritten = chosen->first);
+    plan_.last_rewritten = chosen->first;
+    const ArchiveInfo& file = *snapshot::find_archive(keeping().files(), chosen->first);
     if (chosen->second.live == 0)
         propose_copy(file.first(), file.last(), keeping().record().files_changed, std::nullopt);
     else

@@ -117,9 +117,8 @@ private:
 
     /// Returns true if the response has ended, and false if the reader waits for its topic to be created.
     bool handle_lookup_error(const HttpError& http_error, Instant now) {
-        if (http_error.error.reason != Reason::no_topic || !query_.tail.follow || topic_.required_id() != kNoTopic) {
+        if (http_error.error.reason != Reason::no_topic || !query_.tail.follow || topic_.required_id() != kNoTopic)
             return has_begun_ ? abort() : respond_error(http_error);
-        }
         if (!std::exchange(is_awaiting_topic_, true)) {
             const std::string event_id = query_.start_in_future_topic();
             begin_response(now);

@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/features.h"
-#include "base/format.h"
 #include "proto/control.pb.h"
 #include "snapshot/backup/restored_state.h"
 
@@ -98,7 +97,10 @@ Result<void> TopicRollback::read_entries(size_t first, const std::function<bool(
                 if (header->kind != EntryKind::command) continue;
                 pb::Command command;
                 if (!command.ParseFromArray(cursor.body().data(), static_cast<int>(cursor.body().size()))) continue;
-                is_later ? add_later_command(command) : add_earlier_command(Index{header->index}, command.request());
+                if (is_later)
+                    add_later_command(command);
+                else
+                    add_earlier_command(Index{header->index}, command.request());
             }
         }
         if (!should_continue()) return restore_interrupted_error();
