@@ -66,7 +66,7 @@ struct SourceRetention {
     bool has_had_policy = false;                          // a policy was set in the snapshot or anywhere in the log
     std::set<std::string> expiring_rules;                 // the patterns of the rules that have an age limit
     std::vector<std::string> incomplete_topics;           // see snapshot::RestoredTopics
-    /// The last entry in the member's log that trims records or deletes topics.
+    /// The last entry in the member's log that trims or expires records, or removes topics or a rule.
     std::optional<EntryHeader> last_deletion;
     uint32_t feature_level = 1;
     bool has_token_command = false;  // gateways no longer use their token files

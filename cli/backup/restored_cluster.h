@@ -26,9 +26,8 @@ bool renumber_members(conf::ClusterSpec& spec, NodeId next_id);
 /// Creates the directory `cluster.dir` from `source`, which must have passed verify_source(). Each local
 /// member gets a new genesis at the end of the archives, the state at that point, and an unchanged copy of
 /// the remaining log followed by the new membership. The new cluster has no retention policy, and its rules are
-/// paused. After a crash, the
-/// directory is either complete or absent. Returns the genesis, which is identical on all machines that restore the
-/// same source and spec.
+/// paused. After a crash, the directory is either complete or absent. Returns the genesis, which is identical on all
+/// machines that restore the same source and spec.
 ///
 /// Errors: conflict if the directory is not empty or its staging directory exists; bad_input if a member's
 /// `data` is not a plain name or no member is local; failed if `should_continue` returns false; damaged; io.

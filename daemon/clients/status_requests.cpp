@@ -208,7 +208,7 @@ void StatusRequests::fill_files(pb::Status& status) const {
     status.set_wal_bytes(wal_.total_bytes());
     status.set_archive_bytes(reader_.archive_bytes());
     status.set_kept_files(reader_.kept_files().size());
-    status.set_kept_file_bytes(reader_.kept_bytes());
+    status.set_kept_file_bytes(reader_.kept_file_bytes());
     status.set_erased_index(raw(eraser_.erased_index()));
     if (const auto& snapshot = compaction_.current()) {
         status.set_snapshot_lsn(raw(snapshot->at.lsn_next) - 1);

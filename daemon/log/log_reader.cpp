@@ -66,8 +66,8 @@ LogPoint LogReader::base() const { return archives_.empty() ? wal_.base() : arch
 void LogReader::set_files(const snapshot::SnapshotManifest& manifest) {
     archives_ = manifest.archives;
     kept_ = manifest.kept;
-    archive_bytes_ = kept_bytes_ = 0;
-    for (const auto& file : kept_) kept_bytes_ += file.file_bytes;
+    archive_bytes_ = kept_file_bytes_ = 0;
+    for (const auto& file : kept_) kept_file_bytes_ += file.file_bytes;
     for (const auto& archive : archives_) archive_bytes_ += archive.file_bytes;
 }
 

@@ -372,12 +372,13 @@ void Compaction::unpin_idle_transfers() {
 }
 
 /// Moves the archives that end before `first_index` from the job's manifest to its deletion list. Always
-/// keeps the last archive, because a snapshot must end with an archive.
+/// keeps the last archive, because a snapshot must end with an archive. Call this after all other calls to
+/// Job::drop(), because it also gives the job the floors against which to verify the dropped files.
 void Compaction::drop_trimmed(Job& job, Index first_index) {
     std::vector<snapshot::ArchiveInfo>& archives = job.manifest->archives;
-    auto kept = archives.begin();
-    while (kept + 1 < archives.end() && kept->last() < first_index) job.drop(*kept++);
-    archives.erase(archives.begin(), kept);
+    auto first = archives.begin();
+    while (first + 1 < archives.end() && first->last() < first_index) job.drop(*first++);
+    archives.erase(archives.begin(), first);
     const State& state = applier_.state();
     if (!job.sources.empty() && !state.keeping().rules().empty()) job.kept_topics = collect_kept_topics(state.topics());
 }

@@ -258,9 +258,9 @@ private:
     // Kept files
     std::map<std::string, snapshot::ArchiveInfo> unlisted_;  // by name; on disk, but not in the current snapshot
     std::vector<snapshot::ArchiveInfo> missing_;             // see missing_kept_files()
-    /// The target and the state's last change of the kept files when those two were updated; unset if they are stale.
+    /// The target's index and KeepRecord::files_changed as of the last update of the two fields above; unset if stale.
     std::optional<std::pair<Index, Index>> kept_checked_;
-    uint32_t unavailable_count_ = 0;  // failed attempts to fetch a file for the target
+    uint32_t unavailable_count_ = 0;  // failed attempts to fetch a kept file since the last one was stored
 
     // Scheduling
     Work work_;

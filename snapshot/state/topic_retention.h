@@ -109,7 +109,7 @@ public:
     /// raise the floor of a topic.
     bool can_expire(const TopicTable& topics, uint64_t age_ms, Lsn before) const;
 
-    /// Sets or removes a rule, or resumes expiry. A topic that gains a rule keeps only its records from `log.lsn` on.
+    /// Sets or removes a rule, or pauses or resumes expiry. A new rule keeps only the records from `log.lsn` on.
     KeepResult change_rule(const EntryHeader& header, ChangeId id, const pb::RuleChange& change, const LogStart& log,
                            TopicTable& topics);
     /// Makes the records of `topic` before the position `before` dead. Rejects a position beyond the topic's next one.
@@ -138,7 +138,7 @@ public:
     static bool owns_key(std::string_view key);
     /// Loads one key and value. Keys must be passed in order. Returns false if either is invalid.
     bool decode_entry(std::string_view key, std::string_view value);
-    /// Returns true if the loaded values respect `limits` and agree with `topics` and with a log that ends at
+    /// Returns true if the loaded values respect the limits and agree with `topics` and with a log that ends at
     /// `applied`. Call this after decoding all keys.
     bool is_consistent(Index applied, const TopicTable& topics) const;
 
