@@ -178,6 +178,13 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
         if (properties_.needs_topics && failure->code == Errc::bad_input && !link.supports_topics)
             failure = error(Errc::conflict, Reason::feature_level, "the leader's version does not support topics",
                             "upgrade all members, then run raftctl feature raise");
+        // Version 0.2.0 does the same with these requests, before it issues a precondition. Their arguments are valid.
+        if (properties_.needs_topic_retention && failure->code == Errc::bad_input && !has_precondition_) {
+            failure = error(Errc::conflict, Reason::feature_level,
+                            "the leader's version does not support retention rules, trims of one topic or erasure",
+                            "upgrade all members, then run raftctl feature raise");
+            encode_error(*failure, *parsed_response->mutable_error());
+        }
         // The leader stepped down with the request in its log, so the request may still take effect.
         if (failure->code == Errc::unknown) record_lost_attempt();
         // Waiting does not free a cursor slot, but a lost attempt may still create the cursor.

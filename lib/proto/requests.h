@@ -27,6 +27,8 @@ struct RequestProperties {
     bool is_overwrite = false;
     /// The request is about topics, which version 0.1.0 does not know.
     bool needs_topics = false;
+    /// The request is about retention per topic or erasure, which version 0.2.0 does not know.
+    bool needs_topic_retention = false;
 };
 
 /// Returns the properties of `request`. All of them are false if the request is empty or unknown to this version.
