@@ -114,7 +114,8 @@ void LeaderCall::start(std::string request, bool accept_any) {
 
 void LeaderCall::record_lost_attempt() {
     ++lost_attempts_;
-    is_in_doubt_ |= has_precondition_;
+    // A trim of a topic and an erasure need no precondition, so even their first attempt can take effect.
+    is_in_doubt_ |= has_precondition_ || (properties_.needs_topic_retention && !properties_.needs_precondition);
 }
 
 /// Prepares the next attempt with the leader's new precondition. Fails instead if a lost attempt may have

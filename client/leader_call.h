@@ -69,7 +69,8 @@ public:
     uint32_t take_lost_attempts() { return std::exchange(lost_attempts_, 0); }
     /// Returns when the latest attempt was sent.
     Instant sent_at() const { return sent_at_; }
-    /// Returns true if an attempt with a precondition that this call obtained may have taken effect.
+    /// Returns true if an attempt may have taken effect that had a precondition which this call obtained, or that
+    /// requested a trim of a topic or an erasure.
     bool is_in_doubt() const { return is_in_doubt_; }
     /// Returns the error of the latest failed attempt, or nullptr if no attempt has failed.
     const std::shared_ptr<const Error>& last_error() const { return last_error_; }

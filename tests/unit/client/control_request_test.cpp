@@ -179,6 +179,10 @@ TEST_F(ClientLostChange, IsUnknownIfNoLaterAttemptSucceeds) {
     attempts = 0;
     responses[0].mutable_topics()->add_topics()->set_name("t");
     EXPECT_EQ(open(cluster, options).delete_topics({"t"}).error().code, Errc::unknown);
+    attempts = 0;
+    EXPECT_EQ(open(cluster, options).trim(From::position(1), "t").error().code, Errc::unknown);
+    attempts = 1;
+    EXPECT_EQ(open(cluster, options).erase().error().code, Errc::unknown);
 }
 
 // Version 0.2.0 reports an unknown request as bad input, which would not tell the user what to do.
