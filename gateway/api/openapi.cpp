@@ -42,7 +42,8 @@ const std::map<int, std::string_view> kErrorDescriptions{
 
 const std::map<std::string_view, std::string_view> kHeaderDescriptions{
     {"Raftd-Cluster", "The first eight digits of the ID of the cluster to which the LSNs belong."},
-    {"Raftd-Count", "The number of records in the complete response. Absent with `follow` or a pattern."},
+    {"Raftd-Count",
+     "The number of records in the complete response. Absent with `follow`. With a pattern, present only if it is 0."},
     {"Raftd-Last-Lsn", "With a pattern and without `follow`, the last LSN of the range that the response covers."},
     {"Raftd-Accepted-Loss", "With a pattern, the value for `accepted_loss` when the read is continued."},
     {"Raftd-Trimmed-Before",

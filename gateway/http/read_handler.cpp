@@ -424,12 +424,13 @@ private:
         if (scope().is_pattern())
             response_head.headers.emplace_back("Raftd-Accepted-Loss", std::to_string(raw(query_.tail.accepted_loss)));
         // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
+        // For a pattern, the count is known only if it is 0.
         if (query_.tail.follow)
             response_head.headers.emplace_back("X-Accel-Buffering", "no");
-        else if (scope().is_pattern())
-            response_head.headers.emplace_back("Raftd-Last-Lsn", std::to_string(raw(last_)));
-        else
+        else if (!scope().is_pattern() || query_.count == 0)
             response_head.headers.emplace_back("Raftd-Count", std::to_string(query_.count));
+        if (!query_.tail.follow && scope().is_pattern())
+            response_head.headers.emplace_back("Raftd-Last-Lsn", std::to_string(raw(last_)));
         send_headers(response_head, now);
         if (first != Position{} && is_event_stream() && scope().is_topic())  // an EventSource cannot read headers
             context_.http.send_body(

@@ -447,6 +447,7 @@ TEST_F(SimGatewayPatterns, PagesEndAtTheirLastLsn) {
         const FakeResponse& page = read(query);
         EXPECT_TRUE(page.ended) << query;
         EXPECT_EQ(page.body + " " + page.header("Raftd-Last-Lsn"), expected) << query;
+        EXPECT_EQ(page.header("Raftd-Count"), page.body.empty() ? "0" : "") << query;
     }
     EXPECT_EQ(outcome(read("from=9")), "416 beyond_end");
 }

@@ -133,8 +133,10 @@ $ curl -X PUT 'URL/v1/cursors/report?topic=order/*&lsn=first'
 
 The default start is LSN 1. `last` is not supported, and the records of deleted topics are omitted.
 
-**Pages.** A response has `Raftd-Last-Lsn` instead of `Raftd-Count`. If it has `count` records, continue after the LSN
-of its last record. Otherwise no further record matches, so continue after `Raftd-Last-Lsn`.
+**Pages.** If a response has `count` records, continue after the LSN of its last record. Otherwise no further record
+matches, so continue after `Raftd-Last-Lsn`. Behind a proxy that hides an abort, a short page may be truncated instead.
+There, continue after the last record until a response has `Raftd-Count: 0`, which confirms that none is left. That
+header is absent if there are records, or if the search takes longer than the gateway's timeout.
 
 **Trimmed records.** A read from an LSN fails with 410 if a matching topic may have lost records from that LSN on. If
 the read has already sent records, it is aborted, and the read that continues it gets the 410. A read from `first`,
