@@ -229,11 +229,16 @@ void State::raise_feature_level(const EntryHeader& header, uint32_t level, Apply
     if (feature_level_ < kProducerPropertiesFeatureLevel && level >= kProducerPropertiesFeatureLevel)
         effects.work += convert_kafka_producers();
     if (!has_topic_retention() && level >= kTopicRetentionFeatureLevel) {
-        // The extent of the existing topics is unknown, and records that were trimmed earlier may still be on disk.
+        // The extent of the existing topics is unknown. Each starts no earlier than the archive with its creation, and
+        // a lower bound would make the readers of patterns fail because of trims that did not reach the topic.
+        const auto& marks = archives_.marks();
         effects.work += topics_.edit({}, [&](NamedTopic& topic) {
-            if (topic.record.next_position > Position{1}) topic.details = {Lsn{1}, point_.lsn_next};
+            if (topic.record.next_position == Position{1}) return;
+            const auto after =
+                std::ranges::upper_bound(marks, creation_index(topic.record.id), {}, &ArchiveMark::first);
+            topic.details = {after != marks.begin() ? std::prev(after)->lsn_first : Lsn{1}, point_.lsn_next};
         });
-        if (first_lsn() > Lsn{1}) keeping_.note_death(header);
+        if (first_lsn() > Lsn{1}) keeping_.note_death(header);  // trimmed records may still be on disk
     }
     effects.feature_level = feature_level_ = level;
     retention_.set_feature_level(level);

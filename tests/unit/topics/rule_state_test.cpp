@@ -187,5 +187,16 @@ TEST_F(RuleState, AddsNoKeysBelowLevel3) {
     EXPECT_NE(state.keeping().record().death_ms, 0u) << "earlier trims must be erased too";
 }
 
+// Otherwise a read of a pattern would report a loss for every topic of an upgraded cluster whose log was ever trimmed.
+TEST_F(RuleState, RaiseBlamesNoTopicForTrimsBeforeItsCreation) {
+    state = daemon::State(limits, {}, kTopicsFeatureLevel);
+    append("old"), append("old"), append("new");
+    trim(15);
+    apply("raise_feature { to: 3 }");
+    EXPECT_EQ(loss_end_of(topic("old"), state.first_lsn()), Lsn{15});
+    EXPECT_EQ(loss_end_of(topic("new"), Lsn{21}), Lsn{});
+    EXPECT_EQ(loss_end_of(topic("new"), Lsn{22}), Lsn{22});
+}
+
 }  // namespace
 }  // namespace raftd::snapshot
