@@ -33,7 +33,7 @@ std::string encode_precondition(const pb::Precondition& precondition) {
 /// Fills in the lag that follows from the extent of the log, because a leader of version 0.1.0 reports no lag.
 void derive_lag(pb::RetentionInfo& log) {
     for (pb::CursorInfo& cursor : *log.mutable_cursors()) {
-        if (cursor.topic() != 0) continue;
+        if (cursor.topic() != 0 || !cursor.topic_name().empty()) continue;  // topics may outlive the log
         cursor.set_lag_records(log.last_lsn() + 1 - std::min(cursor.lsn(), log.last_lsn() + 1));
         cursor.set_is_trimmed(cursor.lsn() < log.first_lsn());
         if (cursor.lag_records() == 0) cursor.set_lag_ms(0);

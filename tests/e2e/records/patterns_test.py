@@ -62,6 +62,7 @@ class Patterns(unittest.TestCase):
             self.fails(cluster, 6, *consume)
             self.assertEqual(cluster.run(*consume, "--skip-trimmed").stdout.split(), list("124"))
             self.assertEqual(cluster.run(*consume, *ECHO, "--skip-trimmed", "--count", 1).stdout.split(), ["1"])
+            self.assertFalse(cursor(cluster, "c")["trimmed"], "the cursor precedes the log, but has accepted the loss")
             self.assertEqual(cluster.run(*consume, *ECHO).stdout.split(), list("24"))
 
             run_hint(cluster, self.fails(cluster, 6, "tail", *ORDERS, "--cursor", "d"))
