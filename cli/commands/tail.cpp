@@ -279,9 +279,11 @@ private:
                                 (options_.from.empty() && options_.lines.empty() && options_.to.empty());
         if (wants_rest && range_.scope.is_log()) return {};
         const std::string message = trimmed_before_message(range_.scope, first);
+        // Other topics of a pattern may have records before `first`.
+        const std::string start = range_.scope.is_pattern() ? "first" : std::to_string(raw(first));
         if (is_strict())
             return error(Errc::not_found, Reason::trimmed, message,
-                         fmt::format("raftctl tail{} --from {}", topic_flag(range_.scope), first));
+                         fmt::format("raftctl tail{} --from {}", topic_flag(range_.scope), start));
         print_note(context_, "warning: " + message);
         return {};
     }

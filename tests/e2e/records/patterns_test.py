@@ -56,6 +56,8 @@ class Patterns(unittest.TestCase):
             append(cluster, "order/2", 1, 2)
             append(cluster, "order/1", 3, 4)
             cluster.run("trim", "--before", 4, "--yes")
+            strict = self.fails(cluster, 6, "tail", *ORDERS, "--from", "-1h", "--strict")
+            self.assertEqual(run_hint(cluster, strict).split(), list("124"))
             consume = ("tail", *ORDERS, "--cursor", "c")
             self.assertIn("--skip-trimmed", self.fails(cluster, 6, *consume, *ECHO).stderr)
             self.assertTrue(cursor(cluster, "c")["trimmed"])
