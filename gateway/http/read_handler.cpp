@@ -487,6 +487,7 @@ private:
         if (failure && !is_empty) return respond_error(tail_error(*failure, tail));
         if (query_.is_single) return respond_error(error(Errc::not_found, "the record does not exist"));
         last_ = std::min(last_, tail.next_position() != Position{} ? tail.next_position() - 1 : tail.last_position());
+        if (query_.tail.to) last_ = std::min(last_, *query_.tail.to);
         return finish(now);
     }
 

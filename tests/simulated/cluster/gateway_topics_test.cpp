@@ -442,6 +442,7 @@ TEST_F(SimGatewayPatterns, PagesEndAtTheirLastLsn) {
                                           {"from=8", " 7"},
                                           {"from=end", " 7"},
                                           {"from=@0&to=@4000000000", "abc 7"},
+                                          {"from=@4000000000&to=5", " 5"},
                                           {"from=3&to=5&follow", "b "},
                                           {"from=3&count=2&follow", "bc "}}) {
         const FakeResponse& page = read(query);
