@@ -10,7 +10,8 @@ namespace raftd::daemon {
 namespace {
 
 constexpr Duration kProgressInterval = milliseconds(100);
-constexpr uint64_t kBudgetPerWork = 32;  // in bytes; a turn visits about 65,000 topics, or those of one pattern
+constexpr uint64_t kBudgetPerWork = 32;    // in bytes; a turn visits about 65,000 topics, or those of one pattern
+constexpr uint64_t kTopicsPerRecord = 64;  // scanning a record is assumed to cost as much as visiting this many topics
 
 }  // namespace
 
@@ -47,10 +48,7 @@ bool TailService::serve_pattern(Tail& tail, uint64_t& budget) {
     while (tail.phase == Phase::streaming && !tail.done && can_send(tail)) {
         if (budget == 0) return true;
         if (!check_losses(tail, budget)) return false;
-        if (!tail.announced) {
-            find_loss_end(*tail.pattern, budget);
-            skip_to_extent(tail);
-        }
+        if (!tail.announced) skip_to_extent(tail, budget);
         tail.next = topic_index_.skip_files(tail.next, as_lsn(read.position), read.time_ms);
         if (tail.next > state_.applied()) {
             advance_pattern(tail, state_.point());
@@ -93,10 +91,16 @@ bool TailService::check_losses(Tail& tail, uint64_t& budget) {
 }
 
 /// Limits the scan of the applied entries to those from the first to the last live record of the matching topics.
-/// Requires an extent that was computed in this turn.
-void TailService::skip_to_extent(Tail& tail) {
+/// Requires that the tail has not computed its extent in an earlier turn.
+void TailService::skip_to_extent(Tail& tail, uint64_t& budget) {
     TopicTail& read = *tail.topic;
-    const PatternExtent& extent = tail.pattern->extent;
+    // A gateway that is short of memory reopens its followers after every append, which must not visit their topics.
+    const Lsn next = as_lsn(read.position), log_end = state_.point().lsn_next;
+    const uint64_t records_left = log_end - std::min(next, log_end);
+    const bool is_near_end = next >= first_lsn() && records_left <= state_.topics().size() / kTopicsPerRecord;
+    if (!is_near_end) find_loss_end(*tail.pattern, budget);
+    PatternExtent extent = tail.pattern->extent;
+    if (is_near_end) extent.begin = next, extent.last_index = state_.applied();
     const LogBuffer& buffer = replica_.buffer();
     read.position = std::max(read.position, std::min(as_position(extent.begin), read.stop));
     read.found = {{{Index{1}, extent.last_index}}, state_.applied()};

@@ -174,7 +174,7 @@ private:
     Index floors_changed() const;
     Lsn find_loss_end(PatternTail& read, uint64_t& budget) const;
     bool check_losses(Tail& tail, uint64_t& budget);
-    void skip_to_extent(Tail& tail);
+    void skip_to_extent(Tail& tail, uint64_t& budget);
     void advance_pattern(Tail& tail, const LogPoint& point);
     bool add_pattern_batch(Tail& tail, const EntryHeader& header, uint64_t previous_chain, ByteView entry,
                            TopicFrame& frame);

@@ -224,6 +224,21 @@ TEST_F(KeptTails, PatternResolvesEveryStart) {
         EXPECT_EQ(collect_lsns(open_pattern(invalid, {})).code, Code::bad_request) << invalid;
 }
 
+// Among this many topics, a tail that starts within the last ten records scans them without computing its extent.
+TEST_F(KeptTails, PatternStartsNearTheEndAmongManyTopics) {
+    for (int request = 0; request < 10; ++request) {
+        std::string names;
+        for (int i = 0; i < 64; ++i) names += fmt::format("names: 'idle/{}/{}' ", request, i);
+        ASSERT_TRUE(rpc("create_topics { " + names + "}").has_topics());
+    }
+    fill();
+    for (const uint64_t lsn : {150, 151, 152, 159, 160})
+        EXPECT_EQ(read_audit({Start::lsn, lsn}), ended(audit(lsn, 160))) << lsn;
+    EXPECT_EQ(collect_lsns(open_pattern("idle/*", {Start::lsn, 155})), ended({}));
+    trim_topic(a, 97);
+    EXPECT_EQ(read_audit({Start::lsn, 155}), trimmed(159, {155}));
+}
+
 TEST_F(KeptTails, PatternIsStrictUnlessTheLossIsAccepted) {
     fill();
     trim_topic(a, 8);  // LSN 12
