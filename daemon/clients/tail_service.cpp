@@ -18,7 +18,7 @@ constexpr uint64_t kReadGrowth = 4;
 constexpr uint64_t kReadBytesMax = 1u << 20;
 // Concurrent reads share a budget, because their results stay in memory until they are sent.
 constexpr uint64_t kTotalReadBytesMax = 4u << 20, kReadBytesMin = 16u << 10;
-constexpr uint64_t kTurnBytesMax = 4u << 20;            // for all tails together
+constexpr uint64_t kTurnBytesMax = 4u << 20;            // for all tails of patterns, and for all other tails
 constexpr int64_t kLagMsMax = int64_t{UINT32_MAX} * 2;  // larger than any max_lag_ms
 
 bool is_well_formed(const proto::TailOpen& open) {
@@ -211,12 +211,13 @@ bool TailService::can_send(const Tail& tail) const { return context_.world.netwo
 
 bool TailService::serve(const LogPoint& committed) {
     committed_ = committed;
-    uint64_t budget = kTurnBytesMax;
+    // Visiting the topics of patterns needs no credit, so it has its own budget and cannot starve the other tails.
+    uint64_t budget = kTurnBytesMax, pattern_budget = kTurnBytesMax;
     bool more = false;
     has_waiters_ = false;
     for (auto at = tails_.begin(); at != tails_.end();) {
         Tail& tail = at->second;
-        if (!tail.done) more |= serve_one(tail, budget);
+        if (!tail.done) more |= serve_one(tail, tail.pattern ? pattern_budget : budget);
         if (!tail.done) {
             if (tail.phase == Phase::catching_up || (tail.follow && tail.next > committed_.index)) has_waiters_ = true;
             if (tail.phase == Phase::awaiting_start || (tail.follow && tail.topic)) has_waiters_ = true;

@@ -55,15 +55,26 @@ struct KeptTails : TopicFixture {
     }
     uint64_t now_ms() { return rpc("retention {}").retained().time_ms(); }
 
-    uint32_t open_pattern(std::string_view pattern, const TopicRead& read, uint64_t accepted_loss = 0) {
+    void create_640_idle_topics() {
+        for (int request = 0; request < 10; ++request) {
+            std::string names;
+            for (int i = 0; i < 64; ++i) names += fmt::format("names: 'idle/{}/{}' ", request, i);
+            ASSERT_TRUE(rpc("create_topics { " + names + "}").has_topics());
+        }
+    }
+
+    static Slice pattern_frame(uint32_t stream, std::string_view pattern, const TopicRead& read,
+                               uint64_t accepted_loss) {
         const auto size = static_cast<uint32_t>(sizeof(proto::PatternTailOpen) + pattern.size());
         const proto::TailOpen open{size,       read.flags | proto::kTailPattern, read.start, 0, read.value, read.to,
                                    read.credit};
         ByteWriter request;
         request.put(proto::PatternTailOpen{{open, 0}, Lsn{accepted_loss}}), request.put_bytes(as_bytes(pattern));
+        return proto::make_frame(proto::FrameType::tail_open, stream, request.view());
+    }
+    uint32_t open_pattern(std::string_view pattern, const TopicRead& read, uint64_t accepted_loss = 0) {
         const uint32_t stream = new_stream();
-        harness.deliver(harness.client(), proto::make_frame(proto::FrameType::tail_open, stream, request.view()),
-                        false);
+        harness.deliver(harness.client(), pattern_frame(stream, pattern, read, accepted_loss), false);
         return stream;
     }
     /// Runs for `time` and returns the LSNs that the tail has received. Stores the last frame in `last_frame`.
@@ -226,17 +237,31 @@ TEST_F(KeptTails, PatternResolvesEveryStart) {
 
 // Among this many topics, a tail that starts within the last ten records scans them without computing its extent.
 TEST_F(KeptTails, PatternStartsNearTheEndAmongManyTopics) {
-    for (int request = 0; request < 10; ++request) {
-        std::string names;
-        for (int i = 0; i < 64; ++i) names += fmt::format("names: 'idle/{}/{}' ", request, i);
-        ASSERT_TRUE(rpc("create_topics { " + names + "}").has_topics());
-    }
+    create_640_idle_topics();
     fill();
     for (const uint64_t lsn : {150, 151, 152, 159, 160})
         EXPECT_EQ(read_audit({Start::lsn, lsn}), ended(audit(lsn, 160))) << lsn;
     EXPECT_EQ(collect_lsns(open_pattern("idle/*", {Start::lsn, 155})), ended({}));
     trim_topic(a, 97);
     EXPECT_EQ(read_audit({Start::lsn, 155}), trimmed(159, {155}));
+}
+
+// The patterns need two turns to visit their topics. The last tail must not wait for them.
+TEST_F(KeptTails, PatternsDoNotDelayOtherTails) {
+    create_640_idle_topics();
+    add(a);
+    harness.run_for(milliseconds(100));
+    uint32_t last_pattern = 0;
+    for (int i = 0; i < 150; ++i) {
+        last_pattern = new_stream();
+        post_frame(harness.client(), pattern_frame(last_pattern, "idle/*", {}, 0));
+    }
+    const uint32_t topic = open_tail(a, {});
+    EXPECT_EQ(collect(topic), through(1, 1));
+    const auto first_frame_of = [&](uint32_t stream) {
+        return std::ranges::find_if(harness.unhandled, [&](const auto& sent) { return sent.header.stream == stream; });
+    };
+    EXPECT_TRUE(first_frame_of(topic) < first_frame_of(last_pattern));
 }
 
 TEST_F(KeptTails, PatternIsStrictUnlessTheLossIsAccepted) {
