@@ -161,7 +161,8 @@ Result<ExitCode> topic_delete(const Context& context, const TopicOptions& option
     if (context.output != Output::text)
         print_topics_json(context, *topics, [](Json& json, const auto&) { json.add("deleted", true); });
     else
-        write_summary(context, fmt::format("deleted {}; the records stay in the log until they are trimmed\n",
+        write_summary(context, fmt::format("deleted {}; the records in the log stay on disk until they are trimmed "
+                                           "with the log, even after trim --erase\n",
                                            format_topic_subject(names)));
     return finish_output(ExitCode::success);
 }

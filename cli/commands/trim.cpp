@@ -18,6 +18,17 @@ struct TrimOptions {
     ConfirmOptions confirm;
 };
 
+/// Warns users of topics that an erasure has not reached the records that are still in the log.
+void warn_of_untrimmed_records(const Context& context, Client& client) {
+    const auto log = client.retention();
+    if (!log || log->first_lsn == log->next_lsn) return;
+    if (log->rules.empty())
+        if (const auto topics = client.topics(); topics && topics->empty()) return;
+    print_note(context, fmt::format("warning: the records from LSN {} on stay on disk until the log is trimmed past "
+                                    "them, even those of deleted or trimmed topics",
+                                    log->first_lsn));
+}
+
 Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     TRY(retention, client.retention());
     if (before > retention.next_lsn)
@@ -45,6 +56,7 @@ ExitCode finish_trim(const Context& context, ClusterConnection& connection, cons
             return fail_with_cluster(context, connection, erased.error(),
                                      options.before.empty() ? "" : "the trim succeeded, but ");
         if (context.output == Output::text) write_summary(context, "all members have erased what was due\n");
+        if (options.before.empty()) warn_of_untrimmed_records(context, connection.client);
         json.add("erased", true);
     }
     if (context.output != Output::text) print_json(json);

@@ -109,6 +109,17 @@ class TopicRetention(unittest.TestCase):
         self.assertIsNone(self.document("topic", "describe", "other")["rule"])
         self.assertEqual(self.run_("tail", "--topic", "other").stdout, "x\n")
 
+    def test_erasure_warns_that_deleted_topics_stay_in_the_log(self):
+        self.start(1)
+        self.run_("append", "x")
+        self.assertNotIn("warning", self.run_("trim", "--erase").stderr)
+        for topic in "order/1", "order/2":
+            self.run_("append", "--topic", topic, "x")
+        self.assertIn("stay on disk", self.run_("topic", "delete", "order/2", "--yes").stdout)
+        self.assertIn("from LSN 1 on stay on disk", self.run_("trim", "--erase", "-o", "json").stderr)
+        self.run_("trim", "--before", "end", "--yes")
+        self.assertNotIn("warning", self.run_("trim", "--erase").stderr)
+
     def test_erasure_names_the_members_that_it_waits_for(self):
         self.start(3)
         self.run_("append", stdin=numbers(1, 10))
