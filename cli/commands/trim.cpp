@@ -34,7 +34,15 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     if (before > retention.next_lsn)
         return error(Errc::not_found,
                      fmt::format("cannot trim before LSN {}: the log's next LSN is {}", before, retention.next_lsn));
-    return predict_trim(client, ProposedTrim{before});
+    TRY(effect, predict_trim(client, ProposedTrim{before}));
+    if (effect.loss.empty()) return effect;
+    // A trim must remain possible if the leader cannot list topics.
+    std::vector<std::string> names;
+    if (const auto topics = client.topics())
+        for (const TopicInfo& topic : *topics)
+            if (!topic.rule && topic.next_position != Position{1}) names.push_back(topic.name);
+    if (!names.empty()) effect.loss += "; the trim applies to every topic without a rule: " + format_short_list(names);
+    return effect;
 }
 
 /// Names the trimmed records that the cluster still has.

@@ -82,6 +82,7 @@ class TopicRetention(unittest.TestCase):
             preview = self.document(*command, "--dry-run")
             self.assertEqual({cursor["name"] for cursor in preview["overtaken_cursors"]}, {"old", "plain"})
             self.assertIn("rules keep of 3 topics", preview["loss"])
+        self.assertRegex(self.document("trim", "--before", 21, "--dry-run")["loss"], "without a rule: plain$")
         self.assertIn("young (1 y, ", self.run_("trim", "--before", 21, "--yes").stderr)
         self.assertIn("forever", self.run_("topic", "delete", "forever", "--dry-run").stdout.split("rule")[1])
         expected = {"forever": 1, "young": 1, "old": 6, "plain": 6}
