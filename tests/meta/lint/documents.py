@@ -36,6 +36,14 @@ def anchors(text):
     return {re.sub(r"[^\w -]", "", head.lower()).replace(" ", "-") for head in heads}
 
 
+@rule("conflicts", "a merge must not leave conflict markers",
+      {"README.md": "<<<<<<< HEAD\na\n=======\nb\n>>>>>>> other\n"})
+def conflicts(tree):
+    for path, text in tree.text.items():
+        for found in re.finditer(r"^(<{7}|>{7}|\|{7})( |$)", text, re.M):
+            yield path, text.count("\n", 0, found.start()) + 1, "conflict marker"
+
+
 @rule("links", "every link must resolve",
       {"README.md": "[more](gone.md), [there](#nowhere)\n"})
 def links(tree):
