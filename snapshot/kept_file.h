@@ -75,8 +75,8 @@ Result<LiveCounts> count_live_records(io::Files& files, const std::string& dir, 
                                       const KeptTopics& topics);
 
 /// Verifies that the files in `kept`, which must be in log order, contain every live batch of `source`. All files are
-/// in `dir`. Succeeds if `source` is unreadable, because deleting it then loses nothing. Errors: failed, with the
-/// first missing record; not_found, damaged or io for a file in `kept`.
+/// in `dir`. Succeeds without the check if `source` is unreadable, because that file could otherwise block all
+/// snapshots. Errors: failed, with the first missing record; not_found, damaged or io for a file in `kept`.
 Result<void> check_replacement(io::Files& files, const std::string& dir, const ArchiveInfo& source,
                                std::span<const ArchiveInfo> kept, const KeptTopics& topics);
 

@@ -134,7 +134,9 @@ $ curl -X PUT 'URL/v1/cursors/report?topic=order/*&lsn=first'
 The default start is LSN 1. `last` is not supported, and the records of deleted topics are omitted.
 
 **Pages.** If a response has `count` records, continue after the LSN of its last record. Otherwise no further record
-matches, so continue after `Raftd-Last-Lsn`. Behind a proxy that hides an abort, a short page may be truncated instead.
+matches, so continue after `Raftd-Last-Lsn`. **That holds only if the body arrived complete,** which curl reports with
+exit code 0. An aborted response also has status 200 and that header; continue after its last complete record.
+Behind a proxy that hides an abort, a short page may be truncated although it seems complete.
 There, continue after the last record until a response has `Raftd-Count: 0`, which confirms that none is left. That
 header is absent if there are records, or if the search takes longer than the gateway's timeout.
 
