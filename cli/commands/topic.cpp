@@ -47,18 +47,30 @@ Result<std::vector<std::string>> distinct_topic_names(std::vector<std::string> n
 
 Result<ExitCode> topic_list(const Context& context, const TopicOptions& options) {
     TRY(connection, connect(context));
-    const auto topics = connection.client.topics(options.prefix);
+    std::string prefix = options.prefix;
+    if (prefix.ends_with('*')) prefix.pop_back();
+    const auto topics = connection.client.topics(prefix);
     if (!topics) return fail_with_cluster(context, connection, topics.error());
     if (context.output != Output::text) {
         print_topics_json(context, *topics);
     } else if (topics->empty()) {
-        print_note(context, options.prefix.empty() ? "there are no topics" : "no topic starts with " + options.prefix);
+        print_note(context, prefix.empty() ? "there are no topics" : "no topic starts with " + prefix);
     } else {
         std::vector<std::vector<std::string>> rows{{"NAME", "NEXT POSITION"}};
         for (const TopicInfo& topic : *topics) rows.push_back({topic.name, std::to_string(raw(topic.next_position))});
         write_stdout(format_table(rows, "lr"));
     }
     return finish_output(ExitCode::success);
+}
+
+/// Describes how long the records of a topic with the given rule, or without one, are kept.
+std::string describe_topic_retention(Client& client, const std::optional<RetentionRule>& rule) {
+    if (!rule) return "the log's policy";
+    const std::string text = fmt::format("{} (rule {})", format_rule_age(*rule), rule->pattern);
+    if (!rule->age) return text;
+    const auto log = client.retention();
+    const bool lacks_policy = log && !log->policy.bytes && !log->policy.age && !log->policy.records;
+    return "at least " + text + (lacks_policy ? "; the log has no policy, so records stay until it is trimmed" : "");
 }
 
 Result<ExitCode> topic_describe(const Context& context, const TopicOptions& options) {
@@ -83,7 +95,7 @@ Result<ExitCode> topic_describe(const Context& context, const TopicOptions& opti
     write_stdout(format_table(
         {{"name", topic->name},
          {"id", std::to_string(raw(topic->id))},
-         {"retention", rule ? fmt::format("{} (rule {})", format_rule_age(*rule), rule->pattern) : "the log's policy"},
+         {"retention", describe_topic_retention(connection.client, rule)},
          {"first position", std::to_string(raw(first))},
          {"next position", std::to_string(raw(topic->next_position))},
          {"size", "about " + format_bytes(bytes)},

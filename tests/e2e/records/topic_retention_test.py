@@ -49,6 +49,9 @@ class TopicRetention(unittest.TestCase):
         self.start(1)
         self.run_("topic", "create", "audit/a", "audit/test/b", "k", "k:1", "k2")
         self.assertIn("no retention policy", self.rule("audit/*", "--age", "7y").stderr)
+        self.assertIn("at least 7 y (rule audit/*); the log has no policy",
+                      self.run_("topic", "describe", "audit/a").stdout)
+        self.assertEqual(self.document("topic", "list", "audit/*"), self.document("topic", "list", "audit/"))
         self.assertIn("no topic yet", self.rule("adit/*", "--forever").stderr)
         self.rule("adit/*", "--remove")
         self.run_("retention", "set", "--age", "1w")
