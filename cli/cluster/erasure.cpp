@@ -69,7 +69,8 @@ Result<ErasureReport> query_erasure(const Context& context, ClusterConnection& c
                              .add("members", members)};
     if (index != 0) report.text = unerased.empty() ? "complete" : "pending on " + unerased;
     if (!unerased.empty() && info.erase_start_ms() > info.time_ms())
-        report.text += "; starts at " + format_time_ms(static_cast<int64_t>(info.erase_start_ms()));
+        report.text = fmt::format("scheduled on {}; starts at {}", unerased,
+                                  format_time_ms(static_cast<int64_t>(info.erase_start_ms())));
     return report;
 }
 

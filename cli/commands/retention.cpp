@@ -99,11 +99,12 @@ Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
     TRY_VOID(Pattern::parse(options.topic));
     ProposedRule change{options.remove ? ProposedRule::Op::remove : ProposedRule::Op::set, {options.topic}};
     if (options.remove || options.forever) return change;
+    const std::string hint = "use --forever to keep the topics without a limit, or a duration such as --age 90d";
     if (options.age.empty())
-        return error(Errc::bad_input, "nothing to set: with --topic, specify --age, --forever or --remove",
-                     "raftctl retention set --topic " + shell_quote(options.topic) + " --age 1y");
-    TRY(age, parse_age_limit(options.age, "; to end the limit of a rule, use --forever or --remove"));
-    change.rule.age = age;
+        return error(Errc::bad_input, "nothing to set: with --topic, specify --age, --forever or --remove", hint);
+    const auto age = parse_age_limit(options.age, "; to end the limit of a rule, use --forever or --remove");
+    if (!age) return error(Errc::bad_input, age.error().message, hint);
+    change.rule.age = *age;
     return change;
 }
 
@@ -189,9 +190,11 @@ void note_ineffective_rule(const Context& context, const RetentionInfo& retentio
     const RetentionPolicy& policy = retention.policy;
     if (rule->topics == 0) print_note(context, "the rule applies to no topic yet");
     if (rule->age && policy.age && *rule->age < *policy.age)
-        print_note(context, "the rule is shorter than the log's policy, and removes nothing before the log does");
+        print_note(context, "the rule is shorter than the log's policy, so only records that have left the log "
+                            "expire at the rule's age");
     else if (rule->age && !policy.bytes && !policy.age && !policy.records)
-        print_note(context, "the log has no retention policy, and the rule removes nothing before the log does");
+        print_note(context, "the log has no retention policy, so only records that a trim has removed from the log "
+                            "expire at the rule's age");
 }
 
 Result<ExitCode> retention_set_rule(const Context& context, const RetentionOptions& options) {

@@ -106,10 +106,11 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
                                        fmt::format("move the cursor with {}; omit --hold to release its hold",
                                                    cursor_set_command(result->held_by, "LSN"))));
     if (context.output == Output::text)
-        write_summary(context, scope->is_topic() ? fmt::format("topic {} has no records before position {}\n",
+        write_summary(context, scope->is_topic() ? fmt::format("topic {} is now trimmed before position {}\n",
                                                                options.topic, *position)
                                                  : fmt::format("the first record is LSN {}\n", result->first_lsn));
-    note_remaining_records(context, options, *result);
+    const bool is_log_unchanged = !scope->is_topic() && effect && effect->loss.empty();
+    if (options.erase || !is_log_unchanged) note_remaining_records(context, options, *result);
     if (!scope->is_topic()) json.add("first_lsn", result->first_lsn).add("rules", rules_to_json(result->rules));
     json.add("overtaken_cursors", overtaken_cursors_json(effect)).add("erasable_before_lsn", result->erasable_before);
     return finish_trim(context, connection, options, json);

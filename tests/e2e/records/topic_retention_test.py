@@ -35,6 +35,8 @@ class TopicRetention(unittest.TestCase):
                       ["t", "--age", "0"], ["t", "--age", "1d", "--forever"], ["t", "--forever", "--remove"],
                       ["t", "--bytes", "1GiB"], ["t", "--resume"]):
             self.rule(*flags, check=2)
+        for flags in [], ["--age", "off"], ["--age", "forever"], ["--age", "0s"]:
+            self.assertIn("hint: use --forever", self.rule("t", *flags, check=2).stderr)
         self.run_("retention", "set", "--forever", check=2)
         self.rule("t", "--remove", check=6)
         for flags in ([], ["--topic", "t"], ["--topic", "t", "--erase"], ["--topic", "t*", "--before", 1]):
@@ -55,7 +57,7 @@ class TopicRetention(unittest.TestCase):
         self.assertIn("no topic yet", self.rule("adit/*", "--forever").stderr)
         self.rule("adit/*", "--remove")
         self.run_("retention", "set", "--age", "1w")
-        self.assertIn("shorter than the log's policy", self.rule("k*", "--age", "1d").stderr)
+        self.assertIn("shorter than the log's policy, so only", self.rule("k*", "--age", "1d").stderr)
         self.rule("k*", "--age", "2y")
         self.rule("*", "--age", "1y")  # more specific rules cover all topics
 
@@ -106,7 +108,7 @@ class TopicRetention(unittest.TestCase):
         self.assertIn("position 1 to 5, and overtake 1 cursor: slow",
                       self.run_("trim", "--topic", "t", "--before", 6, check=2).stderr)
         self.assertEqual(self.document("trim", "--topic", "t", "--before", 6, "--yes")["erasable_before_lsn"], 12)
-        self.run_("trim", "--topic", "t", "--before", 3)  # loses nothing
+        self.assertIn("is now trimmed before", self.run_("trim", "--topic", "t", "--before", 3).stdout)  # loses nothing
         half = self.document("topic", "describe", "t")
         self.assertEqual((half["first_position"], half["bytes"]), (6, full["bytes"] // 2))
         self.assertEqual(self.run_("tail", "--topic", "t", "--from", "first").stdout, numbers(15, 19))
@@ -129,8 +131,9 @@ class TopicRetention(unittest.TestCase):
         self.run_("append", stdin=numbers(1, 10))
         self.run_("snapshot", "take")
         self.assertIn("trimmed before LSN 11", self.run_("trim", "--before", 5, "--yes").stderr)
+        self.assertNotIn("archive", self.run_("trim", "--before", 5).stderr)
         self.assertIsNone(self.document("trim", "--before", 11, "--yes")["erasable_before_lsn"])
-        self.assertRegex(self.run_("retention", "show").stdout, "erasure  pending on n1, n2, n3; starts at 2")
+        self.assertRegex(self.run_("retention", "show").stdout, "erasure  scheduled on n1, n2, n3; starts at 2")
         self.run_("stop", "n3")
         # On a busy machine, the request itself can time out.
         until(lambda: "n3 (down)" in (done := self.run_("trim", "--erase", "--timeout", "2s", check=False)).stderr
