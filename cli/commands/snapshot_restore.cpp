@@ -659,7 +659,7 @@ void add_restore_flags(Command& command, RestoreOptions& options, const std::str
     command.add_string("--to LOCATION", options.to,
                        "restore only complete batches up to an LSN, @TIME or -2h, and drop a backup's producers and "
                        "cursors; end restores everything");
-    command.add_number("--base-port N", options.base_port, "first port to try for --nodes", {1});
+    command.add_number("--base-port N", options.base_port, "first port to try for --nodes", {1024, 32000});
     command.add_flag("--yes", options.yes, "do not ask for confirmation");
 }
 

@@ -73,6 +73,8 @@ class Defaults(InTemporaryDirectory):
             raftctl("init", "c/", "--nodes", 1, "--base-port", BASE_PORT, cwd=cluster.work)
             cluster.run("append", "one")
             cluster.run("snapshot", "save", "../backup.tar")
+            refused = cluster.run("snapshot", "restore", "../backup.tar", "../restored", "--base-port", 33501, check=2)
+            self.assertIn("32000", refused.stderr)
             cluster.run("snapshot", "restore", "../backup.tar", "../restored", "--base-port", BASE_PORT)
             cluster.names.append("n2")
             cluster.run("member", "add", "n2", "--local", "--learner")
