@@ -1,9 +1,22 @@
 // The parts of RetentionRequests that concern retention per topic: rules, trims of one topic, and erasure.
 #include "base/format.h"
+#include "daemon/clients/new_names.h"
 #include "daemon/clients/retention_requests.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
+namespace {
+
+/// Fails with `bad_input` if `pattern` is a name that no topic has and that no new topic can have.
+Result<void> check_rule_pattern(const State& state, const Pattern& pattern) {
+    const std::string& name = pattern.text();
+    if (pattern.is_prefix() || check_new_topic_name(name) || state.topics().find(name) != nullptr) return {};
+    return error(Errc::bad_input, fmt::format("cannot set a retention rule for {}: no topic can have that name", name),
+                 name.ends_with('/') ? fmt::format("to cover the topics with that prefix, use '{}*'", name)
+                                     : "use the name of a topic, or a prefix followed by *");
+}
+
+}  // namespace
 
 void add_rule_infos(const State& state, pb::RetentionInfo& info) {
     for (const auto& rule : state.keeping().rules()) {
@@ -54,6 +67,9 @@ void RetentionRequests::handle_change_rule(const Requester& from, const pb::Requ
     if (!pb::RuleChange::Op_IsValid(params.op()) || params.op() == pb::RuleChange::PAUSE)
         return send_error(clients_, from, error(Errc::bad_input, "this member does not support the operation"));
     if (!check_rule_state(from, kNoTopic)) return;
+    if (params.op() == pb::RuleChange::SET)
+        if (const Result<void> usable = check_rule_pattern(state_, *pattern); !usable)
+            return send_error(clients_, from, usable.error());
     // A change of one rule can shorten the retention of another rule's topics, so all rules are one subject.
     if (!pending_.check_precondition(from, request, "rules", state_.keeping().record().rules_changed_by)) return;
     pb::Command command = command_of(request);

@@ -37,6 +37,7 @@ class TopicRetention(unittest.TestCase):
             self.rule(*flags, check=2)
         for flags in [], ["--age", "off"], ["--age", "forever"], ["--age", "0s"]:
             self.assertIn("hint: use --forever", self.rule("t", *flags, check=2).stderr)
+        self.assertIn("'audit/*'", self.rule("audit/", "--age", "7y", check=2).stderr)
         self.run_("retention", "set", "--forever", check=2)
         self.rule("t", "--remove", check=6)
         for flags in ([], ["--topic", "t"], ["--topic", "t", "--erase"], ["--topic", "t*", "--before", 1]):
