@@ -502,7 +502,12 @@ private:
     HttpError tail_error(const Error& failure, const client::TailStream& tail) const {
         HttpError http_error = to_http_error(failure);
         if (failure.code != Errc::not_found) return http_error;
-        if (has_loss(failure)) return {410, failure, {{"accepted_loss", raw(tail.nearest_position())}}};
+        if (has_loss(failure)) {
+            Error loss = failure;
+            loss.hint = "to get the remaining records, read with from=first, or repeat the read with this error's "
+                        "accepted_loss";
+            return {410, loss, {{"accepted_loss", raw(tail.nearest_position())}}};
+        }
         const bool trimmed = tail.nearest_position() > query_.tail.from.number();
         http_error.status = trimmed ? 410 : 416;
         http_error.error.reason = trimmed ? Reason::trimmed : Reason::beyond_end;

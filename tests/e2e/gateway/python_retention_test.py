@@ -59,6 +59,7 @@ class Retention(OneMember):
         self.assertRaises(ValueError, log.delete_topic, "order/*")
         log.trim(2, topic="order/1")
         self.assert_refused("trimmed", read)
+        self.assertRaisesRegex(raftd.Refused, "from=first", read)
         self.assertEqual(read("first"), ["b", "c"])
 
     def test_the_consumer_of_a_pattern_skips_only_trimmed_records(self):
@@ -73,6 +74,9 @@ class Retention(OneMember):
         end = log.append("x").last_lsn + 1
         log.trim(2, topic="job/2")
         self.assert_refused("trimmed", consume, "jobs")
+        with self.assertRaises(raftd.Refused) as caught:
+            consume("jobs")
+        self.assertIn("skip_trimmed=True", caught.exception.__notes__[0])
         self.assertEqual((consume("jobs", skip_trimmed=True), log.cursor("jobs", topic="job/*")), (["a", "b"], end))
         log.set_cursor("rest", "first", topic="job/*")
         self.assertEqual(consume("rest"), ["a", "b"])
