@@ -154,28 +154,32 @@ Json backup_to_json(const std::string& path, const pb::BackupStarted& info, uint
     return json.add("archives", count_backup_archives(info)).add("bytes", bytes);
 }
 
-std::string format_backup(const std::string& path, const pb::BackupStarted& info, uint64_t bytes) {
+std::string format_backup(const std::string& path, const client::BackupFetcher& fetcher, uint64_t bytes) {
+    const pb::BackupStarted& info = fetcher.info();
+    std::string archives = format_count(count_backup_archives(info), "archive");
+    if (fetcher.kept_files() != 0) archives += " including " + format_count(fetcher.kept_files(), "kept file");
     return fmt::format("{}: {}, index {}, {}, {}, from {}", path, format_record_range(info.first_lsn(), info.lsn() + 1),
-                       info.index(), format_count(count_backup_archives(info), "archive"), format_bytes(bytes),
+                       info.index(), archives, format_bytes(bytes),
                        info.member());
 }
 
-void print_backup_result(const Context& context, const std::string& path, const pb::BackupStarted& info,
+void print_backup_result(const Context& context, const std::string& path, const client::BackupFetcher& fetcher,
                          BackupFile& file) {
     const std::string digest = snapshot::to_hex(std::bit_cast<snapshot::ContentHash>(file.sha256()));
     if (context.output != Output::text && path != "-") {
-        print_json(backup_to_json(path, info, file.bytes()).add("sha256", digest));
+        print_json(backup_to_json(path, fetcher.info(), file.bytes()).add("sha256", digest));
         return;
     }
-    for (const std::string& line : {format_backup(path, info, file.bytes()), "sha256 " + digest})
+    for (const std::string& line : {format_backup(path, fetcher, file.bytes()), "sha256 " + digest})
         if (path == "-")
             print_note(context, line);
         else
             write_summary(context, line + "\n");
 }
 
-void print_backup_dir_result(const Context& context, const std::string& path, const pb::BackupStarted& info,
+void print_backup_dir_result(const Context& context, const std::string& path, const client::BackupFetcher& fetcher,
                              const BackupDirWriter& writer) {
+    const pb::BackupStarted& info = fetcher.info();
     if (context.output != Output::text) {
         Json json = backup_to_json(path, info, info.bytes());
         json.add("fetched_archives", writer.fetched_archives()).add("written_bytes", writer.written_bytes());
@@ -183,7 +187,7 @@ void print_backup_dir_result(const Context& context, const std::string& path, co
         return;
     }
     write_summary(
-        context, fmt::format("{}\nfetched {}, wrote {}\n", format_backup(path, info, info.bytes()),
+        context, fmt::format("{}\nfetched {}, wrote {}\n", format_backup(path, fetcher, info.bytes()),
                              format_count(writer.fetched_archives(), "archive"), format_bytes(writer.written_bytes())));
 }
 
@@ -227,7 +231,7 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     TRY_VOID(download_backup(context, session.connection, fetcher));
     TRY_VOID(writer.finish());
     report_backup_stored(session);
-    print_backup_dir_result(context, options.dir, session.info, writer);
+    print_backup_dir_result(context, options.dir, fetcher, writer);
     return {};
 }
 
@@ -285,7 +289,7 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
         return fail_interruptible(context, result.error());
     }
     report_backup_stored(*session);
-    print_backup_result(context, options.file, info, *file);
+    print_backup_result(context, options.file, fetcher, *file);
     return finish_output(ExitCode::success);
 }
 
