@@ -66,7 +66,7 @@ private:
     std::deque<ListedFile> files_;  // needed by the sink but not yet completely received
     uint32_t listed_files_ = 0;     // number of files listed so far
     uint32_t kept_files_ = 0;
-    size_t next_file_ = 0;          // position in files_ of the file to request the next chunk from
+    size_t next_file_ = 0;  // position in files_ of the file to request the next chunk from
     uint64_t next_offset_ = 0, bytes_received_ = 0, bytes_skipped_ = 0;
 };
 

@@ -190,11 +190,13 @@ void note_ineffective_rule(const Context& context, const RetentionInfo& retentio
     const RetentionPolicy& policy = retention.policy;
     if (rule->topics == 0) print_note(context, "the rule applies to no topic yet");
     if (rule->age && policy.age && *rule->age < *policy.age)
-        print_note(context, "the rule is shorter than the log's policy, so only records that have left the log "
-                            "expire at the rule's age");
+        print_note(context,
+                   "the rule is shorter than the log's policy, so only records that have left the log "
+                   "expire at the rule's age");
     else if (rule->age && !policy.bytes && !policy.age && !policy.records)
-        print_note(context, "the log has no retention policy, so only records that a trim has removed from the log "
-                            "expire at the rule's age");
+        print_note(context,
+                   "the log has no retention policy, so only records that a trim has removed from the log "
+                   "expire at the rule's age");
 }
 
 Result<ExitCode> retention_set_rule(const Context& context, const RetentionOptions& options) {

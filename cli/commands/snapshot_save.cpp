@@ -159,8 +159,7 @@ std::string format_backup(const std::string& path, const client::BackupFetcher& 
     std::string archives = format_count(count_backup_archives(info), "archive");
     if (fetcher.kept_files() != 0) archives += " including " + format_count(fetcher.kept_files(), "kept file");
     return fmt::format("{}: {}, index {}, {}, {}, from {}", path, format_record_range(info.first_lsn(), info.lsn() + 1),
-                       info.index(), archives, format_bytes(bytes),
-                       info.member());
+                       info.index(), archives, format_bytes(bytes), info.member());
 }
 
 void print_backup_result(const Context& context, const std::string& path, const client::BackupFetcher& fetcher,

@@ -504,8 +504,9 @@ private:
         if (failure.code != Errc::not_found) return http_error;
         if (has_loss(failure)) {
             Error loss = failure;
-            loss.hint = "to get the remaining records, read with from=first, or repeat the read with this error's "
-                        "accepted_loss";
+            loss.hint =
+                "to get the remaining records, read with from=first, or repeat the read with this error's "
+                "accepted_loss";
             return {410, loss, {{"accepted_loss", raw(tail.nearest_position())}}};
         }
         const bool trimmed = tail.nearest_position() > query_.tail.from.number();
