@@ -13,6 +13,11 @@ constexpr RequestProperties large(RequestProperties properties) {
     return properties;
 }
 
+constexpr RequestProperties of_topic_retention(RequestProperties properties) {
+    properties.needs_topic_retention = true;
+    return properties;
+}
+
 }  // namespace
 
 // The switch has no default, so that the compiler reports a request without a row.
@@ -31,7 +36,7 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kGetTopics: return {.needs_topics = true};
         case Kind::kTrim: return {.is_command = true, .is_essential = true, .needs_precondition = true};
         case Kind::kTrimTopic:
-        case Kind::kErase: return {.is_command = true, .is_essential = true, .needs_topic_retention = true};
+        case Kind::kErase: return of_topic_retention({.is_command = true, .is_essential = true});
         case Kind::kKeep: return {.is_command = true, .is_essential = true};
         case Kind::kChangeRetention:
         case Kind::kCommitOffsets: return kOverwrite;
@@ -42,11 +47,7 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kChangeCursorIf: return {.needs_precondition = true, .is_overwrite = true};  // logged as above
         case Kind::kPutCheckpoint: return {.is_command = true, .may_be_large = true};
         case Kind::kStoreGroups: return {.is_command = true, .may_be_large = true, .is_essential = true};
-        case Kind::kChangeRule: {
-            RequestProperties properties = large(kOverwrite);  // the leader adds the floors of all rules
-            properties.needs_topic_retention = true;
-            return properties;
-        }
+        case Kind::kChangeRule: return of_topic_retention(large(kOverwrite));  // the leader adds all rules' floors
         case Kind::kChangeTokens: return large(kOverwrite);
         case Kind::kCloseProducer:
         case Kind::kChangeGateway:
