@@ -164,7 +164,8 @@ void PendingRequests::refuse_unknown(const PendingChange& change) {
 // the response bytes per turn, so that the leader still sends its heartbeats on time.
 void PendingRequests::end_turn() {
     const uint64_t upto = clients_.response_bytes() + kResponseBytesPerTurn;
-    for (size_t count = 0; count < kQueriesPerTurn && !ready_.empty() && clients_.response_bytes() < upto; ++count) {
+    for (queries_left_ = kQueriesPerTurn; queries_left_ != 0 && !ready_.empty() && clients_.response_bytes() < upto;) {
+        --queries_left_;
         const PendingQuery query = std::move(ready_.front());
         ready_.pop_front();
         // Only bytes that are sent count toward the limit, so queries from closed connections must be

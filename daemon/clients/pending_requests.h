@@ -45,6 +45,8 @@ public:
     /// Starts a linearizable read. Once the read index is applied, `callback` is called with that index and
     /// must send the response. If the read fails, the client gets Errc::unavailable instead.
     void read(const Requester& from, std::function<void(const Requester&, Index)> callback);
+    /// Leaves the remaining queries for the next turn. The callback of an expensive read() must call this.
+    void defer_other_queries() { queries_left_ = 0; }
     /// Returns the number of proposed changes that have not been applied yet.
     size_t change_count() const { return changes_.size(); }
 
@@ -85,6 +87,7 @@ private:
     std::map<ReadId, PendingQuery> queries_;
     std::multimap<Index, PendingQuery> confirmed_;  // by the read index that must be applied
     std::deque<PendingQuery> ready_;
+    size_t queries_left_ = 0;  // that end_turn() may still complete in this turn
     // Preconditions need no replication, because none is valid beyond its term.
     Term precondition_term_{};
     uint64_t last_serial_ = 0;

@@ -160,7 +160,10 @@ uint64_t retained_record_bytes(const State& state) {
 }
 
 void RetentionRequests::handle_get_policy(const Requester& from, const pb::Request& request) {
-    pending_.read(from, [this, query = request.retention()](const Requester& to, Index) { send_policy(to, query); });
+    pending_.read(from, [this, query = request.retention()](const Requester& to, Index) {
+        send_policy(to, query);
+        if (query.with_rules()) pending_.defer_other_queries();  // each rule may visit all topics
+    });
 }
 
 void RetentionRequests::handle_set_policy(const Requester& from, const pb::Request& request) {

@@ -298,6 +298,15 @@ TEST_F(KeptTails, PatternFollowsNewTopicsAndReportsProgress) {
     EXPECT_EQ(collect_lsns(stream), (TailResult{{51, 52, 54}, {}, 0}));
 }
 
+// Any reader may list the rules. With many topics, several lists in one turn would delay the leader's heartbeats.
+TEST_F(KeptTails, RulesAreListedOncePerTurn) {
+    std::vector<uint32_t> streams;
+    for (int i = 0; i < 12; ++i) streams.push_back(post("retention { with_rules: true }"));
+    const uint64_t turns = dump_value("turns");
+    EXPECT_EQ(wait_for_response(streams.back()).retained().rules_size(), 1);
+    EXPECT_GE(dump_value("turns") - turns, streams.size());
+}
+
 TEST_F(KeptTails, CursorBelongsToOnePattern) {
     const auto change = [&](const std::string& fields) { return rpc("change_cursor { lsn: 1 " + fields + " }"); };
     ASSERT_TRUE(change("name: 'log'").has_retained());
