@@ -230,7 +230,7 @@ void State::raise_feature_level(const EntryHeader& header, uint32_t level, Apply
         effects.work += convert_kafka_producers();
     if (!has_topic_retention() && level >= kTopicRetentionFeatureLevel) {
         // The extent of the existing topics is unknown. Each starts no earlier than the archive with its creation, and
-        // a lower bound would make the readers of patterns fail because of trims that did not reach the topic.
+        // assuming an earlier start would make the readers of patterns fail because of trims that did not reach it.
         const auto& marks = archives_.marks();
         effects.work += topics_.edit({}, [&](NamedTopic& topic) {
             if (topic.record.next_position == Position{1}) return;
