@@ -87,6 +87,10 @@ bool KeptTopics::is_live(const EntryHeader& header) const {
     return floor != nullptr && floor->count_dead(header) < header.record_count;
 }
 
+bool KeptTopics::can_be_live_before(Lsn end) const {
+    return std::ranges::any_of(floors_, [&](const TopicFloor& floor) { return floor.lsn < end; });
+}
+
 Result<Index> KeptFileWriter::add(io::Files& files, LogPoint before, ByteView entries) {
     ByteWriter items;
     EntryCursor cursor(entries);
@@ -113,9 +117,11 @@ Result<std::optional<ArchiveInfo>> KeptFileWriter::finish(io::Files& files) {
 
 Result<LiveCounts> count_live_records(io::Files& files, const std::string& dir, const ArchiveInfo& file,
                                       const KeptTopics& topics) {
-    TRY(found, read_live_rows(files, dir, file, topics));
-    LiveCounts counts{0, found.dead_records};
-    for (const TopicRow& row : found.rows) counts.live += row.record_count;
+    const Result<LiveRows> found = read_live_rows(files, dir, file, topics);
+    if (!found && !topics.can_be_live_before(file.end.lsn_next)) return LiveCounts{0, file.record_count()};
+    if (!found) return found.error();
+    LiveCounts counts{0, found->dead_records};
+    for (const TopicRow& row : found->rows) counts.live += row.record_count;
     return counts;
 }
 

@@ -33,6 +33,8 @@ public:
     const TopicFloor* find(TopicId topic) const;
     /// Returns true if the entry is a batch with a live record.
     bool is_live(const EntryHeader& header) const;
+    /// Returns false if the floors alone prove that no record before the LSN `end` is live.
+    bool can_be_live_before(Lsn end) const;
 
 private:
     std::vector<TopicFloor> floors_;
@@ -70,7 +72,8 @@ struct LiveCounts {
     uint64_t live = 0, dead = 0;
 };
 /// Counts the records of the file `file` in `dir`. Reads the topic index, and only those frames that contain a topic's
-/// floor. Errors: not_found, damaged, io.
+/// floor. If the file is unreadable but ends before all floors, counts all of its LSNs as dead. Errors: not_found,
+/// damaged, io.
 Result<LiveCounts> count_live_records(io::Files& files, const std::string& dir, const ArchiveInfo& file,
                                       const KeptTopics& topics);
 

@@ -303,17 +303,23 @@ bool Keeper::survey() {
     }
     if (chosen.empty()) return false;
     plan_.last_surveyed = chosen.back().first();
-    snapshot::KeptTopics topics = collect_kept_topics(state_.topics(), chosen.front().first(), chosen.back().last());
-    auto job = std::make_unique<SurveyJob>(
-        SurveyJob{context_.dir.path + "/snapshot", context_.now, std::move(chosen), std::move(topics)});
-    is_waiting_ = true;
-    context_.world.worker.submit(io::WorkQueue::compact, std::move(job),
-                                 [this](std::unique_ptr<SurveyJob> done) { on_survey_done(*done); });
+    submit_survey(std::move(chosen), [this](const SurveyJob& job) { on_survey_done(job); });
     return true;
 }
 
+void Keeper::submit_survey(std::vector<ArchiveInfo> files, std::function<void(const SurveyJob&)> on_done) {
+    snapshot::KeptTopics topics = collect_kept_topics(state_.topics(), files.front().first(), files.back().last());
+    auto job = std::make_unique<SurveyJob>(
+        SurveyJob{context_.dir.path + "/snapshot", context_.now, std::move(files), std::move(topics)});
+    is_waiting_ = true;
+    context_.world.worker.submit(io::WorkQueue::compact, std::move(job),
+                                 [this, callback = std::move(on_done)](std::unique_ptr<SurveyJob> done) {
+                                     is_waiting_ = false;
+                                     callback(*done);
+                                 });
+}
+
 void Keeper::on_survey_done(const SurveyJob& job) {
-    is_waiting_ = false;
     plan_.next_survey_at =
         std::max(plan_.next_survey_at, context_.now) + (context_.now - job.started_at) * kSurveyPauseFactor;
     for (size_t i = 0; i < job.surveyed.size(); ++i) {
@@ -445,6 +451,9 @@ void Keeper::on_read_done(const wal::ReadResult& result) {
     // The other half of the reserve is for the snapshot that frees the sources.
     const bool has_space = context_.world.disk.free_bytes() >= context_.options.settings.log.disk_free_reserve / 2;
     if ((result.code == wal::ReadCode::ok || is_at_end) && has_space) return submit_copy();
+    const ArchiveInfo* source = snapshot::find_archive(reader_.archives(), copy_->next);
+    if (has_space && result.code == wal::ReadCode::corrupt && source != nullptr)
+        return skip_if_dead(*source, result.message);
     if (!has_space)
         fail(copy_->task, "not enough disk space");
     else if (result.code != wal::ReadCode::discarded)  // a snapshot has just replaced the file, so simply start over
@@ -452,6 +461,20 @@ void Keeper::on_read_done(const wal::ReadResult& result) {
     else
         next_check_at_ = context_.now + kKeepRetryDelay;
     abandon_copy();
+}
+
+/// Continues the copy after the corrupt archive `source` if none of its batches is live, and otherwise fails with
+/// `reason`. An archive that no member can repair would otherwise stop all later copies, whatever the operator deletes.
+void Keeper::skip_if_dead(const ArchiveInfo& source, const std::string& reason) {
+    submit_survey({source}, [this, reason](const SurveyJob& job) {
+        if (const Result<snapshot::LiveCounts>& counts = job.results.front(); !counts || counts->live != 0) {
+            fail(copy_->task, reason);
+            return abandon_copy();
+        }
+        copy_->entries = {};
+        copy_->next = job.surveyed.front().last() + 1;
+        submit_copy();
+    });
 }
 
 void Keeper::submit_copy() {

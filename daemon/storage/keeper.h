@@ -9,6 +9,7 @@
 // snapshot/state/topic_retention.h.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <set>
 
@@ -98,10 +99,12 @@ private:
     Lsn find_older_than(uint64_t time_ms) const;
     void search_by_time(uint64_t age_ms, uint64_t time_ms);
     void queue_surveys();
+    void submit_survey(std::vector<snapshot::ArchiveInfo> files, std::function<void(const SurveyJob&)> on_done);
     void on_survey_done(const SurveyJob& job);
     void begin_copy(Task task, Index first, Index last);
     void read_next();
     void on_read_done(const wal::ReadResult& result);
+    void skip_if_dead(const snapshot::ArchiveInfo& source, const std::string& reason);
     void submit_copy();
     void on_copy_done(std::unique_ptr<CopyJob> job);
     void propose_copy(Index first, Index last, Index files_changed, const std::optional<snapshot::ArchiveInfo>& file);

@@ -71,8 +71,10 @@ uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn log_first) {
 KeptTopics collect_kept_topics(const TopicTable& topics, Index first, Index last) {
     KeptTopics kept;
     topics.visit({}, [&](const NamedTopic& topic) {
-        if (topic.details.rule != 0 && topic.record.last_index >= first && creation_index(topic.record.id) < last)
-            kept.add(floor_of(topic, {}));
+        if (topic.details.rule == 0 || topic.record.last_index < first || creation_index(topic.record.id) >= last)
+            return;
+        const TopicFloor floor = floor_of(topic, {});
+        if (floor.position < topic.record.next_position && floor.lsn < topic.details.end_lsn) kept.add(floor);
     });
     return kept;
 }

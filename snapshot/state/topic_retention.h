@@ -54,7 +54,7 @@ TopicFloor floor_of(const NamedTopic& topic, Lsn log_first);
 Lsn loss_end_of(const NamedTopic& topic, Lsn log_first);
 /// Estimates the encoded size of the topic's live records. Assumes that records are of equal size and evenly spread.
 uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn log_first);
-/// Returns the topics that rules keep and that may have a batch among the entries from `first` to `last`.
+/// Returns the topics that rules keep and that may have a live batch among the entries from `first` to `last`.
 KeptTopics collect_kept_topics(const TopicTable& topics, Index first = {}, Index last = Index{UINT64_MAX});
 
 /// Returns the encoding of a kept file's metadata in a command or in the state.

@@ -5,7 +5,7 @@ import json
 import unittest
 
 from tests.harness.cluster import Cluster, long_tier, main, until
-from tests.harness.corruption import data_files, flip
+from tests.harness.corruption import archives, data_files, flip
 
 AUDIT = [f"audit {n}" for n in range(1, 7)]
 
@@ -108,6 +108,27 @@ class KeptFiles(unittest.TestCase):
             cluster.run("stop")
             self.assertTrue(document(cluster, "debug", "state", "n1")["expiry_paused"])
             self.assertIn("1 kept file", cluster.run("fsck", "n1").stdout)
+
+    @long_tier
+    def test_unrepairable_files_stop_erasure_only_while_they_have_live_records(self):
+        with Cluster(1) as cluster:
+            cluster.run("retention", "set", "--topic", "audit", "--forever")
+            for topic, record in ("audit", AUDIT[0]), ("debug", "noise"), ("audit", AUDIT[1]), ("audit", AUDIT[2]):
+                cluster.run("append", "--topic", topic, record)
+                cluster.run("snapshot", "take")
+            cluster.run("trim", "--erase")  # leaves the records only in the archives
+            for archive in archives(cluster, "n1")[1:3]:
+                flip(archive, 20)
+            cluster.run("trim", "--before", "end", "--yes")
+            until(lambda: "keeping_failed" in cluster.status()["members"][0]["alarms"], "the alarm")
+            self.assertEqual(kept_files(cluster, "n1"), [])
+            cluster.run("trim", "--topic", "audit", "--before", 3, "--erase", "--yes", "--timeout", "60s")
+            self.assertEqual(read_audit(cluster), AUDIT[2:3])
+
+            [kept] = kept_files(cluster, "n1")
+            kept.unlink()
+            cluster.run("trim", "--topic", "audit", "--before", "end", "--erase", "--yes", "--timeout", "60s")
+            until(lambda: not cluster.status()["members"][0]["alarms"], "the end of the alarms")
 
     @long_tier
     def test_members_repair_and_fetch_kept_files(self):
