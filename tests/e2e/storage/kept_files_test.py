@@ -2,6 +2,7 @@
 replacement of a member."""
 
 import json
+import shutil
 import unittest
 
 from tests.harness.cluster import Cluster, long_tier, main, until
@@ -110,6 +111,29 @@ class KeptFiles(unittest.TestCase):
             self.assertIn("1 kept file", cluster.run("fsck", "n1").stdout)
 
     @long_tier
+    def test_leader_that_missed_the_snapshot_of_a_kept_file_can_erase(self):
+        with Cluster(1) as cluster:
+            cluster.run("retention", "set", "--topic", "audit", "--forever")
+            obstacle = cluster.dir / "n1/data/snapshot/archive.tmp"
+            (obstacle / "file").mkdir(parents=True)  # makes snapshots fail
+
+            def append_and_end_archive(record):
+                cluster.run("append", "--topic", "audit", record)
+                self.assertNotEqual(cluster.run("snapshot", "take", "--timeout", "1s", check=False).returncode, 0)
+
+            append_and_end_archive(AUDIT[0])
+            cluster.run("trim", "--before", 2, "--yes")
+            until(lambda: document(cluster, "retention", "show")["kept_file_bytes"], "the kept file")
+            for record in AUDIT[1:5]:  # more archives than a member would otherwise replay at startup
+                append_and_end_archive(record)
+            cluster.run("append", "--topic", "audit", AUDIT[5])
+            cluster.run("stop")
+            shutil.rmtree(obstacle)
+            cluster.run("start")
+            cluster.run("trim", "--erase", "--timeout", "30s")
+            self.assertEqual((len(listed(cluster, "n1")), read_audit(cluster)), (1, AUDIT))
+
+    @long_tier
     def test_unrepairable_files_stop_erasure_only_while_they_have_live_records(self):
         with Cluster(1) as cluster:
             cluster.run("retention", "set", "--topic", "audit", "--forever")
@@ -122,12 +146,12 @@ class KeptFiles(unittest.TestCase):
             cluster.run("trim", "--before", "end", "--yes")
             until(lambda: "keeping_failed" in cluster.status()["members"][0]["alarms"], "the alarm")
             self.assertEqual(kept_files(cluster, "n1"), [])
-            cluster.run("trim", "--topic", "audit", "--before", 3, "--erase", "--yes", "--timeout", "60s")
+            cluster.run("trim", "--topic", "audit", "--before", 3, "--erase", "--yes", "--timeout", "30s")
             self.assertEqual(read_audit(cluster), AUDIT[2:3])
 
             [kept] = kept_files(cluster, "n1")
             kept.unlink()
-            cluster.run("trim", "--topic", "audit", "--before", "end", "--erase", "--yes", "--timeout", "60s")
+            cluster.run("trim", "--topic", "audit", "--before", "end", "--erase", "--yes", "--timeout", "30s")
             until(lambda: not cluster.status()["members"][0]["alarms"], "the end of the alarms")
 
     @long_tier
