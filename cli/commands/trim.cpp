@@ -45,10 +45,8 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     return effect;
 }
 
-/// Names the trimmed records that the cluster still has.
+/// Names the trimmed records that cannot be erased yet.
 void note_remaining_records(const Context& context, const TrimOptions& options, const TrimResult& result) {
-    if (const std::string kept = format_kept_topics(result.rules); !kept.empty())
-        print_note(context, "retention rules keep " + kept);
     if (!result.erasable_before) return;
     const char* const reason = options.topic.empty()
                                    ? "the trim ends inside an archive, so some trimmed records stay on disk"
@@ -57,24 +55,26 @@ void note_remaining_records(const Context& context, const TrimOptions& options, 
                                     reason, *result.erasable_before));
 }
 
-/// Erases if the user asked for that, and then prints the command's JSON document.
-ExitCode finish_trim(const Context& context, ClusterConnection& connection, const TrimOptions& options, Json json) {
-    if (options.erase) {
-        if (const Result<void> erased = erase_and_wait(context, connection); !erased)
-            return fail_with_cluster(context, connection, erased.error(),
-                                     options.before.empty() ? "" : "the trim succeeded, but ");
-        if (context.output == Output::text) write_summary(context, "all members have erased what was due\n");
-        if (options.before.empty()) warn_of_untrimmed_records(context, connection.client);
-        json.add("erased", true);
-    }
-    if (context.output != Output::text) print_json(json);
-    return finish_output(ExitCode::success);
+/// Erases if the user asked for that, and notes it in `json`. Returns an exit code if the erasure failed.
+std::optional<ExitCode> erase_if_requested(const Context& context, ClusterConnection& connection,
+                                           const TrimOptions& options, Json& json) {
+    if (!options.erase) return std::nullopt;
+    if (const Result<void> erased = erase_and_wait(context, connection); !erased)
+        return fail_with_cluster(context, connection, erased.error(),
+                                 options.before.empty() ? "" : "the trim succeeded, but ");
+    if (context.output == Output::text) write_summary(context, "all members have erased what was due\n");
+    if (options.before.empty()) warn_of_untrimmed_records(context, connection.client);
+    json.add("erased", true);
+    return std::nullopt;
 }
 
 Result<ExitCode> run_erase(const Context& context, const TrimOptions& options) {
     TRY(connection, connect(context));
     if (auto exit = confirm(context, connection.cluster, options.confirm, {})) return *exit;
-    return finish_trim(context, connection, options, Json::object());
+    Json json = Json::object();
+    if (auto exit = erase_if_requested(context, connection, options, json)) return *exit;
+    if (context.output != Output::text) print_json(json);
+    return finish_output(ExitCode::success);
 }
 
 Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
@@ -94,7 +94,7 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     if (auto exit = confirm_trim(with_resolved_location(context, options.before, *position), connection,
                                  options.confirm, effect, json))
         return *exit;
-    const auto result = client.trim(client::in_scope(*position, *scope), *scope);
+    auto result = client.trim(client::in_scope(*position, *scope), *scope);
     if (!result) return fail_with_cluster(context, connection, result.error());
     if (effect && !effect->overtaken.empty())
         print_note(context, "warning: this trim overtakes " + format_overtaken_cursors(effect->overtaken));
@@ -109,11 +109,19 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
         write_summary(context, scope->is_topic() ? fmt::format("topic {} is now trimmed before position {}\n",
                                                                options.topic, *position)
                                                  : fmt::format("the first record is LSN {}\n", result->first_lsn));
+    if (const std::string kept = format_kept_topics(result->rules); !kept.empty())
+        print_note(context, "retention rules keep " + kept);
+    if (auto exit = erase_if_requested(context, connection, options, json)) return *exit;
+    // An append can have joined the trimmed records in the open archive before the erasure began. Repeating the trim
+    // changes nothing, but reports that.
+    if (options.erase && !result->erasable_before) result = client.trim(client::in_scope(*position, *scope), *scope);
+    if (!result) return fail_with_cluster(context, connection, result.error(), "cannot confirm the erasure: ");
     const bool is_log_unchanged = !scope->is_topic() && effect && effect->loss.empty();
     if (options.erase || !is_log_unchanged) note_remaining_records(context, options, *result);
     if (!scope->is_topic()) json.add("first_lsn", result->first_lsn).add("rules", rules_to_json(result->rules));
     json.add("overtaken_cursors", overtaken_cursors_json(effect)).add("erasable_before_lsn", result->erasable_before);
-    return finish_trim(context, connection, options, json);
+    if (context.output != Output::text) print_json(json);
+    return finish_output(ExitCode::success);
 }
 
 }  // namespace

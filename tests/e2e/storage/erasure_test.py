@@ -1,8 +1,11 @@
 """Tests erasure (P14) by searching every file of every member for the erased records, also after decompressing it.
 Each case first finds the records, so that a search in the wrong place cannot pass."""
 
+import json
+import shutil
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness.cluster import Cluster, long_tier, main, until
 
@@ -88,6 +91,25 @@ class Erasure(unittest.TestCase):
             self.expect_erased(cluster, deleted)
             for name in cluster.names:
                 self.assertEqual(cluster.run("get", "--topic", "user/a", 2, "--member", name).stdout.strip(), kept)
+
+    @long_tier
+    def test_trim_reports_the_records_that_a_later_append_keeps(self):
+        with Cluster(1) as cluster, ThreadPoolExecutor() as pool:
+            # The erasure must wait for an earlier round, which cannot write its kept file.
+            obstacle = cluster.dir / "n1/data/snapshot/kept.tmp"
+            (obstacle / "file").mkdir(parents=True)
+            cluster.run("retention", "set", "--topic", "audit", "--forever")
+            cluster.run("append", "--topic", "audit", "kept")
+            cluster.run("snapshot", "take")
+            cluster.run("trim", "--before", 2, "--yes")
+            cluster.run("trim", "--erase", "--timeout", "1s", check=4)
+            cluster.run("append", secret("old"))
+            trim = pool.submit(cluster.run, "trim", "--before", 3, "--erase", "--yes", "--timeout", "60s", "-o", "json")
+            until(lambda: cluster.run("get", 2, check=False).returncode == 6, "the trim")
+            cluster.run("append", "new")
+            shutil.rmtree(obstacle)
+            self.assertEqual(json.loads(trim.result().stdout)["erasable_before_lsn"], 4)
+            self.expect_found(cluster, secret("old"), ".zst")
 
     @long_tier
     def test_recycled_segment_and_stopped_member(self):
