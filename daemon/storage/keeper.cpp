@@ -224,9 +224,9 @@ bool Keeper::finish_round() {
 bool Keeper::expire() {
     if (keeping().rules().empty() || keeping().record().is_expiry_paused != 0) return false;
     const uint64_t now_ms = trimmer_.age_clock_ms();
-    for (const auto& [pattern, age_ms] : keeping().rules()) {
+    for (const auto& rule : keeping().rules()) plan_.expiries.try_emplace(rule.second);
+    for (auto& [age_ms, expiry] : plan_.expiries) {
         if (age_ms == 0 || age_ms >= now_ms) continue;
-        Expiry& expiry = plan_.expiries[age_ms];
         const bool is_search_due = context_.now >= expiry.next_search_at;
         if (is_search_due || has_uncopied()) expiry.found = std::max(expiry.found, find_older_than(now_ms - age_ms));
         if (is_search_due) {
@@ -271,8 +271,8 @@ void Keeper::search_by_time(uint64_t age_ms, uint64_t time_ms) {
                             [this, age_ms, time_ms](const wal::ReadResult& result) {
                                 is_waiting_ = false;
                                 if (result.code != wal::ReadCode::ok || result.before.timestamp_ms >= time_ms) return;
-                                Lsn& found = plan_.expiries[age_ms].found;
-                                found = std::max(found, result.before.lsn_next);
+                                if (const auto item = plan_.expiries.find(age_ms); item != plan_.expiries.end())
+                                    item->second.found = std::max(item->second.found, result.before.lsn_next);
                             });
 }
 

@@ -58,7 +58,8 @@ private:
     /// What a leader has found out. A new leader starts from the replicated state alone.
     struct Plan {
         Term term{};
-        std::map<uint64_t, Expiry> expiries{};  // by age limit
+        /// By age limit. The longest comes first, because its command also applies to the shorter ones.
+        std::map<uint64_t, Expiry, std::greater<>> expiries{};
         /// Contains the records that have died since their files were last queued for a survey.
         snapshot::LsnRange died{Lsn{}, Lsn{UINT64_MAX}};
         Instant next_survey_at{};

@@ -204,7 +204,7 @@ KeepResult TopicRetention::apply_step(const EntryHeader& header, const pb::KeepS
 bool TopicRetention::can_expire(const TopicTable& topics, uint64_t age_ms, Lsn before) const {
     bool can = false;
     for (const auto& rule : rules_)
-        if (!can && rule.second != 0 && rule.second <= age_ms)
+        if (!can && rule.second != 0 && rule.second == age_ms)
             topics.visit(rule.first.literal(), [&](const NamedTopic& topic) {
                 can = can || (is_governed_by(topic, rule.first) && !kept_before(topic, before).empty());
             });

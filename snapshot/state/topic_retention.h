@@ -105,8 +105,8 @@ public:
     Index first_needed(Index log_first) const {
         return rules_.empty() ? log_first : std::min(log_first, record_.uncopied);
     }
-    /// Returns true if expiring the records before `before` for the rules with an age limit of at most `age_ms` would
-    /// raise the floor of a topic.
+    /// Returns true if expiring the records before `before` would raise the floor of a topic whose rule has the age
+    /// limit `age_ms`. Visits only the topics of those rules, so that a check of all limits takes linear time.
     bool can_expire(const TopicTable& topics, uint64_t age_ms, Lsn before) const;
 
     /// Sets or removes a rule, or pauses or resumes expiry. A new rule keeps only the records from `log.lsn` on.

@@ -116,6 +116,8 @@ TEST_F(RuleState, ExpiryStopsAtTheTrimPointAndSparesLongerRules) {
     EXPECT_EQ(std::tuple(lsn_floor("short"), lsn_floor("long"), lsn_floor("forever")), std::tuple(36u, 0u, 0u));
     EXPECT_FALSE(state.keeping().can_expire(state.topics(), 100, Lsn{36}));
     EXPECT_TRUE(state.keeping().can_expire(state.topics(), 200, Lsn{36}));
+    // Visiting the shorter rules for each of 1,024 age limits would stall every new leader until the next election.
+    EXPECT_FALSE(state.keeping().can_expire(state.topics(), 300, Lsn{36}));
     EXPECT_EQ(loss_end_of(topic("short"), state.first_lsn()), Lsn{36});
     EXPECT_EQ(loss_end_of(topic("long"), state.first_lsn()), Lsn{});
 }
