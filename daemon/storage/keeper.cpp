@@ -17,6 +17,7 @@ constexpr size_t kFilesPerSurvey = 16;
 constexpr int64_t kSurveyPauseFactor = 20;  // limits the share of time that surveys take outside of erasure
 /// A record stays readable for up to this fraction of its age limit after it has reached the limit.
 constexpr uint64_t kSearchesPerMaxAge = 64, kSearchIntervalMaxMs = 3'600'000;
+constexpr uint64_t kWaitsPerRound = 4;  // three hours; see snapshot_delay()
 constexpr uint64_t kMergeGrowth = 8;
 constexpr size_t kMergedFilesMax = 64;
 
@@ -170,11 +171,32 @@ bool Keeper::request_snapshot() {
         plan_.snapshot_at = kNever;
         return false;
     }
-    const auto delay = milliseconds(static_cast<int64_t>(state_.limits().keep.snapshot_delay_ms));
-    plan_.snapshot_at = std::min(plan_.snapshot_at, context_.now + delay);
+    plan_.snapshot_at = std::min(plan_.snapshot_at, context_.now + snapshot_delay());
     if (plan_.snapshot_at > context_.now) next_check_at_ = std::min(next_check_at_, plan_.snapshot_at);
     const bool is_urgent = record.purged_at >= open_first || !has_room();
     return (is_urgent || context_.now >= plan_.snapshot_at) && end_archive();
+}
+
+/// Returns how long to wait for the archive to end by itself. Each archive that the keeper ends is trimmed in turn and
+/// then causes the next boundary, so small archives would multiply until the rate limit on boundaries delays every
+/// backup and erasure. Once that limit applies, a snapshot that frees little space therefore waits much longer.
+Duration Keeper::snapshot_delay() const {
+    const snapshot::KeepLimits& limits = state_.limits().keep;
+    const bool can_wait = state_.archives().next_boundary_ms() != 0 && !plan_.round && !is_space_tight() &&
+                          replaced_bytes() < state_.limits().archive.bytes;
+    const uint64_t delay_ms = std::max(limits.snapshot_delay_ms, can_wait ? limits.erase_delay_ms / kWaitsPerRound : 0);
+    return milliseconds(static_cast<int64_t>(delay_ms));
+}
+
+/// Returns the uncompressed size of this member's files that a snapshot of the applied state would delete.
+uint64_t Keeper::replaced_bytes() const {
+    uint64_t stored = compaction_.unlisted_kept_bytes(), needed = 0;
+    for (const ArchiveInfo& file : reader_.kept_files()) stored += file.content_bytes;
+    const Index first_needed = state_.first_needed_index();
+    for (const ArchiveInfo& archive : reader_.archives())
+        if (archive.last() < first_needed) stored += archive.content_bytes;
+    for (const ArchiveInfo& file : keeping().files()) needed += file.content_bytes;
+    return stored - std::min(stored, needed);
 }
 
 bool Keeper::end_archive() {

@@ -83,6 +83,8 @@ private:
     uint64_t available_bytes() const;
     bool is_space_tight() const { return available_bytes() < 4 * state_.limits().archive.bytes; }
     bool has_room() const;
+    Duration snapshot_delay() const;
+    uint64_t replaced_bytes() const;
 
     // Each of these returns true if it has started a read, a job or a command.
     bool decide();

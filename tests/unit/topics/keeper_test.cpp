@@ -77,6 +77,26 @@ TEST_F(Keeping, RewritesAFileOnlyWhenHalfIsDeadOrErasureIsRequested) {
     EXPECT_EQ(count_files(".kept.zst"), 0u);
 }
 
+// If each trimmed archive ended another one, their number would never fall, and each backup would add to it.
+TEST_F(Keeping, EndsNoArchiveForLittleSpaceWhileBoundariesAreRateLimited) {
+    add(audit);
+    take_snapshot();
+    const Lsn second = state().point().lsn_next;
+    for (int i = 0; i < 33; ++i) {
+        add(debug);
+        take_snapshot();
+        harness.run_for(milliseconds(500));
+    }
+    trim(raw(second));
+    const Index open_first = state().archives().open_first();
+    harness.run_for(seconds(5));
+    ASSERT_EQ(state().keeping().files().size(), 1u);
+    EXPECT_EQ(state().archives().open_first(), open_first);
+    rpc("erase {}");
+    ASSERT_TRUE(settle());
+    EXPECT_EQ(read(audit, {}), through(1, 1));
+}
+
 TEST_F(Keeping, ExpiresRecordsWithinAFile) {
     add(audit, 3);
     harness.run_for(seconds(20));
