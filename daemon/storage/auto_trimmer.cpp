@@ -107,7 +107,8 @@ void AutoTrimmer::end_archive_on_request() {
     // an archive without changes either.
     if (requests == 0 || (open.changes == 0 && !is_forced) || state_.point().term != core.term()) return;
     if (context_.stopping || !core.accepts_proposals() || is_proposing()) return;
-    const bool is_early = !state_.limits().archive.can_fill_log(open.bytes, open.entries);
+    // A round of erasure has already passed the rate limit with its first boundary, and each member forces at most one.
+    const bool is_early = !is_forced && !state_.limits().archive.can_fill_log(open.bytes, open.entries);
     if (is_early && raw(context_.log_time(replica_.buffer().end().timestamp_ms)) < archives.next_boundary_ms()) return;
     pb::Command command;
     command.mutable_request()->mutable_take_snapshot();

@@ -152,6 +152,33 @@ TEST_F(SimEraser, LateMemberGetsOneBoundary) {
     EXPECT_EQ(state(other).archives().marks().size(), marks + 1);
 }
 
+// After a week of hourly backups, the rate limit on boundaries exceeds the timeout of `raftctl trim --erase`.
+TEST_F(SimEraser, ForcedBoundaryIsNotRateLimited) {
+    stop_appending();
+    pb::Request change, take, erase;
+    change.mutable_change_retention()->set_records(1'000'000);
+    take.mutable_take_snapshot();
+    erase.mutable_erase();
+    for (int i = 0; i < 80; ++i) {
+        send(change);
+        send(take);
+        run_for(milliseconds(100 * std::max(i - 25, 0)));
+    }
+    const daemon::ArchiveBounds& archives = state(leader()).archives();
+    ASSERT_GT(archives.next_boundary_ms(), archives.marks().back().timestamp_ms + 4000);
+    const uint32_t late = follower();
+    cluster.storage(late).fault_hook = [](uint64_t, const DiskCall& call) {
+        return DiskFault{call.op == DiskOp::list ? EIO : 0};
+    };
+    send(erase);
+    const Index requested = state(leader()).keeping().record().erase_requested;
+    run_until([&] { return snapshot_end(late) > requested; });
+    send(change);
+    run_until([&, changed = state(leader()).applied()] { return state(late).applied() >= changed; });
+    cluster.storage(late).fault_hook = nullptr;
+    run_until([&] { return cluster.node(late)->erased_index() >= requested; }, seconds(3));
+}
+
 // A member that starts with a long backlog of archives takes its next snapshot only when another archive ends.
 TEST_F(SimEraser, MemberThatMissedItsSnapshotAsksForAnother) {
     const uint32_t late = follower();
