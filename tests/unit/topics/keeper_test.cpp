@@ -13,7 +13,7 @@ struct Keeping : TopicFixture {
 
     void SetUp() override {
         harness.options.settings.log.scrub_rate = 0;
-        harness.options.state_limits.keep.snapshot_delay_ms = 100;
+        harness.options.state_limits.keep.snapshot_delay_ms = 1000;
         start_as_leader();
         audit = create("audit"), debug = create("debug");
         ASSERT_EQ(rpc("change_rule { pattern: 'audit' }").retained().rules_size(), 1);
