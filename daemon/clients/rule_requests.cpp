@@ -67,11 +67,12 @@ void RetentionRequests::handle_change_rule(const Requester& from, const pb::Requ
     if (!pb::RuleChange::Op_IsValid(params.op()) || params.op() == pb::RuleChange::PAUSE)
         return send_error(clients_, from, error(Errc::bad_input, "this member does not support the operation"));
     if (!check_rule_state(from, kNoTopic)) return;
+    // A change of one rule can shorten the retention of another rule's topics, so all rules are one subject.
+    if (!pending_.check_precondition(from, request, "rules", state_.keeping().record().rules_changed_by)) return;
+    // Without a precondition, a client would take this refusal for that of a leader that does not know rules.
     if (params.op() == pb::RuleChange::SET)
         if (const Result<void> usable = check_rule_pattern(state_, *pattern); !usable)
             return send_error(clients_, from, usable.error());
-    // A change of one rule can shorten the retention of another rule's topics, so all rules are one subject.
-    if (!pending_.check_precondition(from, request, "rules", state_.keeping().record().rules_changed_by)) return;
     pb::Command command = command_of(request);
     command.set_precondition_serial(request.precondition().serial());
     pb::RuleChange& change = *command.mutable_request()->mutable_change_rule();
