@@ -26,6 +26,7 @@ constexpr uint64_t kEntryWork = 6, kTopicBatchWork = 4, kProducerBatchWork = 2, 
 constexpr uint64_t kCommandWork = 100;  // includes a response and a log line
 constexpr uint64_t kProducerWork = 2, kCursorWork = 6, kResultsPerWork = 4;
 constexpr uint64_t kKeyWork = 4, kEncodedBytesPerWork = 48;
+constexpr uint64_t kCopiedBytesPerWork = 192;  // for records of a fixed size
 
 /// Returns the cost of decoding a command and processing the items that it lists. Only the data of a checkpoint or long
 /// names make a command larger than 16 KiB, and those bytes are merely copied.
@@ -597,10 +598,12 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             evicted_.encode_into(content);
             encoding.next_part = Part::topics;
             return evicted_.size() * kKeyWork;
-        case Part::topics:
+        case Part::topics: {
             topics_.encode(store);
             encoding.next_part = Part::producers;
-            return topics_.memory_bytes() / kEncodedBytesPerWork;
+            const uint64_t details = topics_.size() * sizeof(TopicDetails);
+            return (topics_.memory_bytes() - details) / kEncodedBytesPerWork + details / kCopiedBytesPerWork;
+        }
         case Part::producers:
         case Part::proxied:
         case Part::none: break;

@@ -310,7 +310,7 @@ TEST(Restore, RejectsInvalidPolicyAndTopicTable) {
     EXPECT_TRUE(rig.restore().error().message.ends_with("the retention record is missing or invalid"));
     rig.make_backup([](StateKeys& keys) { keys[state_key(kTopicKeys, 1)] = "?"; });
     ASSERT_TRUE(rig.set_restore_point(rig.last_lsn()));
-    EXPECT_TRUE(rig.restore().error().message.ends_with("the topic table is invalid"));
+    EXPECT_TRUE(rig.restore().error().message.ends_with("the topic table or the retention rules are invalid"));
 }
 
 // If an unreadable archive were skipped, topics would keep the positions of records that the restore dropped.
