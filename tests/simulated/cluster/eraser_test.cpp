@@ -159,10 +159,12 @@ TEST_F(SimEraser, ForcedBoundaryIsNotRateLimited) {
     change.mutable_change_retention()->set_records(1'000'000);
     take.mutable_take_snapshot();
     erase.mutable_erase();
+    RawClient snapshots(kernel, network, 161);
+    snapshots.connect_to("n" + std::to_string(leader()));
     for (int i = 0; i < 80; ++i) {
         send(change);
-        send(take);
-        run_for(milliseconds(100 * std::max(i - 25, 0)));
+        snapshots.send_request(take);
+        run_for(milliseconds(100 * std::max(i - 25, 1)));
     }
     const daemon::ArchiveBounds& archives = state(leader()).archives();
     ASSERT_GT(archives.next_boundary_ms(), archives.marks().back().timestamp_ms + 4000);
