@@ -62,7 +62,7 @@ public:
     bool has_ended() const { return is_finished() && buffer_.frames.empty(); }
     /// Returns the error that ended the tail early, if any: not_found (trimmed, beyond the end or
     /// Reason::no_topic), conflict (Reason::feature_level), unreachable, unavailable, damaged, bad_input, or an error
-    /// of TopicResolver::look_up().
+    /// from TopicResolver::look_up().
     const std::optional<Error>& failure() const { return failure_; }
     /// After a not_found failure, returns the first position of the scope (trimmed) or its last position (beyond the
     /// end). If a pattern has lost records, returns the TailRequest::accepted_loss with which a tail can continue.
@@ -171,7 +171,7 @@ private:
         std::optional<MetadataReader> metadata;
         std::string_view topic_name;
         uint64_t skipped = 0;  // the number of leading records to omit
-        uint32_t offset = 0;   // of the next record
+        uint32_t offset = 0;   // where the next record starts
     };
 
     bool is_streaming() const { return state_ == State::streaming; }

@@ -58,7 +58,7 @@ Result<LiveRows> read_live_rows(io::Files& files, const std::string& dir, const 
     return found;
 }
 
-/// Returns the first position of `needed` that none of the `sorted` rows contains, or std::nullopt if there is none.
+/// Returns the first position of `needed` that the `sorted` rows lack, or std::nullopt if they contain all positions.
 std::optional<Position> find_missing(const TopicRow& needed, std::span<const TopicRow> sorted) {
     Position next = needed.position;
     const Position end = needed.position + needed.record_count;

@@ -64,7 +64,7 @@ struct SnapshotManifest {
         return number < kept.size() ? kept[number] : archives[number - kept.size()];
     }
     ArchiveInfo& file(size_t number) { return number < kept.size() ? kept[number] : archives[number - kept.size()]; }
-    /// Returns the kept file or archive called `name`, or nullptr if there is none.
+    /// Returns the kept file or archive called `name`, or nullptr if no file has that name.
     const ArchiveInfo* find_file(std::string_view name) const;
     /// Returns true if `file` names this manifest, its state file, one of its archives or one of its kept files.
     bool needs_file(std::string_view file) const;

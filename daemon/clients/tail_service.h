@@ -75,7 +75,7 @@ private:
         Lsn start_min{1};                      // all earlier records precede the requested time
         bool is_located = false;               // files have been searched for the start
         Position reported{};                   // the position as of the latest frame
-        bool was_caught_up = false;            // as of the latest frame
+        bool was_caught_up = false;            // the status in the latest frame
         Instant report_at{};                   // progress alone is not reported before this time
     };
     /// The part of a tail's state that concerns its topic or pattern. The positions of a pattern are LSNs.
@@ -90,14 +90,14 @@ private:
         Index index_min{};           // and is in this entry or a later one
         bool uses_index = true;      // false once the index has proven wrong
         TopicRanges found{};
-        snapshot::TopicFloor floor{};  // as of the latest call to find_topic()
+        snapshot::TopicFloor floor{};  // updated by find_topic()
         Index after_empty_read{};      // where the tail continues if the pending read finds no entries
     };
     /// The batches for one frame of a topic tail. The views point into `owners`.
     struct TopicFrame {
         Position position{};
-        ByteWriter descriptions{};      // of each batch: the previous chain, or a proto::PatternBatch
-        std::vector<TopicId> topics{};  // of each batch, for a pattern
+        ByteWriter descriptions{};      // the previous chain or a proto::PatternBatch for each batch
+        std::vector<TopicId> topics{};  // the topic of each batch, if the tail reads a pattern
         std::vector<ByteView> batches{};
         std::vector<Slice> owners{};
         uint64_t bytes = 0;

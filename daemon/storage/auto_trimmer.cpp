@@ -84,8 +84,8 @@ bool AutoTrimmer::is_proposing() const {
     return proposed_.index > state_.applied() && replica_.core().term_at(proposed_.index) == proposed_.term;
 }
 
-/// Returns the trailer flags with which the members ask for the open archive to end, because the archive uses too much
-/// of their log files or because they are erasing. Ignores requests about earlier archives.
+/// Returns the trailer flags with which the members ask for the open archive to end, because they are erasing or
+/// because the archive uses too much of their log files. Ignores requests about earlier archives.
 uint32_t AutoTrimmer::boundary_requests() const {
     const Index boundary = state_.archives().open_first() - 1;
     uint32_t flags = compaction_.oversized_after() == boundary ? proto::kTrailerEndArchive : 0;

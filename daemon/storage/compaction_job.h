@@ -50,7 +50,7 @@ struct Compaction::Job {
     bool is_disk_full = false;                        // allows deleting trimmed archives before the manifest is written
     std::vector<snapshot::ArchiveInfo> sources;       // the archives and kept files that `manifest` omits
     std::vector<snapshot::ArchiveInfo> new_kept;      // the kept files that only `manifest` lists
-    snapshot::KeptTopics kept_topics;                 // as of the applied state
+    snapshot::KeptTopics kept_topics;                 // taken from the applied state
     std::optional<snapshot::ArchiveInfo> unreadable;  // set if the job failed because of this file in `new_kept`
     // For all jobs:
     std::string dir;

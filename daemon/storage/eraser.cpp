@@ -206,7 +206,7 @@ bool Eraser::is_forced() const {
     return state_.keeping().record().erase_requested > erased_ || log_time_ms() >= round_->force_at_ms;
 }
 
-/// Estimates the log time. Context::log_time() would stand still on a follower of an idle cluster.
+/// Estimates the log time. Context::log_time() does not advance on a follower of an idle cluster.
 uint64_t Eraser::log_time_ms() const {
     return newest_ms_ + static_cast<uint64_t>((context_.now - newest_seen_at_).ns / 1'000'000);
 }

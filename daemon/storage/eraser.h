@@ -5,8 +5,8 @@
 //   3. Continue the log in a new file, wait for a snapshot that covers the stale segments, and drop them.
 //   4. Record the round in the file `erased`. After a crash before this step, the member starts again at step 1.
 //
-// A busy log performs step 3 by itself. Forcing it costs a snapshot and sends lagging followers into a snapshot
-// installation, so a periodic round waits for half of its remaining time first.
+// On a busy log, step 3 happens automatically. Forcing it costs a snapshot and makes lagging followers install a
+// snapshot, so a periodic round waits for half of its remaining time first.
 //
 // Loop thread only. Directories are listed and synced on WorkQueue::compact.
 #pragma once

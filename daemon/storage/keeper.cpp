@@ -177,7 +177,7 @@ bool Keeper::request_snapshot() {
     return (is_urgent || context_.now >= plan_.snapshot_at) && end_archive();
 }
 
-/// Returns how long to wait for the archive to end by itself. Each archive that the keeper ends is trimmed in turn and
+/// Returns how long to wait for a regular archive boundary. Each archive that the keeper ends is trimmed in turn and
 /// then causes the next boundary, so small archives would multiply until the rate limit on boundaries delays every
 /// backup and erasure. Once that limit applies, a snapshot that frees little space therefore waits much longer.
 Duration Keeper::snapshot_delay() const {

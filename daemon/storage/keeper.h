@@ -69,7 +69,7 @@ private:
         Index last_surveyed{}, last_rewritten{};           // a file that fails must not block the next ones
         Index merge_checked{};                             // the snapshot in which nothing was found to merge
         std::optional<Round> round{};
-        Instant round_at = kNever;     // when the next round starts if the log's time stands still
+        Instant round_at = kNever;     // when the next round starts if log time does not advance
         Instant snapshot_at = kNever;  // when to end the archive, so that members can delete replaced files
         std::map<Task, Failure> failures{};
     };

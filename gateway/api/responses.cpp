@@ -115,9 +115,9 @@ std::vector<FieldSchema> topic_fields(const FieldSchema& extra) {
 }
 
 const ObjectSchema kTopicSchema{
-    "Topic",
-    topic_fields({"first_position", kInteger, "",
-                  "With `first`, the oldest available position, or `next_position` if there is none.", kOptional})};
+    "Topic", topic_fields({"first_position", kInteger, "",
+                           "With `first`, the oldest available position, or `next_position` if the topic is empty.",
+                           kOptional})};
 
 const ObjectSchema kCreatedTopicSchema{
     "CreatedTopic", topic_fields({"created", kBoolean, "true", "True if this request created the topic."})};

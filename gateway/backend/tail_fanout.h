@@ -70,7 +70,7 @@ public:
 
     /// Returns the channel for a reader that needs the records starting at the position `next`, and whose own `tail`
     /// has caught up. Returns null if the reader must catch up again or if there are too many channels. A channel
-    /// of Kind::none keeps no records: it stops serving `next` when that record arrives, which wakes the reader. The
+    /// with Kind::none stores no records: it stops serving `next` when that record arrives, which wakes the reader. The
     /// format's scope must not be a pattern.
     std::shared_ptr<Channel> subscribe(const RecordFormat& format, Position next, const client::TailStream& tail) {
         return subscribe(format, next, tail.last_position() + 1, tail.caught_up_lsn());
@@ -161,7 +161,7 @@ private:
 
     TailFanout& fanout_;
     const RecordFormat format_;
-    Position first_;    // of the first record that is kept
+    Position first_;    // the position of the first stored record
     Lsn oldest_lsn_{};  // no record in the buffer of a topic's channel is older
     EncodedRecords records_;
     std::optional<Channels::iterator> entry_;                 // empty once the channel is closed

@@ -258,7 +258,7 @@ private:
         return request_.flag("first") ? "first" : request_.text("before");
     }
 
-    /// Returns the position of location_text(), or 0 if there is none. Returns std::nullopt while a lookup is in
+    /// Returns the position of location_text(), or 0 if that is empty. Returns std::nullopt while a lookup is in
     /// progress.
     std::optional<Result<Position>> locate() {
         if (location_text().empty()) return Position{};

@@ -175,7 +175,7 @@ private:
         return false;
     }
 
-    /// Advances the reader of a pattern to the first of `records`, or as far as `tail` has searched if there is none.
+    /// Advances a pattern's reader to the first of `records`, or as far as `tail` has searched if `records` is empty.
     /// Returns true if the response has ended.
     bool track_pattern(const client::TailStream& tail, std::span<const client::StreamRecord> records, Instant now) {
         if (std::exchange(query_.tail.accepted_loss, tail.accepted_loss()) != tail.accepted_loss())
@@ -535,7 +535,7 @@ private:
     std::optional<client::TailId> tail_;
     uint64_t tail_bytes_ = 0;  // reserved for tail_
     EncodedRecords pending_;
-    std::vector<Position> pending_positions_;  // of the records in pending_
+    std::vector<Position> pending_positions_;  // one for each record in pending_
     uint64_t pending_sent_ = 0;                // the index in pending_ of the record at next_
     bool needs_channel_ = false;               // tail_ reads a topic and has caught up, but TailFanout has rejected it
     bool is_last_chunk_ = false;               // the record after pending_ is beyond the range

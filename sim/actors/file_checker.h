@@ -23,7 +23,7 @@ public:
     ~FileChecker() override;
 
     /// Describes a record on the member's disk that is erasable as of the entry `at`, or returns an empty string if
-    /// there is none. Searches all files, and the decompressed content of archives and kept files.
+    /// no such record exists. Searches all files, and the decompressed content of archives and kept files.
     std::string find_erasable(uint32_t member, const ClientOracle& oracle, Index at) const;
     /// Describes a source that the running member should have replaced or deleted, or returns an empty string.
     std::string find_obsolete(uint32_t member) const;

@@ -32,7 +32,7 @@ private:
     uint32_t name_count_;
     pb::Request request_;
     std::optional<CommitMark> sent_at_;
-    std::vector<std::string> patterns_;  // of the rules that probably exist
+    std::vector<std::string> patterns_;  // identifies the rules that probably exist
 };
 
 }  // namespace raftd::sim

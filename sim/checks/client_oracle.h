@@ -73,8 +73,8 @@ public:
         return checker_.retention ? checker_.retention->first_position(id, mark.index)
                                   : topics().at(id).position_at(mark.first_lsn);
     }
-    /// Returns the LSN of each record whose first kRecordBytesMin bytes occur anywhere in `bytes`. Omits the records
-    /// whose LSN no client has learned.
+    /// Returns the LSN of each record whose first kRecordBytesMin bytes occur anywhere in `bytes`. Omits a record if
+    /// no client has learned its LSN.
     std::vector<Lsn> find_records(ByteView bytes) const;
     CommitMark commit_mark() const { return checker_.commit_mark(); }
     uint64_t committed_time_ms() const { return checker_.committed_time_ms(); }

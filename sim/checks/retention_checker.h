@@ -38,10 +38,10 @@ public:
     bool is_live(Lsn lsn, Index at) const;
     /// Returns true if, as of the entry `at`, the trim point has passed the record's archive and its batch is dead.
     bool is_erasable(Lsn lsn, Index at) const;
-    /// Returns the first record before `end` that is live as of `at` and fails `predicate`, or 0 if there is none.
+    /// Returns the first record before `end` that is live as of `at` and fails `predicate`. Otherwise returns 0.
     Lsn find_live_unless(Lsn end, Index at, const std::function<bool(Lsn)>& predicate) const;
-    /// Returns a live record before the log's trim point whose rule has an age limit of at most `age_ms`, or 0 if there
-    /// is none or expiry is paused.
+    /// Returns a live record before the log's trim point whose rule has an age limit of at most `age_ms`. Returns 0 if
+    /// no such record exists or expiry is paused.
     Lsn find_unexpired(uint64_t age_ms) const;
     /// Returns the kept files that the leaders have committed as of the entry `at`.
     const std::vector<snapshot::ArchiveInfo>& files(Index at) const {

@@ -64,7 +64,7 @@ private:
     std::map<TopicId, RecordRun> runs_;
 
     // A command records floors as of an earlier entry. They are outdated if one of these commands came in between.
-    Index last_raise_{};                                        // of an LSN floor, up to the restore point
+    Index last_raise_{};  // the last entry up to the restore point that raised an LSN floor
     std::map<TopicId, std::pair<Index, Position>> last_trims_;  // up to the restore point
 
     std::optional<pb::Command> first_raise_;   // the first command after the point that may raise an LSN floor

@@ -27,7 +27,7 @@ struct KeepLimits {
     uint64_t files_max = 262'144;
     /// Erasure starts this long after a record has died, and must be complete after twice this time.
     uint64_t erase_delay_ms = 12 * 3'600'000;
-    /// How long the leader waits for an archive to end by itself after the kept files have changed.
+    /// How long the leader waits for a regular archive boundary after the kept files have changed.
     uint64_t snapshot_delay_ms = 5000;
     bool operator==(const KeepLimits&) const = default;
 };
@@ -75,10 +75,10 @@ struct KeepRecord {
     ChangeId rules_changed_by{};
     uint64_t is_expiry_paused = 0;  // 1 after a restore, until an operator resumes retention
     Index last_death{};             // the last entry that made records due for erasure
-    uint64_t death_ms = 0;          // the log time of the first such entry after `purged_upto`, or 0 if there is none
+    uint64_t death_ms = 0;          // the log time of the first such entry after `purged_upto`, if any; otherwise 0
     Index erase_requested{};        // the last request for immediate erasure
-    /// The last round of erasure. From the entry `purged_at` on, a snapshot has no record that was due for erasure as
-    /// of the entry `purged_upto`. Each member must then remove the entries before `purged_first` from all its files.
+    /// The last round of erasure. From the entry `purged_at` on, a snapshot has no record that was due for erasure at
+    /// the entry `purged_upto`. Each member must then remove the entries before `purged_first` from all its files.
     Index purged_at{}, purged_upto{}, purged_first{};
     uint64_t purged_death_ms = 0;  // `death_ms` before that round
     bool operator==(const KeepRecord&) const = default;

@@ -418,9 +418,9 @@ class Gateways:
 
 
 def stream(gateways, start, last_event_id, get_wait=lambda: math.inf, query=None):
-    """Yields pairs of event ID and record from one connection. The record is None for an event that only has an ID,
-    and the next LSN for the progress of a pattern. Both are None if the stream has reached a bound in `query`.
-    Returns when the caller should reconnect, or when no record has arrived within get_wait() seconds."""
+    """Yields pairs of event ID and record from one connection. An event that only has an ID yields None as its
+    record, and the progress of a pattern yields the next LSN. Both are None if the stream has reached a bound in
+    `query`. Returns when the caller should reconnect, or when no record has arrived within get_wait() seconds."""
     def get_timeout():
         return max(min(get_wait(), _STREAM_IDLE_S), 0.001)
 

@@ -443,8 +443,8 @@ class Log(RetentionMethods):
             self._get_producer().gateways.sleep(PAUSE_MAX_S)  # raises ValueError once the Log is closed
 
     def _read(self, start, number, to, timeout, topic, query):
-        """Yields the records from `number` through `to`, or until the gateway reaches a bound in `query`. Starts at the
-        time `start` if `number` is None. For a pattern, also yields the next LSN after records that do not match."""
+        """Yields the records from `number` through `to`, or until the gateway reaches a bound in `query`. Without a
+        `number`, starts at the time `start`. For a pattern, also yields the next LSN after unmatched records."""
         event_id, pause, end = None, PAUSE_MIN_S, time.monotonic() + timeout
         has_gaps = is_pattern(topic) and to < math.inf  # The record `to` may not match.
         query = {**({"to": to} if has_gaps else {}), **query, **topic_query(topic)}
@@ -479,7 +479,7 @@ class Log(RetentionMethods):
                     pause = min(pause * 2, PAUSE_MAX_S)
 
     def _find_last(self, topic):
-        """Returns the current Topic and its last position, or `topic` and the last LSN if it is None or a pattern."""
+        """Returns the current Topic and its last position, or `topic` and the last LSN for the log or a pattern."""
         if key_of(topic) == "lsn":
             return topic, self._get("/v1/retention")["last_lsn"]
         query = topic_query(topic)

@@ -42,8 +42,8 @@ class RetentionRule:
     Attributes:
         pattern: A topic's name, which also covers its partitions, or a prefix followed by `*`.
         age_ms: How long the rule keeps a record in milliseconds, or None for forever.
-        topics: The number of topics to which the rule applies. Is None in the rule of a Topic.
-        bytes: The approximate size of their available records. Is None in the rule of a Topic.
+        topics: The number of topics to which the rule applies, or None in the rule of a Topic.
+        bytes: The approximate size of their available records, or None in the rule of a Topic.
     """
 
     pattern: str
