@@ -26,7 +26,6 @@ constexpr uint64_t kEntryWork = 6, kTopicBatchWork = 4, kProducerBatchWork = 2, 
 constexpr uint64_t kCommandWork = 100;  // includes a response and a log line
 constexpr uint64_t kProducerWork = 2, kCursorWork = 6, kResultsPerWork = 4;
 constexpr uint64_t kKeyWork = 4, kEncodedBytesPerWork = 48;
-constexpr uint64_t kCopiedBytesPerWork = 192;  // for records of a fixed size
 
 /// Returns the cost of decoding a command and processing the items that it lists. Only the data of a checkpoint or long
 /// names make a command larger than 16 KiB, and those bytes are merely copied.
@@ -598,12 +597,14 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             evicted_.encode_into(content);
             encoding.next_part = Part::topics;
             return evicted_.size() * kKeyWork;
-        case Part::topics: {
-            topics_.encode(store);
+        case Part::topics:
+            topics_.encode_blocks(store);
+            encoding.next_part = Part::topic_details;
+            return (topics_.memory_bytes() - topics_.details_bytes()) / kEncodedBytesPerWork;
+        case Part::topic_details:
+            topics_.encode_details(store);
             encoding.next_part = Part::producers;
-            const uint64_t details = topics_.size() * sizeof(TopicDetails);
-            return (topics_.memory_bytes() - details) / kEncodedBytesPerWork + details / kCopiedBytesPerWork;
-        }
+            return topics_.details_bytes() / kEncodedBytesPerWork;
         case Part::producers:
         case Part::proxied:
         case Part::none: break;

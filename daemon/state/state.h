@@ -139,7 +139,7 @@ struct ApplyResult {
 
 /// A partly encoded state. See State::encode_step().
 struct StateEncoding {
-    enum class Part : uint8_t { header, retention, evicted, topics, producers, proxied, none };
+    enum class Part : uint8_t { header, retention, evicted, topics, topic_details, producers, proxied, none };
     snapshot::StoreBatch content;
     Part next_part = Part::header;
     uint64_t next_producer = 0;  // the lowest ID that may remain to be encoded

@@ -79,7 +79,8 @@ Result<void> add_topics(const BackupReader& backup, const RestorePlan& plan, Res
     TRY(topics, restore_topics(backup, plan.restore_point, plan.should_continue));
     if (!plan.keeps_policy) topics.keeping.pause_expiry();
     const auto store = [&](std::string key, std::string value) { state.keys[std::move(key)] = std::move(value); };
-    topics.table.encode(store);
+    topics.table.encode_blocks(store);
+    topics.table.encode_details(store);
     topics.keeping.encode(store);
     if (!topics.keeping.files().empty()) state.kept = backup.snapshot().kept;  // has the local file sizes
     return {};

@@ -175,25 +175,44 @@ bool TopicTable::add_batch(TopicId id, Position position, uint32_t count, Index 
     return true;
 }
 
-void TopicTable::encode(const std::function<void(std::string key, std::string value)>& store) const {
-    std::string block, details;  // reused, so that they grow only once
-    bool has_details = false;
+/// Calls `append` with the row number of each topic, and `finish` with the first ID of a block after its last topic.
+template <typename Append, typename Finish>
+void TopicTable::for_each_block(Append append, Finish finish) const {
     TopicId first = kNoTopic;
     size_t count = 0;
     for (size_t row = 0; row < rows_.size(); ++row) {
         if (rows_[row].is_removed()) continue;
         if (count++ % kTopicsPerBlock == 0) first = rows_[row].record.id;
+        append(row);
+        if (count % kTopicsPerBlock == 0 || count == size_) finish(first);
+    }
+}
+
+void TopicTable::encode_blocks(const std::function<void(std::string key, std::string value)>& store) const {
+    std::string block;  // reused, so that it grows only once
+    const auto append = [&](size_t row) {
         static_assert(offsetof(Row, name_size) == sizeof(TopicRecord));
         block.append(reinterpret_cast<const char*>(&rows_[row]), sizeof(TopicRecord) + sizeof(Row::name_size));
         block.append(name_at(row));
-        details.append(reinterpret_cast<const char*>(&details_[row]), sizeof(TopicDetails));
-        has_details = has_details || details_[row] != TopicDetails{};
-        if (count % kTopicsPerBlock != 0 && count != size_) continue;
+    };
+    for_each_block(append, [&](TopicId first) {
         store(state_key(kTopicKeys, raw(first)), block);
-        if (std::exchange(has_details, false)) store(state_key(kTopicDetailKeys, raw(first)), details);
         block.clear();
-        details.clear();
-    }
+    });
+}
+
+void TopicTable::encode_details(const std::function<void(std::string key, std::string value)>& store) const {
+    std::string block;
+    bool has_details = false;
+    const auto append = [&](size_t row) {
+        block.append(reinterpret_cast<const char*>(&details_[row]), sizeof(TopicDetails));
+        has_details = has_details || details_[row] != TopicDetails{};
+    };
+    for_each_block(append, [&](TopicId first) {
+        if (has_details) store(state_key(kTopicDetailKeys, raw(first)), block);
+        has_details = false;
+        block.clear();
+    });
 }
 
 bool TopicTable::decode_block(TopicId first, std::string_view value) {

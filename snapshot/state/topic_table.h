@@ -54,6 +54,8 @@ public:
     /// Returns the total size of all names.
     uint64_t name_bytes() const { return name_bytes_; }
     uint64_t memory_bytes() const { return rows_.size() * kRowBytes + names_.size(); }  // estimated
+    /// Returns the part of memory_bytes() that the details take.
+    uint64_t details_bytes() const { return details_.size() * sizeof(TopicDetails); }
     /// Returns an upper bound on memory_bytes() for `count` topics whose names have `name_bytes` bytes in total. A
     /// sixteenth is added for the rows of removed topics.
     static uint64_t memory_bytes_max(uint64_t count, uint64_t name_bytes) {
@@ -90,8 +92,10 @@ public:
     bool add_batch(TopicId id, Position position, uint32_t count, Index index);
 
     /// Passes the table to `store` as keys and values for the state store. A value is a block of topics in order of
-    /// ID, each encoded as a TopicRecord, a u32 length and the name. The details of each block have a separate key.
-    void encode(const std::function<void(std::string key, std::string value)>& store) const;
+    /// ID, each encoded as a TopicRecord, a u32 length and the name. See also encode_details().
+    void encode_blocks(const std::function<void(std::string key, std::string value)>& store) const;
+    /// Passes the details of each block to `store` under a separate key. Omits the blocks whose details are all zeros.
+    void encode_details(const std::function<void(std::string key, std::string value)>& store) const;
     /// Adds the block `value`, which was stored under the ID `first`. Blocks must be passed in key order. Returns false
     /// if the block is invalid, in which case the table must be discarded.
     bool decode_block(TopicId first, std::string_view value);
@@ -118,6 +122,8 @@ private:
     }
     NamedTopic topic_at(size_t row) const { return {rows_[row].record, name_at(row), details_[row]}; }
     uint64_t for_each_row(std::string_view prefix, const std::function<void(size_t row)>& action) const;
+    template <typename Append, typename Finish>
+    void for_each_block(Append append, Finish finish) const;
     size_t row_of(TopicId id) const;
     Slot slot_of(std::string_view name) const;
     void compact();

@@ -121,7 +121,7 @@ TEST(TopicTable, MatchesModelAndSurvivesEncoding) {
     }
     TopicTable decoded;
     int blocks = 0;
-    table.encode([&](const std::string& key, const std::string& value) {
+    table.encode_blocks([&](const std::string& key, const std::string& value) {
         ++blocks;
         EXPECT_TRUE(decoded.decode_block(TopicId{parse_state_key(key, kTopicKeys).value()}, value));
     });
