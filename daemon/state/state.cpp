@@ -13,12 +13,11 @@ namespace {
 
 // Estimated overhead per producer: the nodes of the three maps and a share of the hash buckets.
 constexpr uint64_t kProducerNodeBytes = 48 + 32 + 16 + 64;
-// A deque allocates blocks of nine results, and its first and last blocks may be nearly empty.
-constexpr uint64_t kResultBytes = 61, kResultBlockBytes = 528, kEmptyResultsBytes = 80 + kResultBlockBytes;
-constexpr uint64_t kSetEntryBytes = 64;  // estimated size of a node in a set or map
+constexpr uint64_t kAllocationBytes = 16;  // the allocator's overhead for a buffer
+constexpr uint64_t kSetEntryBytes = 64;    // estimated size of a node in a set or map
 // A proxied producer has its results, a node in proxied_by_use_, and in the worst case its own set there.
 constexpr uint64_t kProxiedBytes =
-    sizeof(Producer) + kProducerNodeBytes + proto::kProxiedResultsMax * sizeof(BatchResult) + 16 + 48;
+    sizeof(Producer) + kProducerNodeBytes + proto::kProxiedResultsMax * sizeof(BatchResult) + kAllocationBytes + 48;
 constexpr uint64_t kUseSecondBytes = 96;
 
 // Costs in the unit of ApplyResult::work. `scripts/bench state` shows whether they are accurate.
@@ -35,6 +34,11 @@ uint64_t command_work(uint64_t body_bytes) {
 
 /// Returns the number of entries between calls of prune_results().
 uint64_t prune_interval(const StateLimits& limits) { return std::max<uint64_t>(limits.results_total_max / 8, 1); }
+
+/// Returns the limit on the total capacity for the results of ordinary producers.
+uint64_t result_slots_max(const StateLimits& limits) {
+    return BatchResults::capacity_for(limits.results_total_max + limits.producers_max);
+}
 
 using namespace snapshot;
 
@@ -64,15 +68,20 @@ void encode_results(const Producer& producer, StoreBatch& content) {
 }  // namespace
 
 void BatchResults::push_back(const BatchResult& result) {
-    if (auto* compact = std::get_if<0>(&items_)) compact->reserve(compact->size() + 1);  // instead of doubling
-    std::visit([&](auto& items) { items.push_back(result); }, items_);
+    if (size_ == capacity()) reallocate(capacity_for(size_ + 1));
+    slots_[slot_of(size_++)] = result;
 }
 
 void BatchResults::pop_front() {
-    if (auto* compact = std::get_if<0>(&items_))
-        compact->erase(compact->begin());
-    else
-        std::get<1>(items_).pop_front();
+    first_ = static_cast<uint32_t>(slot_of(1));
+    --size_;
+}
+
+void BatchResults::reallocate(size_t new_capacity) {
+    std::vector<BatchResult> slots(new_capacity);
+    for (size_t at = 0; at < size_; ++at) slots[at] = (*this)[at];
+    slots_ = std::move(slots);
+    first_ = 0;
 }
 
 State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_level, const ClusterConfig& genesis)
@@ -105,6 +114,7 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
         prune_results();
         effects.work += producer_count() * kProducerWork;
     }
+    if (result_slots_ > result_slots_max(limits_)) effects.work += limit_result_slots();
     effects.work += (results_before - std::min(results_before, result_count_)) / kResultsPerWork +
                     (cursors_before - std::min(cursors_before, retention_.cursor_count())) * kCursorWork;
     const bool is_open_archive_trimmed = first_lsn() == point_.lsn_next && archives_.open_records(point_) != 0;
@@ -164,7 +174,9 @@ void State::add_result(Producer& producer, const BatchResult& result) {
         if (producer.results.size() == proto::kProxiedResultsMax) producer.results.pop_front();
         return producer.results.push_back(result);
     }
+    const size_t capacity_before = producer.results.capacity();
     producer.results.push_back(result);
+    result_slots_ += producer.results.capacity() - capacity_before;
     ++result_count_;
     if (producer.results.size() <= limits_.results_each_max) return;
     producer.results.pop_front();
@@ -194,6 +206,22 @@ void State::prune_results() {
             producer.results.pop_front();
             --result_count_;
         }
+}
+
+/// Shrinks oversized buffers of results until their total capacity is slightly below its limit, and returns the cost.
+/// prune_results() does not shrink them, because under a steady load each buffer would soon grow again.
+uint64_t State::limit_result_slots() {
+    const uint64_t target = result_slots_max(limits_) - result_slots_max(limits_) / 256;
+    uint64_t work = 0;
+    for (auto next = producers_[false].begin(); next != producers_[false].end() && result_slots_ > target; ++next) {
+        BatchResults& results = next->second.results;
+        work += kProducerWork;
+        if (results.capacity() <= BatchResults::capacity_for(results.size())) continue;
+        result_slots_ -= results.capacity() - results.size();
+        results.shrink_to_fit();
+        work += results.size() / kResultsPerWork;
+    }
+    return work;
 }
 
 /// Also called with an empty command for other entries, because any entry can expire an idle upload.
@@ -279,7 +307,7 @@ uint64_t State::convert_kafka_producers() {
         Producer& old = *find_mutable(id);
         Producer converted{
             id,   old.epoch, old.last_sequence, old.records, old.opened_index, old.last_used_ms, old.name, false,
-            true, true,      BatchResults(true)};
+            true, true};
         const size_t count = old.results.size();
         for (size_t at = count - std::min<size_t>(count, proto::kProxiedResultsMax); at < count; ++at)
             converted.results.push_back(old.results[at]);
@@ -322,8 +350,7 @@ void State::open_producer(const EntryHeader& header, const pb::Command& command,
                        .last_sequence = params.name().empty() ? 0 : command.last_sequence(),
                        .name = params.name(),
                        .is_gateway_only = has_properties && command.is_gateway_only(),
-                       .is_proxied = is_proxied,
-                       .results = BatchResults(is_proxied)};
+                       .is_proxied = is_proxied};
         if (!is_proxied) restore_history(added);
         add_producer(std::move(added));
         producer = last_found_;
@@ -447,10 +474,12 @@ bool State::remove_producer(uint64_t id) {
     if (found == nullptr) return false;
     const Producer& producer = *found;
     by_name_[producer.is_proxied].erase(producer.name);
-    if (producer.is_proxied)
+    if (producer.is_proxied) {
         forget_use(producer);
-    else
+    } else {
         result_count_ -= producer.results.size();
+        result_slots_ -= producer.results.capacity();
+    }
     if (!producer.is_proxied && !is_disposable(producer.name))
         evicted_.add(producer.name, producer.last_sequence, producer.records,
                      producer.result_of(producer.last_sequence));
@@ -520,8 +549,8 @@ uint64_t State::earliest_idle_ms() const {
 uint64_t State::memory_bytes() const {
     uint64_t configs = 0;
     for (const auto& [index, body] : configs_) configs += kSetEntryBytes + body.size();
-    return result_count_ * kResultBytes +
-           producer_count() * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes) + producer_name_bytes_ +
+    return result_slots_ * sizeof(BatchResult) +
+           producer_count() * (sizeof(Producer) + kProducerNodeBytes + kAllocationBytes) + producer_name_bytes_ +
            producer_count(true) * kProxiedBytes + proxied_by_use_.size() * kUseSecondBytes +
            by_id_.bucket_count() * sizeof(void*) + used_ids_.size() * kSetEntryBytes + configs +
            archives_.memory_bytes() + retention_.memory_bytes() + evicted_.memory_bytes() + topics_.memory_bytes() +
@@ -531,9 +560,9 @@ uint64_t State::memory_bytes() const {
 uint64_t State::memory_bytes_max(const StateLimits& limits) {
     // A hash table has up to two buckets per element. A joint configuration has up to 2 x 64 members.
     constexpr uint64_t kBuckets = 2 * sizeof(uint64_t), kConfigs = kConfigsKept << 17;
-    return limits.results_total_max * kResultBytes +
-           limits.producers_max * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes + kResultBlockBytes +
-                                   kResultBytes + kProducerNameBytesMax + 1 + kBuckets) +
+    return result_slots_max(limits) * sizeof(BatchResult) +
+           limits.producers_max *
+               (sizeof(Producer) + kProducerNodeBytes + kAllocationBytes + kProducerNameBytesMax + 16 + kBuckets) +
            limits.proxied_max * (kProxiedBytes + kUseSecondBytes + kProducerNameBytesMax + 16 + kBuckets) + kConfigs +
            ArchiveBounds::memory_bytes_max(limits.archive) + RetentionState::memory_bytes_max(limits.retention) +
            EvictedProducers::memory_bytes_max(limits.evicted_max) +

@@ -6,14 +6,12 @@
 #pragma once
 
 #include <array>
-#include <deque>
 #include <map>
 #include <optional>
 #include <set>
 #include <string>
 #include <string_view>
 #include <unordered_map>
-#include <variant>
 #include <vector>
 
 #include "base/entry.h"
@@ -73,25 +71,28 @@ struct BatchResult : snapshot::BatchResultRecord {
     Position position{};  // the first record's position; 0 if unknown or if the batch has no topic
 };
 
-/// The results of a producer's latest batches, oldest first.
+/// The results of a producer's latest batches, oldest first, in a ring buffer.
 class BatchResults {
 public:
-    /// A compact list suits only a few results, but avoids the 600 bytes that even an empty deque allocates.
-    explicit BatchResults(bool is_compact = false) {
-        if (!is_compact) items_.emplace<std::deque<BatchResult>>();
-    }
-    size_t size() const {
-        return std::visit([](const auto& items) { return items.size(); }, items_);
-    }
-    bool empty() const { return size() == 0; }
-    const BatchResult& operator[](size_t at) const {
-        return *std::visit([at](const auto& items) { return &items[at]; }, items_);
-    }
+    /// Returns the capacity to which a full buffer grows in order to hold `size` results. The step is small, because
+    /// the results are the largest part of the state.
+    static constexpr uint64_t capacity_for(uint64_t size) { return size + size / 16; }
+
+    size_t size() const { return size_; }
+    bool empty() const { return size_ == 0; }
+    size_t capacity() const { return slots_.size(); }
+    const BatchResult& operator[](size_t at) const { return slots_[slot_of(at)]; }
     void push_back(const BatchResult& result);
+    /// Removes the oldest result without freeing memory. Requires !empty().
     void pop_front();
+    void shrink_to_fit() { reallocate(size_); }
 
 private:
-    std::variant<std::vector<BatchResult>, std::deque<BatchResult>> items_;
+    size_t slot_of(size_t at) const { return first_ + at - (first_ + at < capacity() ? 0 : capacity()); }
+    void reallocate(size_t new_capacity);
+
+    std::vector<BatchResult> slots_;
+    uint32_t first_ = 0, size_ = 0;
 };
 
 /// The replicated state of an idempotent producer, used to deduplicate its retried batches.
@@ -261,6 +262,7 @@ private:
     bool is_idle_second(uint64_t second, uint64_t now_ms) const;
     uint64_t convert_kafka_producers();
     void prune_results();
+    uint64_t limit_result_slots();
     void limit_marks();
     snapshot::StateHeader header() const;
 
@@ -277,6 +279,7 @@ private:
     std::array<std::map<std::string_view, Producer*>, 2> by_name_;  // by Producer::is_proxied
     std::map<uint64_t, std::set<uint64_t>> proxied_by_use_;  // IDs by the second of their last use; none is empty
     uint64_t result_count_ = 0, producer_name_bytes_ = 0;    // results of ordinary producers; all names
+    uint64_t result_slots_ = 0;                              // the total capacity for the results of ordinary producers
     EvictedProducers evicted_;
     Producer* last_found_ = nullptr;  // lookup cache: consecutive entries often share a producer
     std::set<NodeId> used_ids_;

@@ -110,7 +110,6 @@ private:
         producer.history_unknown = decoded->record.history_unknown != 0;
         producer.is_gateway_only = decoded->record.is_gateway_only != 0;
         producer.is_proxied = decoded->record.is_proxied != 0;
-        if (producer.is_proxied) producer.results = BatchResults(true);
         producer.name = decoded->name;
         return decoded->record.opened_index >= id;
     }

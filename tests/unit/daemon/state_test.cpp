@@ -420,6 +420,27 @@ TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
     EXPECT_EQ(reload_state(limits, store).digest(), state->digest());
 }
 
+// A buffer that kept its peak capacity would let a burst from each producer in turn exceed the bound.
+TEST(State, MemoryOfIdleProducersIsReused) {
+    const StateLimits limits{.producers_max = 200, .results_each_max = 256, .results_total_max = 1024};
+    const uint64_t bytes_max =
+        State::memory_bytes_max(limits) - State::memory_bytes_max({.producers_max = 0, .results_total_max = 0});
+    StateFixture fixture(limits);
+    const uint64_t bytes_before = fixture.state.memory_bytes();
+    for (uint64_t i = 0; i < limits.producers_max; ++i) {
+        const uint64_t id = fixture.open_producer();
+        for (uint64_t sequence = 1; sequence <= 300; ++sequence) fixture(fixture.log.batch(id, 1, sequence));
+        uint64_t slots = 0;
+        for (const auto& [each, producer] : fixture.state.all_producers()) {
+            slots += producer.results.capacity();
+            for (uint64_t sequence = 301 - producer.results.size(); sequence <= 300; ++sequence)
+                ASSERT_EQ(producer.result_of(sequence)->sequence_low, sequence);
+        }
+        ASSERT_LE(slots * sizeof(BatchResult), fixture.state.memory_bytes() - bytes_before);
+        ASSERT_LE(fixture.state.memory_bytes() - bytes_before, bytes_max);
+    }
+}
+
 // Each producer has the longest name, all of its results and its own second of last use.
 TEST(State, MemoryOfProxiedProducersStaysWithinItsBound) {
     const StateLimits limits{.proxied_max = 5000};
