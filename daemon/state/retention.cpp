@@ -379,12 +379,16 @@ void RetentionState::drop_checkpoint(uint64_t id, std::vector<uint64_t>& dropped
 }
 
 uint64_t RetentionState::memory_bytes() const {
-    return cursor_count_ * (sizeof(Cursor) + kNodeBytes) + cursors_.size() * kNodeBytes + name_bytes_ +
+    uint64_t pattern_bytes = 0;
+    for (const auto& [name, cursor] : cursors()) pattern_bytes += cursor.pattern.size();
+    return cursor_count_ * (sizeof(Cursor) + kNodeBytes) + cursors_.size() * kNodeBytes + name_bytes_ + pattern_bytes +
            checkpoints_.size() * (sizeof(Checkpoint) + kNodeBytes);
 }
 
 uint64_t RetentionState::memory_bytes_max(const RetentionLimits& limits) {
-    constexpr uint64_t kCursor = sizeof(Cursor) + 2 * kNodeBytes + kCursorNameBytesMax + kTopicNameBytesMax;
+    // A cursor of a topic may need a node for that topic, and only the other cursors can have a pattern.
+    constexpr uint64_t kCursor =
+        sizeof(Cursor) + kNodeBytes + kCursorNameBytesMax + std::max<uint64_t>(kNodeBytes, kTopicNameBytesMax);
     return limits.cursors_max * kCursor +
            (limits.checkpoints_max + limits.uploads_max) * (sizeof(Checkpoint) + kNodeBytes) + (64u << 10);
 }
