@@ -24,7 +24,7 @@ namespace raftd::snapshot {
 /// The limits and delays of retention per topic. `rules_max` and `files_max` must be identical on all members.
 struct KeepLimits {
     uint64_t rules_max = 1024;
-    uint64_t files_max = 262'144;
+    uint64_t files_max = 20'000;  // merged files mostly have 16 to 64 MiB, so this allows 300 GiB or more
     /// Erasure starts this long after a record has died, and must be complete after twice this time.
     uint64_t erase_delay_ms = 12 * 3'600'000;
     /// How long the leader waits for a regular archive boundary after the kept files have changed.

@@ -405,11 +405,11 @@ TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
     EXPECT_GE(state->result_count(), limits.results_total_max * 7 / 8);
     EXPECT_LE(state->result_count(), limits.results_total_max + limits.producers_max);
     EXPECT_LE(state->memory_bytes(), State::memory_bytes_max(limits));
-    // A full table of kept files, which takes terabytes of kept records, adds 34 MiB.
-    EXPECT_LE(State::memory_bytes_max(limits) - snapshot::TopicRetention::memory_bytes_max(limits.keep), 88u << 20);
+    EXPECT_LE(State::memory_bytes_max(limits), 80u << 20);
     struct mallinfo2 after = mallinfo2();
     const uint64_t measured = after.uordblks + after.hblkhd - before.uordblks - before.hblkhd;
     RecordProperty("measured_bytes", std::to_string(measured));
+    RecordProperty("bound_bytes", std::to_string(State::memory_bytes_max(limits)));
     RecordProperty("reckoned_bytes", std::to_string(state->memory_bytes()));
 #ifndef RAFTD_SANITIZED  // mallinfo2() does not see a sanitizer's allocator
     EXPECT_LE(measured, State::memory_bytes_max(limits));
