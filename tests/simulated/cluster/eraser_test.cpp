@@ -146,10 +146,12 @@ TEST_F(SimEraser, LateMemberGetsOneBoundary) {
     const size_t marks = state(other).archives().marks().size();
     restart(old_leader);
     run_until([&] { return state(late).archives().open().entries != 0; });
+    const Index applied = state(late).applied();
     cluster.storage(late).fault_hook = nullptr;
     expect_erased(seconds(10));
     run_for(seconds(5));
     EXPECT_EQ(state(other).archives().marks().size(), marks + 1);
+    EXPECT_EQ(state(other).applied(), applied + 1);  // ineffective requests would also fill the archive eventually
 }
 
 // After a week of hourly backups, the rate limit on boundaries exceeds the timeout of `raftctl trim --erase`.
