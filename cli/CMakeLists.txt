@@ -108,6 +108,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         run/supervisor.cpp
         run/volume.cpp
         tls/authority.cpp
+        tls/permission_flags.cpp
         tls/tls_files.cpp
     LINK raftd_client_admin raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raftd_raft raftd_asio
          raftd_bootstrap raftd_proto fmt::fmt OpenSSL::Crypto)

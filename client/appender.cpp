@@ -38,8 +38,9 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
         case AppendCode::sequence_reused:
             return make_shared_error(errc, "the producer already used this sequence number for different data");
         case AppendCode::denied:
-            return make_shared_error(errc, "the client certificate does not have the append permission",
-                                     "use a certificate with the append permission");
+            return make_shared_error(errc,
+                                     "the client certificate does not have the append permission for these records",
+                                     "use a certificate with the append permission, or a topic that its grants cover");
         case AppendCode::refused:
             return make_shared_error(errc, "the leader stepped down and the append was overwritten");
         default: return make_shared_error(errc, "the member rejected the batch as malformed");

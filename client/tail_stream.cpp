@@ -568,8 +568,9 @@ void TailStream::on_end(ByteView payload, Instant now) {
                                 "reading a pattern needs feature level 3, but the cluster is at a lower level",
                                 "raftctl feature raise"));
         case TailCode::denied:
-            return finish(error(Errc::denied, "the client certificate does not have the read permission",
-                                "use a certificate with the read permission"));
+            return finish(error(Errc::denied,
+                                "the client certificate does not have the read permission for these records",
+                                "use a certificate with the read permission, or a topic that its grants cover"));
         case TailCode::damaged:
             // The member repairs its log from the others. Meanwhile, another member may have the entries.
             if (progress_.corrupt_since == kDistantPast) progress_.corrupt_since = now;

@@ -6,6 +6,7 @@
 #include <set>
 
 #include "proto/control.pb.h"
+#include "proto/requests.h"
 
 namespace raftd::client {
 namespace {
@@ -30,10 +31,12 @@ TopicId TopicResolver::find_cached(const std::string& name) const {
     return found == ids_.end() ? kNoTopic : found->second;
 }
 
-std::shared_ptr<const TopicLookup> TopicResolver::look_up(std::string name, bool may_create) {
+std::shared_ptr<const TopicLookup> TopicResolver::look_up(std::string name, bool may_create,
+                                                          std::optional<Principal> caller) {
     // The queue must not grow without bound while the leader is unavailable. Pruning at powers of two is cheap.
     if (lookups_to_send_alone_ == 0 && std::has_single_bit(waiting_.size())) std::erase_if(waiting_, is_abandoned);
-    auto lookup = std::make_shared<TopicLookup>(TopicLookup{std::move(name), may_create, kNoTopic, nullptr});
+    auto lookup =
+        std::make_shared<TopicLookup>(TopicLookup{std::move(name), may_create, kNoTopic, nullptr, std::move(caller)});
     if (const Result<void> valid = check_topic_name(lookup->name))
         waiting_.push_back(lookup);
     else
@@ -72,7 +75,9 @@ void TopicResolver::start_request() {
     for (; !waiting_.empty(); waiting_.pop_front()) {
         const std::shared_ptr<TopicLookup>& lookup = waiting_.front();
         if (is_abandoned(lookup)) continue;
-        if (!sent_.empty() && (is_alone || lookup->may_create != sent_.front()->may_create)) break;
+        if (!sent_.empty() &&
+            (is_alone || lookup->may_create != sent_.front()->may_create || lookup->caller != sent_.front()->caller))
+            break;
         if (!names.contains(lookup->name)) bytes += lookup->name.size() + kEncodedNameOverheadBytes;
         if (bytes > kLookupNameBytesMax) break;
         names.insert(lookup->name);
@@ -83,6 +88,7 @@ void TopicResolver::start_request() {
     auto& requested = sent_.front()->may_create ? *request.mutable_create_topics()->mutable_names()
                                                 : *request.mutable_get_topics()->mutable_names();
     for (std::string_view name : names) requested.Add(std::string(name));
+    if (sent_.front()->caller) proto::set_caller(request, *sent_.front()->caller);
     call_.start(request.SerializeAsString());
 }
 
@@ -95,8 +101,9 @@ bool TopicResolver::on_frame(const io::Frame& frame, Instant now) {
 void TopicResolver::on_response(const LeaderResponse& response) {
     const auto sent = std::exchange(sent_, {});
     if (response.error && sent.size() > 1 &&
-        (response.error->reason == Reason::topic_limit || response.error->code == Errc::bad_input)) {
-        // Creation is atomic, but some of these topics may exist, or may fit and have acceptable names.
+        (response.error->reason == Reason::topic_limit || response.error->code == Errc::bad_input ||
+         response.error->code == Errc::denied)) {
+        // Creation is atomic, but some of these topics may exist, or may fit, be permitted and have acceptable names.
         waiting_.insert(waiting_.begin(), sent.begin(), sent.end());
         lookups_to_send_alone_ = sent.size();
         return;

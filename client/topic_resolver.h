@@ -8,6 +8,7 @@
 #include <deque>
 #include <unordered_map>
 
+#include "base/principal.h"
 #include "client/leader_call.h"
 
 namespace raftd::client {
@@ -21,6 +22,7 @@ struct TopicLookup {
     bool may_create = false;
     TopicId id = kNoTopic;               // set on success
     std::shared_ptr<const Error> error;  // set on failure
+    std::optional<Principal> caller = {};
     bool is_done() const { return id != kNoTopic || error; }
 };
 
@@ -34,8 +36,9 @@ public:
     /// since.
     TopicId find_cached(const std::string& name) const;
     /// Starts a linearizable lookup, which completes in a later turn. If the topic does not exist, creates it if
-    /// `may_create` is true, and otherwise fails with Reason::no_topic. An invalid name fails immediately.
-    std::shared_ptr<const TopicLookup> look_up(std::string name, bool may_create);
+    /// `may_create` is true, and otherwise fails with Reason::no_topic. An invalid name fails immediately. A
+    /// gateway passes `caller` if that client's permissions must apply.
+    std::shared_ptr<const TopicLookup> look_up(std::string name, bool may_create, std::optional<Principal> caller = {});
     /// Adds an ID to the cache. Empties a cache that has reached SessionOptions::topic_cache_bytes.
     void remember(const std::string& name, TopicId id);
     /// Removes `name` from the cache if it maps to the deleted topic `id`.

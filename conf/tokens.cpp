@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/checksum.h"
 #include "base/format.h"
 #include "base/sha256.h"
 
@@ -30,6 +31,10 @@ std::optional<Token> parse_token_line(std::string_view line) {
 }
 
 }  // namespace
+
+uint64_t Token::id() const {
+    return name.empty() ? 0 : std::max<uint64_t>(checksum(as_bytes(name + " " + text_of(permissions) + " " + hash)), 1);
+}
 
 Result<Tokens> parse_tokens(std::string_view text) {
     // A file that is being copied is briefly empty, which must not revoke every token.

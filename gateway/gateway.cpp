@@ -204,7 +204,7 @@ void Gateway::on_tokens_changed() {
     if (kafka_) kafka_->close_revoked(tokens);
     handlers_.merge(parked_);
     std::erase_if(handlers_, [&](const auto& entry) {
-        if (!tokens.is_revoked(entry.second->token)) return false;
+        if (!tokens.is_revoked(entry.second->token.id())) return false;
         http_.abort_response(entry.first);
         return true;
     });

@@ -2,6 +2,7 @@
 #include "base/format.h"
 #include "cli/framework/flags.h"
 #include "cli/local/local_member.h"
+#include "cli/tls/permission_flags.h"
 #include "cli/tls/tls_files.h"
 #include "conf/listeners.h"
 #include "conf/load.h"
@@ -15,14 +16,15 @@ constexpr const char* kUserDaysHelp = "validity period of the certificate, in da
 struct TlsUserOptions {
     int days = kCertificateValidityDays;
     std::string user = {};  // name of the client, or of the gateway's member
-    Permissions permissions = {};
+    PermissionFlags permissions = {};
     std::string into = {};                // output directory; default ./USER-tls
     std::vector<std::string> hosts = {};  // host names for a gateway certificate
 };
 
 Result<ExitCode> tls_client(const Context& context, const TlsUserOptions& options) {
+    TRY(permissions, options.permissions.resolve());
     TRY(cluster, load_cluster_file(context));
-    const Principal principal{cluster.spec->id, {}, options.permissions, options.user};
+    const Principal principal{cluster.spec->id, {}, permissions, options.user};
     TRY(uri, make_principal_uri(principal));
     TRY(lock, lock_cluster(context, cluster));
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec, "run this command on that machine"));
@@ -38,17 +40,18 @@ Result<ExitCode> tls_client(const Context& context, const TlsUserOptions& option
         return finish_output(ExitCode::success);
     }
     print_note(context, fmt::format("created {}: anyone with these files can act as {} (permissions: {})", dir,
-                                    options.user, text_of(options.permissions)));
-    print_hint(context,
-               "raftctl --credentials " + shell_quote(dir) + (options.permissions.read ? " status" : " append RECORD"));
+                                    options.user, text_of(permissions)));
+    const char* example = permissions.read ? " status" : " append RECORD";
+    if (permissions.is_limited()) example = " topic list";
+    print_hint(context, "raftctl --credentials " + shell_quote(dir) + example);
     return ExitCode::success;
 }
 
 Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& options) {
     TRY(cluster, load_cluster_file(context));
-    const bool has_permissions = options.permissions != Permissions{};
+    const bool has_permissions = options.permissions.plain != Permissions{};
     const Principal principal{
-        cluster.spec->id, {}, has_permissions ? options.permissions : kDefaultGatewayPermissions, options.user};
+        cluster.spec->id, {}, has_permissions ? options.permissions.plain : kDefaultGatewayPermissions, options.user};
     TRY_VOID(make_principal_uri(principal));
     TRY(lock, lock_cluster(context, cluster));
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec,
@@ -96,26 +99,16 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
 
 }  // namespace
 
-/// Declares the flag --permissions.
-Flag add_permissions_flag(Command& command, Permissions& permissions) {
-    return command.add_custom("--permissions read|append|append+read|admin",
-                              "permissions to grant; admin includes read and append, and allows cluster changes",
-                              [&permissions](const std::string& text) {
-                                  const auto parsed = parse_permissions(text);
-                                  if (!parsed) return "`" + text + "` is not one of: read, append, append+read, admin";
-                                  permissions = *parsed;
-                                  return std::string();
-                              });
-}
-
 void add_tls_users(Command& tls) {
-    Command& client = tls.add_subcommand({.name = "client",
-                                          .summary = "create a client certificate with the given permissions",
-                                          .examples = "raftctl tls client ingest --permissions append\n"
-                                                      "raftctl tls client alice --permissions append+read --days 90"});
+    Command& client =
+        tls.add_subcommand({.name = "client",
+                            .summary = "create a client certificate with the given permissions",
+                            .examples = "raftctl tls client ingest --permissions append\n"
+                                        "raftctl tls client alice --permissions append+read --days 90\n"
+                                        "raftctl tls client shop --allow 'append:order/*' --allow 'read:order/*'"});
     TlsUserOptions& options = client.set_handler(tls_client);
     client.add_string("USER", options.user, "user name (letters, digits, `-`, `_` and `.`)").required();
-    add_permissions_flag(client, options.permissions).required();
+    options.permissions.add_to(client);
     client.add_string("--into DIR", options.into, "directory to create; default: USER-tls");
     client.add_number("--days N", options.days, kUserDaysHelp, {1, kCaValidityDays});
     Command& gateway = tls.add_subcommand({.name = "gateway",
@@ -130,7 +123,7 @@ void add_tls_users(Command& tls) {
     gateway.add_string("--host HOST", gateway_options.hosts,
                        "host name or address; may be repeated; replaces the current hosts; if omitted, a "
                        "member keeps its current hosts");
-    add_permissions_flag(gateway, gateway_options.permissions);
+    gateway_options.permissions.add_plain_to(gateway);
     gateway.add_string("--into DIR", gateway_options.into,
                        "directory to create; default: the member's tls/, or NAME-tls");
     gateway.add_number("--days N", gateway_options.days, kUserDaysHelp, {1, kCaValidityDays});

@@ -17,6 +17,7 @@
 #include "cli/framework/aliases.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/local_member.h"
+#include "cli/tls/permission_flags.h"
 #include "cli/tls/tls_files.h"
 #include "client/asio_runner.h"
 #include "conf/load.h"
@@ -25,15 +26,13 @@
 
 namespace raftd::cli {
 
-Flag add_permissions_flag(Command& command, Permissions& permissions);  // commands/tls_users.cpp
-
 namespace {
 
 constexpr const char* kTokenUserHelp = "user name (letters, digits, `-`, `_` and `.`)";
 
 struct TokenOptions {
     std::string user = {}, file = {};
-    Permissions permissions = {};
+    PermissionFlags permissions = {};
     bool revoke = false;  // only for `tls token`
 };
 
@@ -187,17 +186,21 @@ Result<pb::Request> start_token_change(const Context& context, const LocatedClus
 /// Adds as many of `tokens` to `change` as fit in one command.
 Result<void> add_token_puts(const Context& context, const LocatedCluster& cluster, const TokensByName& tokens,
                             pb::ChangeTokens& change) {
-    // Upper bounds on the encoding of one token and of the rest of the command, and the lowest raft.batch_bytes_max.
-    constexpr uint64_t kTokenBytes = 160, kOverheadBytes = 256, kBatchBytesMin = 4096;
-    uint64_t bytes_max = kBatchBytesMin;
-    if (kOverheadBytes + tokens.size() * kTokenBytes > bytes_max) {
+    // Upper bounds on the encoding of a token without its permissions and of the rest of the command, and the lowest
+    // raft.batch_bytes_max.
+    constexpr uint64_t kTokenBytes = 150, kOverheadBytes = 256, kBatchBytesMin = 4096;
+    const auto bytes_of = [](const conf::Token& token) { return kTokenBytes + text_of(token.permissions).size(); };
+    uint64_t bytes_max = kBatchBytesMin, bytes = kOverheadBytes, all_bytes = kOverheadBytes;
+    for (const auto& [name, token] : tokens) all_bytes += bytes_of(token);
+    if (all_bytes > bytes_max) {
         TRY(opened, client::open_client({.endpoints = cluster.endpoints, .tls_dir = cluster.tls_dir}));
         client::Admin admin(opened);
         TRY_VOID(admin.connect(context.timeout));
         bytes_max = admin.cluster().limits.batch_bytes_max;
     }
     for (const auto& [name, token] : tokens) {
-        if (kOverheadBytes + static_cast<uint64_t>(change.put_size() + 1) * kTokenBytes > bytes_max) break;
+        // The leader explains the limit if even one token exceeds it.
+        if ((bytes += bytes_of(token)) > bytes_max && change.put_size() != 0) break;
         pb::TokenInfo& put = *change.add_put();
         put.set_name(name);
         put.set_permissions(text_of(token.permissions));
@@ -298,26 +301,26 @@ Result<void> edit_tokens(const Context& context, TokenStore& store, TokenAction 
 }
 
 Result<ExitCode> token_create(const Context& context, const TokenOptions& options) {
-    if (options.permissions == Permissions{})
-        return error(Errc::bad_input, "--permissions is required",
-                     fmt::format("raftctl token create {} --permissions read", shell_quote(options.user)));
-    TRY_VOID(make_principal_uri({{}, {}, options.permissions, options.user}));
+    TRY(permissions, options.permissions.resolve());
+    TRY_VOID(make_principal_uri({{}, {}, permissions, options.user}));
     TRY(store, open_token_store(context, TokenAction::create));
     if (store.tokens.contains(options.user)) return duplicate_token_error(options.user);
+    // A gateway of version 0.2.0 would reject the entire token file.
+    if (permissions.is_limited() && store.offline_cause && store.offline_cause->reason == Reason::feature_level)
+        return wrap_error(*store.offline_cause, Errc::conflict,
+                          "cannot create a limited token: " + store.offline_cause->message, store.offline_cause->hint);
     std::string token = "raftd_";
     for (int i = 0; i < 4; ++i) token += to_hex(random_number());
     TRY_VOID(edit_tokens(context, store, TokenAction::create,
-                         {.add = {{options.user, {options.user, options.permissions, conf::hash_token(token)}}}}));
+                         {.add = {{options.user, {options.user, permissions, conf::hash_token(token)}}}}));
     if (context.output != Output::text)
-        print_json(Json::object()
-                       .add("name", options.user)
-                       .add("permissions", text_of(options.permissions))
-                       .add("token", token));
+        print_json(
+            Json::object().add("name", options.user).add("permissions", text_of(permissions)).add("token", token));
     else
         write_stdout(token + "\n");
     print_note(context,
                fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
-                           options.user, text_of(options.permissions)));
+                           options.user, text_of(permissions)));
     return finish_output(ExitCode::success);
 }
 
@@ -410,7 +413,7 @@ void add_tls_token(Command& tls) {
                                                      "raftctl token revoke alice"});
     TokenOptions& options = token.set_handler(tls_token);
     token.add_string("USER", options.user, kTokenUserHelp).required();
-    add_permissions_flag(token, options.permissions);
+    options.permissions.add_plain_to(token);
     token.add_flag("--revoke", options.revoke, "revoke the token and close its open streams");
 }
 
@@ -421,13 +424,15 @@ void add_token(Command& raftctl) {
                                 .group = "security",
                                 .summary = "manage the tokens of HTTP and Kafka clients",
                                 .examples = "raftctl token create alice --permissions read\nraftctl token list"});
-    Command& create = token.add_subcommand({.name = "create",
-                                            .summary = "create a token and print it once",
-                                            .examples = "raftctl token create alice --permissions read\n"
-                                                        "raftctl token create shop --permissions append+read -o json"});
+    Command& create =
+        token.add_subcommand({.name = "create",
+                              .summary = "create a token and print it once",
+                              .examples = "raftctl token create alice --permissions read\n"
+                                          "raftctl token create ingest --permissions append+read -o json\n"
+                                          "raftctl token create shop --allow 'append:order/*' --allow 'read:order/*'"});
     TokenOptions& options = create.set_handler(token_create);
     create.add_string("USER", options.user, kTokenUserHelp).required();
-    add_permissions_flag(create, options.permissions).required();
+    options.permissions.add_to(create);
     token
         .add_subcommand({.name = "list",
                          .summary = "list the tokens and their permissions",

@@ -10,6 +10,7 @@
 #include "base/features.h"
 #include "base/format.h"
 #include "cli/framework/command.h"
+#include "cli/tls/permission_flags.h"
 #include "conf/edit.h"
 #include "conf/gateway.h"
 #include "conf/listeners.h"
@@ -512,8 +513,8 @@ std::string renewal_hint(const CertificateFile& certificate) {
                            principal->name, hosts);
     }
     if (principal && dir.filename().string().ends_with(kUserTlsDirSuffix))
-        return fmt::format("rm -r {} && raftctl tls client {} --permissions {}", shell_quote(dir.string()),
-                           principal->name, text_of(principal->permissions));
+        return fmt::format("rm -r {} && raftctl tls client {} {}", shell_quote(dir.string()), principal->name,
+                           format_permission_flags(principal->permissions));
     if (dir.filename() != kCaDir) return "raftctl tls renew";
     return fmt::format("rm {}.* && raftctl tls init",
                        shell_quote(certificate.file.substr(0, certificate.file.rfind('.'))));

@@ -64,7 +64,7 @@ CertificateHolder member_holder(const std::filesystem::path& member_dir, const c
 std::optional<CertificateHolder> load_gateway_holder(const std::filesystem::path& dir);
 /// The default permissions of a gateway certificate. They do not allow cursors with holds, which block
 /// trimming.
-inline constexpr Permissions kDefaultGatewayPermissions{.read = true, .append = true};
+inline const Permissions kDefaultGatewayPermissions{.read = true, .append = true};
 /// Checks that a new certificate directory can be created at `dir`. Errors: conflict if `dir` exists; any
 /// error of check_writable_dir() for its parent.
 Result<void> check_new_tls_dir(const std::string& dir);

@@ -72,7 +72,8 @@ std::optional<AppendCode> AppendService::check_leadership(const ClientConn& conn
     if (conn.pipeline_broken && (append.flags & proto::kAppendResume) == 0) return AppendCode::retry;
     if (context_.stopping || !replica_.core().accepts_proposals()) return AppendCode::retry;
     if (append.draft.producer != 0 && !producers_.catch_up()) return AppendCode::retry;
-    if (append.draft.producer != 0 && !producers_.may_use(conn, append.draft.producer)) return AppendCode::denied;
+    if (append.draft.producer != 0 && !producers_.may_use(conn, *conn.caller, append.draft.producer))
+        return AppendCode::denied;
     return std::nullopt;
 }
 
@@ -118,7 +119,8 @@ std::string_view AppendService::refusal_reason() const {
 }
 
 /// Checks for a duplicate, for capacity, for the topic and for the expected LSN or position (H12), in that order, and
-/// then proposes the batch. Requires a valid body and leadership.
+/// then proposes the batch. A retry therefore gets its result even if no name is left to authorize. Requires a valid
+/// body and leadership.
 void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body) {
     bool sequenced = append.draft.producer != 0;
     if (sequenced && deduplicate(conn, frame, append.draft)) return;
@@ -126,9 +128,13 @@ void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto:
     if (append.draft.flags != 0 && !topics_.is_enabled())
         return refuse(conn, frame.stream, AppendCode::bad_batch, sequenced);
     Position position{};
+    const Permissions& permissions = conn.caller->permissions;
+    if (append.draft.topic == kNoTopic && !has_permission(permissions, Permission::append))
+        return refuse(conn, frame.stream, AppendCode::denied, sequenced);
     if (append.draft.topic != kNoTopic) {
-        const auto topic = topics_.find_end(append.draft.topic);
+        const auto topic = topics_.find_end(append.draft.topic, permissions, Permission::append);
         if (!topic) return refuse(conn, frame.stream, AppendCode::retry, sequenced);
+        if (topic->is_denied) return refuse(conn, frame.stream, AppendCode::denied, sequenced);
         position = topic->next_position;
         if (position == Position{})
             return defer_refusal(conn, frame.stream, AppendCode::no_topic, 0, topic->depends_on);

@@ -47,15 +47,17 @@ Permission required_permission(const pb::CursorChange& change, const RetentionSt
     const Cursor* cursor = retention.find_cursor(TopicId{change.topic()}, change.name());
     const bool has_hold = cursor != nullptr && cursor->hold;
     if (change.op() == pb::CursorChange::ADVANCE)
-        return has_hold && change.name() != client ? Permission::admin : Permission::read;
-    return has_hold || change.hold() ? Permission::admin : Permission::read;
+        return has_hold && change.name() != client ? Permission::admin : Permission::cursor;
+    return has_hold || change.hold() ? Permission::admin : Permission::cursor;
 }
 
-Error permission_denied(const Principal& principal, Permission needed) {
+Error permission_denied(const Principal& principal, Permission needed, Subject subject) {
+    const bool is_plain = needed == Permission::append || needed == Permission::admin;
     return raftd::permission_error(
         principal, needed,
         fmt::format("use a certificate with the {} permission, or connect to admin.sock on the member's host",
-                    name_of(needed)));
+                    name_of(is_plain ? needed : Permission::read)),
+        subject);
 }
 
 }  // namespace raftd::daemon

@@ -46,7 +46,7 @@ void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {
 /// If the client lacks the permission for `frame`, sends a denial and returns true.
 bool ClientDispatcher::reject_unauthorized(ClientConn& conn, const io::Frame& frame) {
     const auto type = static_cast<proto::FrameType>(frame.type);
-    if (!clients_.authorize(conn, required_permission(type))) return false;
+    if (!clients_.authorize(conn, *conn.caller, required_permission(type), Subject::some())) return false;
     type == proto::FrameType::append ? appends_.deny(conn, frame.stream) : tails_.deny(conn, frame.stream);
     return true;
 }

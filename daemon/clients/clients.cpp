@@ -68,6 +68,7 @@ void Clients::on_opened(const io::Opened& opened) {
     conn->id = opened.conn;
     conn->peer = opened.peer;
     conn->principal = opened.principal;
+    conn->caller = std::make_shared<Principal>(opened.principal.value_or(Principal{{}, {}, Permissions::all()}));
     conn->is_admin_socket = opened.kind == io::ConnClass::admin;
     conn->last_active_at = context_.now;
     conn->usage = &usage_[usage_key(*conn)];
@@ -140,13 +141,16 @@ void Clients::broadcast_cluster_info(NodeId leader) {
     }
 }
 
-std::optional<Error> Clients::authorize(ClientConn& conn, Permission needed) {
-    if (!conn.principal || has_permission(conn.principal->permissions, needed)) return std::nullopt;
-    Error err = permission_denied(*conn.principal, needed);
-    if (!std::exchange(conn.was_denied, true))
-        context_.log(LogLevel::warn, "client_denied")("client", conn.principal->name)("address", conn.peer)(
-            "message", err.message);
-    return err;
+std::optional<Error> Clients::authorize(ClientConn& conn, const Principal& caller, Permission needed, Subject subject) {
+    for (const Principal* principal : {conn.caller.get(), &caller}) {  // they differ for a gateway's client
+        if (has_permission(principal->permissions, needed, subject)) continue;
+        Error err = permission_denied(*principal, needed, subject);
+        if (!std::exchange(conn.was_denied, true))
+            context_.log(LogLevel::warn, "client_denied")("client", principal->name)("address", conn.peer)("message",
+                                                                                                           err.message);
+        return err;
+    }
+    return std::nullopt;
 }
 
 size_t Clients::tail_count() const {

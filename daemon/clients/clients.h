@@ -22,6 +22,8 @@ struct ClientConn {
     /// The authenticated identity. If empty, the listener does not authenticate and the client has all
     /// permissions.
     std::optional<Principal> principal;
+    /// `principal`, or an unnamed identity with all permissions. Never null.
+    std::shared_ptr<const Principal> caller;
     /// If the client has a member's certificate from another CA, the Unix time from which it expires soon.
     int64_t member_certificate_warning_s = INT64_MAX;
     bool is_admin_socket = false;  // connected through admin.sock
@@ -56,9 +58,9 @@ public:
 
     /// Returns true if `conn` is an open client connection.
     bool owns(io::ConnId conn) const { return conns_.contains(conn); }
-    /// Returns std::nullopt if the client has the permission `needed`, and an Errc::denied error otherwise.
-    /// Logs the first denial on each connection.
-    std::optional<Error> authorize(ClientConn& conn, Permission needed);
+    /// Returns std::nullopt if `caller`, who uses `conn`, has the permission `needed` on `subject`, and an Errc::denied
+    /// error otherwise. Logs the first denial on each connection.
+    std::optional<Error> authorize(ClientConn& conn, const Principal& caller, Permission needed, Subject subject = {});
     /// Returns the state of `conn`, or nullptr if it is not an open client connection.
     ClientConn* find(io::ConnId conn);
     /// Registers a new connection, evicting an idle connection if necessary. Rejects the connection as busy

@@ -397,7 +397,9 @@ void GatewayService::handle_change_tokens(const Requester& from, const pb::Reque
     const auto entry = pending_.propose(from, make_command(request), [this](const Requester& to, const ApplyResult&) {
         if (Index{contents().tokens().version()} != state_.applied())
             return send_error(clients_, to,
-                              error(Errc::conflict, fmt::format("a cluster can have {} tokens", proto::kTokensMax),
+                              error(Errc::conflict,
+                                    fmt::format("a cluster can have {} tokens, with {} bytes of permissions in total",
+                                                proto::kTokensMax, proto::kTokenPermissionBytesMax),
                                     "raftctl token revoke USER"));
         if (!update_term()) return send_error(clients_, to, error(Errc::unknown, "the leader changed"));
         token_waiters_.emplace(contents().tokens().version(), to);

@@ -2,9 +2,10 @@
 
 #include <algorithm>
 
+#include "base/checksum.h"
 #include "base/features.h"
 #include "base/format.h"
-#include "proto/control.pb.h"
+#include "proto/gateways.h"
 
 namespace raftd::daemon {
 namespace {
@@ -15,7 +16,25 @@ bool is_gateway_or_admin(const ClientConn& conn) {
     return !conn.principal || conn.principal->is_gateway || conn.can_administer();
 }
 
-Error gateway_only_error(uint64_t producer) {
+/// Returns the Producer::owner of the producers that `caller` opens. Credentials with the same name are the same owner.
+uint64_t owner_of(const Principal& caller) {
+    return caller.permissions.is_limited() ? std::max<uint64_t>(checksum(as_bytes(caller.name)), 1) : 0;
+}
+
+/// Returns the name under which the state stores the producer that `caller` calls `name`.
+std::string stored_name_of(const Principal& caller, const std::string& name) {
+    const uint64_t owner = owner_of(caller);
+    return owner == 0 || name.empty() ? name : fmt::format("{}{:016x}/{}", kOwnedProducerPrefix, owner, name);
+}
+
+bool has_access(const ClientConn& conn, const Principal& caller, const ProducerTable::Access& access) {
+    if (access.is_gateway_only && !is_gateway_or_admin(conn)) return false;
+    return !caller.permissions.is_limited() || access.owner == owner_of(caller);
+}
+
+Error foreign_producer_error(const Principal& caller, uint64_t producer) {
+    if (caller.permissions.is_limited())
+        return error(Errc::denied, fmt::format("producer {} belongs to another client", producer));
     return error(Errc::denied, fmt::format("producer {} belongs to a gateway's client", producer),
                  "send the request through a gateway, or use a certificate with the admin permission");
 }
@@ -59,8 +78,9 @@ bool ProducerService::catch_up() {
     return table_.last_index() == buffer.last();
 }
 
-bool ProducerService::may_use(const ClientConn& conn, uint64_t producer) const {
-    return is_gateway_or_admin(conn) || !table_.is_gateway_only(producer);
+bool ProducerService::may_use(const ClientConn& conn, const Principal& caller, uint64_t producer) const {
+    const std::optional<ProducerTable::Access> access = table_.access_to(producer);
+    return !access || has_access(conn, caller, *access);
 }
 
 /// Returns true if the projected table is up to date and the client may use `producer`. Otherwise refuses the request
@@ -70,19 +90,29 @@ bool ProducerService::check_ready(const Requester& from, uint64_t producer) {
         refuse(from, Errc::unavailable, context_.dir.identity.name + " is temporarily not accepting requests");
         return false;
     }
-    if (may_use(*clients_.find(from.conn), producer)) return true;
-    send_error(clients_, from, gateway_only_error(producer));
+    if (may_use(*clients_.find(from.conn), *from.caller, producer)) return true;
+    send_error(clients_, from, foreign_producer_error(*from.caller, producer));
     return false;
 }
 
-Result<void> ProducerService::check_name(const ClientConn& conn, const pb::OpenProducer& params) const {
+Result<void> ProducerService::check_name(const Requester& from, const pb::OpenProducer& params) const {
+    const ClientConn& conn = *clients_.find(from.conn);
+    const bool is_limited = from.permissions().is_limited();
     const std::string& name = params.name();
     const bool has_properties = state_.feature_level() >= kProducerPropertiesFeatureLevel;
     if (name.size() > kProducerNameBytesMax)
         return error(Errc::bad_input,
                      fmt::format("a producer name must be at most {} bytes long", kProducerNameBytesMax));
+    if (is_limited && state_.feature_level() < kGrantsFeatureLevel)
+        return error(Errc::conflict, Reason::feature_level,
+                     fmt::format("a client that is limited to patterns needs feature level {}", kGrantsFeatureLevel),
+                     "raftctl feature raise");
+    if (!is_limited && has_properties && name.starts_with(kOwnedProducerPrefix))
+        return error(Errc::bad_input,
+                     fmt::format("producer names that start with {} are reserved", kOwnedProducerPrefix));
     if (params.is_proxied()) {
-        if (!is_gateway_or_admin(conn)) return error(Errc::denied, "only a gateway may open a proxied producer");
+        if (is_limited || !is_gateway_or_admin(conn))
+            return error(Errc::denied, "only a gateway may open a proxied producer");
         if (name.empty() || params.id() != 0) return error(Errc::bad_input, "a proxied producer is opened by name");
         if (has_properties) return {};
         return error(Errc::conflict, Reason::feature_level,
@@ -101,7 +131,7 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
     const pb::OpenProducer& params = request.open_producer();
     if (!check_ready(from, params.id())) return;
     const ClientConn& conn = *clients_.find(from.conn);
-    if (auto valid = check_name(conn, params); !valid) return send_error(clients_, from, valid.error());
+    if (auto valid = check_name(from, params); !valid) return send_error(clients_, from, valid.error());
     if (params.is_proxied()) return open_proxied(from, request);
     if (params.id() == 0 && params.epoch() != 0)
         return refuse(from, Errc::bad_input, "an epoch requires a producer ID");
@@ -111,18 +141,19 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
         if (kind == DedupResult::Kind::fenced || kind == DedupResult::Kind::expired)
             return pending_.read(from, [this, params](const Requester& to, Index) { send_fenced(to, params); });
     }
-    const bool is_by_name = params.id() == 0 && !params.name().empty();
-    if (is_by_name && !pending_.check_precondition(from, request, "producer " + params.name())) return;
     pb::Command command = command_of(request);
-    command.mutable_request()->mutable_open_producer()->clear_initial_records();
+    pb::OpenProducer& stored = *command.mutable_request()->mutable_open_producer();
+    stored.clear_initial_records();
+    stored.set_name(stored_name_of(*from.caller, params.name()));
+    command.set_owner(owner_of(*from.caller));
+    const bool is_by_name = params.id() == 0 && !params.name().empty();
+    if (is_by_name && !pending_.check_precondition(from, request, "producer " + stored.name())) return;
     std::string client = conn.principal ? conn.principal->name : fmt::format("#{}", static_cast<uint64_t>(conn.id));
-    // Each caller of a gateway has its own quota. Without TLS, a gateway cannot be told from other clients.
-    constexpr size_t kCallerBytesMax = 64;
-    if (!request.caller().empty() && (!conn.principal || conn.principal->is_gateway))
-        client += "/" + request.caller().substr(0, kCallerBytesMax);
-    const bool is_new = table_.would_register(params);
+    // Each caller of a gateway has its own quota.
+    if (from.caller != conn.caller) client += "/" + from.caller->name.substr(0, proto::kCallerNameBytesMax);
+    const bool is_new = table_.would_register(stored);
     if (is_new) {
-        if (!params.name().empty()) command.set_last_sequence(table_.evicted_last_sequence(params.name()));
+        if (!params.name().empty()) command.set_last_sequence(table_.evicted_last_sequence(stored.name()));
         // A name can be shared with native clients on purpose, but they could only have guessed this ID.
         command.set_is_gateway_only(params.name().empty() && conn.principal && conn.principal->is_gateway &&
                                     state_.feature_level() >= kProducerPropertiesFeatureLevel);
@@ -293,7 +324,10 @@ void ProducerService::send_result(const Requester& to, const ApplyResult& effect
 /// Responds to a request to open a producer with a stale epoch.
 void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& params) const {
     const Producer* producer = state_.find(params.id());
-    if (producer == nullptr) return refuse(to, Errc::not_found, "no such producer");
+    // The ID may have been unknown when the request was authorized.
+    if (producer == nullptr ||
+        !has_access(*clients_.find(to.conn), *to.caller, {producer->is_gateway_only, producer->owner}))
+        return refuse(to, Errc::not_found, "no such producer");
     if (producer->epoch == params.epoch())
         return refuse(to, Errc::unavailable, "the producer is being opened by another client");
     pb::Response response;
@@ -303,15 +337,19 @@ void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& p
 }
 
 void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer& query) const {
-    const Producer* producer = query.id() != 0 ? state_.find(query.id()) : state_.find(std::string_view(query.name()));
-    if (producer != nullptr && producer->is_gateway_only && !is_gateway_or_admin(*clients_.find(to.conn)))
-        return send_error(clients_, to, gateway_only_error(producer->id));
+    const std::string name = stored_name_of(*to.caller, query.name());
+    const Producer* producer = query.id() != 0 ? state_.find(query.id()) : state_.find(std::string_view(name));
+    if (producer != nullptr &&
+        !has_access(*clients_.find(to.conn), *to.caller, {producer->is_gateway_only, producer->owner}))
+        return send_error(clients_, to, foreign_producer_error(*to.caller, producer->id));
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();
-    if (producer != nullptr)
+    if (producer != nullptr) {
         fill(info, *producer);
-    else if (query.id() == 0)
-        fill_evicted(info, query.name());
+    } else if (query.id() == 0) {
+        fill_evicted(info, name);
+        info.set_name(query.name());
+    }
     const uint64_t sequence = query.sequence();
     const BatchResult* result = producer == nullptr || sequence == 0 ? nullptr : producer->result_of(sequence);
     if (result != nullptr) fill(*info.mutable_sequence(), *result);
@@ -334,7 +372,6 @@ void ProducerService::fill(pb::SequenceInfo& out, const BatchResult& result) {
 
 void ProducerService::fill_evicted(pb::ProducerResponse& out, const std::string& name) const {
     const EvictedProducer* evicted = state_.evicted_producers().find(name);
-    out.set_name(name);
     out.set_uncertain(evicted == nullptr && state_.evicted_producers().is_incomplete());
     if (evicted == nullptr) return;
     out.set_last_sequence(evicted->last_sequence);
@@ -346,7 +383,7 @@ void ProducerService::fill(pb::ProducerResponse& out, const Producer& producer) 
     out.set_epoch(producer.epoch);
     out.set_last_sequence(producer.last_sequence);
     out.set_records(producer.records);
-    out.set_name(producer.name);
+    out.set_name(producer.name.substr(producer.owner != 0 ? std::min(kOwnerPrefixBytes, producer.name.size()) : 0));
     out.set_opened_index(producer.opened_index);
     out.set_uncertain(producer.history_unknown && producer.records == 0);
 }

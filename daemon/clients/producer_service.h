@@ -1,5 +1,6 @@
 // The leader's side of idempotent producers. Opening a producer is a log entry. The response is built when
-// that entry is applied, so it reflects every earlier batch. Loop thread only. See also
+// that entry is applied, so it reflects every earlier batch. A limited client owns the producers that it opens, has its
+// own namespace for their names, and cannot use any other producer. Loop thread only. See also
 // daemon/state/producer_table.h and daemon/clients/append_service.cpp.
 #pragma once
 
@@ -32,9 +33,9 @@ public:
     DedupResult look_up(const EntryHeader& draft) const {
         return table_.look_up(draft.producer, draft.producer_epoch, draft.sequence, batch_fingerprint(draft));
     }
-    /// Returns true unless `producer` is reserved for gateways and `conn` is neither a gateway nor an admin. Requires
-    /// that catch_up() has returned true.
-    bool may_use(const ClientConn& conn, uint64_t producer) const;
+    /// Returns false if `producer` is reserved for gateways and `conn` is neither a gateway nor an admin, or if
+    /// `caller` is limited and does not own the producer. Requires that catch_up() has returned true.
+    bool may_use(const ClientConn& conn, const Principal& caller, uint64_t producer) const;
     /// Adds a newly proposed batch to the ProducerTable, so that retries of the batch are detected. Requires
     /// that catch_up() returned true before the proposal.
     void on_proposed(const EntryHeader& header) { table_.push(header, {}); }
@@ -56,7 +57,7 @@ public:
 
 private:
     bool check_ready(const Requester& from, uint64_t producer);
-    Result<void> check_name(const ClientConn& conn, const pb::OpenProducer& params) const;
+    Result<void> check_name(const Requester& from, const pb::OpenProducer& params) const;
     void open_proxied(const Requester& from, const pb::Request& request);
     /// Adds to `command` the evictions that make room for one new producer of `client`. Returns false if too
     /// few producers can be evicted. `time` must not be later than the timestamp that the entry will get.

@@ -26,19 +26,23 @@ void dispatch(const Handlers& handlers, const Requester& from, const ControlRequ
 /// Which members may handle a request.
 enum class RunsOn : uint8_t { any, leader };
 /// Which clients may send a request, if they have its permission.
-enum class Sender : uint8_t { any, gateway };
+enum class Sender : uint8_t {
+    unlimited,
+    any,  // also a limited client with any grant of that permission; the handler must check and filter each name
+    gateway,
+};
 
 struct Route {
     ControlRequest::BodyCase request;
     Permission permission;
     RunsOn runs_on;
     void (*handler)(const Handlers&, const Requester&, const ControlRequest&);
-    Sender sender = Sender::any;
+    Sender sender = Sender::unlimited;
 };
 
 constexpr Route kRoutes[] = {
     // Every client uses the status request to check whether a silent member is alive.
-    {ControlRequest::kStatus, Permission::any, RunsOn::any, dispatch<&StatusRequests::handle_status>},
+    {ControlRequest::kStatus, Permission::any, RunsOn::any, dispatch<&StatusRequests::handle_status>, Sender::any},
     {ControlRequest::kTimes, Permission::any, RunsOn::any, dispatch<&StatusRequests::handle_latencies>},
     {ControlRequest::kEvents, Permission::read, RunsOn::any, dispatch<&StatusRequests::handle_events>},
     {ControlRequest::kDump, Permission::admin, RunsOn::any, dispatch<&StatusRequests::handle_dump>},
@@ -53,28 +57,37 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kFeatures, Permission::read, RunsOn::leader, dispatch<&FeatureRequests::handle_show>},
     {ControlRequest::kRaiseFeature, Permission::admin, RunsOn::leader, dispatch<&FeatureRequests::handle_raise>},
 
-    {ControlRequest::kOpenProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_open>},
-    {ControlRequest::kCloseProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_close>},
-    {ControlRequest::kQueryProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_query>},
+    {ControlRequest::kOpenProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_open>,
+     Sender::any},
+    {ControlRequest::kCloseProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_close>,
+     Sender::any},
+    {ControlRequest::kQueryProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_query>,
+     Sender::any},
 
-    {ControlRequest::kCreateTopics, Permission::append, RunsOn::leader, dispatch<&TopicService::handle_create>},
-    {ControlRequest::kDeleteTopics, Permission::admin, RunsOn::leader, dispatch<&TopicService::handle_delete>},
-    // The handler requires the read permission, or the append permission for a lookup by name.
-    {ControlRequest::kGetTopics, Permission::any, RunsOn::leader, dispatch<&TopicService::handle_get>},
+    {ControlRequest::kCreateTopics, Permission::append, RunsOn::leader, dispatch<&TopicService::handle_create>,
+     Sender::any},
+    {ControlRequest::kDeleteTopics, Permission::admin, RunsOn::leader, dispatch<&TopicService::handle_delete>,
+     Sender::any},
+    // For a list, the plain append permission does not suffice.
+    {ControlRequest::kGetTopics, Permission::describe, RunsOn::leader, dispatch<&TopicService::handle_get>,
+     Sender::any},
 
     {ControlRequest::kTrim, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_trim>},
-    {ControlRequest::kRetention, Permission::read, RunsOn::leader, dispatch<&RetentionRequests::handle_get_policy>},
+    {ControlRequest::kRetention, Permission::read, RunsOn::leader, dispatch<&RetentionRequests::handle_get_policy>,
+     Sender::any},
     {ControlRequest::kChangeRetention, Permission::admin, RunsOn::leader,
      dispatch<&RetentionRequests::handle_set_policy>},
     {ControlRequest::kChangeRule, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_change_rule>},
-    {ControlRequest::kTrimTopic, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_trim_topic>},
+    {ControlRequest::kTrimTopic, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_trim_topic>,
+     Sender::any},
     {ControlRequest::kErase, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_erase>},
-    {ControlRequest::kCursors, Permission::read, RunsOn::leader, dispatch<&RetentionRequests::handle_list_cursors>},
+    {ControlRequest::kCursors, Permission::cursor, RunsOn::leader, dispatch<&RetentionRequests::handle_list_cursors>,
+     Sender::any},
     // The handler also requires the admin permission if a hold is involved.
-    {ControlRequest::kChangeCursor, Permission::read, RunsOn::leader,
-     dispatch<&RetentionRequests::handle_change_cursor>},
-    {ControlRequest::kChangeCursorIf, Permission::read, RunsOn::leader,
-     dispatch<&RetentionRequests::handle_change_cursor>},
+    {ControlRequest::kChangeCursor, Permission::cursor, RunsOn::leader,
+     dispatch<&RetentionRequests::handle_change_cursor>, Sender::any},
+    {ControlRequest::kChangeCursorIf, Permission::cursor, RunsOn::leader,
+     dispatch<&RetentionRequests::handle_change_cursor>, Sender::any},
     {ControlRequest::kCommitOffsets, Permission::read, RunsOn::leader,
      dispatch<&RetentionRequests::handle_commit_offsets>},
     {ControlRequest::kCheckpoints, Permission::read, RunsOn::leader,
@@ -122,43 +135,66 @@ bool is_topic_creation(ByteView bytes) {
 /// Returns true if the client has a gateway's certificate, or if its listener does not authenticate.
 bool may_act_as_gateway(const ClientConn& conn) { return !conn.principal || conn.principal->is_gateway; }
 
+Error not_a_gateway_error(const ClientConn& conn) {
+    return error(Errc::denied, fmt::format("client {} does not have a gateway's certificate", conn.caller->name),
+                 "raftctl tls gateway NAME --host HOST; with another CA, list the name in `gateways` under [tls]");
+}
+
 /// Returns the permission that a client needs before its request is parsed, because parsing a large request costs time
-/// and memory. Only lists of topics, groups or tokens, checkpoint uploads and membership changes exceed 4 KiB.
-Permission permission_to_parse(const ClientConn& conn, ByteView bytes) {
-    constexpr size_t kSmallRequestBytesMax = 4096;
-    if (bytes.size() <= kSmallRequestBytesMax) return Permission::any;
-    constexpr size_t kStoredGroupsBytesMax = 1u << 20;
-    const bool may_store_groups = may_act_as_gateway(conn) && bytes.size() <= kStoredGroupsBytesMax;
-    return may_store_groups || is_topic_creation(bytes) ? Permission::append : Permission::admin;
+/// and memory. Only lists of topics, groups, tokens or grants, checkpoint uploads and membership changes exceed 4 KiB.
+std::pair<Permission, Subject> permission_to_parse(const ClientConn& conn, ByteView bytes) {
+    constexpr size_t kSmallRequestBytesMax = 4096, kMediumRequestBytesMax = 16u << 10, kStoredGroupsBytesMax = 1u << 20;
+    const bool is_gateway = may_act_as_gateway(conn);
+    if (bytes.size() <= (is_gateway ? kMediumRequestBytesMax : kSmallRequestBytesMax))
+        return {Permission::any, Subject::some()};
+    if ((is_gateway && bytes.size() <= kStoredGroupsBytesMax) || is_topic_creation(bytes))
+        return {Permission::append, Subject::some()};
+    return {Permission::admin, bytes.size() <= kMediumRequestBytesMax ? Subject::some() : Subject()};
+}
+
+/// Returns the client on whose behalf `request` was sent. Only gateways know the tokens, so members trust them to name
+/// their callers. Other clients can only give up permissions, which a gateway does if its certificate from another CA
+/// is listed as a client's.
+Result<std::shared_ptr<const Principal>> identify_caller(const ClientConn& conn, const ControlRequest& request) {
+    const bool is_trusted = may_act_as_gateway(conn);
+    if (!request.has_caller_permissions() && (request.caller().empty() || !is_trusted)) return conn.caller;
+    const std::optional<Permissions> permissions =
+        request.has_caller_permissions() ? parse_permissions(request.caller_permissions()) : conn.caller->permissions;
+    if (!permissions) return error(Errc::bad_input, "the caller's permissions are invalid");
+    if (!is_trusted && (permissions->is_limited() || conn.caller->permissions.is_limited()))
+        return not_a_gateway_error(conn);
+    const bool has_name = is_trusted || request.caller() == conn.caller->name;
+    return std::make_shared<const Principal>(Principal{{}, {}, *permissions, has_name ? request.caller() : ""});
 }
 
 }  // namespace
 
 bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
     const ByteView bytes = proto::extract_message(frame.bytes.view());
-    if (auto err = clients_.authorize(conn, permission_to_parse(conn, bytes))) {
-        send_error(clients_, {conn.id, frame.stream}, *err);
+    Requester from{conn.id, frame.stream, conn.caller};
+    if (const auto [needed, subject] = permission_to_parse(conn, bytes);
+        !check_permission(clients_, from, needed, subject))
         return true;
-    }
     ControlRequest request;
     if (!request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return false;
     // Some requests become log entries. An unknown field would enter the log unvalidated, and a newer member
     // would apply it.
     request.DiscardUnknownFields();
-    const Requester from{conn.id, frame.stream};
+    const auto caller = identify_caller(conn, request);
+    if (caller) from.caller = *caller;
     const raft::Core& core = replica_.core();
     const auto* route = std::ranges::find(kRoutes, request.body_case(), &Route::request);
     if (route == std::end(kRoutes))
         send_error(clients_, from,
                    error(Errc::bad_input, "this member does not support the request",
                          "compare the versions: raftctl version, raftctl status"));
-    else if (auto err = clients_.authorize(conn, route->permission))
+    else if (!caller)
+        send_error(clients_, from, caller.error());
+    else if (auto err = clients_.authorize(conn, **caller, route->permission,
+                                           route->sender == Sender::any ? Subject::some() : Subject()))
         send_error(clients_, from, *err);
     else if (route->sender == Sender::gateway && !may_act_as_gateway(conn))
-        send_error(
-            clients_, from,
-            error(Errc::denied, fmt::format("client {} does not have a gateway's certificate", conn.principal->name),
-                  "raftctl tls gateway NAME --host HOST; with another CA, list the name in `gateways` under [tls]"));
+        send_error(clients_, from, not_a_gateway_error(conn));
     else if (route->runs_on == RunsOn::leader && core.role() != raft::Role::leader)
         send_error(clients_, from,
                    error(Errc::unavailable,

@@ -22,4 +22,10 @@ void send_error(Clients& clients, const Requester& to, const Error& err, NodeId 
     send_response(clients, to, response);
 }
 
+bool check_permission(Clients& clients, const Requester& from, Permission needed, Subject subject) {
+    const std::optional<Error> denial = clients.authorize(*clients.find(from.conn), *from.caller, needed, subject);
+    if (denial) send_error(clients, from, *denial);
+    return !denial;
+}
+
 }  // namespace raftd::daemon

@@ -15,11 +15,18 @@ namespace raftd::daemon {
 struct Requester {
     io::ConnId conn{};
     uint32_t stream = 0;
+    /// The client whose permissions apply. For a gateway, this is the client on whose behalf it sends the request.
+    std::shared_ptr<const Principal> caller = {};
+
+    const Permissions& permissions() const { return caller->permissions; }
 };
 
 /// Serializes `response` deterministically and sends it. Does nothing if the client has disconnected.
 void send_response(Clients& clients, const Requester& to, const pb::Response& response);
 /// Sends `err` as the response. `leader` is the member that the client should retry with, or 0 if unknown.
 void send_error(Clients& clients, const Requester& to, const Error& err, NodeId leader = {});
+/// Returns true if the requester has the permission `needed` on `subject`. Otherwise responds with Errc::denied.
+/// Requires that the client is still connected.
+bool check_permission(Clients& clients, const Requester& from, Permission needed, Subject subject = {});
 
 }  // namespace raftd::daemon

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "daemon/clients/authorization.h"
 #include "daemon/clients/new_names.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
@@ -138,6 +139,20 @@ bool RetentionRequests::check_not_divergent(const Requester& from) {
     return false;
 }
 
+/// Returns true if the requester has the permission `needed` on `topic`. Otherwise responds, possibly later.
+bool RetentionRequests::check_topic_permission(const Requester& from, Permission needed, TopicId topic) {
+    const std::string_view name = state_.topics().name_of(topic);
+    if (!is_hidden(from.permissions(), name)) return check_permission(clients_, from, needed, name);
+    // This leader may not know the topic yet, so only a linearizable read can establish that it is hidden or missing.
+    pending_.read(from, [this, topic](const Requester& to, Index) {
+        const bool is_still_hidden = is_hidden(to.permissions(), state_.topics().name_of(topic));
+        send_error(clients_, to,
+                   is_still_hidden ? error_of(Rejection::no_topic)
+                                   : error(Errc::unavailable, "the topics changed during the request"));
+    });
+    return false;
+}
+
 void RetentionRequests::handle_trim(const Requester& from, const pb::Request& request) {
     const Lsn before{request.trim().before()};
     if (!check_not_divergent(from)) return;
@@ -160,6 +175,7 @@ uint64_t retained_record_bytes(const State& state) {
 }
 
 void RetentionRequests::handle_get_policy(const Requester& from, const pb::Request& request) {
+    if (request.retention().with_rules() && !check_permission(clients_, from, Permission::read)) return;
     pending_.read(from, [this, query = request.retention()](const Requester& to, Index) {
         send_policy(to, query);
         if (query.with_rules()) pending_.defer_other_queries();  // each rule may visit all topics
@@ -191,14 +207,16 @@ void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequ
 
 void RetentionRequests::handle_list_cursors(const Requester& from, const pb::Request& request) {
     const CursorId selection{TopicId{request.cursors().topic()}, request.cursors().name()};
-    pending_.read(
-        from, [this, selection, in_all_topics = request.cursors().in_all_topics()](const Requester& to, Index) {
-            if (in_all_topics) return send_cursors_named(to, selection.name);
-            if (selection.topic != kNoTopic && state_.topics().find(selection.topic) == nullptr)
-                return send_error(clients_, to, error_of(Rejection::no_topic));
-            for_each_cursor(selection, [this](const CursorId& id, const Cursor& cursor) { lag_.refresh(id, cursor); });
-            send_cursors(to, selection);
-        });
+    if (!selection.name.empty() && !check_permission(clients_, from, Permission::cursor, selection.name)) return;
+    if (selection.topic != kNoTopic && !check_topic_permission(from, Permission::read, selection.topic)) return;
+    pending_.read(from, [this, selection, in_all_topics = request.cursors().in_all_topics()](const Requester& to,
+                                                                                             Index) {
+        if (in_all_topics) return send_cursors_named(to, selection.name);
+        if (selection.topic != kNoTopic && state_.topics().find(selection.topic) == nullptr)
+            return send_error(clients_, to, error_of(Rejection::no_topic));
+        for_each_cursor(to, selection, [this](const CursorId& id, const Cursor& cursor) { lag_.refresh(id, cursor); });
+        send_cursors(to, selection);
+    });
 }
 
 /// Returns true if the applied state includes all entries from earlier terms and every hold proposed in this
@@ -326,29 +344,37 @@ Result<void> RetentionRequests::check_cursor_change(const pb::CursorChange& para
     return {};
 }
 
+/// Returns true if the requester may use the cursor's name, read the cursor's records, and change its hold, if any.
+/// Otherwise responds, possibly later.
+bool RetentionRequests::check_cursor_permission(const Requester& from, const pb::CursorChange& params) {
+    const TopicId topic{params.topic()};
+    if (!check_permission(clients_, from, Permission::cursor, params.name())) return false;
+    if (topic != kNoTopic && !check_topic_permission(from, Permission::read, topic)) return false;
+    if (topic == kNoTopic) {
+        // The cursors of all patterns and of the entire log share their names, and a removal needs no pattern.
+        const bool needs_pattern = params.op() != pb::CursorChange::REMOVE || !params.pattern().empty();
+        if (needs_pattern && !check_permission(clients_, from, Permission::read, params.pattern())) return false;
+        const Cursor* cursor = state_.retention().find_cursor(topic, params.name());
+        if (cursor != nullptr && !is_visible(from, id_of_cursor(params), *cursor))
+            return check_permission(clients_, from, Permission::read);  // fails without naming the pattern
+    }
+    const bool needs_admin = required_permission(params, state_.retention(), from.caller->name) == Permission::admin;
+    return !needs_admin || check_permission(clients_, from, Permission::admin);
+}
+
 void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Request& request) {
     const pb::CursorChange& params = cursor_change_of(request);
-    ClientConn& conn = *clients_.find(from.conn);
-    std::string_view client = conn.principal ? std::string_view(conn.principal->name) : "";
-    // Only gateways know the tokens, so members have to trust them to name the caller.
-    if (conn.principal && conn.principal->is_gateway && !request.caller().empty()) client = request.caller();
-    // With another CA, a gateway does not know its own permissions, so it names the callers that must not inherit them.
-    // It does so even if its certificate is listed only as a client's.
-    const bool is_limited = conn.principal && !conn.principal->hosts.empty() && !request.caller().empty();
-    if (is_limited && client != request.caller()) client = {};
-    const Permission needed = required_permission(params, state_.retention(), client);
-    if (auto err = clients_.authorize(conn, needed)) return send_error(clients_, from, *err);
-    if (is_limited && needed == Permission::admin)
-        return send_error(clients_, from, error(Errc::denied, "only an admin can change a cursor with a hold"));
-    const bool is_admin = conn.can_administer() && !is_limited;
+    if (!check_cursor_permission(from, params)) return;
+    const ClientConn& conn = *clients_.find(from.conn);
+    const bool is_admin = conn.can_administer() && from.permissions().admin;
     if (const Result<void> valid = check_cursor_change(params); !valid)
         return send_error(clients_, from, valid.error());
     const bool remove = params.op() == pb::CursorChange::REMOVE;
     // Reserve some cursors for admins, so that consumers cannot use them all.
     const uint64_t count = state_.retention().cursor_count();
-    // A gateway forwards every reader's advance of that reader's own cursor (gateway/http/auth.cpp), so such a
-    // request does not inherit the gateway's admin permission.
-    const bool is_callers_advance = conn.principal && conn.principal->is_gateway &&
+    // A gateway of version 0.2.0 forwards every reader's advance of that reader's own cursor without the reader's
+    // permissions, so such a request does not inherit the gateway's admin permission.
+    const bool is_callers_advance = conn.principal && conn.principal->is_gateway && !request.has_caller_permissions() &&
                                     params.op() == pb::CursorChange::ADVANCE && params.name() == request.caller();
     const bool is_new = !remove && !is_deleted(state_, TopicId{params.topic()}) &&
                         state_.retention().find_cursor(TopicId{params.topic()}, params.name()) == nullptr;
@@ -432,23 +458,35 @@ void RetentionRequests::send_commit_result(const Requester& to, const pb::Commit
         rejection == Rejection::full ? error(Errc::conflict, Reason::cursor_limit, cause.message, cause.hint) : cause);
 }
 
+/// Returns true if the requester may use the cursor's name and read its records.
+bool RetentionRequests::is_visible(const Requester& to, const CursorId& id, const Cursor& cursor) const {
+    const Permissions& permissions = to.permissions();
+    return !permissions.is_limited() || (has_permission(permissions, Permission::cursor, id.name) &&
+                                         has_permission(permissions, Permission::read,
+                                                        id.topic != kNoTopic ? state_.topics().name_of(id.topic)
+                                                                             : std::string_view(cursor.pattern)));
+}
+
 /// Visits the cursor `selection`. If `selection` has no name, visits all cursors of its topic, or all cursors if it has
-/// no topic either.
-void RetentionRequests::for_each_cursor(const CursorId& selection,
+/// no topic either. Omits the cursors that are not visible to the requester.
+void RetentionRequests::for_each_cursor(const Requester& to, const CursorId& selection,
                                         const std::function<void(const CursorId&, const Cursor&)>& visit) const {
+    const auto visit_if_visible = [&](const CursorId& id, const Cursor& cursor) {
+        if (is_visible(to, id, cursor)) visit(id, cursor);
+    };
     if (!selection.name.empty()) {
         if (const Cursor* cursor = state_.retention().find_cursor(selection.topic, selection.name))
-            visit(selection, *cursor);
+            visit_if_visible(selection, *cursor);
         return;
     }
     for (const auto& [topic, cursors] : state_.retention().all_cursors())
         if (selection.topic == kNoTopic || selection.topic == topic)
-            for (const auto& [name, cursor] : cursors) visit({topic, name}, cursor);
+            for (const auto& [name, cursor] : cursors) visit_if_visible({topic, name}, cursor);
 }
 
 void RetentionRequests::send_cursors(const Requester& to, const CursorId& selection) const {
     pb::Response response = make_response();
-    for_each_cursor(selection, [&](const CursorId& id, const Cursor& cursor) {
+    for_each_cursor(to, selection, [&](const CursorId& id, const Cursor& cursor) {
         lag_.describe(id, cursor, *response.mutable_retained()->add_cursors());
     });
     send_response(clients_, to, response);
@@ -457,7 +495,8 @@ void RetentionRequests::send_cursors(const Requester& to, const CursorId& select
 void RetentionRequests::send_cursors_named(const Requester& to, const std::string& name) const {
     pb::Response response = make_response();
     for (const auto& [topic, cursors] : state_.retention().all_cursors())
-        if (const auto found = cursors.find(name); found != cursors.end())
+        if (const auto found = cursors.find(name);
+            found != cursors.end() && is_visible(to, {topic, name}, found->second))
             lag_.describe({topic, name}, found->second, *response.mutable_retained()->add_cursors());
     send_response(clients_, to, response);
 }

@@ -26,7 +26,8 @@ public:
     /// up to that cursor and still succeeds; the response names the cursor. Responds with Errc::conflict
     /// while a member is known to have diverged.
     void handle_trim(const Requester& from, const pb::Request& request);
-    /// Responds with the retention policy and the size of the retained records.
+    /// Responds with the retention policy and the size of the retained records. A limited client cannot request the
+    /// rules.
     void handle_get_policy(const Requester& from, const pb::Request& request);
     /// Changes the retention policy and responds with the new policy.
     void handle_set_policy(const Requester& from, const pb::Request& request);
@@ -38,7 +39,8 @@ public:
     /// Requests a round of erasure, and responds without waiting for the round.
     void handle_erase(const Requester& from, const pb::Request& request);
     /// Responds with the requested cursor, or with all cursors of the cluster or of a topic if the request has no
-    /// name. An unknown name yields an empty list, not an error.
+    /// name. An unknown name yields an empty list, not an error. A limited client gets only the cursors that it may
+    /// use.
     void handle_list_cursors(const Requester& from, const pb::Request& request);
     /// Creates, moves or deletes a cursor. Changes that involve a hold may require the admin permission.
     ///
@@ -55,6 +57,8 @@ public:
 
 private:
     bool check_not_divergent(const Requester& from);
+    bool check_topic_permission(const Requester& from, Permission needed, TopicId topic);
+    bool check_cursor_permission(const Requester& from, const pb::CursorChange& params);
     bool check_rule_state(const Requester& from, std::optional<TopicId> topic);
     void propose_change_of(TopicId topic, const Requester& from, const pb::Command& command,
                            std::function<void(const Requester&, bool is_rejected)> respond);
@@ -74,7 +78,8 @@ private:
     bool has_made_last_change(const pb::Request& request) const;
     void send_mismatch(const Requester& to, const pb::Request& request) const;
     void send_policy(const Requester& to, const pb::RetentionRequest& query) const;
-    void for_each_cursor(const CursorId& selection,
+    bool is_visible(const Requester& to, const CursorId& id, const Cursor& cursor) const;
+    void for_each_cursor(const Requester& to, const CursorId& selection,
                          const std::function<void(const CursorId&, const Cursor&)>& visit) const;
     void send_cursors(const Requester& to, const CursorId& selection) const;
     void send_cursors_named(const Requester& to, const std::string& name) const;

@@ -95,6 +95,7 @@ void RetentionRequests::handle_trim_topic(const Requester& from, const pb::Reque
     const TopicId id{request.trim_topic().topic()};
     if (request.trim_topic().before() == 0 || id == kNoTopic)
         return send_error(clients_, from, error(Errc::bad_input, "the trim needs a topic and a position above 0"));
+    if (!check_topic_permission(from, Permission::admin, id)) return;
     if (!check_not_divergent(from) || !check_rule_state(from, id)) return;
     // A client learns only committed topic IDs, but this leader may not have applied the creation yet.
     const std::optional<snapshot::NamedTopic> topic = state_.topics().describe(id);

@@ -73,6 +73,28 @@ void encode_histogram(const DecimalHistogram& histogram, pb::LatencyHistogram& t
     to.set_sum_seconds(histogram.sum_seconds);
 }
 
+/// Returns only what a client needs in order to choose a member. Alarms, for example, can name topics and cursors.
+pb::Status reduce_for_limited_client(const pb::Status& full) {
+    pb::Status status;
+    *status.mutable_cluster_id() = full.cluster_id();
+    status.set_cluster_name(full.cluster_name());
+    status.set_node_id(full.node_id());
+    status.set_name(full.name());
+    status.set_role(full.role());
+    status.set_term(full.term());
+    status.set_leader(full.leader());
+    status.set_commit_index(full.commit_index());
+    status.set_commit_lsn(full.commit_lsn());
+    status.set_applied_index(full.applied_index());
+    status.set_has_committed_in_term(full.has_committed_in_term());
+    *status.mutable_members() = full.members();
+    if (full.has_install()) status.mutable_install();
+    for (const std::string& alarm : full.alarms())
+        for (const AlarmKind kind : {AlarmKind::disk_full, AlarmKind::disk_stalled})
+            if (split_alarm(alarm).name == alarm_name(kind)) status.add_alarms(format_alarm(kind));
+    return status;
+}
+
 }  // namespace
 
 StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wal& wal, const Peers& peers,
@@ -103,7 +125,9 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
     pb::Response response;
     pb::Status& status = *response.mutable_status();
     fill_status(status);
+    if (from.permissions().is_limited()) status = reduce_for_limited_client(status);
     if (request.status().with_metrics()) {
+        if (!check_permission(clients_, from, Permission::any)) return;
         gateways_.add_gateways(status);
         encode_histogram(appends_.latencies().exported_commits, *status.mutable_append_latency());
         status.set_backup_time_ms(backups_.last_stored_ms());
@@ -114,8 +138,8 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
             to.set_max(limit.max);
         }
         // Every client may request the status, but the names of cursors require the read permission.
-        const ClientConn& conn = *clients_.find(from.conn);
-        const bool can_read = !conn.principal || conn.principal->permissions.read || conn.can_administer();
+        const bool can_read = has_permission(clients_.find(from.conn)->caller->permissions, Permission::read) &&
+                              has_permission(from.permissions(), Permission::read);
         if (can_read && status.has_committed_in_term()) cursor_lag_.add_slowest(status);
     }
     send_response(clients_, from, response);

@@ -67,7 +67,8 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
               .max_lag = milliseconds(follow ? 0 : open.max_lag_ms),
               .linger = milliseconds(follow ? open.max_lag_ms : 0),
               .stop_at = kNoEnd,
-              .read_bytes = kFirstReadBytes};
+              .read_bytes = kFirstReadBytes,
+              .caller = conn.caller};
     if (proto::TailOpenWithOptions extended; proto::read_fixed(frame.bytes.view(), extended)) {
         tail.can_wait = (extended.options & proto::kTailCanWait) != 0;
         tail.wants_names = (extended.options & proto::kTailTopicNames) != 0;
@@ -78,6 +79,10 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     Tail& added = tails_.emplace(key, tail).first->second;
     if (!is_well_formed(open) || ((open.flags & proto::kTailPattern) != 0 && !tail.pattern)) {
         end(added, TailCode::bad_request);
+    } else if ((tail.pattern || !tail.topic) &&  // seek_topic() checks the name behind a topic's ID
+               clients_.authorize(conn, *conn.caller, Permission::read,
+                                  tail.pattern ? Subject(tail.pattern->pattern.text()) : Subject())) {
+        end(added, TailCode::denied);
     } else if (linearizable || (tail.topic && creation_index(tail.topic->id) > state_.applied()) ||
                (tail.pattern && state_.feature_level() < kTopicRetentionFeatureLevel)) {
         // This member may not have applied the topic's creation or the feature level yet.

@@ -127,6 +127,7 @@ private:
         bool done = false;
         std::optional<TopicTail> topic{};  // also set for a pattern
         std::optional<PatternTail> pattern{};
+        std::shared_ptr<const Principal> caller{};
     };
 
     static bool read_selection(ByteView request, uint32_t flags, Tail& tail);
@@ -165,6 +166,7 @@ private:
                          TopicFrame& frame);
     bool skip_topic_gap(Tail& tail, Position available);
     void send_topic(Tail& tail, const TopicFrame& frame);
+    static uint64_t previous_chain_for(const Tail& tail, uint64_t previous_chain);
     void send_batches(const Tail& tail, ByteView fixed, const TopicFrame& frame);
     bool lacks_needed_files() const;
 

@@ -2,7 +2,9 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "conf/units.h"
+#include "daemon/clients/authorization.h"
 #include "daemon/clients/new_names.h"
 #include "proto/control.pb.h"
 
@@ -45,18 +47,58 @@ void add_partitions(pb::Response& response, const State& state, std::string_view
     }
 }
 
-std::string find_closest_topic(const snapshot::TopicTable& topics, std::string_view name) {
+std::string find_closest_topic(const snapshot::TopicTable& topics, std::string_view name,
+                               const Permissions& permissions) {
     if (name.size() > kSuggestedNameBytesMax) return {};
     const size_t middle = topics.rank_of(name), end = std::min(topics.size(), middle + kSuggestionDistance);
     std::vector<std::string_view> candidates;
     for (size_t rank = middle - std::min(middle, kSuggestionDistance); rank < end; ++rank)
-        if (topics.at_rank(rank).name.size() <= kSuggestedNameBytesMax) candidates.push_back(topics.at_rank(rank).name);
+        if (const std::string_view other = topics.at_rank(rank).name;
+            other.size() <= kSuggestedNameBytesMax && !is_hidden(permissions, other))
+            candidates.push_back(other);
     return std::string(conf::closest_match(name, candidates).value_or(""));
 }
 
-Result<void> check_new_topic_names(const std::vector<std::string_view>& names) {
-    for (std::string_view name : names) TRY_VOID(check_new_topic_name(name));
-    return {};
+/// Half-open ranges of ranks in the topic table, by their start. They do not overlap.
+using RankRanges = std::map<size_t, size_t>;
+
+/// Returns the topics on which `permissions` allow `action`. The cost does not depend on the topics of other clients.
+RankRanges find_ranks(const snapshot::TopicTable& topics, const Permissions& permissions, Permission action) {
+    if (!permissions.is_limited()) return {{0, topics.size()}};
+    std::vector<std::pair<size_t, size_t>> found;
+    for (const Grant& grant : permissions.grants) {
+        if (!has_permission({.grants = {grant}}, action, Subject::some())) continue;
+        const std::string literal(grant.pattern.literal());
+        const char after = grant.pattern.is_prefix() ? '\x7f' : '\0';  // no name has either character
+        found.emplace_back(topics.rank_of(literal), topics.rank_of(literal + after));
+        if (grant.pattern.is_prefix()) continue;
+        size_t rank = topics.rank_of(literal + ":");
+        topics.visit(literal + ":", [&](const snapshot::NamedTopic& topic) {
+            if (grant.pattern.covers(topic.name)) found.emplace_back(rank, rank + 1);
+            ++rank;
+        });
+    }
+    std::ranges::sort(found);
+    RankRanges ranges;
+    for (const auto& [begin, end] : found) {
+        const bool is_new = ranges.empty() || ranges.rbegin()->second < begin;
+        size_t& last_end = is_new ? ranges[begin] : ranges.rbegin()->second;
+        last_end = std::max(last_end, end);
+    }
+    return ranges;
+}
+
+uint64_t count_ranks(const RankRanges& ranges) {
+    uint64_t count = 0;
+    for (const auto& [begin, end] : ranges) count += end - begin;
+    return count;
+}
+
+/// Returns how many more topics `permissions` allow the client to create.
+uint64_t count_creatable(const snapshot::TopicTable& topics, const Permissions& permissions) {
+    if (permissions.topics_max == 0) return UINT64_MAX;
+    const uint64_t existing = count_ranks(find_ranks(topics, permissions, Permission::append));
+    return permissions.topics_max - std::min<uint64_t>(existing, permissions.topics_max);
 }
 
 }  // namespace
@@ -66,6 +108,7 @@ Result<void> check_new_topic_names(const std::vector<std::string_view>& names) {
 bool TopicService::catch_up() {
     if (std::exchange(term_, replica_.core().term()) != replica_.core().term()) {
         projected_.clear();
+        creating_.clear();
         projected_upto_ = {};
     }
     projected_upto_ = std::max(projected_upto_, state_.applied());
@@ -95,37 +138,66 @@ void TopicService::forget_if_applied(TopicId topic) {
     if (found != projected_.end() && found->second.depends_on <= state_.applied()) projected_.erase(found);
 }
 
-std::optional<TopicService::TopicEnd> TopicService::find_end(TopicId topic) {
+std::optional<TopicService::TopicEnd> TopicService::find_end(TopicId topic, const Permissions& permissions,
+                                                             Permission action) {
     if (!catch_up()) return std::nullopt;
-    if (const auto found = projected_.find(topic); found != projected_.end()) return found->second;
     const Index created = creation_index(topic);
     if (created > state_.applied() && created <= projected_upto_) return std::nullopt;
+    const std::string_view name = permissions.is_limited() ? state_.topics().name_of(topic) : std::string_view();
+    if (!has_permission(permissions, action, name))
+        return TopicEnd{{}, state_.applied(), !is_hidden(permissions, name)};
+    if (const auto found = projected_.find(topic); found != projected_.end()) return found->second;
     const snapshot::TopicRecord* applied = state_.topics().find(topic);
     return TopicEnd{applied != nullptr ? applied->next_position : Position{}, state_.applied()};
 }
 
+/// Extends State::plan_creation() with the rules that only the leader applies.
+Result<std::vector<std::string_view>> TopicService::plan_creation(const Principal& caller,
+                                                                  const pb::CreateTopics& params) const {
+    TRY(missing, state_.plan_creation(params));
+    for (std::string_view name : missing) TRY_VOID(check_new_topic_name(name));
+    if (missing.empty() || missing.size() <= count_creatable(state_.topics(), caller.permissions)) return missing;
+    return error(Errc::conflict, Reason::topic_limit,
+                 fmt::format("cannot create topic {}: client {} is limited to {} topics", missing.front(), caller.name,
+                             caller.permissions.topics_max),
+                 "delete a topic, or use a credential with a higher --topics-max");
+}
+
 void TopicService::handle_create(const Requester& from, const pb::Request& request) {
     const pb::CreateTopics& params = request.create_topics();
-    const auto missing = state_.plan_creation(params);
-    if (!missing && missing.error().code == Errc::bad_input) return refuse(from, missing.error());
+    if (auto valid = check_topic_count(params.names_size()); !valid) return refuse(from, valid.error());
+    for (const std::string& name : params.names()) {
+        if (auto valid = check_topic_name(name); !valid) return refuse(from, valid.error());
+        if (!check_permission(clients_, from, Permission::append, name)) return;
+    }
+    const auto missing = plan_creation(*from.caller, params);
     // The applied state may be stale, so only a linearizable read can establish which topics exist.
-    if (!missing || missing->empty() || !check_new_topic_names(*missing))
+    if (!missing || missing->empty())
         return pending_.read(from, [this, params](const Requester& to, Index) { send_created(to, params, {}); });
-    pending_.propose(from, command_of(request), [this, params](const Requester& to, const ApplyResult&) {
+    const uint64_t count = from.permissions().topics_max != 0 ? missing->size() : 0;
+    if (count != 0) {
+        const bool is_current = catch_up() && state_.point().term == term_;
+        const auto unapplied = creating_.find(from.caller->name);
+        if (!is_current || (unapplied != creating_.end() &&
+                            unapplied->second + count > count_creatable(state_.topics(), from.permissions())))
+            return refuse(from, error(Errc::unavailable, "the leader has not applied earlier requests yet"));
+    }
+    const auto on_applied = [this, params, count, term = term_](const Requester& to, const ApplyResult&) {
+        if (count != 0 && term == term_ && (creating_[to.caller->name] -= count) == 0) creating_.erase(to.caller->name);
         send_created(to, params, state_.applied());
-    });
+    };
+    if (pending_.propose(from, command_of(request), on_applied) && count != 0) creating_[from.caller->name] += count;
 }
 
 /// `created_at` is the index of the request's command, or 0 if the request wrote nothing.
 void TopicService::send_created(const Requester& to, const pb::CreateTopics& params, Index created_at) {
-    pb::Response response = make_response();
+    pb::Response response = make_response(to);
     for (const std::string& name : params.names()) {
         const snapshot::TopicRecord* topic = state_.topics().find(name);
         if (topic == nullptr || (params.is_exclusive() && creation_index(topic->id) != created_at)) {
-            const auto missing = state_.plan_creation(params);
-            const Result<void> valid = missing ? check_new_topic_names(*missing) : missing.error();
-            return refuse(to,
-                          valid ? error(Errc::unavailable, "the topics changed during the request") : valid.error());
+            const auto missing = plan_creation(*to.caller, params);
+            return refuse(
+                to, missing ? error(Errc::unavailable, "the topics changed during the request") : missing.error());
         }
         add_topic_info(response, state_, topic->id).set_is_new(creation_index(topic->id) == created_at);
     }
@@ -135,14 +207,15 @@ void TopicService::send_created(const Requester& to, const pb::CreateTopics& par
 void TopicService::handle_delete(const Requester& from, const pb::Request& request) {
     if (auto valid = check_topic_count(request.delete_topics().topics_size()); !valid)
         return refuse(from, valid.error());
-    pb::Response response = make_response();
+    pb::Response response = make_response(from);
     Index depends_on{};
     for (const pb::TopicInfo& requested : request.delete_topics().topics()) {
         const TopicId id{requested.id()};
-        const std::optional<TopicEnd> end = find_end(id);
+        const std::optional<TopicEnd> end = find_end(id, from.permissions(), Permission::admin);
         const std::string_view name = state_.topics().name_of(id);
         if (!end || (end->next_position != Position{} && name.empty()))
             return refuse(from, error(Errc::unavailable, "the leader has not applied earlier requests yet"));
+        if (end->is_denied && !check_permission(clients_, from, Permission::admin, name)) return;
         if (end->next_position == Position{})
             depends_on = std::max(depends_on, end->depends_on);
         else
@@ -160,7 +233,7 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
         deleted.clear_rule();
     if (state_.feature_level() >= kTopicRetentionFeatureLevel) command.set_floors_index(raw(state_.applied()));
     pending_.propose(from, command, [this, response](const Requester& to, const ApplyResult&) mutable {
-        response.mutable_topics()->set_total(state_.topics().size());
+        response.mutable_topics()->set_total(make_response(to).topics().total());
         send_response(clients_, to, response);
     });
 }
@@ -168,11 +241,15 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
 void TopicService::handle_get(const Requester& from, const pb::Request& request) {
     const pb::GetTopics& query = request.get_topics();
     ClientConn& conn = *clients_.find(from.conn);
-    const bool can_read = !conn.principal || has_permission(conn.principal->permissions, Permission::read);
-    if (!can_read)
-        if (auto denial = clients_.authorize(conn, query.names().empty() ? Permission::read : Permission::append))
-            return refuse(from, *denial);
+    bool can_read = true;  // may learn names that the request does not contain
+    for (const Principal* principal : {conn.caller.get(), from.caller.get()}) {
+        if (principal->permissions.is_limited() || has_permission(principal->permissions, Permission::read)) continue;
+        if (query.names().empty()) return refuse(from, clients_.authorize(conn, *principal, Permission::read).value());
+        can_read = false;
+    }
     if (auto valid = check_topic_count(query.names_size()); !valid) return refuse(from, valid.error());
+    for (const std::string& name : query.names())
+        if (!check_permission(clients_, from, Permission::describe, name)) return;
     pending_.read(from, [this, query, can_read](const Requester& to, Index) {
         query.names().empty() ? send_list(to, query) : send_named(to, query, can_read);
     });
@@ -181,7 +258,7 @@ void TopicService::handle_get(const Requester& from, const pb::Request& request)
 void TopicService::send_named(const Requester& to, const pb::GetTopics& query, bool can_read) {
     if (auto supported = check_topics_supported(state_.feature_level()); !supported)
         return refuse(to, supported.error());
-    pb::Response response = make_response();
+    pb::Response response = make_response(to);
     bool needs_suggestion = can_read && !query.with_partitions() && context_.now >= next_suggestion_at_;
     for (const std::string& name : query.names()) {
         if (query.with_partitions() && response.topics().topics_size() >= static_cast<int>(kListedTopicsMax)) {
@@ -192,7 +269,7 @@ void TopicService::send_named(const Requester& to, const pb::GetTopics& query, b
             add_topic_info(response, state_, topic->id);
             if (query.with_partitions()) add_partitions(response, state_, name);
         } else if (std::exchange(needs_suggestion, false)) {
-            response.mutable_topics()->set_closest(find_closest_topic(state_.topics(), name));
+            response.mutable_topics()->set_closest(find_closest_topic(state_.topics(), name, to.permissions()));
             const auto considered = static_cast<int64_t>(std::min(state_.topics().size(), 2 * kSuggestionDistance));
             next_suggestion_at_ = context_.now + kSuggestionPausePerName * considered;
         }
@@ -203,22 +280,24 @@ void TopicService::send_named(const Requester& to, const pb::GetTopics& query, b
 void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
     const snapshot::TopicTable& topics = state_.topics();
     const uint32_t limit = query.limit() == 0 ? kListedTopicsMax : std::min(query.limit(), kListedTopicsMax);
-    pb::Response response = make_response();
-    for (size_t rank = topics.rank_of(std::max(query.prefix(), query.after() + '\0')); rank < topics.size(); ++rank) {
-        const snapshot::NamedTopic topic = topics.at_rank(rank);
-        if (!topic.name.starts_with(query.prefix())) break;
-        if (response.topics().topics_size() == static_cast<int>(limit)) {
-            response.mutable_topics()->set_more(true);
-            break;
+    pb::Response response = make_response(to);
+    pb::Topics& page = *response.mutable_topics();
+    const RankRanges ranges = find_ranks(topics, to.permissions(), Permission::describe);
+    page.set_total(count_ranks(ranges));
+    const size_t first = topics.rank_of(std::max(query.prefix(), query.after() + '\0'));
+    for (const auto& [begin, end] : ranges)
+        for (size_t rank = std::max(begin, first); rank < end && !page.more(); ++rank) {
+            const snapshot::NamedTopic topic = topics.at_rank(rank);
+            if (!topic.name.starts_with(query.prefix())) break;
+            page.set_more(page.topics_size() == static_cast<int>(limit));
+            if (!page.more()) add_topic_info(response, state_, topic.record.id);
         }
-        add_topic_info(response, state_, topic.record.id);
-    }
     send_response(clients_, to, response);
 }
 
-pb::Response TopicService::make_response() const {
+pb::Response TopicService::make_response(const Requester& to) const {
     pb::Response response;
-    response.mutable_topics()->set_total(state_.topics().size());
+    if (!to.permissions().is_limited()) response.mutable_topics()->set_total(state_.topics().size());
     response.mutable_topics()->set_first_lsn(raw(state_.first_lsn()));
     response.mutable_topics()->set_last_lsn(raw(state_.point().lsn_next) - 1);
     return response;

@@ -32,20 +32,23 @@ public:
     struct TopicEnd {
         Position next_position{};  // 0 if the topic does not exist
         Index depends_on{};        // this state is final once the entry is committed
+        bool is_denied = false;    // the client may know of the topic, but lacks the permission
     };
-    /// Returns the state of `topic` at the end of the log. Returns std::nullopt if the leader has to apply more entries
-    /// first. Requires that this member is the leader.
-    std::optional<TopicEnd> find_end(TopicId topic);
+    /// Returns the state of `topic` at the end of the log, for a client that has `permissions` and needs `action` on
+    /// the topic. A topic that is hidden from the client does not exist. Returns std::nullopt if the leader has to
+    /// apply more entries first. Requires that this member is the leader.
+    std::optional<TopicEnd> find_end(TopicId topic, const Permissions& permissions, Permission action);
     /// Returns true if the cluster's feature level allows topics and record metadata.
     bool is_enabled() const { return state_.feature_level() >= kTopicsFeatureLevel; }
 
     /// Creates the requested topics that do not exist, and responds with all requested topics. If they all exist,
-    /// writes nothing to the log. Responds with an error of State::plan_creation() if the request is not acceptable.
+    /// writes nothing to the log. Responds with an error of State::plan_creation() if the request is not acceptable,
+    /// and with Reason::topic_limit if it would exceed the client's Permissions::topics_max.
     void handle_create(const Requester& from, const pb::Request& request);
     /// Deletes the requested topics and responds with those that existed.
     void handle_delete(const Requester& from, const pb::Request& request);
     /// Responds with the requested topics, after a linearizable read. A lookup by name requires the read or the append
-    /// permission, and a list requires the read permission.
+    /// permission, and a list requires the read permission. A limited client gets only the topics of its grants.
     void handle_get(const Requester& from, const pb::Request& request);
 
     void on_applied(const EntryHeader& header, const ApplyResult& effects) override;
@@ -54,10 +57,11 @@ private:
     bool catch_up();
     void project(const EntryHeader& header);
     void forget_if_applied(TopicId topic);
+    Result<std::vector<std::string_view>> plan_creation(const Principal& caller, const pb::CreateTopics& params) const;
     void send_created(const Requester& to, const pb::CreateTopics& params, Index created_at);
     void send_named(const Requester& to, const pb::GetTopics& query, bool can_read);
     void send_list(const Requester& to, const pb::GetTopics& query);
-    pb::Response make_response() const;
+    pb::Response make_response(const Requester& to) const;
     void refuse(const Requester& to, const Error& cause);
 
     Context& context_;
@@ -69,6 +73,8 @@ private:
     Term term_{};                                      // the term in which projected_ was built
     Index projected_upto_{};                           // the last entry that projected_ reflects
     std::unordered_map<TopicId, TopicEnd> projected_;  // the topics that unapplied entries change
+    /// The number of topics that unapplied entries of `term_` create, for each client with Permissions::topics_max.
+    std::map<std::string, uint64_t> creating_;
 };
 
 }  // namespace raftd::daemon

@@ -3,6 +3,7 @@
 // Such a tail reads only applied entries, so the state always tells which positions exist. It delivers the records at
 // or above the topic's floor, whichever files still contain others. The floor does not tell which position is the first
 // live one. The tail finds that out when the first live record has a higher position than expected.
+#include "daemon/clients/authorization.h"
 #include "daemon/clients/tail_service.h"
 #include "proto/frame.h"
 
@@ -15,7 +16,10 @@ void TailService::seek_topic(Tail& tail) {
     if (tail.read_index > state_.applied()) return;
     if (tail.pattern) return seek_pattern(tail);
     const snapshot::TopicRecord* topic = state_.topics().find(read.id);
-    if (topic == nullptr) return end(tail, proto::TailCode::no_topic);
+    const std::string_view name = state_.topics().name_of(read.id);
+    if (topic == nullptr || is_hidden(tail.caller->permissions, name)) return end(tail, proto::TailCode::no_topic);
+    if (clients_.authorize(*clients_.find(tail.key.first), *tail.caller, Permission::read, name))
+        return end(tail, proto::TailCode::denied);
     const Position next = tail.initial_end = topic->next_position;
     if (tail.from == TailFrom::lsn && Position{tail.value} >= next && !tail.follow)
         return end(tail, proto::TailCode::beyond_end, next - 1);
@@ -191,7 +195,7 @@ bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_
     if (available > read.position && (!frame.batches.empty() || !skip_topic_gap(tail, available))) return false;
     if (read.position >= read.stop) return false;
     if (frame.batches.empty()) frame.position = read.position;
-    frame.descriptions.put(previous_chain);
+    frame.descriptions.put(previous_chain_for(tail, previous_chain));
     frame.batches.push_back(entry);
     frame.bytes += entry.size();
     read.position = end_position;
@@ -242,13 +246,26 @@ void TailService::send_topic(Tail& tail, const TopicFrame& frame) {
     on_sent(tail, frame.bytes, is_caught_up);
 }
 
+/// The chain is a hash of all earlier entries, with which a limited client could confirm a guess at the records of
+/// other clients. Each batch for such a client therefore starts a chain of its own.
+uint64_t TailService::previous_chain_for(const Tail& tail, uint64_t previous_chain) {
+    return tail.caller->permissions.is_limited() ? 0 : previous_chain;
+}
+
 void TailService::send_batches(const Tail& tail, ByteView fixed, const TopicFrame& frame) {
     clients_.send(tail.key.first,
                   proto::make_frame_prefix(proto::FrameType::tail_data, tail.key.second, fixed, frame.bytes));
     if (frame.bytes != 0) {
         const Slice batches = Chunk::allocate(static_cast<uint32_t>(frame.bytes));
         std::byte* out = batches.data();
-        for (ByteView batch : frame.batches) out = std::ranges::copy(batch, out).out;
+        for (ByteView batch : frame.batches) {
+            std::byte* const start = std::exchange(out, std::ranges::copy(batch, out).out);
+            if (!tail.caller->permissions.is_limited()) continue;
+            EntryHeader header;
+            std::memcpy(&header, start, sizeof header);
+            header.chain = chain_after(0, header);  // see previous_chain_for()
+            std::memcpy(start, &header, sizeof header);
+        }
         clients_.send(tail.key.first, batches);
     }
 }

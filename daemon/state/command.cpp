@@ -13,6 +13,7 @@ pb::Command command_of(const pb::Request& request) {
     *command.mutable_request() = request;
     command.mutable_request()->clear_precondition();
     command.mutable_request()->clear_caller();
+    command.mutable_request()->clear_caller_permissions();
     // The leader has already made the comparison, so a compare-and-set enters the log as an ordinary change.
     if (request.has_change_cursor_if())
         *command.mutable_request()->mutable_change_cursor() = request.change_cursor_if();
@@ -29,7 +30,7 @@ pb::Command decode_command(ByteView body) {
 bool is_supported(const pb::Command& command) { return proto::properties_of(command.request()).is_command; }
 
 bool is_within_bounds(const pb::Command& command) {
-    return command.request().open_producer().name().size() <= kProducerNameBytesMax &&
+    return command.request().open_producer().name().size() <= stored_name_bytes_max(command.owner()) &&
            static_cast<size_t>(command.evict_size()) <= kEvictionsPerCommandMax;
 }
 

@@ -13,6 +13,13 @@ class Request;
 namespace raftd::daemon {
 
 inline constexpr size_t kProducerNameBytesMax = 128;
+/// The name of a producer with an owner is stored after this prefix, the owner as 16 hex digits, and a slash.
+inline constexpr std::string_view kOwnedProducerPrefix = "__owner/";
+inline constexpr size_t kOwnerPrefixBytes = kOwnedProducerPrefix.size() + 17;
+/// Returns the size limit for the stored name of a producer with this owner.
+constexpr size_t stored_name_bytes_max(uint64_t owner) {
+    return kProducerNameBytesMax + (owner != 0 ? kOwnerPrefixBytes : 0);
+}
 inline constexpr size_t kEvictionsPerCommandMax = 64;  // per command that opens a producer
 
 /// Returns the command for `request`, without the fields that only the leader evaluates.

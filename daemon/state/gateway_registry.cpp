@@ -18,7 +18,7 @@ using Rows = google::protobuf::RepeatedPtrField<Row>;
 constexpr uint64_t kStoredGroupsMax = 2 * proto::kGroupsMax, kStoredMembersMax = 2 * proto::kGroupMembersMax;
 constexpr uint64_t kMemberGatewaysMax = 128;  // a joint configuration has up to 2 x 64 members
 // Upper estimates of the memory for one row.
-constexpr uint64_t kGatewayRowBytes = 4096, kTokenRowBytes = 320, kGroupRowBytes = 384, kMemberRowBytes = 72;
+constexpr uint64_t kGatewayRowBytes = 4096, kTokenRowBytes = 320, kGroupRowBytes = 384, kMemberRowBytes = 80;
 
 uint64_t key_of(const pb::GatewayInfo& gateway) { return gateway.id(); }
 std::string_view key_of(const pb::TokenInfo& token) { return token.name(); }
@@ -61,6 +61,14 @@ void merge_rows(Rows<Row>& rows, const RowChanges<Row>& changes) {
 
 uint64_t count_group_members(const pb::GatewayState& state) {
     return sum_after(state.groups(), {}, std::mem_fn(&pb::StoredGroup::members_size));
+}
+
+size_t permission_bytes_of(const pb::TokenInfo& token) { return token.permissions().size(); }
+
+/// Returns true if the tokens would be within their limits after `changes`.
+bool has_space(const pb::TokenTable& table, const RowChanges<pb::TokenInfo>& changes) {
+    return sum_after(table.tokens(), changes, [](const auto&) { return 1; }) <= proto::kTokensMax &&
+           sum_after(table.tokens(), changes, permission_bytes_of) <= proto::kTokenPermissionBytesMax;
 }
 
 /// Returns the live brokers that can append and have every listener name in use, in order of ID.
@@ -150,7 +158,7 @@ void change_tokens(pb::TokenTable& table, Index index, const pb::ChangeTokens& p
     RowChanges<pb::TokenInfo> changes;
     for (const std::string& name : params.revoke()) changes[name] = nullptr;
     for (const pb::TokenInfo& token : params.put()) changes[token.name()] = &token;
-    if (sum_after(table.tokens(), changes, [](const auto&) { return 1; }) > proto::kTokensMax) return;
+    if (!has_space(table, changes)) return;
     merge_rows(*table.mutable_tokens(), changes);
     table.set_version(raw(index));
 }
@@ -160,8 +168,7 @@ bool is_consistent(const pb::GatewayState& state) {
     return is_strictly_sorted(table.gateways()) && is_strictly_sorted(state.tokens().tokens()) &&
            is_strictly_sorted(state.groups()) && (table.coordinator() != 0) == (serving_coordinator(table) != 0) &&
            (table.coordinator() != 0) == (table.epoch() != 0) &&
-           proto::count_standalone(table) <= proto::kStandaloneGatewaysMax &&
-           static_cast<uint64_t>(state.tokens().tokens_size()) <= proto::kTokensMax &&
+           proto::count_standalone(table) <= proto::kStandaloneGatewaysMax && has_space(state.tokens(), {}) &&
            static_cast<uint64_t>(state.groups_size()) <= kStoredGroupsMax &&
            count_group_members(state) <= kStoredMembersMax;
 }
@@ -231,13 +238,15 @@ bool GatewayRegistry::decode(std::string_view value) {
 uint64_t GatewayRegistry::memory_bytes() const {
     return static_cast<uint64_t>(state_->table().gateways_size()) * kGatewayRowBytes +
            static_cast<uint64_t>(state_->tokens().tokens_size()) * kTokenRowBytes +
+           sum_after(state_->tokens().tokens(), {}, permission_bytes_of) +
            static_cast<uint64_t>(state_->groups_size()) * kGroupRowBytes +
            count_group_members(*state_) * kMemberRowBytes;
 }
 
 uint64_t GatewayRegistry::memory_bytes_max() {
     return (kMemberGatewaysMax + proto::kStandaloneGatewaysMax) * kGatewayRowBytes +
-           proto::kTokensMax * kTokenRowBytes + kStoredGroupsMax * kGroupRowBytes + kStoredMembersMax * kMemberRowBytes;
+           proto::kTokensMax * kTokenRowBytes + proto::kTokenPermissionBytesMax + kStoredGroupsMax * kGroupRowBytes +
+           kStoredMembersMax * kMemberRowBytes;
 }
 
 }  // namespace raftd::daemon

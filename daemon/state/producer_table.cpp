@@ -40,9 +40,16 @@ ProducerTable::ProducerView* ProducerTable::find(uint64_t id) {
     if (found == views_.end()) {
         const Producer* producer = state_.find(id);
         if (producer == nullptr) return nullptr;
-        ProducerView view{producer->last_sequence, {},   Index{producer->opened_index}, {},
-                          producer->epoch,         true, producer->is_gateway_only,     producer->is_proxied,
-                          producer->name};
+        ProducerView view{producer->last_sequence,
+                          {},
+                          Index{producer->opened_index},
+                          {},
+                          producer->epoch,
+                          true,
+                          producer->is_gateway_only,
+                          producer->is_proxied,
+                          producer->name,
+                          producer->owner};
         found = views_.emplace(id, std::move(view)).first;
     }
     return found->second.exists ? &found->second : nullptr;
@@ -90,7 +97,8 @@ void ProducerTable::project(Index index, const pb::Command& command) {
                               true,
                               command.is_gateway_only(),
                               is_proxied,
-                              name};
+                              name,
+                              command.owner()};
         return;
     }
     ProducerView* view = find(id);
@@ -160,10 +168,11 @@ bool ProducerTable::has_unapplied_entry(uint64_t producer) const {
     return view != views_.end() && view->second.touched_index > applied_;
 }
 
-bool ProducerTable::is_gateway_only(uint64_t producer) const {
-    if (auto view = views_.find(producer); view != views_.end()) return view->second.is_gateway_only;
+std::optional<ProducerTable::Access> ProducerTable::access_to(uint64_t producer) const {
+    if (auto view = views_.find(producer); view != views_.end())
+        return Access{view->second.is_gateway_only, view->second.owner};
     const Producer* applied = state_.find(producer);
-    return applied != nullptr && applied->is_gateway_only;
+    return applied != nullptr ? std::optional(Access{applied->is_gateway_only, applied->owner}) : std::nullopt;
 }
 
 DedupResult ProducerTable::look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t checksum) const {

@@ -57,8 +57,13 @@ public:
     DedupResult look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t checksum) const;
     /// Returns the number of ordinary or of proxied producers, including the effects of the tail.
     size_t producer_count(bool is_proxied = false) const { return counts_[is_proxied]; }
-    /// Returns true if `producer` exists and only gateways may use it.
-    bool is_gateway_only(uint64_t producer) const;
+    /// The fields of a Producer that restrict its use.
+    struct Access {
+        bool is_gateway_only;
+        uint64_t owner;
+    };
+    /// Returns who may use `producer`, or std::nullopt if the producer is unknown.
+    std::optional<Access> access_to(uint64_t producer) const;
     /// Returns true if `params` would register a new producer instead of reopening an existing producer.
     bool would_register(const pb::OpenProducer& params) const;
     /// Returns the last sequence number of the removed producer `name`, or 0 if it is unknown.
@@ -77,6 +82,7 @@ private:
         bool exists = false;
         bool is_gateway_only = false, is_proxied = false;
         std::string name;
+        uint64_t owner = 0;
     };
     /// The producer fields of an entry in the tail.
     struct TailEntry {

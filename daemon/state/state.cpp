@@ -350,7 +350,8 @@ void State::open_producer(const EntryHeader& header, const pb::Command& command,
                        .last_sequence = params.name().empty() ? 0 : command.last_sequence(),
                        .name = params.name(),
                        .is_gateway_only = has_properties && command.is_gateway_only(),
-                       .is_proxied = is_proxied};
+                       .is_proxied = is_proxied,
+                       .owner = feature_level_ >= kGrantsFeatureLevel ? command.owner() : 0};
         if (!is_proxied) restore_history(added);
         add_producer(std::move(added));
         producer = last_found_;
@@ -561,8 +562,8 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
     // A hash table has up to two buckets per element. A joint configuration has up to 2 x 64 members.
     constexpr uint64_t kBuckets = 2 * sizeof(uint64_t), kConfigs = kConfigsKept << 17;
     return result_slots_max(limits) * sizeof(BatchResult) +
-           limits.producers_max *
-               (sizeof(Producer) + kProducerNodeBytes + kAllocationBytes + kProducerNameBytesMax + 16 + kBuckets) +
+           limits.producers_max * (sizeof(Producer) + kProducerNodeBytes + kAllocationBytes + kProducerNameBytesMax +
+                                   kOwnerPrefixBytes + 16 + kBuckets) +
            limits.proxied_max * (kProxiedBytes + kUseSecondBytes + kProducerNameBytesMax + 16 + kBuckets) + kConfigs +
            ArchiveBounds::memory_bytes_max(limits.archive) + RetentionState::memory_bytes_max(limits.retention) +
            EvictedProducers::memory_bytes_max(limits.evicted_max) +
@@ -646,7 +647,7 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
         content.keys[state_key(kProducerKeys, producer.id)] = encode_producer_record(
             {producer.last_sequence, producer.records, producer.opened_index, producer.last_used_ms, producer.epoch,
              producer.history_unknown, producer.is_gateway_only, producer.is_proxied},
-            producer.name);
+            producer.name, producer.owner);
         encode_results(producer, content);
         encoding.next_producer = producer.id + 1;
         work = 5 * kKeyWork + producer.results.size() * sizeof(BatchResult) / kEncodedBytesPerWork;

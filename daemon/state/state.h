@@ -110,6 +110,7 @@ struct Producer {
     /// producers have their own names and slots, and nothing is remembered about them after their removal.
     bool is_proxied = false;
     BatchResults results{};  // ending with that of last_sequence
+    uint64_t owner = 0;      // identifies the only limited client that may use the producer, or is 0
     /// Returns the result of batch `sequence`, or nullptr if the batch has not been applied or its result is
     /// no longer retained. The pointer is valid until the next entry is applied.
     const BatchResult* result_of(uint64_t sequence) const {

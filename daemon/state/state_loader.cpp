@@ -99,7 +99,7 @@ private:
 
     bool decode_producer(uint64_t id, std::string_view value) {
         auto decoded = decode_producer_record(value);
-        if (!decoded || id == 0 || decoded->name.size() > kProducerNameBytesMax) return false;
+        if (!decoded || id == 0 || decoded->name.size() > stored_name_bytes_max(decoded->owner)) return false;
         Producer& producer = producers_[id];
         producer.id = id;
         producer.epoch = decoded->record.epoch;
@@ -111,6 +111,7 @@ private:
         producer.is_gateway_only = decoded->record.is_gateway_only != 0;
         producer.is_proxied = decoded->record.is_proxied != 0;
         producer.name = decoded->name;
+        producer.owner = decoded->owner;
         return decoded->record.opened_index >= id;
     }
 

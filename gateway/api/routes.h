@@ -115,6 +115,10 @@ struct ParsedRequest {
     std::string path_param;                        // the decoded value of the path's placeholder, if any
     std::map<std::string, std::string, std::less<>> params;
 
+    /// Returns the caller if its grants must apply to the gateway's requests to the leader.
+    std::optional<Principal> limited_caller() const {
+        return permissions.is_limited() ? std::optional(Principal{{}, {}, permissions, caller}) : std::nullopt;
+    }
     bool has(std::string_view name) const { return params.find(name) != params.end(); }
     /// Returns the value of a query parameter, or an empty string if the parameter is absent.
     std::string text(std::string_view name) const { return has(name) ? params.find(name)->second : ""; }

@@ -9,19 +9,25 @@ namespace raftd::gateway {
 void TokenVerifier::set_file(Result<conf::Tokens> tokens) {
     file_ = std::move(tokens);
     // A file that is partly written does not show that any token was revoked.
-    if (version_ != 0 || !file_) return;
-    by_hash_.clear();
-    for (const conf::Token& token : *file_) by_hash_[token.hash] = token;
+    if (version_ == 0 && file_) set_valid(*file_);
 }
 
 bool TokenVerifier::set_table(const pb::TokenTable& table) {
     if (table.version() <= version_) return false;
     version_ = table.version();
-    by_hash_.clear();
+    conf::Tokens tokens;
     for (const pb::TokenInfo& token : table.tokens())
-        by_hash_[token.hash()] = {token.name(), parse_permissions(token.permissions()).value_or(Permissions{}),
-                                  token.hash()};
+        if (const auto permissions = parse_permissions(token.permissions()))
+            tokens.push_back({token.name(), *permissions, token.hash()});
+    set_valid(tokens);
     return true;
+}
+
+void TokenVerifier::set_valid(const conf::Tokens& tokens) {
+    by_hash_.clear();
+    for (const conf::Token& token : tokens) by_hash_[token.hash] = token;
+    ids_.emplace();
+    for (const auto& [hash, token] : by_hash_) ids_->insert(token.id());
 }
 
 Result<conf::Token> TokenVerifier::verify(std::string_view secret, Instant arrived_at, bool allows_stale) const {
@@ -38,15 +44,10 @@ Result<conf::Token> TokenVerifier::verify(std::string_view secret, Instant arriv
     return found->second;
 }
 
-bool TokenVerifier::is_revoked(const conf::Token& token) const {
-    if (token.name.empty()) return false;
-    const auto found = by_hash_.find(token.hash);
-    return found == by_hash_.end() || found->second != token;
-}
-
 size_t TokenVerifier::count_ignored() const {
     if (version_ == 0 || !file_) return 0;
-    return static_cast<size_t>(std::ranges::count_if(*file_, [this](const auto& token) { return is_revoked(token); }));
+    return static_cast<size_t>(
+        std::ranges::count_if(*file_, [this](const auto& token) { return is_revoked(token.id()); }));
 }
 
 }  // namespace raftd::gateway

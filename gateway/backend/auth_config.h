@@ -5,6 +5,7 @@
 #pragma once
 
 #include <unordered_map>
+#include <unordered_set>
 
 #include "conf/tokens.h"
 #include "raftd/instant.h"
@@ -20,6 +21,7 @@ struct TokenFreshness {
     bool is_known = true;          // a leader has said whether the file or the replicated table applies
     bool is_current = true;        // no token was revoked more than a lease period ago without the gateway's knowledge
     Instant complete_at = kNever;  // the gateway has every token whose creation was confirmed before this time
+    bool has_grants = true;        // the cluster is known to have the feature level that limited callers need
     bool operator==(const TokenFreshness&) const = default;
 };
 
@@ -38,18 +40,21 @@ public:
     /// known tokens suffice. Fails with Errc::denied only if the token is certainly invalid. Fails with
     /// Errc::unavailable if the gateway cannot tell, in which case the client must get an error that it retries.
     Result<conf::Token> verify(std::string_view secret, Instant arrived_at, bool allows_stale = false) const;
-    /// Returns true if `token`, an earlier result of verify(), has been revoked or replaced. Returns false if `token`
-    /// is empty.
-    bool is_revoked(const conf::Token& token) const;
+    /// Returns true if the token with this conf::Token::id() has been revoked or replaced. Returns false for 0.
+    bool is_revoked(uint64_t token_id) const { return token_id != 0 && ids_ && !ids_->contains(token_id); }
+    const TokenFreshness& freshness() const { return freshness_; }
     bool is_current() const { return freshness_.is_current; }
     /// Returns the number of tokens in the file that are invalid because the replicated table lacks them.
     size_t count_ignored() const;
 
 private:
+    void set_valid(const conf::Tokens& tokens);
+
     Result<conf::Tokens> file_ = conf::Tokens();
     uint64_t version_ = 0;  // of the replicated table; 0 while the file applies
     /// The valid tokens, or those of the last readable file. The time of a lookup can reveal only a part of a hash.
     std::unordered_map<std::string, conf::Token> by_hash_;
+    std::optional<std::unordered_set<uint64_t>> ids_;  // of `by_hash_`; absent until any tokens have been read
     TokenFreshness freshness_;
 };
 

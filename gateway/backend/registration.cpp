@@ -63,7 +63,8 @@ TokenFreshness Registration::token_freshness(Instant now) const {
     const bool is_awaited = is_live && !call_.last_error() && now < expires_at_ - (expires_at_ - confirmed_at_) / 3;
     return {.is_known = confirmed_at_ != kDistantPast,
             .is_current = is_live || (state_ == State::unsupported && now < confirmed_at_ + kTokenFileTrustTime),
-            .complete_at = is_awaited ? kNever : confirmed_at_};
+            .complete_at = is_awaited ? kNever : confirmed_at_,
+            .has_grants = lease_.lease_ms() != 0};
 }
 
 void Registration::leave(Instant now) {

@@ -224,7 +224,8 @@ private:
     void retry_or_fail(Instant now) {
         const Failure failure = *std::exchange(failure_, std::nullopt);
         // A batch without a topic was not kept, so a faulty member must not cause it to be submitted again.
-        const bool is_deleted = failure.first.refusal == Refusal::no_topic && topic_.id() != kNoTopic;
+        const bool is_deleted = (failure.first.refusal == Refusal::no_topic && topic_.id() != kNoTopic) ||
+                                (failure.first.refusal == Refusal::condition && topic_.is_unauthorized());
         const bool has_no_effect = record_count_ == 0 && receipt_.unknown.empty();
         const bool may_be_stale = has_no_effect && topic_.is_unconfirmed() && may_depend_on_topic_id(failure.first);
         const bool can_retry = is_deleted || may_be_stale ? topic_.invalidate() && has_no_effect &&
@@ -250,6 +251,10 @@ private:
             unsubmitted_.pop_front();
             batch.series = series_;
             batch.topic_id = topic_.id();
+            if (topic_.is_unauthorized()) {  // succeeds only as a retry, because duplicates are detected first
+                batch.expected_lsn = {};
+                batch.expected_position = Position{UINT64_MAX};
+            }
             in_flight_.push_back(
                 {0, batch.frame.size(), series_ || batch.topic_id != kNoTopic ? batch : client::EncodedBatch()});
             in_flight_.back().ticket = context_.append_queue.submit(std::move(batch), batch_id_, caller_);

@@ -64,15 +64,56 @@ bool is_cross_origin(const io::HttpRequest& request) {
 /// Members authorize the gateway, not its callers. If the members would let the gateway change a cursor with
 /// a hold, the gateway must enforce their rule itself: only an admin may change the cursor, except that the
 /// consumer with the cursor's name may advance it. A cursor can gain a hold at any moment, so the gateway
-/// applies this rule to all cursors. If the gateway's certificate is from another CA, the members apply the rule to
-/// the caller that the request names.
-Permission required_permission(const ParsedRequest& parsed, const Principal& self, const std::string& caller) {
+/// applies this rule to all cursors. Members that know limited callers or other CAs apply the rule themselves, to the
+/// caller that the request names.
+Permission required_permission(const ParsedRequest& parsed, const Principal& self, const Principal& caller) {
     const Operation operation = parsed.route->operation;
     if (operation != Operation::set_cursor && operation != Operation::delete_cursor) return *parsed.route->permission;
     if (parsed.flag("hold") || parsed.has("hold_max")) return Permission::admin;
-    const bool gateway_can_change = self.hosts.empty() && (self.permissions.admin || parsed.path_param == self.name);
-    const bool advances_own_cursor = parsed.flag("advance") && parsed.path_param == caller;
+    const bool gateway_can_change = self.hosts.empty() && !caller.permissions.is_limited() &&
+                                    (self.permissions.admin || parsed.path_param == self.name);
+    const bool advances_own_cursor = parsed.flag("advance") && parsed.path_param == caller.name;
     return gateway_can_change && !advances_own_cursor ? Permission::admin : *parsed.route->permission;
+}
+
+/// Fails with `denied` unless `caller` has the permission `needed` for everything that the request names. An operation
+/// that is not listed here concerns the entire cluster, so no limited caller may use it.
+Result<void> check_caller(const ParsedRequest& parsed, const Principal& caller, Permission needed) {
+    const std::string topic = parsed.text("topic");
+    const auto check = [&](Permission action, Subject subject) -> Result<void> {
+        if (has_permission(caller.permissions, action, subject)) return {};
+        return permission_error(
+            caller, action,
+            fmt::format("raftctl token create NAME --permissions {} creates a token with this permission",
+                        name_of(needed)),
+            subject);
+    };
+    if (!caller.permissions.is_limited()) return check(needed, {});
+    switch (parsed.route->operation) {
+        case Operation::append:
+        case Operation::read_records:
+        case Operation::get_record:
+        case Operation::trim: return check(needed, topic);
+        case Operation::get_topic:
+            return check(parsed.flag("first") ? needed : Permission::describe, parsed.path_param);
+        case Operation::create_topic:
+        case Operation::delete_topic: return check(needed, parsed.path_param);
+        // The leader filters the results of these requests, or finds the names that remain to be checked.
+        case Operation::list_topics: return check(Permission::describe, Subject::some());
+        case Operation::open_producer:
+        case Operation::get_producer:
+        case Operation::close_producer:
+        case Operation::get_retention: return check(needed, Subject::some());
+        case Operation::list_cursors:
+            TRY_VOID(check(Permission::cursor, Subject::some()));
+            return topic.empty() ? Result<void>() : check(needed, topic);
+        case Operation::get_cursor:
+        case Operation::delete_cursor:
+            TRY_VOID(check(Permission::cursor, parsed.path_param));
+            return topic.empty() ? Result<void>() : check(needed, topic);
+        case Operation::set_cursor: TRY_VOID(check(Permission::cursor, parsed.path_param)); return check(needed, topic);
+        default: return check(needed, {});
+    }
 }
 
 /// Looks up the bearer token in an Authorization header. Sets `token` and returns std::nullopt if the token
@@ -123,14 +164,18 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
     } else {
         principal = *request.principal;
     }
-    const Permission needed = required_permission(parsed, auth.self, principal.name);
+    const Permission needed = required_permission(parsed, auth.self, principal);
     const std::string permission_name(name_of(needed));
-    if (!has_permission(principal.permissions, needed))
+    if (const Result<void> allowed = check_caller(parsed, principal, needed); !allowed)
+        return HttpError{403, allowed.error()};
+    // A leader of version 0.2.0 would ignore the caller's grants.
+    if (principal.permissions.is_limited() && !auth.tokens.freshness().has_grants)
         return HttpError{
-            403, permission_error(
-                     principal, needed,
-                     fmt::format("raftctl token create NAME --permissions {} creates a token with this permission",
-                                 permission_name))};
+            .status = 503,
+            .error = error(Errc::unavailable,
+                           "limited credentials need feature level 3, which no leader has confirmed to the gateway",
+                           "try again, or run raftctl feature raise"),
+            .retry_after_s = 1};
     if (!has_permission(auth.self.permissions, needed))
         return HttpError{
             403, error(Errc::denied,

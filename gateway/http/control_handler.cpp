@@ -10,6 +10,7 @@
 #include "gateway/http/topic_selector.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
+#include "proto/requests.h"
 #include "view/location.h"
 #include "view/records.h"
 
@@ -86,9 +87,6 @@ pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scop
     change.set_lsn(raw(position));
     change.set_hold(parsed.flag("hold") || parsed.has("hold_max"));
     change.set_hold_bytes_max(conf::parse_bytes(parsed.text("hold_max")).value_or(0));
-    // A named caller does not get the gateway's admin permission, but may advance the held cursor with its name.
-    if (!parsed.permissions.admin || (parsed.flag("advance") && parsed.path_param == parsed.caller))
-        request.set_caller(parsed.caller);
     const std::string expected = std::string("expect_") + scope.key();
     if (parsed.has(expected)) client::set_expected_position(request, Position{parsed.number(expected)});
     return request;
@@ -240,6 +238,13 @@ public:
     }
 
 private:
+    /// Sends an encoded request on behalf of the caller. Concatenating protobuf messages merges their fields.
+    void send(const std::string& request) {
+        pb::Request caller;
+        proto::set_caller(caller, {{}, {}, request_.permissions, usage_.caller()});
+        leader_call_.start(request + caller.SerializeAsString());
+    }
+
     /// Returns false if the request has to wait for earlier queries.
     bool acquire_quota() {
         const Operation operation = request_.route->operation;
@@ -279,17 +284,16 @@ private:
             case Operation::close_producer:
                 if (auto http_error = signer_->check_key(parse_id(request_.path_param), request_.text("key")))
                     return http_error;
-                leader_call_.start(
-                    client::close_producer_request(parse_id(request_.path_param), parse_epoch(request_)));
+                send(client::close_producer_request(parse_id(request_.path_param), parse_epoch(request_)));
                 break;
             case Operation::list_topics:
             case Operation::get_topic:
             case Operation::create_topic:
-            case Operation::delete_topic: leader_call_.start(topics_request(request_, topic_.id())); break;
-            case Operation::list_cursors: leader_call_.start(cursors_request({}, topic_.id())); break;
-            case Operation::get_cursor: leader_call_.start(cursors_request(request_.path_param, topic_.id())); break;
-            case Operation::get_retention: leader_call_.start(retention_request()); break;
-            case Operation::list_rules: leader_call_.start(retention_request(true)); break;
+            case Operation::delete_topic: send(topics_request(request_, topic_.id())); break;
+            case Operation::list_cursors: send(cursors_request({}, topic_.id())); break;
+            case Operation::get_cursor: send(cursors_request(request_.path_param, topic_.id())); break;
+            case Operation::get_retention: send(retention_request()); break;
+            case Operation::list_rules: send(retention_request(true)); break;
             case Operation::set_retention: return start_change(policy_change_request(request_));
             case Operation::set_rule: return start_change(rule_change_request(request_, pb::RuleChange::SET));
             case Operation::delete_rule: return start_change(rule_change_request(request_, pb::RuleChange::REMOVE));
@@ -316,7 +320,7 @@ private:
                 return bad_request("invalid value for `precondition`",
                                    "pass `new` or the `precondition` value from a 412 response");
         }
-        leader_call_.start(request.SerializeAsString());
+        send(request.SerializeAsString());
         return std::nullopt;
     }
 
@@ -336,7 +340,6 @@ private:
         pb::Request request;
         request.ParseFromString(
             client::open_producer_request(request_.text("name"), request_.number("id"), parse_epoch(request_)));
-        request.set_caller(usage_.caller());
         return start_change(std::move(request));
     }
 
@@ -345,11 +348,11 @@ private:
         const uint64_t id = parse_id(request_.path_param);
         if (request_.has("receipt")) {
             if (auto http_error = signer_->decode(id, request_.text("receipt"), receipt_.emplace())) return http_error;
-            // Reopening fences the batches that are still in flight, which makes the result final.
+            // Reopening fences the batches that are still in flight, which makes the result final. The producer is the
+            // gateway's own, and the signature shows that the gateway no longer uses it for new batches.
             leader_call_.start(client::open_producer_request({}, id, 0));
         } else {
-            leader_call_.start(
-                client::query_producer_request(id == 0 ? request_.path_param : "", id, request_.number("sequence")));
+            send(client::query_producer_request(id == 0 ? request_.path_param : "", id, request_.number("sequence")));
         }
         return std::nullopt;
     }
@@ -483,7 +486,8 @@ private:
         HttpError http_error = to_http_error(cause);
         // The leader's message names the gateway, but more permissions for the gateway would not help this
         // caller.
-        if (cause.code == Errc::denied && request_.route->permission == Permission::read && !request_.permissions.admin)
+        if (cause.code == Errc::denied && request_.route->permission == Permission::read &&
+            !request_.permissions.admin && !request_.permissions.is_limited())
             http_error.error =
                 permission_error({{}, {}, request_.permissions, request_.caller}, Permission::admin,
                                  "a cursor with a hold can be advanced only by an admin or by a client whose "
@@ -491,7 +495,7 @@ private:
         if (cause.reason == Reason::beyond_end) return respond_error(cursor_range_error(cause, position_, {}));
         if (cause.code == Errc::not_found && request_.route->operation == Operation::set_cursor) {
             out_of_range_ = cause;
-            leader_call_.start(retention_request());  // The response contains the first LSN.
+            send(retention_request());  // The response contains the first LSN.
             return false;
         }
         return respond_error(http_error);
@@ -583,8 +587,8 @@ private:
         if (!std::exchange(has_followed_up_, true) && response.producer.last_sequence != 0) {
             last_sequence_ = response.producer.last_sequence;
             const uint64_t count = std::min<uint64_t>(request_.number("batches"), proto::kProducerInFlightMax);
-            leader_call_.start(client::query_producer_request({}, response.producer.id, last_sequence_,
-                                                              static_cast<uint32_t>(count - 1)));
+            send(client::query_producer_request({}, response.producer.id, last_sequence_,
+                                                static_cast<uint32_t>(count - 1)));
             return false;
         }
         std::vector<client::BatchInfo> batches(response.earlier_batches.rbegin(), response.earlier_batches.rend());
@@ -603,7 +607,7 @@ private:
         const uint64_t sequence = request_.number("sequence");
         const ProducerInfo& info = response.producer;
         if (info.id == 0 && parse_id(request_.path_param) != 0 && !std::exchange(has_tried_name_, true)) {
-            leader_call_.start(client::query_producer_request(request_.path_param, 0, 0));
+            send(client::query_producer_request(request_.path_param, 0, 0));
             return false;
         }
         // Other clients can give a producer an all-digit name. Reporting a batch of that producer when the

@@ -19,10 +19,16 @@ TopicSelector::TopicSelector(client::TopicResolver& resolver, const ParsedReques
       name_(selected_name(parsed)),
       timeout_(timeout),
       is_append_(parsed.route->operation == Operation::append),
-      can_read_(has_permission(parsed.permissions, Permission::read)),
+      can_read_(has_permission(parsed.permissions, Permission::read) || parsed.permissions.is_limited()),
+      limited_caller_(parsed.limited_caller()),
       required_id_{parsed.number("topic_id")},
       // After a lost attempt, a deletion or a trim could not tell a stale ID from a topic that it has changed.
       may_use_cache_(parsed.route->operation != Operation::delete_topic && parsed.route->operation != Operation::trim) {
+}
+
+void TopicSelector::trust_required_id() {
+    trusts_required_id_ = true;
+    if (!limited_caller_) id_ = required_id_;
 }
 
 std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
@@ -32,7 +38,7 @@ std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
         if (required_id_ == kNoTopic || required_id_ == cached) id_ = cached;
         is_unconfirmed_ = id_ != kNoTopic && required_id_ == kNoTopic;
         if (id_ != kNoTopic) return std::nullopt;
-        lookup_ = resolver_.look_up(name_, may_create && required_id_ == kNoTopic);
+        lookup_ = resolver_.look_up(name_, may_create && required_id_ == kNoTopic, limited_caller_);
         timeout_at_ = now + timeout_;
     }
     if (!lookup_->is_done() && now < timeout_at_) return std::nullopt;
@@ -44,8 +50,13 @@ std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
     }
     const bool is_missing = lookup->error && lookup->error->reason == Reason::no_topic;
     if (lookup->error && !is_missing) return to_http_error(*lookup->error);
-    if (required_id_ != kNoTopic && lookup->id != required_id_) return deleted_error();
-    // The hint may name another topic, which only a caller with the read permission may learn.
+    if (required_id_ != kNoTopic && lookup->id != required_id_) {
+        if (!trusts_required_id_) return deleted_error();
+        is_unauthorized_ = true;
+        id_ = required_id_;
+        return std::nullopt;
+    }
+    // The hint may name another topic. The leader has chosen that topic among those of a limited caller.
     if (is_missing) return to_http_error(can_read_ ? *lookup->error : no_topic_error(name_));
     id_ = lookup->id;
     return std::nullopt;

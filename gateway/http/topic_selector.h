@@ -27,8 +27,12 @@ public:
     /// acceptable.
     TopicId required_id() const { return required_id_; }
     void require_id(TopicId topic) { required_id_ = topic; }
-    /// Uses required_id(), if there is one, without checking that it belongs to the name.
-    void trust_required_id() { id_ = required_id_; }
+    /// Uses required_id(), if there is one, even if it does not belong to the name. For a limited caller, resolve()
+    /// still makes the comparison, and reports a mismatch through is_unauthorized().
+    void trust_required_id();
+    /// Returns true if id() is not that of the authorized name. The request must then have no effect, and its response
+    /// must not depend on the topic with that ID.
+    bool is_unauthorized() const { return is_unauthorized_; }
 
     /// Starts or continues the lookup; call this until is_resolved() is true or an error is returned. Creates a
     /// missing topic if `may_create` is true and no ID is required.
@@ -48,8 +52,9 @@ private:
     const std::string name_;
     const Duration timeout_;
     const bool is_append_, can_read_;
+    const std::optional<Principal> limited_caller_;
     TopicId required_id_, id_ = kNoTopic;
-    bool is_unconfirmed_ = false, may_use_cache_;
+    bool is_unconfirmed_ = false, may_use_cache_, trusts_required_id_ = false, is_unauthorized_ = false;
     std::shared_ptr<const client::TopicLookup> lookup_;
     Instant timeout_at_{};
 };

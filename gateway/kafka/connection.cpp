@@ -97,32 +97,38 @@ struct Connection::Api {
     std::string_view name;
     ApiVersionsResponse::Api versions;
     std::function<void(Connection&, Exchange&)> start;
+    /// The handler checks and filters each topic and group by name. Otherwise, limited clients cannot send the request.
+    bool checks_grants = false;
 };
 
 std::span<const Connection::Api> Connection::apis() {
+    constexpr bool kChecksGrants = true;
     static const Api kApis[] = {
         // Produce 0 to 2 and SaslHandshake 0 are rejected, but librdkafka disables features unless they are listed.
-        {"Produce", {kProduceKey, 0, 8}, with_request(handle_produce)},
-        {"Fetch", {kFetchKey, 4, 11}, with_request(handle_fetch)},
-        {"ListOffsets", {kListOffsetsKey, 1, 5}, with_request(handle_list_offsets)},
-        {"Metadata", {3, 0, 8}, with_request(handle_metadata)},
-        {"OffsetCommit", {kOffsetCommitKey, 2, 7}, with_request(handle_offset_commit)},
-        {"OffsetFetch", {9, 1, 5}, with_request(handle_offset_fetch)},
-        {"FindCoordinator", {10, 0, 2}, with_request(handle_find_coordinator)},
-        {"JoinGroup", {kJoinGroupKey, 0, 5}, with_request(handle_join_group)},
-        {"Heartbeat", {kHeartbeatKey, 0, 3}, with_request(handle_heartbeat)},
-        {"LeaveGroup", {kLeaveGroupKey, 0, 3}, with_request(handle_leave_group)},
-        {"SyncGroup", {kSyncGroupKey, 0, 3}, with_request(handle_sync_group)},
-        {"DescribeGroups", {15, 0, 4}, with_request(handle_describe_groups)},
-        {"ListGroups", {16, 0, 2}, with_request(handle_list_groups)},
-        {"SaslHandshake", {kSaslHandshakeKey, 0, 1}, with_request(&Connection::handle_sasl_handshake)},
-        {"ApiVersions", {kApiVersionsKey, 0, 2}, with_request(&Connection::handle_api_versions)},
-        {"CreateTopics", {19, 2, 4}, with_request(handle_create_topics)},
-        {"DeleteTopics", {20, 1, 3}, with_request(handle_delete_topics)},
-        {"InitProducerId", {22, 0, 1}, with_request(handle_init_producer_id)},
-        {"DescribeConfigs", {32, 1, 2}, with_request(handle_describe_configs)},
-        {"SaslAuthenticate", {kSaslAuthenticateKey, 0, 1}, with_request(&Connection::handle_sasl_authenticate)},
-        {"DeleteGroups", {42, 0, 1}, with_request(handle_delete_groups)},
+        {"Produce", {kProduceKey, 0, 8}, with_request(handle_produce), kChecksGrants},
+        {"Fetch", {kFetchKey, 4, 11}, with_request(handle_fetch), kChecksGrants},
+        {"ListOffsets", {kListOffsetsKey, 1, 5}, with_request(handle_list_offsets), kChecksGrants},
+        {"Metadata", {3, 0, 8}, with_request(handle_metadata), kChecksGrants},
+        {"OffsetCommit", {kOffsetCommitKey, 2, 7}, with_request(handle_offset_commit), kChecksGrants},
+        {"OffsetFetch", {9, 1, 5}, with_request(handle_offset_fetch), kChecksGrants},
+        {"FindCoordinator", {10, 0, 2}, with_request(handle_find_coordinator), kChecksGrants},
+        {"JoinGroup", {kJoinGroupKey, 0, 5}, with_request(handle_join_group), kChecksGrants},
+        {"Heartbeat", {kHeartbeatKey, 0, 3}, with_request(handle_heartbeat), kChecksGrants},
+        {"LeaveGroup", {kLeaveGroupKey, 0, 3}, with_request(handle_leave_group), kChecksGrants},
+        {"SyncGroup", {kSyncGroupKey, 0, 3}, with_request(handle_sync_group), kChecksGrants},
+        {"DescribeGroups", {15, 0, 4}, with_request(handle_describe_groups), kChecksGrants},
+        {"ListGroups", {16, 0, 2}, with_request(handle_list_groups), kChecksGrants},
+        {"SaslHandshake", {kSaslHandshakeKey, 0, 1}, with_request(&Connection::handle_sasl_handshake), kChecksGrants},
+        {"ApiVersions", {kApiVersionsKey, 0, 2}, with_request(&Connection::handle_api_versions), kChecksGrants},
+        {"CreateTopics", {19, 2, 4}, with_request(handle_create_topics), kChecksGrants},
+        {"DeleteTopics", {20, 1, 3}, with_request(handle_delete_topics), kChecksGrants},
+        {"InitProducerId", {22, 0, 1}, with_request(handle_init_producer_id), kChecksGrants},
+        {"DescribeConfigs", {32, 1, 2}, with_request(handle_describe_configs), kChecksGrants},
+        {"SaslAuthenticate",
+         {kSaslAuthenticateKey, 0, 1},
+         with_request(&Connection::handle_sasl_authenticate),
+         kChecksGrants},
+        {"DeleteGroups", {42, 0, 1}, with_request(handle_delete_groups), kChecksGrants},
     };
     return kApis;
 }
@@ -153,10 +159,11 @@ Connection::Connection(Services& services, io::Stream& streams, const io::Stream
 
 /// Replaces `client_` with a Client for `caller`. Requires that no request is in progress, because each Exchange refers
 /// to `client_`.
-void Connection::authenticate(const std::string& caller, const Permissions& permissions) {
+void Connection::authenticate(const std::string& caller, const Permissions& permissions, uint64_t token_id) {
     client_ = nullptr;
     client_ = std::make_unique<Client>(backend_, caller);
     client_->permissions = permissions;
+    client_->token_id = token_id;
     if (!client_->usage.try_add(Resource::connections, 1))
         return drop("kafka_connection_limit", "too many connections; see caller_connections_max and connections_max");
     is_authenticated_ = true;
@@ -173,7 +180,8 @@ void Connection::on_event(io::StreamEvent& event) {
 void Connection::drain() { is_draining_ = true; }
 
 void Connection::close_if_revoked(const TokenVerifier& tokens) {
-    if (tokens.is_revoked(token_)) drop("kafka_authentication", "the token was revoked");
+    if (tokens.is_revoked(new_identity_ ? new_identity_->id() : client_->token_id))
+        drop("kafka_authentication", "the token was revoked");
 }
 
 void Connection::drop(std::string_view reason, const std::string& detail) {
@@ -272,7 +280,7 @@ bool Connection::run_exchanges(Instant now) {
     if (exchanges_.size() > 1 && !is_finished_) exchanges_.back()->run(now);
     if (const auto identity =
             exchanges_.empty() && !is_finished_ ? std::exchange(new_identity_, std::nullopt) : std::nullopt)
-        authenticate(identity->first, identity->second);
+        authenticate(identity->name, identity->permissions, identity->id());
     account_for_output(now);
     return has_finished;
 }
@@ -419,6 +427,9 @@ void Connection::dispatch(Exchange& exchange) {
     has_member_request_ |= is_member_request(key);
     if (!can_serve(key))
         return exchange.disconnect("kafka_unavailable", "the gateway has no lease from the cluster's leader");
+    if (client_->permissions.is_limited() && !find_api(key)->checks_grants)
+        return exchange.disconnect("kafka_unsupported",
+                                   "clients that are limited to patterns cannot send this request");
     find_api(key)->start(*this, exchange);
 }
 
@@ -466,9 +477,7 @@ void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenti
                    "the token is unknown or was revoked; pass a token from `raftctl token create` as the password"};
     exchange.respond(SaslAuthenticateResponse{failure.code, failure.message});
     if (failure.message) return exchange.close_afterward("kafka_authentication", *failure.message);
-    if (!backend_.auth) return;
-    token_ = *token;
-    new_identity_.emplace(token->name, token->permissions);
+    if (backend_.auth) new_identity_ = *token;
 }
 
 void Connection::check_timeouts(Instant now) {

@@ -60,7 +60,7 @@ private:
     bool can_serve(int16_t key) const;
     void dispatch(Exchange& exchange);
     void request_data(size_t bytes);
-    void authenticate(const std::string& caller, const Permissions& permissions);
+    void authenticate(const std::string& caller, const Permissions& permissions, uint64_t token_id = 0);
     void handle_api_versions(Exchange& exchange, const EmptyRequest& request);
     void handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRequest& request);
     void handle_sasl_authenticate(Exchange& exchange, const SaslAuthenticateRequest& request);
@@ -83,8 +83,7 @@ private:
 
     std::unique_ptr<Client> client_;
     bool is_authenticated_ = false, has_sasl_handshake_ = false, may_use_sasl_ = true;
-    conf::Token token_;  // has no name unless the client authenticated with a token
-    std::optional<std::pair<std::string, Permissions>> new_identity_;  // takes effect when no request is in progress
+    std::optional<conf::Token> new_identity_;  // takes effect when no request is in progress
 
     bool has_member_request_ = false;
 

@@ -10,7 +10,7 @@ constexpr Duration kGroupSweepInterval = milliseconds(100), kStoreRetryDelay = m
 /// told, because kafkajs ignores the error if a fetch fails at the same time.
 constexpr Duration kHandoverTime = milliseconds(3500);
 /// The largest encoding of a pb::StoredGroup::Member, and of everything else in a command that stores one group.
-constexpr uint64_t kStoredMemberBytes = 31, kStoreOverheadBytes = 320;
+constexpr uint64_t kStoredMemberBytes = 40, kStoreOverheadBytes = 320;
 
 }  // namespace
 
@@ -112,7 +112,11 @@ Instant Coordinator::run(Instant now) {
 
 void Coordinator::sweep(Instant now) {
     sweep_at_ = now + kGroupSweepInterval;
-    for (auto& [name, group] : groups_) group.expire(now);
+    for (auto& [name, group] : groups_) {
+        group.expire(now);
+        if (backend_.auth)
+            group.remove_revoked(std::bind_front(&TokenVerifier::is_revoked, &backend_.auth->tokens), now);
+    }
     std::erase_if(
         groups_, [this](const auto& entry) { return request_stored(entry.first) && entry.second.member_count() == 0; });
     std::erase_if(commits_, [](const auto& entry) {

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "proto/requests.h"
 
 namespace raftd::gateway::kafka {
 namespace {
@@ -70,15 +71,22 @@ bool Client::charge_state() {
     return true;
 }
 
-bool Exchange::may(Permission permission) const {
-    return !backend.auth || (has_permission(client.permissions, permission) &&
+bool Exchange::may(Permission permission, Subject subject) const {
+    if (subject.name() == kAllTopic) subject = {};
+    return !backend.auth || (has_permission(client.permissions, permission, subject) &&
                              has_permission(backend.auth->self.permissions, permission));
 }
 
-int32_t Exchange::authorized(int32_t operations) const {
-    return operations & ((may(Permission::read) ? kMayRead | kMayDescribe | kMayDescribeConfigs : 0) |
-                         (may(Permission::append) ? kMayWrite | kMayWriteIdempotently | kMayCreate | kMayDescribe : 0) |
-                         (may(Permission::admin) ? kMayDelete : 0));
+int32_t Exchange::authorized(int32_t operations, Subject subject) const {
+    const auto bits_if = [&](Permission permission, int32_t bits) { return may(permission, subject) ? bits : 0; };
+    return operations & (bits_if(Permission::describe, kMayDescribe) | bits_if(Permission::admin, kMayDelete) |
+                         bits_if(Permission::read, kMayRead | kMayDescribeConfigs) |
+                         bits_if(Permission::append, kMayWrite | kMayWriteIdempotently | kMayCreate));
+}
+
+pb::Request Exchange::on_behalf(pb::Request request) const {
+    if (client.permissions.is_limited()) proto::set_caller(request, {{}, {}, client.permissions, caller()});
+    return request;
 }
 
 void Exchange::set_request(std::string request) {
@@ -155,7 +163,9 @@ void Exchange::query(const pb::Request& message, std::function<void(const QueryR
 }
 
 void Exchange::look_up(std::set<std::string> names, std::function<void(const Result<TopicListing>&)> then) {
-    std::erase_if(names, [](const std::string& name) { return !is_valid_topic_name(name); });
+    std::erase_if(names, [this](const std::string& name) {
+        return !is_valid_topic_name(name) || (name != kAllTopic && !may(Permission::describe, name));
+    });
     continue_look_up(std::move(names), {}, std::move(then));
 }
 

@@ -103,6 +103,7 @@ struct Client {
     Quotas::Usage usage;
     UnreadOutput output;
     Permissions permissions{};
+    uint64_t token_id = 0;  // conf::Token::id() of the token with which the client has authenticated, if any
 
     std::map<std::string, ProducerState> producers;  // by the name of the raftd producer
     /// The sequence number of the earliest batch that failed, by a hash of its producer, epoch and partition.
@@ -174,10 +175,13 @@ public:
     // For request handlers
 
     const std::string& caller() const { return client.usage.caller(); }
-    /// Returns true if both the client and the gateway have `permission`.
-    bool may(Permission permission) const;
-    /// Returns the bits of `operations` that the client may perform, as an "authorized operations" field.
-    int32_t authorized(int32_t operations) const;
+    /// Returns true if both the client and the gateway have `permission` on `subject`, which is a Kafka topic or the
+    /// cursor of a group. kAllTopic counts as the entire log.
+    bool may(Permission permission, Subject subject = {}) const;
+    /// Returns the bits of `operations` that the client may perform on `subject`, as an "authorized operations" field.
+    int32_t authorized(int32_t operations, Subject subject = {}) const;
+    /// Makes the leader apply the grants of a limited client to `request`, which lists or creates topics.
+    pb::Request on_behalf(pb::Request request) const;
     /// Returns the part of the request after its header. It is empty before start() and once the bytes are released.
     std::string_view body() const { return body_; }
     /// Returns the size of the request with its header, or 0 once the bytes are released.
@@ -202,7 +206,8 @@ public:
     bool has_time();
     /// Sends `request` to the leader, and then calls `then` with the result.
     void query(const pb::Request& request, std::function<void(const QueryResult&)> then);
-    /// Looks up the Kafka topics `names`, and then calls `then` with the result. Invalid names count as missing.
+    /// Looks up the Kafka topics `names`, and then calls `then` with the result. Invalid names, and topics
+    /// that the client must not know of, count as missing. kAllTopic is always found.
     /// A large result is charged as Resource::kafka_state_bytes, and the lookup fails if it does not fit.
     void look_up(std::set<std::string> names, std::function<void(const Result<TopicListing>&)> then);
     /// Releases the charge for the results of look_up(), which the handler must not keep.

@@ -30,7 +30,7 @@ ErrorCode read_error(const Error& cause) {
 }
 
 ErrorCode check_read(const Exchange& exchange, const std::string& topic, int32_t index) {
-    if (!exchange.may(Permission::read)) return ErrorCode::topic_authorization_failed;
+    if (!exchange.may(Permission::read, topic)) return ErrorCode::topic_authorization_failed;
     return is_valid_topic_name(topic) && index >= 0 ? ErrorCode::none : ErrorCode::unknown_topic_or_partition;
 }
 
@@ -394,7 +394,8 @@ void handle_fetch(Exchange& exchange, FetchRequest request) {
 }
 
 void handle_list_offsets(Exchange& exchange, ListOffsetsRequest request) {
-    auto names = exchange.may(Permission::read) ? topic_names(request.topics) : std::set<std::string>();
+    std::set<std::string> names = topic_names(request.topics);
+    std::erase_if(names, [&](const std::string& name) { return !exchange.may(Permission::read, name); });
     exchange.look_up(std::move(names), [&exchange, request = std::move(request)](const Result<TopicListing>& listing) {
         ListOffsetsResponse response{mirror_topics<ListOffsetsResponse>(request.topics)};
         exchange.await([&exchange, request, listing, response, t = size_t{0}, p = size_t{0}](Instant) mutable {

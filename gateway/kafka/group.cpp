@@ -61,8 +61,8 @@ void Group::Member::fail_replies(ErrorCode error) {
 void Group::restore(const pb::StoredGroup& record, Instant start, Quotas& quotas) {
     CHECK(members_.empty());
     for (const pb::StoredGroup::Member& stored : record.members()) {
-        Member& member =
-            members_.emplace_back(Member{stored.id_hash(), stored.instance_hash(), Member::State::restored});
+        Member& member = members_.emplace_back(
+            Member{stored.id_hash(), stored.instance_hash(), Member::State::restored, stored.token_id()});
         member.session_timeout = milliseconds(stored.session_timeout_ms());
         member.rebalance_timeout = milliseconds(stored.rebalance_timeout_ms());
         member.memory = std::make_unique<Quotas::Usage>(quotas, record.caller());
@@ -93,6 +93,7 @@ pb::StoredGroup Group::take_record(const std::string& name) {
         pb::StoredGroup::Member& stored = *record.add_members();
         stored.set_id_hash(member.id_hash);
         stored.set_instance_hash(member.instance_hash);
+        stored.set_token_id(member.token_id);
         stored.set_session_timeout_ms(to_stored_ms(member.session_timeout));
         stored.set_rebalance_timeout_ms(to_stored_ms(member.rebalance_timeout));
     }
@@ -180,6 +181,7 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
     member->id_hash = hash_of(member->id);
     if (request.instance_id) member->instance_id = request.instance_id;
     member->memory = std::move(joiner.memory);
+    member->token_id = joiner.token_id;
     if (!has_id && !request.instance_id && joiner.can_retry_with_id) {
         member->expires_at = now + kPendingMemberTimeout;
         DCHECK(check_invariants());
@@ -344,6 +346,10 @@ void Group::expire(Instant now) {
             return !member.join_reply && !member.sync_reply && (is_sync_overdue || now >= member.expires_at);
         },
         now);
+}
+
+void Group::remove_revoked(const std::function<bool(uint64_t token_id)>& is_revoked, Instant now) {
+    remove_members([&](const Member& member) { return is_revoked(member.token_id); }, now);
 }
 
 void Group::describe(DescribeGroupsResponse::Item& out) const {

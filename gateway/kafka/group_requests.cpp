@@ -19,7 +19,7 @@ using CursorChanges = std::map<TopicId, int64_t>;
 std::string cursor_name(const std::string& group) { return std::string(kGroupCursorPrefix) + group; }
 
 ErrorCode check_group(const Exchange& exchange, const std::string& group) {
-    if (!exchange.may(Permission::read)) return ErrorCode::group_authorization_failed;
+    if (!exchange.may(Permission::cursor, cursor_name(group))) return ErrorCode::group_authorization_failed;
     return group.empty() || group.size() > proto::kGroupNameBytesMax ? ErrorCode::invalid_group_id : ErrorCode::none;
 }
 
@@ -161,7 +161,9 @@ void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, cons
     for (size_t t = 0; t < request.topics.size(); ++t)
         for (size_t p = 0; p < request.topics[t].partitions.size(); ++p) {
             const auto [index, offset] = request.topics[t].partitions[p];
-            if (const TopicListing::Partition* found = listing->find(request.topics[t].name, index))
+            if (!exchange.may(Permission::read, request.topics[t].name))
+                response.topics[t].partitions[p].error = ErrorCode::topic_authorization_failed;
+            else if (const TopicListing::Partition* found = listing->find(request.topics[t].name, index))
                 changes[found->id] = offset;
             else
                 response.topics[t].partitions[p].error = ErrorCode::unknown_topic_or_partition;
@@ -174,7 +176,8 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
                           ErrorCode error) {
     std::map<std::string, std::map<int32_t, int64_t>> offsets;
     for (const pb::CursorInfo& cursor : cursors.cursors())
-        if (const auto partition = split_partition_name(cursor.topic() == 0 ? kAllTopic : cursor.topic_name()))
+        if (const auto partition = split_partition_name(cursor.topic() == 0 ? kAllTopic : cursor.topic_name());
+            partition && exchange.may(Permission::read, partition->first))
             offsets[partition->first][partition->second] =
                 cursor.negative_offset() != 0 ? cursor.negative_offset() : to_offset(Position{cursor.lsn()});
     OffsetFetchResponse response{.error = error};
@@ -188,8 +191,10 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
     for (const PerTopic<int32_t>& topic : *request.topics) {
         response.topics.push_back({topic.name});
         std::map<int32_t, int64_t>& of_topic = offsets[topic.name];
+        const bool is_denied = error == ErrorCode::none && !exchange.may(Permission::read, topic.name);
         for (const int32_t index : topic.partitions)
-            response.topics.back().partitions.push_back({index, of_topic.try_emplace(index, -1).first->second, error});
+            response.topics.back().partitions.push_back({index, of_topic.try_emplace(index, -1).first->second,
+                                                         is_denied ? ErrorCode::topic_authorization_failed : error});
     }
     exchange.respond(std::move(response));
 }
@@ -210,7 +215,7 @@ void describe_next_group(Exchange& exchange, bool wants_operations, std::set<std
     const std::string name = std::move(names.extract(names.begin()).value());
     const ErrorCode error = check_coordinator(exchange, name);
     response.groups.push_back({error, name, error == ErrorCode::none ? "Empty" : ""});
-    if (wants_operations && error == ErrorCode::none)  // the read permission allows these operations
+    if (wants_operations && error == ErrorCode::none)  // access to a group allows these operations
         response.groups.back().operations = kMayRead | kMayDescribe | kMayDelete;
     if (error != ErrorCode::none || exchange.services.coordinator.find(name) != nullptr)
         return exchange.await(
@@ -271,7 +276,8 @@ void list_groups(Exchange& exchange) {
             if (group.member_count() != 0)
                 types[name] = group.protocol_type().empty() ? "consumer" : group.protocol_type();
         ListGroupsResponse response;
-        for (const auto& [name, type] : types) response.groups.push_back({name, type});
+        for (const auto& [name, type] : types)
+            if (exchange.may(Permission::cursor, cursor_name(name))) response.groups.push_back({name, type});
         exchange.respond(std::move(response));
     });
 }
@@ -284,9 +290,9 @@ void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request)
         return exchange.respond(FindCoordinatorResponse{ErrorCode::transactional_id_authorization_failed,
                                                         "transactions are not supported"});
     }
-    if (!exchange.may(Permission::read))
-        return exchange.respond(
-            FindCoordinatorResponse{ErrorCode::group_authorization_failed, "the read permission is required"});
+    if (!exchange.may(Permission::cursor, cursor_name(request.key)))
+        return exchange.respond(FindCoordinatorResponse{
+            ErrorCode::group_authorization_failed, "the read permission or a cursor grant for the group is required"});
     const Registration& registration = exchange.backend.registration;
     const Brokers brokers(registration, exchange.origin.listener);
     if (const Brokers::Broker* broker = brokers.find(registration.table().coordinator()))
@@ -325,7 +331,8 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
                          client_id,
                          exchange.peer,
                          coordinator.group_size_max(),
-                         std::move(memory)};
+                         std::move(memory),
+                         exchange.client.token_id};
     respond_when_stored(exchange, {name},
                         group->join(std::move(request), std::move(joiner), exchange.backend.clock.now()),
                         failure(ErrorCode::not_coordinator));
@@ -403,7 +410,7 @@ void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
 
 // Clients send this request to every broker and merge the responses, so only the coordinator lists any groups.
 void handle_list_groups(Exchange& exchange, EmptyRequest) {
-    if (!exchange.may(Permission::read)) return exchange.respond(ListGroupsResponse{});
+    if (!exchange.may(Permission::cursor, Subject::some())) return exchange.respond(ListGroupsResponse{});
     if (exchange.services.coordinator.epoch() != 0)
         return exchange.wait_to_list([&exchange] { list_groups(exchange); });
     const bool has_coordinator = exchange.backend.registration.table().coordinator() != 0;

@@ -137,7 +137,7 @@ private:
         if (request.transactional_id)
             return {ErrorCode::transactional_id_authorization_failed, "transactions are not supported"};
         if (request.acks < -1 || request.acks > 1) return {ErrorCode::invalid_required_acks};
-        if (!exchange_.may(Permission::append))
+        if (!exchange_.may(Permission::append, item.topic_name))
             return {ErrorCode::topic_authorization_failed, "the append permission is required"};
         if (!is_valid_topic_name(item.topic_name)) return {ErrorCode::invalid_topic};
         if (item.result.index < 0 || (item.topic_name == kAllTopic && item.result.index != 0))
@@ -521,7 +521,7 @@ void handle_init_producer_id(Exchange& exchange, InitProducerIdRequest request) 
         exchange.log_rejection("kafka_unsupported", "transactions are not supported");
         return exchange.respond(InitProducerIdResponse{ErrorCode::transactional_id_authorization_failed});
     }
-    if (!exchange.may(Permission::append))
+    if (!exchange.may(Permission::append, Subject::some()))
         return exchange.respond(InitProducerIdResponse{ErrorCode::cluster_authorization_failed});
     exchange.respond(
         InitProducerIdResponse{ErrorCode::none, static_cast<int64_t>(exchange.services.random.next() >> 2), 0});

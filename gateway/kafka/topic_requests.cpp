@@ -52,7 +52,7 @@ void send_metadata(Exchange& exchange, WantedOperations wanted, const TopicSumma
             exchange.authorized(kMayCreate | kMayDescribe | kMayDescribeConfigs | kMayWriteIdempotently);
     for (const auto& [name, topic] : topics) {
         response.topics.push_back({topic.error, name, name == kAllTopic});
-        if (wanted.of_topics) response.topics.back().operations = exchange.authorized(~kMayWriteIdempotently);
+        if (wanted.of_topics) response.topics.back().operations = exchange.authorized(~kMayWriteIdempotently, name);
         for (size_t index = 0; index < topic.partitions; ++index)
             response.topics.back().partitions.push_back(brokers.describe_partition(name, static_cast<int32_t>(index)));
     }
@@ -75,7 +75,8 @@ void list_all_topics(Exchange& exchange, WantedOperations wanted, const std::str
                      std::set<std::pair<std::string, int32_t>> partitions) {
     pb::Request request;
     request.mutable_get_topics()->set_after(after);
-    exchange.query(request, [&exchange, wanted, partitions = std::move(partitions)](const QueryResult& result) mutable {
+    exchange.query(exchange.on_behalf(request), [&exchange, wanted, partitions = std::move(partitions)](
+                                                    const QueryResult& result) mutable {
         if (!result) return fail_metadata(exchange, wanted, {}, result.error());
         const pb::Topics& page = (*result)->topics();
         for (const pb::TopicInfo& info : page.topics())
@@ -98,7 +99,8 @@ void add_partition_names(pb::Request& request, const std::string& topic, uint64_
         request.mutable_create_topics()->add_names(partition_name(topic, index));
 }
 
-/// Looks up the topics that have no error yet, creates the missing ones if `may_create` is true, and then responds.
+/// Looks up the topics that have no error yet, creates the missing ones if that is wanted and permitted, and then
+/// responds.
 void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries topics, bool may_create) {
     std::set<std::string> names{std::string(kAllTopic)};  // so that only a gateway with a leader responds
     for (const auto& [name, topic] : topics)
@@ -112,7 +114,7 @@ void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries
             if (topic.error != ErrorCode::none) continue;
             if (const auto found = listing->topics.find(name); found != listing->topics.end())
                 topic.partitions = found->second.size();
-            else if (!may_create)
+            else if (!may_create || !exchange.may(Permission::append, name))
                 topic.error = ErrorCode::unknown_topic_or_partition;
             else if (static_cast<uint64_t>(creation.create_topics().names_size()) + count <= kTopicsPerCommandMax)
                 add_partition_names(creation, name, count);
@@ -120,10 +122,11 @@ void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries
                 topic.error = ErrorCode::leader_not_available;  // the client's retry creates the topic
         }
         if (!creation.has_create_topics()) return send_metadata(exchange, wanted, topics);
-        exchange.query(creation, [&exchange, wanted, topics = std::move(topics)](const QueryResult& created) {
-            created ? describe_topics(exchange, wanted, topics, false)
-                    : fail_metadata(exchange, wanted, topics, created.error());
-        });
+        exchange.query(exchange.on_behalf(creation),
+                       [&exchange, wanted, topics = std::move(topics)](const QueryResult& created) {
+                           created ? describe_topics(exchange, wanted, topics, false)
+                                   : fail_metadata(exchange, wanted, topics, created.error());
+                       });
     });
 }
 
@@ -183,7 +186,7 @@ int64_t partition_count(const Exchange& exchange, const CreateTopicsRequest::Top
 
 Failure check_creation(const Exchange& exchange, const CreateTopicsRequest::Topic& topic,
                        const QueryResult& retention) {
-    if (!exchange.may(Permission::append))
+    if (!exchange.may(Permission::append, topic.name))
         return {ErrorCode::topic_authorization_failed, "the append permission is required"};
     if (topic.name == kAllTopic) return {ErrorCode::topic_already_exists};
     if (!is_valid_topic_name(topic.name))
@@ -210,15 +213,16 @@ void create_next_topic(Exchange& exchange, CreateTopicsRequest request, QueryRes
             add_partition_names(message, topic.name, static_cast<uint64_t>(partition_count(exchange, topic)));
             message.mutable_create_topics()->set_is_exclusive(true);
         }
-        return exchange.query(message, [&exchange, request = std::move(request), retention,
-                                        response = std::move(response)](const QueryResult& result) mutable {
-            const bool exists = result && request.only_validates && !(*result)->topics().topics().empty();
-            Failure outcome{exists ? ErrorCode::topic_already_exists : ErrorCode::none};
-            if (!result) outcome = admin_failure(result.error());
-            response.topics.back().error = outcome.code;
-            response.topics.back().error_message = outcome.message;
-            create_next_topic(exchange, std::move(request), retention, std::move(response));
-        });
+        return exchange.query(
+            exchange.on_behalf(message), [&exchange, request = std::move(request), retention,
+                                          response = std::move(response)](const QueryResult& result) mutable {
+                const bool exists = result && request.only_validates && !(*result)->topics().topics().empty();
+                Failure outcome{exists ? ErrorCode::topic_already_exists : ErrorCode::none};
+                if (!result) outcome = admin_failure(result.error());
+                response.topics.back().error = outcome.code;
+                response.topics.back().error_message = outcome.message;
+                create_next_topic(exchange, std::move(request), retention, std::move(response));
+            });
     }
     exchange.respond(std::move(response));
 }
@@ -229,7 +233,7 @@ void delete_next_topic(Exchange& exchange, DeleteTopicsRequest request, TopicLis
         const std::string& name = request.names[response.results.size()];
         const auto found = listing.topics.extract(name);
         ErrorCode error = found ? ErrorCode::none : ErrorCode::unknown_topic_or_partition;
-        if (!exchange.may(Permission::admin) || name == kAllTopic) error = ErrorCode::topic_authorization_failed;
+        if (!exchange.may(Permission::admin, name) || name == kAllTopic) error = ErrorCode::topic_authorization_failed;
         response.results.push_back({name, error});
         if (error != ErrorCode::none) continue;
         pb::Request message;
@@ -277,7 +281,8 @@ DescribeConfigsResponse::Item describe_resource(const Exchange& exchange, const 
                                                 const Result<TopicListing>& listing, const QueryResult& retention) {
     const bool is_topic = resource.type == DescribeConfigsRequest::kTopic;
     Failure failure;
-    if (!exchange.may(Permission::read))
+    const Subject subject = is_topic ? Subject(resource.name) : Subject();
+    if (!exchange.may(Permission::read, subject) && !exchange.may(Permission::admin, subject))
         failure = {is_topic ? ErrorCode::topic_authorization_failed : ErrorCode::cluster_authorization_failed};
     else if (!is_topic && resource.type != DescribeConfigsRequest::kBroker)
         failure = {ErrorCode::invalid_request, "only topics and brokers have settings"};
@@ -306,17 +311,17 @@ pb::Request retention_request() {
 
 void handle_metadata(Exchange& exchange, MetadataRequest request) {
     const WantedOperations wanted{request.wants_topic_operations, request.wants_cluster_operations};
-    const bool may_read = exchange.may(Permission::read), may_append = exchange.may(Permission::append);
     const bool is_list = !request.topics || (exchange.header.version == 0 && request.topics->empty());
-    if (is_list && may_read)
+    const Permission to_list = exchange.client.permissions.is_limited() ? Permission::describe : Permission::read;
+    if (is_list && exchange.may(to_list, Subject::some()))
         return exchange.wait_to_list([&exchange, wanted] { list_all_topics(exchange, wanted, "", {}); });
     TopicSummaries topics;
     for (const std::string& name : request.topics.value_or(std::vector<std::string>())) {
         ErrorCode& error = topics[name].error;
         if (!is_valid_topic_name(name)) error = ErrorCode::invalid_topic;
-        if (!may_read && !may_append) error = ErrorCode::topic_authorization_failed;
+        if (!exchange.may(Permission::describe, name)) error = ErrorCode::topic_authorization_failed;
     }
-    describe_topics(exchange, wanted, std::move(topics), request.allows_creation && may_append);
+    describe_topics(exchange, wanted, std::move(topics), request.allows_creation);
 }
 
 void handle_create_topics(Exchange& exchange, CreateTopicsRequest request) {

@@ -38,6 +38,7 @@ Result<void> AccessList::add(Role role, std::string_view text) {
             permissions = parse_permissions(trim_spaces(item.substr(equals + 1)));
         else if (equals == item.npos && role != Role::client)
             permissions = Permissions{.read = true, .append = true, .admin = role == Role::member};
+        if (permissions && permissions->is_limited() && role == Role::gateway) permissions.reset();
         if (!permissions || !(is_dns_pattern(pattern) || looks_like_ip_address(pattern)))
             return error(Errc::bad_input, "invalid entry `" + std::string(trim_spaces(item)) + "`: expected " +
                                               kSyntax[static_cast<size_t>(role)]);

@@ -14,7 +14,8 @@ public:
     enum class Role : uint8_t { member, gateway, client };
 
     /// Adds the comma-separated entries of `text`, which are `NAME` for members, `NAME[=PERMISSIONS]` for gateways and
-    /// `NAME=PERMISSIONS` for clients. A name may start with `*.`. Fails with bad_input at the first invalid entry.
+    /// `NAME=PERMISSIONS` for clients. A name may start with `*.`. Only clients may have grants. Fails with bad_input
+    /// at the first invalid entry.
     Result<void> add(Role role, std::string_view text);
     bool has_members() const;
     /// Returns the identity that the first matching entry gives to a certificate for `hosts`, or std::nullopt if no

@@ -26,6 +26,8 @@ inline constexpr uint32_t kProducerPropertiesFeatureLevel = 3;
 /// From this level on, the state has retention rules, kept files, the details of topics, cursors of patterns and the
 /// progress of erasure (docs/decisions/0046-kept-files.md).
 inline constexpr uint32_t kTopicRetentionFeatureLevel = 3;
+/// From this level on, a producer can have an owner, which limited clients need (docs/decisions/0047-grants.md).
+inline constexpr uint32_t kGrantsFeatureLevel = 3;
 
 /// Returns the highest feature level that this build supports. Tests simulate other versions by compiling
 /// features.cpp with a different RAFTD_FEATURE_LEVEL.

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <charconv>
 
+#include "base/topic.h"
 #include "base/uuid.h"
 
 namespace raftd {
@@ -10,6 +11,7 @@ namespace {
 
 constexpr std::string_view kUriScheme = "raftd://";
 constexpr size_t kClientNameMax = 64;
+constexpr std::string_view kTopicsMaxPrefix = "topics:";
 
 bool is_valid_client_name(std::string_view text) {
     constexpr std::string_view kAllowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.";
@@ -24,30 +26,43 @@ std::string_view take_until(std::string_view& text, char delimiter) {
     return word;
 }
 
+/// Parses a positive decimal number. Returns 0 if `text` has any other form.
+template <class Number>
+Number parse_positive(std::string_view text) {
+    Number number = 0;
+    const auto [end, parse_error] = std::from_chars(text.data(), text.data() + text.size(), number);
+    return parse_error == std::errc{} && end == text.data() + text.size() ? number : 0;
+}
+
+bool has_plain_permission(const Permissions& permissions, Permission required) {
+    switch (required) {
+        case Permission::any: return true;
+        case Permission::read:
+        case Permission::cursor: return permissions.read || permissions.admin;
+        case Permission::append: return permissions.append || permissions.admin;
+        case Permission::describe: return permissions.read || permissions.append || permissions.admin;
+        case Permission::admin: return permissions.admin;
+    }
+    return false;
+}
+
+/// Returns the name that a `cursor` grant has to match.
+std::string_view without_group_prefix(std::string_view cursor) {
+    return cursor.starts_with(kGroupCursorPrefix) ? cursor.substr(kGroupCursorPrefix.size()) : cursor;
+}
+
+bool is_allowed_by(const Grant& grant, Permission required, Subject subject) {
+    if (required == Permission::any) return subject.is_some();
+    if (required == Permission::describe ? grant.action == Permission::cursor : grant.action != required) return false;
+    if (subject.is_some()) return true;
+    const bool is_cursor = required == Permission::cursor;
+    const std::string_view name = is_cursor ? without_group_prefix(subject.name()) : subject.name();
+    // Cursors have no partitions. A literal never contains `*`, so covers() also compares two patterns correctly.
+    if (is_cursor && !grant.pattern.is_prefix()) return name == grant.pattern.text();
+    return !name.empty() && grant.pattern.covers(name);
+}
+
 }  // namespace
-
-std::string text_of(const Permissions& permissions) {
-    if (permissions.admin) return "admin";
-    if (permissions.append && permissions.read) return "append+read";
-    if (permissions.append) return "append";
-    return permissions.read ? "read" : "";
-}
-
-std::optional<Permissions> parse_permissions(std::string_view text) {
-    Permissions permissions;
-    do {
-        const std::string_view word = take_until(text, '+');
-        if (word == "admin")
-            permissions = Permissions::all();
-        else if (word == "append")
-            permissions.append = true;
-        else if (word == "read")
-            permissions.read = true;
-        else
-            return std::nullopt;
-    } while (!text.empty());
-    return permissions;
-}
 
 std::string_view name_of(Permission permission) {
     switch (permission) {
@@ -55,24 +70,82 @@ std::string_view name_of(Permission permission) {
         case Permission::read: return "read";
         case Permission::append: return "append";
         case Permission::admin: return "admin";
+        case Permission::cursor: return "cursor";
+        case Permission::describe: return "describe";
     }
     return "?";
 }
 
-bool has_permission(const Permissions& permissions, Permission required) {
-    switch (required) {
-        case Permission::any: return true;
-        case Permission::read: return permissions.read || permissions.admin;
-        case Permission::append: return permissions.append || permissions.admin;
-        case Permission::admin: return permissions.admin;
+Result<Grant> parse_grant(std::string_view text) {
+    const std::string_view word = take_until(text, ':');
+    for (const Permission action : {Permission::read, Permission::append, Permission::admin, Permission::cursor}) {
+        if (word != name_of(action)) continue;
+        TRY(pattern, Pattern::parse(text));
+        return Grant{action, pattern};
     }
-    return false;
+    return error(Errc::bad_input, "unknown action `" + std::string(word) + "`",
+                 "use read, append, cursor or admin, followed by a colon and a pattern, such as 'read:order/*'");
 }
 
-Error permission_error(const Principal& principal, Permission required, std::string hint) {
+std::string text_of(const Permissions& permissions) {
+    if (permissions.admin) return "admin";
+    if (permissions.append) return permissions.read ? "append+read" : "append";
+    if (permissions.read) return "read";
+    std::string text;
+    for (const Grant& grant : permissions.grants)
+        text.append(text.empty() ? "" : "+").append(name_of(grant.action)).append(":").append(grant.pattern.text());
+    if (permissions.topics_max != 0)
+        text.append("+").append(kTopicsMaxPrefix).append(std::to_string(permissions.topics_max));
+    return text;
+}
+
+// Version 0.2.0 rejects any word with a colon, so it cannot mistake a limited credential for an unlimited one.
+std::optional<Permissions> parse_permissions(std::string_view text) {
+    Permissions permissions;
+    do {
+        const std::string_view word = take_until(text, '+');
+        if (word == "admin") {
+            permissions.admin = permissions.append = permissions.read = true;
+        } else if (word == "append") {
+            permissions.append = true;
+        } else if (word == "read") {
+            permissions.read = true;
+        } else if (word.starts_with(kTopicsMaxPrefix) && permissions.topics_max == 0) {
+            permissions.topics_max = parse_positive<uint32_t>(word.substr(kTopicsMaxPrefix.size()));
+            if (permissions.topics_max == 0) return std::nullopt;
+        } else {
+            Result<Grant> grant = parse_grant(word);
+            if (!grant || permissions.grants.size() == kGrantsMax) return std::nullopt;
+            permissions.grants.push_back(std::move(*grant));
+        }
+    } while (!text.empty());
+    if (permissions.is_limited() && (permissions.read || permissions.append)) return std::nullopt;
+    if (permissions.topics_max != 0 && std::ranges::count(permissions.grants, Permission::append, &Grant::action) == 0)
+        return std::nullopt;
+    return permissions;
+}
+
+bool has_permission(const Permissions& permissions, Permission required, Subject subject) {
+    if (!permissions.is_limited()) return has_plain_permission(permissions, required);
+    return std::ranges::any_of(permissions.grants,
+                               [&](const Grant& grant) { return is_allowed_by(grant, required, subject); });
+}
+
+Error permission_error(const Principal& principal, Permission required, std::string hint, Subject subject) {
+    const bool is_limited = principal.permissions.is_limited();
+    if (required == Permission::describe || (required == Permission::cursor && !is_limited))
+        required = Permission::read;
+    const std::string action(name_of(required)), name(subject.name().substr(0, kTopicNameBytesMax + 1));
+    std::string problem = "lacks the " + action + " permission";
+    if (is_limited && name.empty() && !subject.is_some()) {
+        problem = "is limited to patterns, but the request concerns the entire log or the cluster";
+        hint = "name a topic that the grants cover, or use a credential that was created with --permissions";
+    } else if (is_limited) {
+        problem += name.empty() ? "" : " for " + name;
+        hint = "use a credential that was created with --allow '" + action + ":PATTERN'";
+    }
     return error(Errc::denied,
-                 "client " + principal.name + " lacks the " + std::string(name_of(required)) +
-                     " permission (granted: " + text_of(principal.permissions) + ")",
+                 "client " + principal.name + " " + problem + " (granted: " + text_of(principal.permissions) + ")",
                  std::move(hint));
 }
 
@@ -105,14 +178,13 @@ std::optional<Principal> parse_principal(std::string_view uri) {
     Principal principal{.cluster = *cluster};
     const std::string_view kind = take_until(uri, '/');
     if (kind == "member") {
-        uint64_t id = 0;
-        const auto [end, parse_error] = std::from_chars(uri.data(), uri.data() + uri.size(), id);
-        if (parse_error != std::errc{} || end != uri.data() + uri.size() || id == 0) return std::nullopt;
-        principal.member = NodeId{id};
-        return principal;
+        principal.member = NodeId{parse_positive<uint64_t>(uri)};
+        return principal.member != NodeId{} ? std::optional(principal) : std::nullopt;
     }
-    if (kind != "client") return std::nullopt;
-    const auto permissions = parse_permissions(take_until(uri, '/'));
+    const size_t slash = uri.rfind('/');  // a pattern may contain slashes, but a name may not
+    if (kind != "client" || slash == std::string_view::npos) return std::nullopt;
+    const auto permissions = parse_permissions(uri.substr(0, slash));
+    uri.remove_prefix(slash + 1);
     if (!permissions || !is_valid_client_name(uri)) return std::nullopt;
     principal.permissions = *permissions;
     principal.name = uri;

@@ -35,7 +35,7 @@ enum class AppendCode : uint32_t {
     condition_failed = 13,    // the expected LSN or position is wrong; lsn_first is the next one
     repeated = 14,            // duplicate of a committed batch; repeats the original result
     repeated_forgotten = 15,  // duplicate of a committed batch whose LSNs are no longer known
-    denied = 16,              // the client lacks the append permission
+    denied = 16,              // the client may not append to this topic or use this producer
     no_topic = 17,            // no topic has the batch's topic ID
 };
 
@@ -199,7 +199,7 @@ enum class TailCode : uint32_t {
     bad_request = 5,
     damaged = 6,
     lagging = 7,         // the member has lagged for a long time or by more than max_lag_ms
-    denied = 8,          // the client lacks the read permission
+    denied = 8,          // the client may not read these records
     no_topic = 9,        // the topic was deleted
     feature_level = 10,  // the cluster's feature level is too low for patterns
 };

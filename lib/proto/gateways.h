@@ -12,6 +12,7 @@ namespace raftd::proto {
 
 inline constexpr uint64_t kStandaloneGatewaysMax = 128;
 inline constexpr uint64_t kTokensMax = 10'000;
+inline constexpr uint64_t kTokenPermissionBytesMax = 1u << 20;  // for the permissions of all tokens together, as text
 /// The most groups, and the most members in all groups together, that a coordinator serves.
 inline constexpr uint64_t kGroupsMax = 1000, kGroupMembersMax = 10'000;
 inline constexpr size_t kGroupNameBytesMax = 122;  // a cursor's name has at most 128 bytes

@@ -83,6 +83,11 @@ RequestProperties properties_of(const pb::Request& request) {
 }
 #pragma GCC diagnostic pop
 
+void set_caller(pb::Request& request, const Principal& caller) {
+    request.set_caller(caller.name);
+    request.set_caller_permissions(text_of(caller.permissions));
+}
+
 Error other_pattern_error(std::string_view name, std::string_view pattern) {
     const std::string owner = pattern.empty() ? "the entire log" : "the pattern " + std::string(pattern);
     return error(Errc::conflict, "cursor " + std::string(name) + " belongs to " + owner,

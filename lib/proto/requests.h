@@ -4,7 +4,7 @@
 // Read next: daemon/clients/request_router.cpp, which assigns each request its handler and its permission.
 #pragma once
 
-#include "base/result.h"
+#include "base/principal.h"
 
 namespace raftd::pb {
 class Request;
@@ -33,6 +33,9 @@ struct RequestProperties {
 
 /// Returns the properties of `request`. All of them are false if the request is empty or unknown to this version.
 RequestProperties properties_of(const pb::Request& request);
+
+/// Makes the member handle `request` on behalf of a gateway's client `caller`.
+void set_caller(pb::Request& request, const Principal& caller);
 
 /// Returns the `conflict` error for using the cursor `name` with other topics than its own. `pattern` is the cursor's
 /// pattern, or empty if the cursor belongs to the entire log.

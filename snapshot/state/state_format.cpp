@@ -115,18 +115,19 @@ std::optional<CheckpointRecord> decode_checkpoint_record(std::string_view value)
     return record;
 }
 
-std::string encode_producer_record(const ProducerRecord& record, std::string_view name) {
-    return encode_struct(record).append(name);
+std::string encode_producer_record(ProducerRecord record, std::string_view name, uint64_t owner) {
+    record.has_owner = owner != 0;
+    return encode_struct(record).append(owner != 0 ? encode_struct(owner) : "").append(name);
 }
 
 std::optional<NamedProducer> decode_producer_record(std::string_view value) {
     ByteReader reader(as_bytes(value));
-    NamedProducer producer{reader.get<ProducerRecord>(), as_text(reader.remaining())};
-    const ProducerRecord& record = producer.record;
-    if (!reader.ok() || record.epoch == 0 || record.reserved != 0 ||
+    const auto record = reader.get<ProducerRecord>();
+    const uint64_t owner = record.has_owner != 0 ? reader.get<uint64_t>() : 0;
+    if (!reader.ok() || record.epoch == 0 || record.has_owner != (owner != 0 ? 1 : 0) ||
         (record.history_unknown | record.is_gateway_only | record.is_proxied) > 1)
         return std::nullopt;
-    return producer;
+    return NamedProducer{record, as_text(reader.remaining()), owner};
 }
 
 std::string encode_evicted_producer(const EvictedProducerRecord& record) { return encode_struct(record); }

@@ -3,7 +3,7 @@
 // numerically. Every decode_ and parse_ function returns std::nullopt for malformed input. See
 // docs/internals/formats.md for the byte layouts.
 //   f            feature level, limits and size of the open archive: StateHeader
-//   p/<id>       producer: ProducerRecord, followed by the producer's name
+//   p/<id>       producer: ProducerRecord, its owner as a u64 if it has one, and its name
 //   g/<number>   named producer that was evicted: EvictedProducerRecord
 //   a/<id><n>    results of a producer's recent batches, starting at sequence number
 //                n * kResultsPerBlock: BatchResultRecords
@@ -77,7 +77,7 @@ struct ProducerRecord {
     uint32_t epoch;
     uint8_t history_unknown;                      // 1 if the producer may have appended under this name before
     uint8_t is_gateway_only = 0, is_proxied = 0;  // see daemon/state/state.h
-    uint8_t reserved = 0;
+    uint8_t has_owner = 0;
 };
 static_assert(sizeof(ProducerRecord) == 40);
 
@@ -153,11 +153,12 @@ std::optional<CursorRecord> decode_cursor_record(std::string_view value);
 std::string encode_checkpoint_record(const CheckpointRecord& record);
 std::optional<CheckpointRecord> decode_checkpoint_record(std::string_view value);
 
-std::string encode_producer_record(const ProducerRecord& record, std::string_view name);
+std::string encode_producer_record(ProducerRecord record, std::string_view name, uint64_t owner = 0);
 /// A decoded producer record and the producer's name.
 struct NamedProducer {
     ProducerRecord record;
     std::string_view name;  // points into the encoded value
+    uint64_t owner = 0;
 };
 std::optional<NamedProducer> decode_producer_record(std::string_view value);
 std::string encode_evicted_producer(const EvictedProducerRecord& record);

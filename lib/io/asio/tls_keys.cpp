@@ -291,7 +291,7 @@ std::string identify_peer(X509* certificate, TlsPeer& peer) {
     const auto principal = principal_of(names);
     if (std::string rejection = check_peer_identity(peer, principal); !rejection.empty()) return rejection;
     peer.principal = *principal;
-    peer.principal.is_gateway = principal->member == NodeId{} && names.has_host;
+    peer.principal.is_gateway = principal->member == NodeId{} && names.has_host && !principal->permissions.is_limited();
     return {};
 }
 

@@ -11,7 +11,7 @@
 namespace raftd::sim {
 namespace {
 
-constexpr Permissions kReadOnly{.read = true}, kAppendOnly{.append = true}, kReadAppend{.read = true, .append = true};
+const Permissions kReadOnly{.read = true}, kAppendOnly{.append = true}, kReadAppend{.read = true, .append = true};
 const Permissions kPermissionSets[] = {kReadOnly, kAppendOnly, kReadAppend, Permissions::all()};
 
 std::vector<std::string> read_source_lines(const std::string& path) {
