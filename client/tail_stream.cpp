@@ -52,6 +52,7 @@ bool parse_topic_names(ByteView bytes, std::vector<std::pair<TopicId, std::strin
 
 /// Checks an entry that arrives without its predecessor in the log.
 EntryError check_filtered_entry(const EntryHeader& header, ByteView body, uint64_t previous_chain) {
+    if (is_compacted(header)) return check_compacted_batch(header, body);
     if (header.chain != chain_after(previous_chain, header)) return EntryError::chain_mismatch;
     const EntryError violation = check_header_format(header);
     return violation != EntryError::none ? violation : check_body(header, body);
@@ -110,7 +111,7 @@ void TailStream::check_invariants() const {
     uint64_t bytes = 0;
     for (const QueuedFrame& frame : buffer_.frames) bytes += frame.bytes;
     CHECK_EQ(bytes, buffer_.bytes);
-    CHECK_IMPLIES(entry_, !buffer_.frames.empty() && entry_->offset <= entry_->header.record_count);
+    CHECK_IMPLIES(entry_, !buffer_.frames.empty());
 }
 
 void TailStream::add_demand(ConnectionDemand& demand) const {
@@ -191,7 +192,8 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
         selection.put_bytes(as_bytes(scope().name()));
     }
     params.size = static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + selection.view().size());
-    const uint64_t extras = proto::kTailCanWait | (tail_options_.with_topic_names ? proto::kTailTopicNames : 0);
+    const uint64_t extras =
+        proto::kTailCanWait | proto::kTailCompacted | (tail_options_.with_topic_names ? proto::kTailTopicNames : 0);
     request.put(proto::TailOpenWithOptions{params, extras});
     request.put_bytes(selection.view());
     Slice frame = proto::make_frame(proto::FrameType::tail_open, stream_.id, request.view());
@@ -380,10 +382,11 @@ const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteVi
     while (const EntryHeader* header = cursor.next()) {
         const EntryError violation = check_filtered_entry(*header, cursor.body(), previous_chains.get<uint64_t>());
         if (violation != EntryError::none) return text_of(violation);
-        const uint64_t skipped_max = position == data.position ? header->record_count - 1 : 0;
-        if (header->topic != topic_.id || position - header->position > skipped_max)
+        const Position first = first_covered(*header), end = header->position + header->record_count;
+        if (header->topic != topic_.id || position < first || position >= end ||
+            (position != first && position != data.position))
             return "the entries are not contiguous with the previous ones";
-        position = header->position + header->record_count;
+        position = end;
     }
     if (cursor.remaining() != 0 || !previous_chains.is_at_end()) return text_of(EntryError::truncated);
     received_.topic_position = position;
@@ -436,7 +439,7 @@ const char* TailStream::check_pattern_entries(const proto::PatternData& data, co
         auto& [end, end_lsn] = ends[static_cast<size_t>(name - frame.topic_names.begin())];
         const Lsn lsn{header->lsn_first + batch.skipped};
         const Position position = header->position + batch.skipped;
-        const bool may_skip = end == Position{} || end_lsn < data.accepted_loss;
+        const bool may_skip = end == Position{} || end_lsn < data.accepted_loss || batch.may_follow_gap != 0;
         if (batch.skipped >= header->record_count || lsn < next || lsn >= data.next || position < end ||
             (position > end && !may_skip))
             return "the entries are not contiguous with the previous ones";
@@ -690,8 +693,8 @@ void TailStream::collect_deletions(ByteView command) {
 void TailStream::start_entry(const EntryHeader& header, ByteView body, QueuedFrame& frame) {
     const auto name = std::ranges::lower_bound(frame.topic_names, std::pair(header.topic, std::string_view()));
     const bool has_name = name != frame.topic_names.end() && name->first == header.topic;
-    entry_.emplace(Entry{header, body, RecordReader(header, body), MetadataReader::open(header, body),
-                         has_name ? name->second : std::string_view(scope().name())});
+    entry_.emplace(
+        Entry{header, body, BatchReader(header, body), has_name ? name->second : std::string_view(scope().name())});
     if (scope().is_pattern()) entry_->skipped = frame.pattern_batches.get<proto::PatternBatch>().skipped;
 }
 
@@ -727,13 +730,13 @@ size_t TailStream::next(std::span<StreamRecord> out) {
             entry_.reset();
             continue;
         }
-        std::optional<ByteView> record = entry_->records.next();
+        const std::optional<BatchRecord> record = entry_->records.next();
         if (!record) {
+            if (is_compacted(header)) next_ = std::max(next_, first_position(scope(), header) + header.record_count);
             entry_.reset();
             continue;
         }
-        const ByteView metadata = entry_->metadata ? *entry_->metadata->next() : ByteView();
-        const uint32_t offset = entry_->offset++;
+        const uint32_t offset = record->offset;
         const Position position = first_position(scope(), header) + offset;
         if (position < next_ || position < first_ || offset < entry_->skipped) continue;
         if ((tail_options_.to && position > *tail_options_.to) || header.timestamp_ms > tail_options_.to_ms) {
@@ -747,14 +750,14 @@ size_t TailStream::next(std::span<StreamRecord> out) {
         }
         next_ = position + 1;
         out[count++] = {Lsn{header.lsn_first + offset},
-                        *record,
+                        record->data,
                         Term{header.term},
                         header.timestamp_ms,
                         header.topic,
                         header.topic != kNoTopic ? header.position + offset : Position{},
                         entry_->topic_name,
-                        metadata,
-                        entry_->metadata ? entry_->metadata->base_time_ms() : 0};
+                        record->metadata,
+                        entry_->records.base_time_ms()};
     }
     if (count > 0) progress_.has_delivered = true;
     return count;

@@ -9,7 +9,8 @@
 //
 // A tail of one topic receives only that topic's entries. The client then verifies each entry's body and chain value,
 // and detects gaps by position. A tail of a pattern does the same for each matching topic. Its own positions are LSNs,
-// which the member also advances past the records of other topics.
+// which the member also advances past the records of other topics. A compacted topic has positions without records,
+// which compacted batches account for (base/compacted_batch.h).
 #pragma once
 
 #include <deque>
@@ -18,7 +19,7 @@
 #include <unordered_map>
 
 #include "base/codec.h"
-#include "base/record_metadata.h"
+#include "base/compacted_batch.h"
 #include "client/topic_resolver.h"
 #include "proto/client.h"
 
@@ -167,11 +168,9 @@ private:
     struct Entry {
         EntryHeader header;
         ByteView body;
-        RecordReader records;
-        std::optional<MetadataReader> metadata;
+        BatchReader records;
         std::string_view topic_name;
         uint64_t skipped = 0;  // the number of leading records to omit
-        uint32_t offset = 0;   // where the next record starts
     };
 
     bool is_streaming() const { return state_ == State::streaming; }

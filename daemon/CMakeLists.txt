@@ -66,6 +66,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         storage/file_repair.cpp
         storage/file_server.cpp
         storage/keeper.cpp
+        storage/key_compaction.cpp
         storage/range_search.cpp
         storage/repair.cpp
         storage/scrubber.cpp

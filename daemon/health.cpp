@@ -88,6 +88,7 @@ proto::Trailer HealthMonitor::trailer() const {
     uint32_t flags = disk_.unfit_flags();
     if (compaction_.is_far_behind()) flags |= proto::kTrailerArchiveLag;
     if (compaction_.write_budget() == 0) flags |= proto::kTrailerArchiveLag | proto::kTrailerPauseAppends;
+    if (compaction_.has_current_kept_files()) flags |= proto::kTrailerHasKeptFiles;
     proto::Trailer trailer{static_cast<uint64_t>(std::max<int64_t>(context_.world.clock.wall_ms(), 0)),
                            context_.dir.boots.own.number,
                            0,

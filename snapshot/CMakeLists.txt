@@ -17,6 +17,7 @@ raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
         file_names.cpp
         incoming.cpp
         kept_file.cpp
+        key_compactor.cpp
         snapshot_dir.cpp
         state/leveldb_store.cpp
         state/state_format.cpp

@@ -87,6 +87,8 @@ EntryError check_archive_item(ArchiveKind kind, const LogPoint& previous, const 
         return can_precede(previous, point_after(header)) ? EntryError::none : EntryError::out_of_sequence;
     }
     EntryError entry_error = check_continuity(previous, header);
+    if (kind == ArchiveKind::kept && is_compacted(header))
+        return entry_error == EntryError::out_of_sequence ? entry_error : check_compacted_batch(header, body);
     if (entry_error == EntryError::none) entry_error = check_header_format(header);
     return entry_error == EntryError::none ? check_body(header, body) : entry_error;
 }

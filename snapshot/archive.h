@@ -42,7 +42,8 @@ enum class ArchiveKind : uint8_t { log, kept };
 constexpr bool is_gap(const EntryHeader& header) { return header.kind == EntryKind{}; }
 /// Returns the gap that ends at `after`.
 EntryHeader make_gap(const LogPoint& after);
-/// Checks that the entry or gap `header` with `body` may follow `previous` in an archive of the given kind.
+/// Checks that the entry, gap or compacted batch `header` with `body` may follow `previous` in an archive of the given
+/// kind.
 EntryError check_archive_item(ArchiveKind kind, const LogPoint& previous, const EntryHeader& header, ByteView body);
 /// Returns true if `later` could be a position at least one entry after `earlier` in the same log.
 bool can_precede(const LogPoint& earlier, const LogPoint& later);

@@ -6,6 +6,8 @@
 // jobs.
 #pragma once
 
+#include <algorithm>
+
 #include "base/sha256.h"
 #include "snapshot/archive.h"
 
@@ -52,6 +54,11 @@ public:
     /// Returns the log position after the last entry of frame number `frame`.
     const LogPoint& frame_end(size_t frame) const {
         return frame + 1 < frames_.size() ? frames_[frame + 1].before : info_.end;
+    }
+    /// Returns the number of the frame that contains the entry `index`, which must be in the archive's range.
+    size_t frame_of(Index index) const {
+        const auto is_before = [&](const FrameRecord& frame) { return frame.before.index < index; };
+        return static_cast<size_t>(std::ranges::partition_point(frames_, is_before) - frames_.begin()) - 1;
     }
     /// Decompresses a frame, verifies its entries and returns them. The view is valid until the next read.
     /// Errors: damaged, io.

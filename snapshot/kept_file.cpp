@@ -15,20 +15,14 @@ struct LiveRows {
     uint64_t dead_records = 0;
 };
 
-/// Returns the number of the frame that contains `row`.
-size_t frame_of(const ArchiveReader& reader, const TopicRow& row) {
-    const auto is_before = [&](const FrameRecord& frame) { return frame.before.index < row.first; };
-    return static_cast<size_t>(std::ranges::partition_point(reader.frames(), is_before) - reader.frames().begin()) - 1;
-}
-
 /// Adds to `found` the batches of the frame `frame` that belong to one of the `undecided` topics, which are sorted.
 Result<void> classify_batches(ArchiveReader& reader, size_t frame, const std::vector<TopicId>& undecided,
                               const KeptTopics& topics, LiveRows& found) {
     TRY(content, reader.read_frame(frame));
     for (EntryCursor cursor(content); const EntryHeader* header = cursor.next();) {
         if (!std::ranges::binary_search(undecided, header->topic)) continue;
-        if (topics.is_live(*header))
-            found.rows.push_back(TopicRow::of(*header));
+        if (topics.is_live(*header))  // without the absorbed positions, which may be dead
+            found.rows.push_back({header->topic, header->position, Index{header->index}, header->record_count, 1});
         else
             found.dead_records += header->record_count;
     }
@@ -41,16 +35,22 @@ Result<LiveRows> read_live_rows(io::Files& files, const std::string& dir, const 
     TRY(rows, reader.read_topic_rows());
     LiveRows found;
     std::vector<std::vector<TopicId>> undecided(reader.frames().size());
+    TopicId last_live = kNoTopic;
     for (const TopicRow& row : rows) {
-        const size_t frame = frame_of(reader, row);
+        const size_t frame = reader.frame_of(row.first);
         const TopicFloor* floor = topics.find(row.topic);
+        // The LSNs of absorbed positions are unknown, so these positions are live only if they follow a live row.
+        const bool may_absorb_dead =
+            floor != nullptr && floor->has_gaps && file.kind == ArchiveKind::kept && last_live != row.topic;
         if (floor == nullptr || row.position + row.record_count <= floor->position ||
             reader.frame_end(frame).lsn_next <= floor->lsn)
             found.dead_records += row.record_count;
-        else if (row.position >= floor->position && reader.frames()[frame].before.lsn_next >= floor->lsn)
-            found.rows.push_back(row);
-        else
+        else if (row.position < floor->position || reader.frames()[frame].before.lsn_next < floor->lsn)
             undecided[frame].push_back(row.topic);
+        else if (last_live = row.topic; may_absorb_dead)
+            undecided[frame].push_back(row.topic);
+        else
+            found.rows.push_back(row);
     }
     for (size_t frame = 0; frame < undecided.size(); ++frame)
         if (!undecided[frame].empty()) TRY_VOID(classify_batches(reader, frame, undecided[frame], topics, found));
@@ -62,7 +62,7 @@ Result<LiveRows> read_live_rows(io::Files& files, const std::string& dir, const 
 std::optional<Position> find_missing(const TopicRow& needed, std::span<const TopicRow> sorted) {
     Position next = needed.position;
     const Position end = needed.position + needed.record_count;
-    for (const TopicRow& row : TopicQuery{needed.topic, needed.position, needed.first}.select(sorted)) {
+    for (const TopicRow& row : TopicQuery{needed.topic, needed.position}.select(sorted)) {
         if (row.position > next || next >= end) break;
         next = row.position + row.record_count;
     }
@@ -131,7 +131,12 @@ Result<void> check_replacement(io::Files& files, const std::string& dir, const A
     const Result<LiveRows> needed = read_live_rows(files, dir, source, topics);
     if (!needed || needed->rows.empty()) return {};
     std::vector<TopicRow> present;
-    for (const ArchiveInfo& file : find_overlapping(kept, source.first(), source.last())) {
+    std::span<const ArchiveInfo> candidates = find_overlapping(kept, source.first(), source.last());
+    // The next file may start with a compacted batch that accounts for earlier entries.
+    if (candidates.data() + candidates.size() != kept.data() + kept.size() &&
+        std::ranges::any_of(needed->rows, [&](const TopicRow& row) { return topics.find(row.topic)->has_gaps; }))
+        candidates = {candidates.data(), candidates.size() + 1};
+    for (const ArchiveInfo& file : candidates) {
         TRY(reader, ArchiveReader::open(files, dir, file));
         TRY(rows, reader.read_topic_rows());
         present.insert(present.end(), rows.begin(), rows.end());

@@ -18,6 +18,7 @@ struct TopicFloor {
     TopicId topic = kNoTopic;
     Position position{};
     Lsn lsn{};
+    bool has_gaps = false;  // the topic may have compacted batches
 
     /// Returns how many of the first records of `batch` are not live, which is at most the batch's record count.
     uint32_t count_dead(const EntryHeader& batch) const;
@@ -77,7 +78,8 @@ struct LiveCounts {
 Result<LiveCounts> count_live_records(io::Files& files, const std::string& dir, const ArchiveInfo& file,
                                       const KeptTopics& topics);
 
-/// Verifies that the files in `kept`, which must be in log order, contain every live batch of `source`. All files are
+/// Verifies that the files in `kept`, which must be in log order, contain every live batch of `source`, or
+/// account for its positions in a compacted batch. All files are
 /// in `dir`. Succeeds without the check if `source` is unreadable, because that file could otherwise block all
 /// snapshots. Errors: failed, with the first missing record; not_found, damaged or io for a file in `kept`.
 Result<void> check_replacement(io::Files& files, const std::string& dir, const ArchiveInfo& source,

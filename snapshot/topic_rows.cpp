@@ -17,7 +17,8 @@ std::vector<TopicRow> make_topic_rows(ByteView entries) {
     std::sort(batches.begin(), batches.end());
     for (const TopicRow& batch : batches)
         if (!rows.empty() && rows.back().topic == batch.topic &&
-            rows.back().position + rows.back().record_count == batch.position)
+            rows.back().position + rows.back().record_count == batch.position &&
+            rows.back().record_count <= UINT32_MAX - batch.record_count)
             rows.back().extend(batch);
         else
             rows.push_back(batch);

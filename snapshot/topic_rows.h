@@ -6,7 +6,7 @@
 #include <span>
 #include <vector>
 
-#include "base/entry.h"
+#include "base/compacted_batch.h"
 #include "base/topic.h"
 
 namespace raftd::snapshot {
@@ -20,9 +20,10 @@ struct TopicRow {
     uint32_t record_count = 0;
     uint32_t entry_count = 0;  // including the entries of other topics
 
-    /// Returns the row for a single batch that has a topic.
+    /// Returns the row for a single batch that has a topic. The row includes the positions that compaction has emptied.
     static TopicRow of(const EntryHeader& batch) {
-        return {batch.topic, batch.position, Index{batch.index}, batch.record_count, 1};
+        const auto count = static_cast<uint32_t>(batch.position - first_covered(batch) + batch.record_count);
+        return {batch.topic, first_covered(batch), Index{batch.index}, count, 1};
     }
     Index last() const { return first + entry_count - 1; }
     /// Extends this row to the end of `next`, which must have the topic's next records.

@@ -283,8 +283,8 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
     }
     if (source.backup && retention.feature_level >= kTopicRetentionFeatureLevel) {
         TRY(topics, snapshot::restore_topics(*source.backup, source.truncation, should_continue));
-        for (const auto& [pattern, age_ms] : topics.keeping.rules())
-            if (age_ms != 0) retention.expiring_rules.insert(pattern.text());
+        for (const auto& [pattern, rule] : topics.keeping.rules())
+            if (rule != snapshot::Rule{}) retention.expiring_rules.insert(pattern.text());
         retention.incomplete_topics = std::move(topics.incomplete);
     }
     retention.has_had_policy = (retention.state.bytes | retention.state.age_ms | retention.state.records) != 0;

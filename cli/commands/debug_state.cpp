@@ -55,8 +55,11 @@ void add_gateway_state(const pb::GatewayState& shared, Json& json) {
 
 void add_topic_retention(const snapshot::TopicRetention& keeping, Json& json) {
     Json rules = Json::array(), files = Json::array();
-    for (const auto& [pattern, age_ms] : keeping.rules())
-        rules.add(Json::object().add("pattern", pattern.text()).add("age_ms", null_if_empty(age_ms)));
+    for (const auto& [pattern, rule] : keeping.rules())
+        rules.add(Json::object()
+                      .add("pattern", pattern.text())
+                      .add("age_ms", null_if_empty(rule.age_ms))
+                      .add("tombstone_ms", null_if_empty(rule.tombstone_ms)));
     for (const snapshot::ArchiveInfo& file : keeping.files()) files.add(Json::object().add("name", file.name()));
     json.add("rules", rules).add("kept_files", files).add("first_uncopied_index", raw(keeping.record().uncopied));
     json.add("expiry_paused", keeping.record().is_expiry_paused != 0);
@@ -112,7 +115,7 @@ Json stored_state_to_json(const StoredState& state) {
                     .add("configs", configs)
                     .add("producers", producers);
     if (state.topics.size() != 0) json.add("topic_count", state.topics.size());
-    if (!state.keeping.rules().empty()) add_topic_retention(state.keeping, json);
+    if (state.keeping.is_active()) add_topic_retention(state.keeping, json);
     if (const pb::GatewayState& shared = valid_gateway_state(state); shared.has_cluster_id())
         add_gateway_state(shared, json);
     return json;
@@ -135,7 +138,7 @@ std::string format_stored_state(const StoredState& state) {
     text += "\n" + format_count(state.cursors.size(), "cursor") + ", " +
             format_count(state.checkpoints.size(), "checkpoint") + "\n";
     if (state.topics.size() != 0) text += format_count(state.topics.size(), "topic") + "\n";
-    if (const snapshot::TopicRetention& keeping = state.keeping; !keeping.rules().empty())
+    if (const snapshot::TopicRetention& keeping = state.keeping; keeping.is_active())
         text +=
             fmt::format("{}{}, {}, copied before entry {}\n", format_count(keeping.rules().size(), "retention rule"),
                         keeping.record().is_expiry_paused != 0 ? " (paused)" : "",

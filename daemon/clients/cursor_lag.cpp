@@ -172,7 +172,8 @@ bool CursorLag::sample_batch(const CursorId& id, Position at, ByteView entries) 
         if (scope.is_topic() && header->topic != scope.id()) continue;
         const Position first = first_position(scope, *header);
         if (first + header->record_count <= at) continue;
-        const Lsn record_lsn{first <= at ? header->lsn_first + (at - first) : 0};
+        const bool is_covered = (scope.is_topic() ? first_covered(*header) : first) <= at;
+        const Lsn record_lsn{is_covered ? header->lsn_first + (at - std::min(at, first)) : 0};
         samples_[id] = {at, record_lsn, header->timestamp_ms, context_.now, samples_[id].requested_at};
         return true;
     }

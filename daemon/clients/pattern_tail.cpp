@@ -139,7 +139,8 @@ bool TailService::add_pattern_batch(Tail& tail, const EntryHeader& header, uint6
         return false;
     }
     if (live >= stop) return true;
-    frame.descriptions.put(proto::PatternBatch{previous_chain_for(tail, previous_chain), live - first});
+    frame.descriptions.put(proto::PatternBatch{previous_chain_for(tail, previous_chain),
+                                               static_cast<uint32_t>(live - first), topic->details.has_gaps});
     frame.topics.push_back(header.topic);
     frame.batches.push_back(entry);
     frame.bytes += entry.size();

@@ -80,6 +80,8 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kChangeRule, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_change_rule>},
     {ControlRequest::kTrimTopic, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_trim_topic>,
      Sender::any},
+    {ControlRequest::kChangeSettings, Permission::admin, RunsOn::leader,
+     dispatch<&RetentionRequests::handle_change_settings>, Sender::any},
     {ControlRequest::kErase, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_erase>},
     {ControlRequest::kCursors, Permission::cursor, RunsOn::leader, dispatch<&RetentionRequests::handle_list_cursors>,
      Sender::any},
@@ -129,6 +131,10 @@ bool is_topic_creation(ByteView bytes) {
             return false;
     // `is_exclusive` has wire type 0, and its value is a varint of one byte.
     if (input.ExpectTag(pb::CreateTopics::kIsExclusiveFieldNumber << 3) && !input.Skip(1)) return false;
+    constexpr uint32_t kSettingsBytesMax = 64;
+    if (input.ExpectTag(tag_of(pb::CreateTopics::kSettingsFieldNumber)) &&
+        (!input.ReadVarint32(&length) || length > kSettingsBytesMax || !input.Skip(static_cast<int>(length))))
+        return false;
     return input.ExpectAtEnd();
 }
 

@@ -36,6 +36,8 @@ public:
     void handle_change_rule(const Requester& from, const pb::Request& request);
     /// Trims one topic. Responds with Reason::beyond_end if the position is after the topic's next one.
     void handle_trim_topic(const Requester& from, const pb::Request& request);
+    /// Changes the settings of a topic and of its partitions. Responds with Reason::no_topic if the topic is unknown.
+    void handle_change_settings(const Requester& from, const pb::Request& request);
     /// Requests a round of erasure, and responds without waiting for the round.
     void handle_erase(const Requester& from, const pb::Request& request);
     /// Responds with the requested cursor, or with all cursors of the cluster or of a topic if the request has no

@@ -22,7 +22,8 @@ void add_rule_infos(const State& state, pb::RetentionInfo& info) {
     for (const auto& rule : state.keeping().rules()) {
         pb::RuleInfo& added = *info.add_rules();
         added.set_pattern(rule.first.text());
-        added.set_age_ms(rule.second);
+        added.set_age_ms(rule.second.age_ms);
+        added.set_tombstone_ms(rule.second.tombstone_ms);
         state.topics().visit(rule.first.literal(), [&](const snapshot::NamedTopic& topic) {
             if (!is_governed_by(topic, rule.first)) return;
             added.set_topics(added.topics() + 1);
@@ -77,9 +78,12 @@ void RetentionRequests::handle_change_rule(const Requester& from, const pb::Requ
     command.set_precondition_serial(request.precondition().serial());
     pb::RuleChange& change = *command.mutable_request()->mutable_change_rule();
     change.clear_previous_age_ms();
+    change.clear_previous_tombstone_ms();
     const auto& rules = state_.keeping().rules();
-    if (const auto rule = rules.find(*pattern); rule != rules.end() && params.op() != pb::RuleChange::RESUME)
-        change.set_previous_age_ms(rule->second);
+    if (const auto rule = rules.find(*pattern); rule != rules.end() && params.op() != pb::RuleChange::RESUME) {
+        change.set_previous_age_ms(rule->second.age_ms);
+        change.set_previous_tombstone_ms(rule->second.tombstone_ms);
+    }
     record_rule_floors(state_.topics(), state_.keeping(), state_.applied(), command);
     propose_change_of(kNoTopic, from, command, [this](const Requester& to, bool is_rejected) {
         if (!is_rejected) return send_policy(to, query_with_rules());
@@ -109,6 +113,25 @@ void RetentionRequests::handle_trim_topic(const Requester& from, const pb::Reque
         pb::Response response = make_response();
         response.mutable_retained()->set_erasable_before(raw(find_erasable_before(trimmed->details.trimmed_end)));
         send_response(clients_, to, response);
+    });
+}
+
+void RetentionRequests::handle_change_settings(const Requester& from, const pb::Request& request) {
+    const TopicId id{request.change_settings().topic()};
+    if (id == kNoTopic || !pb::TopicSettings::Cleanup_IsValid(request.change_settings().settings().cleanup()))
+        return send_error(clients_, from, error(Errc::bad_input, "the change needs a topic and valid settings"));
+    if (!check_topic_permission(from, Permission::admin, id)) return;
+    // Like a change of a rule, the command records floors and previous values that must be current.
+    if (!check_rule_state(from, kNoTopic)) return;
+    if (!pending_.check_precondition(from, request, fmt::format("settings {}", id))) return;
+    pb::Command command = command_of(request);
+    pb::ChangeSettings& change = *command.mutable_request()->mutable_change_settings();
+    const snapshot::NamedTopic topic = state_.topics().describe(id).value_or(snapshot::NamedTopic{});
+    change.set_name(std::string(topic.name));
+    encode_settings(topic.details.settings, *change.mutable_previous());
+    record_rule_floors(state_.topics(), state_.keeping(), state_.applied(), command);
+    propose_change_of(kNoTopic, from, command, [this](const Requester& to, bool is_rejected) {
+        is_rejected ? send_error(clients_, to, deleted_topic_error({})) : send_response(clients_, to, make_response());
     });
 }
 

@@ -71,6 +71,7 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
               .caller = conn.caller};
     if (proto::TailOpenWithOptions extended; proto::read_fixed(frame.bytes.view(), extended)) {
         tail.can_wait = (extended.options & proto::kTailCanWait) != 0;
+        tail.accepts_gaps = (extended.options & proto::kTailCompacted) != 0;
         tail.wants_names = (extended.options & proto::kTailTopicNames) != 0;
     }
     if (!read_selection(frame.bytes.view(), open.flags, tail)) return false;

@@ -28,8 +28,17 @@ pb::TopicInfo& add_topic_info(pb::Response& response, const State& state, TopicI
     if (state.feature_level() < kTopicRetentionFeatureLevel) return info;
     if (const auto* rule = state.keeping().rule_of(topic)) {
         info.mutable_rule()->set_pattern(rule->first.text());
-        info.mutable_rule()->set_age_ms(rule->second);
+        info.mutable_rule()->set_age_ms(rule->second.age_ms);
+        info.mutable_rule()->set_tombstone_ms(rule->second.tombstone_ms);
     }
+    if (topic.details.settings != snapshot::TopicSettings{})
+        encode_settings(topic.details.settings, *info.mutable_settings());
+    if (const snapshot::TopicPolicy policy = state.keeping().policy_of(topic); policy.age_ms != 0) {
+        info.mutable_policy()->set_age_ms(policy.age_ms);
+        info.mutable_policy()->set_tombstone_ms(policy.tombstone_ms);
+        info.mutable_policy()->set_compaction_lag_ms(policy.lag_ms);
+    }
+    info.set_has_gaps(topic.details.has_gaps != 0);
     info.set_bytes(estimate_live_bytes(topic, state.first_lsn()));
     info.set_appended_bytes(topic.details.bytes);
     info.set_last_write_ms(topic.details.last_write_ms);
@@ -229,8 +238,10 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
     pb::Command command;
     *command.mutable_request()->mutable_delete_topics()->mutable_topics() = response.topics().topics();
     // A restore derives the rules from their own commands, and their patterns could double the size of this one.
-    for (pb::TopicInfo& deleted : *command.mutable_request()->mutable_delete_topics()->mutable_topics())
+    for (pb::TopicInfo& deleted : *command.mutable_request()->mutable_delete_topics()->mutable_topics()) {
         deleted.clear_rule();
+        deleted.clear_policy();
+    }
     if (state_.feature_level() >= kTopicRetentionFeatureLevel) command.set_floors_index(raw(state_.applied()));
     pending_.propose(from, command, [this, response](const Requester& to, const ApplyResult&) mutable {
         response.mutable_topics()->set_total(make_response(to).topics().total());

@@ -46,6 +46,15 @@ std::optional<snapshot::NamedTopic> TailService::find_topic(Tail& tail) {
         end(tail, proto::TailCode::no_topic);
         return topic;
     }
+    if (topic->details.has_gaps != 0 && !tail.accepts_gaps) {
+        end(tail, proto::TailCode::bad_request);
+        return std::nullopt;
+    }
+    // An adopted compacted file can overlap this member's archives, and the two do not continue each other.
+    if (topic->details.has_gaps != 0 && reader_.kept_as_of() != Index{}) {
+        end(tail, proto::TailCode::lagging);
+        return std::nullopt;
+    }
     read.floor = floor_of(*topic, first_lsn());
     read.floor.lsn = std::max(read.floor.lsn, Lsn{1});
     if (read.is_start_open) read.position = std::max(read.position, read.floor.position);
@@ -55,7 +64,7 @@ std::optional<snapshot::NamedTopic> TailService::find_topic(Tail& tail) {
 /// Returns true if this member has deleted archives because of entries that it has yet to apply, for example after a
 /// restart. Its floors then do not tell which records are gone.
 bool TailService::lacks_needed_files() const {
-    return !state_.keeping().rules().empty() && reader_.base().index >= state_.first_needed_index();
+    return state_.keeping().is_active() && reader_.base().index >= state_.first_needed_index();
 }
 
 /// Returns true if the tail could make more progress with more `budget`.
@@ -69,7 +78,7 @@ bool TailService::serve_topic(Tail& tail, uint64_t& budget) {
         if (read.position >= std::min(read.stop, record.next_position)) {
             wait_or_end_topic(tail, record);
             return false;
-        } else if (topic->details.rule != 0 && lacks_needed_files()) {
+        } else if (topic->details.is_kept() && lacks_needed_files()) {
             end(tail, proto::TailCode::lagging);
         } else if (tail.next > record.last_index) {
             skip_topic_gap(tail, record.next_position);
@@ -191,7 +200,8 @@ bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_
     const uint64_t trimmed = read.floor.count_dead(header);
     if (end_position <= read.position || trimmed >= header.record_count || header.timestamp_ms < read.time_ms)
         return true;
-    const Position available = header.position + trimmed;
+    const Position available =
+        trimmed != 0 ? header.position + trimmed : std::max(first_covered(header), read.floor.position);
     if (available > read.position && (!frame.batches.empty() || !skip_topic_gap(tail, available))) return false;
     if (read.position >= read.stop) return false;
     if (frame.batches.empty()) frame.position = read.position;

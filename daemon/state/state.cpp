@@ -278,6 +278,8 @@ void State::apply_keeping(const EntryHeader& header, const pb::Command& command,
     if (request.has_change_rule()) {
         const ChangeId id = retention_.change_id_of(header, command);
         effects.keeping = keeping_.change_rule(header, id, request.change_rule(), log(), topics_);
+    } else if (request.has_change_settings()) {
+        effects.keeping = keeping_.change_settings(header, request.change_settings(), log(), topics_);
     } else if (request.has_trim_topic()) {
         const pb::TrimTopic& trim = request.trim_topic();
         effects.keeping = keeping_.trim_topic(header, TopicId{trim.topic()}, Position{trim.before()}, log(), topics_);
@@ -396,6 +398,7 @@ void State::close_producer(const pb::CloseProducer& params, ApplyResult& effects
 
 Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopics& params) const {
     TRY_VOID(check_topics_supported(feature_level_));
+    if (params.has_settings()) TRY_VOID(check_topic_retention_supported(feature_level_));
     TRY_VOID(check_topic_count(params.names_size()));
     std::set<std::string_view> names;
     uint64_t name_bytes = topics_.name_bytes();
@@ -422,9 +425,17 @@ void State::create_topics(const EntryHeader& header, const pb::CreateTopics& par
     const auto names = plan_creation(params);
     if (!names) return;
     std::vector<NamedTopic> added;
-    for (std::string_view name : *names)
-        added.push_back(
-            {{make_topic_id(Index{header.index}, added.size())}, name, {.rule = keeping_.choose_rule(name)}});
+    for (std::string_view name : *names) {
+        NamedTopic& topic = added.emplace_back(NamedTopic{{make_topic_id(Index{header.index}, added.size())}, name});
+        if (!has_topic_retention()) continue;
+        const TopicRecord* base = topics_.find(base_name_of(name));
+        if (params.has_settings())
+            topic.details.settings = decode_settings(params.settings());
+        else if (base != nullptr)
+            topic.details.settings = topics_.describe(base->id)->details.settings;
+        keeping_.on_creation(topic);
+    }
+    keeping_.update_activity(Index{header.index}, first_index());
     effects.work += added.size() * keeping_.rules().size() / 8;
     effects.work += 3 * topics_.add(added);  // the plan and the response also search for each name
 }
@@ -434,9 +445,10 @@ void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& par
     for (const pb::TopicInfo& topic : params.topics())
         if (const TopicId id{topic.id()}; topics_.find(id) != nullptr) ids.insert(id);
     effects.deleted_topics.assign(ids.begin(), ids.end());
-    if (!keeping_.rules().empty()) {
+    if (keeping_.is_active()) {
         LsnRange& died = effects.keeping.emplace().died;
         for (TopicId id : ids) died.extend(keeping_.on_deletion(header, *topics_.describe(id), first_lsn()));
+        keeping_.update_activity(Index{header.index}, first_index());
     }
     effects.work += topics_.remove(effects.deleted_topics);
     for (TopicId id : ids) retention_.remove_cursors_of(id);

@@ -71,8 +71,7 @@ void AutoTrimmer::detect_clock_jump() {
     if (wall_ms_ != 0 && ahead_ms > kClockJumpMinMs) jumps_.push_back({context_.now, ahead_ms});
     std::erase_if(jumps_, [&](const ClockJump& jump) {
         const auto elapsed_ms = static_cast<uint64_t>((context_.now - jump.at).ns / 1'000'000);
-        return elapsed_ms > state_.retention().policy().age_ms &&
-               std::ranges::all_of(state_.keeping().rules(), [&](auto& rule) { return elapsed_ms > rule.second; });
+        return elapsed_ms > state_.retention().policy().age_ms && elapsed_ms > state_.keeping().longest_wait_ms();
     });
 
     clock_checked_at_ = context_.now;

@@ -47,7 +47,7 @@ void Compaction::end_turn() {
     // ignores later trims.
     const State& state = applier_.state();
     const Index trimmed = state.archives().marks().front().first;
-    if (!is_awaited() && state.keeping().rules().empty())
+    if (!is_awaited() && !state.keeping().is_active())
         needed_from_ = std::max(trimmed, trimmed_before_);
     else if (!is_awaited() && trimmed <= first_retained())
         needed_from_ = trimmed;
@@ -85,7 +85,7 @@ void Compaction::on_file_restored(std::string name) {
 /// stay until a snapshot lists the kept files that replace them.
 Index Compaction::first_retained(const std::vector<snapshot::ArchiveInfo>& kept) const {
     const State& state = applier_.state();
-    if (state.keeping().rules().empty()) return std::max(state.first_index(), trimmed_before_);
+    if (!state.keeping().is_active()) return std::max(state.first_index(), trimmed_before_);
     const Index first = state.first_needed_index();
     for (const auto& file : snapshot::find_overlapping(state.keeping().files(), reader_.base().index + 1, first))
         if (!snapshot::contains_archive(kept, file)) return std::min(first, file.first());
@@ -128,6 +128,13 @@ void Compaction::update_kept_files() {
 
 bool Compaction::has_kept_file(const snapshot::ArchiveInfo& file) const {
     return (current_ && contains_archive(current_->kept, file)) || unlisted_.contains(file.name());
+}
+
+bool Compaction::has_current_kept_files() const {
+    const State& state = applier_.state();
+    if (!state.keeping().is_active() || state.applied() != context_.committed.index) return false;
+    return reader_.kept_as_of() == Index{} &&
+           (snapshot_end().index >= state.keeping().record().files_changed || has_same_kept_files());
 }
 
 bool Compaction::has_same_kept_files() const {
@@ -380,7 +387,7 @@ void Compaction::drop_trimmed(Job& job, Index first_index) {
     while (first + 1 < archives.end() && first->last() < first_index) job.drop(*first++);
     archives.erase(archives.begin(), first);
     const State& state = applier_.state();
-    if (!job.sources.empty() && !state.keeping().rules().empty()) job.kept_topics = collect_kept_topics(state.topics());
+    if (!job.sources.empty() && state.keeping().is_active()) job.kept_topics = collect_kept_topics(state.topics());
 }
 
 /// Returns true if a trim has freed archives and no snapshot in progress will delete them. A snapshot that is

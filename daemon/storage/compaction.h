@@ -107,6 +107,8 @@ public:
     bool has_kept_file(const snapshot::ArchiveInfo& file) const;
     /// Returns true if the current snapshot is the latest and has the same kept files as the applied state.
     bool has_same_kept_files() const;
+    /// Returns true if all committed entries are applied and the current snapshot has the kept files of that state.
+    bool has_current_kept_files() const;
     /// Returns the uncompressed size of the kept files that are on disk for a future snapshot.
     uint64_t unlisted_kept_bytes() const;
     /// Reports a kept file that is verified, synced and has its final name. The file is deleted unless the applied

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "daemon/storage/keeper_jobs.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -45,38 +46,6 @@ std::span<const ArchiveInfo> choose_merge(std::span<const ArchiveInfo> files, ui
     }
     return {};
 }
-
-/// Writes a kept file for the entries from `first` to `last`. The job is submitted once for each read.
-struct Keeper::CopyJob {
-    Task task;
-    Term term;
-    Index first, last, files_changed;
-    snapshot::KeptFileWriter writer;
-    Index next = first;  // the next entry to read
-    // The input of one step:
-    LogPoint before{};
-    Slice entries{};
-    // The result:
-    bool is_finished = false;
-    std::optional<ArchiveInfo> file{};
-    std::optional<Error> error{};
-
-    void run(io::Files& files) noexcept {
-        if (const Result<void> result = write(files); !result) error = result.error();
-    }
-    Result<void> write(io::Files& files) {
-        if (!entries.empty()) {
-            TRY(consumed, writer.add(files, before, entries.view()));
-            next = consumed + 1;
-        }
-        if (next <= last && !writer.is_full()) return {};
-        last = std::min(last, next - 1);
-        TRY(written, writer.finish(files));
-        file = written;
-        is_finished = true;
-        return {};
-    }
-};
 
 /// Counts the live and dead records of some kept files.
 struct Keeper::SurveyJob {
@@ -121,14 +90,14 @@ void Keeper::end_turn() {
     const Term term = can_decide() ? replica_.core().term() : Term{};
     if (plan_.term != term) {
         abandon_copy();
-        plan_ = {.term = term};
+        pass_.reset();
+        plan_ = {.term = term, .compaction = {.as_of = state_.applied()}};
     }
     if (term == Term{} || context_.now < next_check_at_) return;
     next_check_at_ = context_.now + kKeepCheckInterval;
     if (!replica_.core().accepts_proposals()) return;
     if (copy_ && copy_->is_finished) {
-        const std::unique_ptr<CopyJob> done = std::move(copy_);
-        propose_copy(done->first, done->last, done->files_changed, done->file);
+        propose_copy(*std::exchange(copy_, nullptr));
     } else if (!decide()) {
         return;
     }
@@ -137,15 +106,18 @@ void Keeper::end_turn() {
 
 Instant Keeper::deadline() const {
     const snapshot::KeepRecord& record = keeping().record();
-    const bool has_work = !keeping().rules().empty() || record.death_ms != 0 ||
+    const bool has_work = keeping().is_active() || record.death_ms != 0 ||
                           record.erase_requested > record.purged_upto || plan_.snapshot_at != kNever || copy_;
     if (is_waiting_ || is_proposing() || plan_.term == Term{} || !has_work) return kNever;
     return std::max(next_check_at_, context_.now);
 }
 
 void Keeper::on_applied(const EntryHeader& header, const ApplyResult& effects) {
-    if (effects.ends_archive || (effects.retention && effects.retention->trimmed_to != Lsn{})) next_check_at_ = {};
+    const bool is_trim = effects.retention && effects.retention->trimmed_to != Lsn{};
+    if (effects.ends_archive || is_trim) next_check_at_ = {};
+    if (is_trim) plan_.summary.reset();
     if (!effects.keeping) return;
+    if (effects.keeping->changed_rules || !effects.keeping->died.empty()) plan_.summary.reset();
     next_check_at_ = {};
     plan_.died.extend(effects.keeping->died);
     if (effects.keeping->changed_rules) plan_.expiries.clear();
@@ -159,7 +131,14 @@ bool Keeper::decide() {
     std::erase_if(plan_.failures,
                   [this](const auto& item) { return context_.now > item.second.retry_at + kKeepCheckInterval * 10; });
     return rebuild() || request_snapshot() || begin_round() || expire() || survey() || finish_round() || rewrite() ||
-           copy() || merge();
+           copy() || compact() || merge();
+}
+
+const snapshot::KeptSummary& Keeper::summary() {
+    if (!plan_.summary)
+        plan_.summary =
+            keeping().is_active() ? summarize_kept(state_.topics(), state_.first_lsn()) : snapshot::KeptSummary();
+    return *plan_.summary;
 }
 
 /// Ends the archive if the kept files have changed, because members delete replaced files only with a snapshot.
@@ -229,7 +208,7 @@ bool Keeper::begin_round() {
 
 bool Keeper::finish_round() {
     if (!plan_.round || state_.first_needed_index() < plan_.round->first_index || !plan_.unsurveyed.empty() ||
-        !plan_.wasteful.empty())
+        !plan_.wasteful.empty() || !is_round_compacted())
         return false;
     pb::Command command;
     pb::KeepStep::Purge& purge = *command.mutable_request()->mutable_keep()->mutable_purge();
@@ -244,11 +223,11 @@ bool Keeper::finish_round() {
 // Expiry. Timestamps never decrease along the log, so an age limit corresponds to one LSN for all topics.
 
 bool Keeper::expire() {
-    if (keeping().rules().empty() || keeping().record().is_expiry_paused != 0) return false;
+    if (keeping().record().is_expiry_paused != 0) return false;
     const uint64_t now_ms = trimmer_.age_clock_ms();
-    for (const auto& rule : keeping().rules()) plan_.expiries.try_emplace(rule.second);
-    for (auto& [age_ms, expiry] : plan_.expiries) {
-        if (age_ms == 0 || age_ms >= now_ms) continue;
+    for (const auto& [age_ms, oldest] : summary().oldest) {  // the command for a long age also applies to shorter ones
+        if (age_ms >= now_ms) continue;
+        Expiry& expiry = plan_.expiries[age_ms];
         const bool is_search_due = context_.now >= expiry.next_search_at;
         if (is_search_due || has_uncopied()) expiry.found = std::max(expiry.found, find_older_than(now_ms - age_ms));
         if (is_search_due) {
@@ -261,9 +240,7 @@ bool Keeper::expire() {
             return true;
         }
         expiry.found = std::min(expiry.found, state_.first_lsn());
-        if (std::exchange(expiry.handled, expiry.found) == expiry.found ||
-            !keeping().can_expire(state_.topics(), age_ms, expiry.found))
-            continue;
+        if (expiry.found <= oldest) continue;
         pb::Command command;
         command.mutable_request()->mutable_keep()->mutable_expire()->set_age_ms(age_ms);
         command.mutable_request()->mutable_keep()->mutable_expire()->set_before(raw(expiry.found));
@@ -376,6 +353,11 @@ bool Keeper::has_room() const {
     return unlisted == 0 || 4 * (unlisted + state_.limits().archive.bytes) <= available_bytes();
 }
 
+/// Returns true if a write may continue. The other half of the reserve is for the snapshot that frees the sources.
+bool Keeper::has_reserve() const {
+    return context_.world.disk.free_bytes() >= context_.options.settings.log.disk_free_reserve / 2;
+}
+
 /// Writes a committed file again that this member's snapshot waits for. Perhaps no other member has the file.
 bool Keeper::rebuild() {
     if (!can_try(Task::rebuild)) return false;
@@ -401,7 +383,7 @@ bool Keeper::rewrite() {
     plan_.last_rewritten = chosen->first;
     const ArchiveInfo& file = *snapshot::find_archive(keeping().files(), chosen->first);
     if (chosen->second.live == 0)
-        propose_copy(file.first(), file.last(), keeping().record().files_changed, std::nullopt);
+        propose_copy({Task::rewrite, plan_.term, file.first(), file.last(), keeping().record().files_changed});
     else
         begin_copy(Task::rewrite, file.first(), file.last());
     return true;
@@ -427,7 +409,8 @@ bool Keeper::copy() {
 bool Keeper::merge() {
     const auto& current = compaction_.current();
     if (!current || current->at.index == plan_.merge_checked || !can_try(Task::merge)) return false;
-    if (!has_room() || (is_space_tight() && !is_table_full())) return false;
+    // A pass relies on the boundary after its last file.
+    if (pass_ || !has_room() || (is_space_tight() && !is_table_full())) return false;
     const std::vector<ArchiveInfo>& files = keeping().files();
     const auto is_listed = [&](const ArchiveInfo& file) { return snapshot::contains_archive(current->kept, file); };
     for (std::span<const ArchiveInfo> rest(files);;) {
@@ -444,16 +427,33 @@ bool Keeper::merge() {
     return false;
 }
 
+/// Returns true if the kept files may have compacted batches.
+bool Keeper::has_gaps() const {
+    bool found = false;
+    state_.topics().visit({}, [&](const snapshot::NamedTopic& topic) { found |= topic.details.has_gaps != 0; });
+    return found;
+}
+
 /// Starts writing the live batches among the entries from `first` to `last` to a kept file. Only Task::copy may stop
 /// before `last`, because the other tasks replace files.
 void Keeper::begin_copy(Task task, Index first, Index last) {
-    snapshot::KeptTopics topics = collect_kept_topics(state_.topics(), first, last);
-    const Index files_changed = keeping().record().files_changed;
-    if (topics.empty()) return propose_copy(first, last, files_changed, std::nullopt);
-    snapshot::KeptFileWriter writer(context_.dir.path + "/snapshot", std::move(topics),
-                                    static_cast<int>(context_.options.settings.snapshot.compression),
-                                    task == Task::copy ? state_.limits().archive.bytes : UINT64_MAX);
-    copy_ = std::make_unique<CopyJob>(CopyJob{task, plan_.term, first, last, files_changed, std::move(writer)});
+    CopyJob job{task, plan_.term, first, last, keeping().record().files_changed};
+    if (task != Task::copy && has_gaps()) {
+        const std::span<const ArchiveInfo> replaced = snapshot::find_overlapping(keeping().files(), first, last);
+        const auto is_read = [&](const ArchiveInfo& file) {
+            return snapshot::contains_archive(reader_.kept_files(), file);
+        };
+        job.is_from_sources = last > reader_.base().index || !std::ranges::all_of(replaced, is_read);
+        // A compacted batch accounts for earlier entries, which the sources still have.
+        const Index previous = replaced.data() == keeping().files().data() ? Index{} : replaced.data()[-1].last();
+        if (job.is_from_sources) job.first = job.next = previous + 1;
+    }
+    snapshot::KeptTopics topics = collect_kept_topics(state_.topics(), job.first, last);
+    if (topics.empty()) return propose_copy(job);
+    job.writer.emplace(context_.dir.path + "/snapshot", std::move(topics),
+                       static_cast<int>(context_.options.settings.snapshot.compression),
+                       task == Task::copy ? state_.limits().archive.bytes : UINT64_MAX);
+    copy_ = std::make_unique<CopyJob>(std::move(job));
     read_next();
 }
 
@@ -470,8 +470,7 @@ void Keeper::on_read_done(const wal::ReadResult& result) {
     // Before the oldest archive, only live batches exist.
     const bool is_at_end = result.code == wal::ReadCode::past_end && copy_->next <= reader_.base().index;
     if (is_at_end) copy_->next = copy_->last + 1;
-    // The other half of the reserve is for the snapshot that frees the sources.
-    const bool has_space = context_.world.disk.free_bytes() >= context_.options.settings.log.disk_free_reserve / 2;
+    const bool has_space = has_reserve();
     if ((result.code == wal::ReadCode::ok || is_at_end) && has_space) return submit_copy();
     const ArchiveInfo* source = snapshot::find_archive(reader_.archives(), copy_->next);
     if (has_space && result.code == wal::ReadCode::corrupt && source != nullptr)
@@ -516,7 +515,9 @@ void Keeper::on_copy_done(std::unique_ptr<CopyJob> job) {
     if (copy_->file) context_.counters.kept_bytes_written += copy_->file->content_bytes;
 }
 
-void Keeper::propose_copy(Index first, Index last, Index files_changed, const std::optional<ArchiveInfo>& file) {
+void Keeper::propose_copy(const CopyJob& job) {
+    const Index first = job.first, last = job.last;
+    const std::optional<ArchiveInfo>& file = job.file;
     written_ = file;
     // Later deaths are in `plan_.died`, because no survey was queued during the copy.
     plan_.unsurveyed.erase(plan_.unsurveyed.lower_bound(first), plan_.unsurveyed.upper_bound(last));
@@ -526,7 +527,9 @@ void Keeper::propose_copy(Index first, Index last, Index files_changed, const st
     pb::KeepStep::Copy& step = *command.mutable_request()->mutable_keep()->mutable_copy();
     step.set_first(raw(first));
     step.set_last(raw(last));
-    step.set_files_changed(raw(files_changed));
+    step.set_files_changed(raw(job.files_changed));
+    step.set_compacted_as_of(raw(job.compacted_as_of));
+    step.set_is_from_sources(job.is_from_sources);
     if (file) step.set_file(snapshot::encode_kept_file(*file));
     propose(command);
 }

@@ -1,6 +1,6 @@
 // The leader's work for retention per topic (docs/decisions/0046-kept-files.md). The leader expires records by age,
-// copies the live batches of trimmed archives into kept files, rewrites and merges those files, and runs the rounds of
-// erasure. Each decision is a command, and other members fetch the files when a snapshot needs them.
+// copies the live batches of trimmed archives into kept files, rewrites, compacts and merges those files, and runs the
+// rounds of erasure. Each decision is a command, and other members fetch the files when a snapshot needs them.
 //
 // Nothing is deleted here. Compaction deletes a source once its snapshot lists the replacement, so every member always
 // has one of the two. If a committed file is lost with its leader, the next leader therefore writes it again.
@@ -14,6 +14,7 @@
 #include <set>
 
 #include "daemon/storage/auto_trimmer.h"
+#include "snapshot/key_compactor.h"
 
 namespace raftd::daemon {
 
@@ -38,16 +39,17 @@ public:
 
 private:
     struct CopyJob;
+    struct PassJob;
     struct SurveyJob;
     /// The kinds of work that can fail. Each has its own retry delay, so that one cannot block the others.
-    enum class Task : uint8_t { rebuild, survey, rewrite, copy, merge };
+    enum class Task : uint8_t { rebuild, survey, rewrite, copy, compact, merge };
     struct Failure {
         uint32_t count = 0;
         Instant retry_at{};
     };
     /// The progress of expiry for the rules with one age limit.
     struct Expiry {
-        Lsn found{}, handled{};  // the records before these LSNs are known to be older, and were expired
+        Lsn found{};  // the records before this LSN are known to be older
         Instant next_search_at{};
     };
     /// A round of erasure, which removes everything that was due as of the entry `upto`.
@@ -55,11 +57,33 @@ private:
         Index upto{}, first_index{};
         uint64_t time_ms = 0;
     };
+    /// One topic in a pb::KeepStep::Progress.
+    struct Progress {
+        TopicId topic;
+        Lsn clean{}, horizon{};
+        bool is_swept = false;
+    };
+    /// What a leader has found out about compaction by key. It starts over when KeepRecord::compaction_outdated passes
+    /// `as_of`.
+    struct CompactionPlan {
+        Index as_of{};
+        Instant next_check_at{};
+        // The last complete pass:
+        Index finished_as_of{};
+        Lsn mapped_end{};
+        uint64_t topic_file_bytes = 0;
+        uint64_t retry_ms = 0;             // the log time from which on another pass would map more records
+        std::vector<Progress> progress{};  // to be proposed
+        /// The horizons that take effect once each member has had the kept files of the entry `horizons_as_of`.
+        std::vector<Progress> horizons{};
+        Index horizons_as_of{};
+        std::set<NodeId> confirmed{};
+    };
     /// What a leader has found out. A new leader starts from the replicated state alone.
     struct Plan {
         Term term{};
-        /// By age limit. The longest comes first, because its command also applies to the shorter ones.
-        std::map<uint64_t, Expiry, std::greater<>> expiries{};
+        std::optional<snapshot::KeptSummary> summary{};  // see summary()
+        std::map<uint64_t, Expiry> expiries{};           // by age limit
         /// Contains the records that have died since their files were last queued for a survey.
         snapshot::LsnRange died{Lsn{}, Lsn{UINT64_MAX}};
         Instant next_survey_at{};
@@ -72,6 +96,7 @@ private:
         Instant round_at = kNever;     // when the next round starts if log time does not advance
         Instant snapshot_at = kNever;  // when to end the archive, so that members can delete replaced files
         std::map<Task, Failure> failures{};
+        CompactionPlan compaction{};
     };
 
     const snapshot::TopicRetention& keeping() const { return state_.keeping(); }
@@ -83,6 +108,9 @@ private:
     uint64_t available_bytes() const;
     bool is_space_tight() const { return available_bytes() < 4 * state_.limits().archive.bytes; }
     bool has_room() const;
+    bool has_reserve() const;
+    bool has_gaps() const;
+    const snapshot::KeptSummary& summary();
     Duration snapshot_delay() const;
     uint64_t replaced_bytes() const;
 
@@ -97,6 +125,7 @@ private:
     bool rebuild();
     bool rewrite();
     bool copy();
+    bool compact();
     bool merge();
 
     Lsn find_older_than(uint64_t time_ms) const;
@@ -110,10 +139,21 @@ private:
     void skip_if_dead(const snapshot::ArchiveInfo& source, const std::string& reason);
     void submit_copy();
     void on_copy_done(std::unique_ptr<CopyJob> job);
-    void propose_copy(Index first, Index last, Index files_changed, const std::optional<snapshot::ArchiveInfo>& file);
+    void propose_copy(const CopyJob& job);
     void abandon_copy();
     void propose(const pb::Command& command);
     void fail(Task task, std::string_view reason);
+
+    // Compaction by key (daemon/storage/key_compaction.cpp)
+    bool is_round_compacted();
+    bool begin_pass();
+    snapshot::KeyCompactor::Topics choose_compacted_topics(Lsn end, uint64_t now_ms);
+    bool confirm_horizons();
+    bool continue_pass();
+    void submit_pass();
+    void on_pass_step(std::unique_ptr<PassJob> job);
+    bool finish_pass();
+    bool propose_progress();
 
     Replica& replica_;
     const State& state_;
@@ -125,6 +165,7 @@ private:
     Instant next_check_at_{};
     bool is_waiting_ = false;        // for a read or a job
     std::unique_ptr<CopyJob> copy_;  // the file that is being written; null while a worker thread has it
+    std::unique_ptr<PassJob> pass_;  // likewise for the pass of compaction by key
     EntryId proposed_{};
     /// The file that `proposed_` names. Compaction gets it once that entry is applied or lost.
     std::optional<snapshot::ArchiveInfo> written_;

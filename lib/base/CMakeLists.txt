@@ -4,6 +4,7 @@ raftd_add_library(raftd_base PCH raftd_std_pch
         bytes.cpp
         check.cpp
         checksum.cpp
+        compacted_batch.cpp
         entry.cpp
         features.cpp
         log.cpp

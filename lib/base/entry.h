@@ -14,7 +14,7 @@
 
 namespace raftd {
 
-/// EntryHeader flag: the records of the batch are followed by a metadata block, which members never interpret.
+/// EntryHeader flag: the records of the batch are followed by a metadata block (base/record_metadata.h).
 inline constexpr uint16_t kEntryHasMetadata = 1;
 
 /// The fixed-size header that precedes the body of every log entry.

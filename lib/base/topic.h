@@ -18,6 +18,14 @@ inline std::string partition_name(std::string_view name, uint64_t partition) {
     return partition == 0 ? std::string(name) : std::string(name) + ":" + std::to_string(partition);
 }
 
+/// Returns NAME if `topic` is the partition `NAME:k`, and `topic` otherwise.
+inline std::string_view base_name_of(std::string_view topic) {
+    const size_t colon = topic.find_last_not_of("0123456789");
+    const bool is_partition =
+        colon != topic.npos && colon + 1 < topic.size() && topic[colon] == ':' && topic[colon + 1] != '0';
+    return is_partition ? topic.substr(0, colon) : topic;
+}
+
 /// The prefix of the cursors that store the offsets of Kafka consumer groups.
 inline constexpr std::string_view kGroupCursorPrefix = "kafka/";
 /// Below feature level 3, the producer with which a Kafka coordinator fences its predecessor. It is never evicted.

@@ -120,6 +120,9 @@ inline constexpr uint64_t kTailCanWait = 1;  // option: the client understands k
 /// Option: append the names of a frame's topics to TailData, within `size`. Each name is encoded as the u64 topic ID,
 /// a u32 length and the text, in order of ID. Deleted topics are omitted. The names consume credit.
 inline constexpr uint64_t kTailTopicNames = 2;
+/// Option: the client understands compacted batches (base/compacted_batch.h). Without this option, the tail of a topic
+/// that has ever been compacted ends with TailCode::bad_request.
+inline constexpr uint64_t kTailCompacted = 4;
 /// The request for a tail with kTailTopic.
 struct TopicTailOpen {
     TailOpenWithOptions request;  // `size` includes the topic
@@ -186,8 +189,9 @@ struct PatternData {
 };
 /// Describes one entry of a PatternData frame.
 struct PatternBatch {
-    uint64_t previous_chain;  // the chain of the entry that precedes it in the log
-    uint64_t skipped;         // the number of leading records that were trimmed or precede the start
+    uint64_t previous_chain;      // the chain of the entry that precedes it in the log
+    uint32_t skipped;             // the number of leading positions that were trimmed or precede the start
+    uint32_t may_follow_gap = 0;  // 1 if compaction may have removed the topic's preceding records
 };
 /// The reason why a tail ended.
 enum class TailCode : uint32_t {

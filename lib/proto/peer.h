@@ -38,6 +38,8 @@ inline constexpr uint32_t kTrailerEndArchive = 256;
 /// Trailer flag, with kTrailerEndArchive: the sender needs a snapshot to finish an erasure, so the leader should end
 /// the archive even if nothing has changed.
 inline constexpr uint32_t kTrailerErasing = 512;
+/// Trailer flag: the sender has applied the entry `chain_index`, and its snapshot has the kept files of that state.
+inline constexpr uint32_t kTrailerHasKeptFiles = 1024;
 /// The flags that make the sender ineligible for leadership.
 inline constexpr uint32_t kTrailerCannotLead =
     kTrailerDiskFull | kTrailerDiskStalled | kTrailerCorrupt | kTrailerStopping | kTrailerDirRemoved;

@@ -8,6 +8,8 @@ namespace {
 constexpr RequestProperties kOverwrite{
     .is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = true};
 
+constexpr RequestProperties kCreation{.is_command = true, .may_be_large = true, .needs_topics = true};
+
 constexpr RequestProperties large(RequestProperties properties) {
     properties.may_be_large = true;
     return properties;
@@ -30,7 +32,8 @@ RequestProperties properties_of(const pb::Request& request) {
             const bool acquires_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
             return {.is_command = true, .needs_precondition = acquires_name};
         }
-        case Kind::kCreateTopics: return {.is_command = true, .may_be_large = true, .needs_topics = true};
+        case Kind::kCreateTopics:
+            return request.create_topics().has_settings() ? of_topic_retention(kCreation) : kCreation;
         case Kind::kDeleteTopics:
             return {.is_command = true, .may_be_large = true, .is_essential = true, .needs_topics = true};
         case Kind::kGetTopics: return {.needs_topics = true};
@@ -47,6 +50,7 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kChangeCursorIf: return {.needs_precondition = true, .is_overwrite = true};  // logged as above
         case Kind::kPutCheckpoint: return {.is_command = true, .may_be_large = true};
         case Kind::kStoreGroups: return {.is_command = true, .may_be_large = true, .is_essential = true};
+        case Kind::kChangeSettings:
         case Kind::kChangeRule: return of_topic_retention(large(kOverwrite));  // the leader adds all rules' floors
         case Kind::kChangeTokens: return large(kOverwrite);
         case Kind::kCloseProducer:

@@ -36,7 +36,12 @@ struct FinalTopic {
 class TopicRollback {
 public:
     TopicRollback(const BackupReader& backup, const LogPoint& at, Lsn log_first, const TopicRetention& keeping)
-        : backup_(backup), at_(at), log_first_(log_first), keeping_(keeping), rules_(keeping.rules()) {}
+        : backup_(backup),
+          at_(at),
+          log_first_(log_first),
+          keeping_(keeping),
+          rules_(keeping.rules()),
+          may_keep_(keeping.is_active()) {}
 
     /// Reads the archives from number `first` on, which must include all entries after the restore point.
     Result<void> read_entries(size_t first, const std::function<bool()>& should_continue);
@@ -58,6 +63,10 @@ private:
     const Lsn log_first_;  // the backup's trim point, which a restore does not move
     TopicRetention keeping_;
     TopicRetention::Rules rules_;
+    bool may_keep_;  // false if no topic was kept at the restore point
+    std::map<std::string, TopicSettings, std::less<>>
+        settings_;  // at the point, for the topics that have changed since
+    bool is_compacted_since_ = false;
     std::set<Pattern> restored_rules_;  // the patterns for which `rules_` already has the value at the restore point
     std::map<TopicId, TopicChanges> changes_;
     std::map<TopicId, FinalTopic> topics_;
@@ -67,14 +76,15 @@ private:
     Index last_raise_{};  // the last entry up to the restore point that raised an LSN floor
     std::map<TopicId, std::pair<Index, Position>> last_trims_;  // up to the restore point
 
-    std::optional<pb::Command> first_raise_;   // the first command after the point that may raise an LSN floor
-    std::map<Pattern, LsnRange> rule_floors_;  // the lowest and the highest floor at the point, if they are known
-    Lsn raised_upto_{};                        // see FinalTopic
-    Index first_replaced_{UINT64_MAX};         // no earlier batch has left the files since the point
+    std::optional<pb::Command> first_raise_;    // the first command after the point that may raise an LSN floor
+    std::map<Pattern, LsnRange> rule_floors_;   // the lowest and the highest floor at the point, if they are known
+    std::optional<LsnRange> self_kept_floors_;  // likewise for the topics without a rule
+    Lsn raised_upto_{};                         // see FinalTopic
+    Index first_replaced_{UINT64_MAX};          // no earlier batch has left the files since the point
 };
 
 bool may_raise_floors(const pb::Request& request) {
-    return request.keep().has_expire() ||
+    return request.keep().has_expire() || request.has_change_settings() ||
            (request.has_change_rule() && request.change_rule().op() <= pb::RuleChange::REMOVE);
 }
 
@@ -106,11 +116,14 @@ Result<void> TopicRollback::read_entries(size_t first, const std::function<bool(
         if (!should_continue()) return restore_interrupted_error();
     }
     const bool has_current_floors = first_raise_ && Index{first_raise_->floors_index()} >= last_raise_;
-    if (has_current_floors && first_raise_->rule_floors_size() == std::ssize(rules_)) {
+    if (has_current_floors && first_raise_->rule_floors_size() >= std::ssize(rules_)) {
         auto floors = first_raise_->rule_floors().begin();
         for (auto rule = rules_.begin(); rule != rules_.end(); ++rule, ++floors)
             rule_floors_[rule->first] = {Lsn{floors->lowest()}, Lsn{floors->highest()}};
+        if (floors != first_raise_->rule_floors().end())
+            self_kept_floors_ = {Lsn{floors->lowest()}, Lsn{floors->highest()}};
     }
+    may_keep_ |= !rules_.empty();
     keeping_.roll_back(at_, backup_.snapshot().log_start().index + 1, std::move(rules_));
     return {};
 }
@@ -129,18 +142,25 @@ void TopicRollback::add_later_command(const pb::Command& command) {
         if (auto& first = changes_[TopicId{request.trim_topic().topic()}].first_position; !first)
             first = Position{request.trim_topic().previous()};
     if (request.keep().has_copy()) first_replaced_ = std::min(first_replaced_, Index{request.keep().copy().first()});
+    is_compacted_since_ |= request.keep().copy().compacted_as_of() != 0;
     if (!may_raise_floors(request)) return;
     if (!first_raise_) first_raise_ = command;
     raised_upto_ = std::max(raised_upto_, Lsn{request.keep().expire().before()});
     const pb::RuleChange& change = request.change_rule();
-    if (change.op() == pb::RuleChange::REMOVE) {  // removing the last rule removes all kept files
+    // All kept files are removed once no topic is kept.
+    if (change.op() == pb::RuleChange::REMOVE || request.has_change_settings()) {
         raised_upto_ = log_first_;
         first_replaced_ = {};
+    }
+    const pb::ChangeSettings& settings = request.change_settings();
+    if (request.has_change_settings() && creation_index(TopicId{settings.topic()}) <= at_.index) {
+        settings_.try_emplace(settings.name(), decode_settings(settings.previous()));
+        may_keep_ = true;
     }
     const Result<Pattern> pattern = Pattern::parse(change.pattern());
     if (!pattern || !restored_rules_.insert(*pattern).second) return;
     if (change.has_previous_age_ms())
-        rules_[*pattern] = change.previous_age_ms();
+        rules_[*pattern] = {change.previous_age_ms(), change.previous_tombstone_ms()};
     else
         rules_.erase(*pattern);
 }
@@ -155,7 +175,13 @@ void TopicRollback::add_deleted_topic(const pb::TopicInfo& deleted, Index read_a
                          .last_write_ms = deleted.last_write_ms(),
                          .first_position = Position{deleted.position_floor()},
                          .trimmed_end = at_.lsn_next,
-                         .first_lsn = read_at >= last_raise_ ? Lsn{deleted.lsn_floor()} : log_first_};
+                         .first_lsn = read_at >= last_raise_ ? Lsn{deleted.lsn_floor()} : log_first_,
+                         .has_gaps = deleted.has_gaps(),
+                         .settings = decode_settings(deleted.settings())};
+    if (details.settings.keeps_records()) {
+        may_keep_ = true;
+        first_replaced_ = {};
+    }
     if (const auto trim = last_trims_.find(id); trim != last_trims_.end() && trim->second.first > read_at)
         details.first_position = std::max(details.first_position, trim->second.second);
     topics_.try_emplace(id, FinalTopic{{id, Position{deleted.next_position()}, at_.index},
@@ -167,7 +193,7 @@ void TopicRollback::add_deleted_topic(const pb::TopicInfo& deleted, Index read_a
 }
 
 Result<void> TopicRollback::find_records(const std::function<bool()>& should_continue) {
-    if (keeping_.rules().empty()) return {};
+    if (!may_keep_) return {};
     for (size_t number = 0; number < backup_.snapshot().file_count(); ++number) {
         const ArchiveInfo& file = backup_.snapshot().file(number);
         if (file.first() > at_.index) break;
@@ -199,15 +225,20 @@ Result<void> TopicRollback::add_records(const ArchiveInfo& file, Index from) {
     return {};
 }
 
-/// Returns the topic at the restore point, except that it has its final LSN floor and no rule.
+/// Returns the topic at the restore point, except that it has its final LSN floor and policy.
 NamedTopic TopicRollback::roll_back(const FinalTopic& last) const {
     const auto changed = changes_.find(last.record.id);
     const TopicChanges changes = changed != changes_.end() ? changed->second : TopicChanges{};
     const Position next = changes.next_position.value_or(last.record.next_position);
-    if (next == Position{1}) return {{last.record.id}, last.name};
+    auto settings = settings_.find(last.name);
+    if (settings == settings_.end()) settings = settings_.find(base_name_of(last.name));
+    const TopicSettings restored_settings = settings != settings_.end() ? settings->second : last.details.settings;
+    if (next == Position{1}) return {{last.record.id}, last.name, {.settings = restored_settings}};
     NamedTopic topic{{last.record.id, next, std::min(last.record.last_index, at_.index)}, last.name};
     if (backup_.snapshot().feature_level < kTopicRetentionFeatureLevel) return topic;
     TopicDetails& details = topic.details = last.details;
+    details.settings = restored_settings;
+    details.progress = {};
     details.end_lsn = std::min(details.end_lsn, at_.lsn_next);
     details.bytes -= std::min(details.bytes, changes.appended_bytes);
     details.last_write_ms = std::min(details.last_write_ms, at_.timestamp_ms);
@@ -215,18 +246,20 @@ NamedTopic TopicRollback::roll_back(const FinalTopic& last) const {
     return topic;
 }
 
-/// Lowers the floor of `topic`, which has a rule, as far as the rule's floor at the restore point and the existing
+/// Lowers the floor of `topic`, which is kept, as far as the rule's floor at the restore point and the existing
 /// records allow. Returns false if the topic may have had more records at that point.
 bool TopicRollback::lower_floor(const FinalTopic& last, NamedTopic& topic) const {
     TopicDetails& details = topic.details;
     Lsn lowest = last.first_lsn_min;
     if (details.first_lsn <= last.raised_upto) {
-        const auto floors = rule_floors_.find(keeping_.rule_of(topic)->first);
-        lowest = floors != rule_floors_.end() ? floors->second.begin : Lsn{};
-        if (floors != rule_floors_.end()) details.first_lsn = std::min(details.first_lsn, floors->second.end);
+        std::optional<LsnRange> floors = details.rule == 0 ? self_kept_floors_ : std::nullopt;
+        if (const auto* rule = keeping_.rule_of(topic); rule != nullptr && rule_floors_.contains(rule->first))
+            floors = rule_floors_.at(rule->first);
+        lowest = floors ? floors->begin : Lsn{};
+        if (floors) details.first_lsn = std::min(details.first_lsn, floors->end);
     }
     const bool is_exact = std::max(lowest, details.begin_lsn) >= std::min(details.first_lsn, details.end_lsn);
-    const bool was_live = !last.is_deleted && last.details.rule != 0 && details.first_lsn == last.details.first_lsn &&
+    const bool was_live = !last.is_deleted && last.details.is_kept() && details.first_lsn == last.details.first_lsn &&
                           details.first_position >= last.details.first_position;
     if (was_live || details.first_lsn >= std::min(log_first_, details.end_lsn)) return is_exact;
     const Position next = topic.record.next_position;
@@ -250,13 +283,16 @@ RestoredTopics TopicRollback::finish(const TopicTable& saved) {
         if (creation_index(id) > at_.index) break;
         NamedTopic& topic = restored.emplace_back(roll_back(last));
         TopicDetails& details = topic.details;
-        details.rule = keeping_.choose_rule(topic.name);
-        if (details.rule != 0 && !lower_floor(last, topic)) result.incomplete.push_back(last.name);
+        keeping_.on_creation(topic);
+        const bool may_lack_versions = is_compacted_since_ && details.has_gaps != 0 && details.is_compacted == 0;
+        if (details.is_kept() && (!lower_floor(last, topic) || may_lack_versions))
+            result.incomplete.push_back(last.name);
         // Each record that remains takes up at least one LSN.
         const uint64_t remaining = std::min(raw(details.end_lsn), topic.record.next_position - details.first_position);
         details.trimmed_end =
             details.first_position > Position{1} ? std::min(details.trimmed_end, details.end_lsn - remaining) : Lsn{};
     }
+    keeping_.update_activity(std::min(keeping_.record().files_changed, at_.index), {});
     std::ranges::sort(result.incomplete);
     result.table.add(restored);
     result.keeping = std::move(keeping_);

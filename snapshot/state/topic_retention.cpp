@@ -1,6 +1,7 @@
 #include "snapshot/state/topic_retention.h"
 
 #include <algorithm>
+#include <bit>
 
 #include "base/codec.h"
 #include "proto/control.pb.h"
@@ -29,11 +30,93 @@ std::optional<ArchiveInfo> read_kept_file(ByteReader& reader) {
 /// Returns a range that contains the records of `topic` that a rule keeps before the LSN `end`.
 LsnRange kept_before(const NamedTopic& topic, Lsn end) {
     const TopicDetails& details = topic.details;
-    if (details.rule == 0) return {};
+    if (!details.is_kept()) return {};
     return {std::max(details.begin_lsn, details.first_lsn), std::min(details.end_lsn, end)};
 }
 
+/// Rounds an age up by less than 1/32. Each distinct age takes its own searches and commands to expire records.
+uint64_t round_age(uint64_t age_ms) {
+    const uint64_t step = std::max<uint64_t>(std::bit_floor(age_ms) / 32, 1);
+    return age_ms > kForeverMs / 2 ? kForeverMs : (age_ms + step - 1) / step * step;
+}
+
+/// Stores the policy that follows from `rule`, which may be null, and from the topic's settings.
+void set_policy(TopicDetails& details, const TopicRetention::Rules::value_type* rule) {
+    const TopicPolicy policy = combine_policies(rule != nullptr ? &rule->second : nullptr, details.settings);
+    details.rule = rule != nullptr ? rule->first.specificity() : 0;
+    details.age_ms = rule != nullptr && policy.age_ms == rule->second.age_ms ? policy.age_ms : round_age(policy.age_ms);
+    details.is_compacted = policy.tombstone_ms != 0;
+    details.has_gaps |= details.is_compacted;
+}
+
+/// Like set_policy(), but for an existing topic. Returns the range of the records that die.
+LsnRange change_policy(NamedTopic& topic, const TopicRetention::Rules::value_type* rule, Lsn log_first) {
+    const LsnRange kept = kept_before(topic, log_first);
+    topic.details.first_lsn = floor_of(topic, log_first).lsn;  // the new policy must not revive trimmed records
+    set_policy(topic.details, rule);
+    return topic.details.is_kept() ? LsnRange{} : kept;
+}
+
+/// Raises the floors to `before` for every topic that is kept for at most `age_ms`.
+KeepResult expire_topics(uint64_t age_ms, Lsn before, TopicTable& topics) {
+    KeepResult result;
+    result.work = topics.edit({}, [&](NamedTopic& topic) {
+        const LsnRange expired = kept_before(topic, before);
+        if (expired.empty() || topic.details.age_ms > age_ms || topic.details.age_ms == kForeverMs) return;
+        topic.details.first_lsn = expired.end;
+        result.died.extend(expired);
+    });
+    return result;
+}
+
 }  // namespace
+
+TopicPolicy combine_policies(const Rule* rule, const TopicSettings& settings) {
+    using Cleanup = TopicSettings::Cleanup;
+    uint64_t rule_age_ms = 0;
+    if (rule != nullptr) rule_age_ms = rule->age_ms == 0 ? kForeverMs : rule->age_ms;
+    const uint64_t rule_tombstone_ms = rule != nullptr ? rule->tombstone_ms : 0;
+    TopicPolicy policy{
+        std::max(rule_age_ms, settings.cleanup == Cleanup::compact ? kForeverMs : settings.retention_ms)};
+    // A rule without compaction keeps every record until its age limit.
+    const uint64_t lag_ms = std::max(settings.lag_ms, rule_tombstone_ms == 0 ? rule_age_ms : 0);
+    const bool compacts =
+        settings.cleanup == Cleanup::unset ? rule_tombstone_ms != 0 : settings.cleanup != Cleanup::delete_only;
+    if (!compacts || lag_ms >= policy.age_ms) return policy;
+    policy.tombstone_ms = std::max(rule_tombstone_ms, settings.tombstone_ms);
+    if (policy.tombstone_ms == 0) policy.tombstone_ms = kDefaultTombstoneMs;
+    policy.lag_ms = lag_ms;
+    return policy;
+}
+
+TopicSettings decode_settings(const pb::TopicSettings& change, TopicSettings settings) {
+    if (change.has_cleanup() && change.cleanup() >= 0 && change.cleanup() <= pb::TopicSettings::COMPACT_AND_DELETE)
+        settings.cleanup = static_cast<TopicSettings::Cleanup>(change.cleanup());
+    if (change.has_retention_ms()) settings.retention_ms = change.retention_ms();
+    if (change.has_tombstone_ms()) settings.tombstone_ms = change.tombstone_ms();
+    if (change.has_compaction_lag_ms()) settings.lag_ms = change.compaction_lag_ms();
+    return settings;
+}
+
+void encode_settings(const TopicSettings& settings, pb::TopicSettings& out) {
+    out.set_cleanup(static_cast<pb::TopicSettings::Cleanup>(settings.cleanup));
+    out.set_retention_ms(settings.retention_ms);
+    out.set_tombstone_ms(settings.tombstone_ms);
+    out.set_compaction_lag_ms(settings.lag_ms);
+}
+
+KeptSummary summarize_kept(const TopicTable& topics, Lsn log_first) {
+    KeptSummary summary;
+    topics.visit({}, [&](const NamedTopic& topic) {
+        const LsnRange kept = kept_before(topic, log_first);
+        if (kept.empty()) return;
+        summary.has_compacted |= topic.details.is_compacted != 0;
+        if (topic.details.age_ms == kForeverMs) return;
+        Lsn& oldest = summary.oldest.try_emplace(topic.details.age_ms, kept.begin).first->second;
+        oldest = std::min(oldest, kept.begin);
+    });
+    return summary;
+}
 
 void LsnRange::extend(const LsnRange& other) {
     if (other.empty()) return;
@@ -47,7 +130,7 @@ bool is_governed_by(const NamedTopic& topic, const Pattern& pattern) {
 TopicFloor floor_of(const NamedTopic& topic, Lsn log_first) {
     const TopicDetails& details = topic.details;
     return {topic.record.id, std::max(details.first_position, Position{1}),
-            details.rule != 0 ? details.first_lsn : std::max(details.first_lsn, log_first)};
+            details.is_kept() ? details.first_lsn : std::max(details.first_lsn, log_first), details.has_gaps != 0};
 }
 
 Lsn loss_end_of(const NamedTopic& topic, Lsn log_first) {
@@ -71,7 +154,7 @@ uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn log_first) {
 KeptTopics collect_kept_topics(const TopicTable& topics, Index first, Index last) {
     KeptTopics kept;
     topics.visit({}, [&](const NamedTopic& topic) {
-        if (topic.details.rule == 0 || topic.record.last_index < first || creation_index(topic.record.id) >= last)
+        if (!topic.details.is_kept() || topic.record.last_index < first || creation_index(topic.record.id) >= last)
             return;
         const TopicFloor floor = floor_of(topic, {});
         if (floor.position < topic.record.next_position && floor.lsn < topic.details.end_lsn) kept.add(floor);
@@ -81,10 +164,10 @@ KeptTopics collect_kept_topics(const TopicTable& topics, Index first, Index last
 
 void record_rule_floors(const TopicTable& topics, const TopicRetention& keeping, Index applied, pb::Command& command) {
     command.set_floors_index(raw(applied));
-    for (const auto& rule : keeping.rules()) {
+    const auto record = [&](std::string_view prefix, const auto& is_selected) {
         Lsn lowest{UINT64_MAX}, highest{};
-        topics.visit(rule.first.literal(), [&](const NamedTopic& topic) {
-            if (!is_governed_by(topic, rule.first)) return;
+        topics.visit(prefix, [&](const NamedTopic& topic) {
+            if (!is_selected(topic)) return;
             const TopicDetails& details = topic.details;
             highest = std::max(highest, details.first_lsn);
             if (details.first_lsn < details.end_lsn)
@@ -93,7 +176,11 @@ void record_rule_floors(const TopicTable& topics, const TopicRetention& keeping,
         pb::Command::RuleFloors& floors = *command.add_rule_floors();
         floors.set_lowest(raw(std::min(lowest, highest)));
         floors.set_highest(raw(highest));
-    }
+    };
+    for (const auto& rule : keeping.rules())
+        record(rule.first.literal(), [&](const NamedTopic& topic) { return is_governed_by(topic, rule.first); });
+    if (keeping.record().self_kept_topics != 0)
+        record({}, [](const NamedTopic& topic) { return topic.details.rule == 0 && topic.details.is_kept(); });
 }
 
 std::string encode_kept_file(const ArchiveInfo& file) {
@@ -107,11 +194,74 @@ const TopicRetention::Rules::value_type* TopicRetention::rule_of(const NamedTopi
     return found != rules_.end() ? &*found : nullptr;
 }
 
-uint32_t TopicRetention::choose_rule(std::string_view name) const {
-    uint32_t best = 0;
-    for (const auto& [pattern, age_ms] : rules_)
-        if (pattern.covers(name)) best = std::max(best, pattern.specificity());
-    return best;
+TopicPolicy TopicRetention::policy_of(const NamedTopic& topic) const {
+    const Rules::value_type* rule = rule_of(topic);
+    return combine_policies(rule != nullptr ? &rule->second : nullptr, topic.details.settings);
+}
+
+uint64_t TopicRetention::longest_wait_ms() const {
+    uint64_t longest = record_.self_kept_ms;
+    for (const auto& [pattern, rule] : rules_) longest = std::max({longest, rule.age_ms, rule.tombstone_ms});
+    return longest;
+}
+
+void TopicRetention::count_settings(const TopicSettings& removed, const TopicSettings& added) {
+    record_.self_kept_topics += uint64_t{added.keeps_records()} - removed.keeps_records();
+    if (record_.self_kept_topics == 0) record_.self_kept_ms = 0;
+    if (!added.keeps_records()) return;
+    for (const uint64_t ms :
+         {round_age(added.retention_ms), round_age(added.tombstone_ms), added.lag_ms, kDefaultTombstoneMs})
+        if (ms != kForeverMs) record_.self_kept_ms = std::max(record_.self_kept_ms, ms);
+}
+
+void TopicRetention::on_creation(NamedTopic& topic) {
+    const Rules::value_type* best = nullptr;
+    for (const auto& rule : rules_)
+        if (rule.first.covers(topic.name) && (best == nullptr || rule.first.specificity() > best->first.specificity()))
+            best = &rule;
+    set_policy(topic.details, best);
+    count_settings({}, topic.details.settings);
+}
+
+void TopicRetention::update_activity(Index at, Index log_first) {
+    const bool keeps_records = !rules_.empty() || record_.self_kept_topics != 0;
+    if (keeps_records == is_active()) return;
+    // Otherwise, nothing below the log's start is live. A copy that is in progress becomes outdated.
+    files_.clear();
+    record_.uncopied = keeps_records ? log_first : Index{};
+    record_.files_changed = record_.compaction_outdated = at;
+    record_.is_expiry_paused = 0;
+}
+
+/// Completes a change of a rule or of settings.
+KeepResult TopicRetention::finish_change(const EntryHeader& header, const LogStart& log, const KeepResult& result) {
+    update_activity(Index{header.index}, log.index);
+    record_.compaction_outdated = Index{header.index};
+    if (!result.died.empty()) note_death(header);
+    return result;
+}
+
+KeepResult TopicRetention::change_settings(const EntryHeader& header, const pb::ChangeSettings& change,
+                                           const LogStart& log, TopicTable& topics) {
+    const Result<Pattern> partitions = Pattern::parse(topics.name_of(TopicId{change.topic()}));
+    if (!partitions) return {.is_rejected = true};
+    KeepResult result;
+    const auto update = [&](NamedTopic& topic) {
+        if (!partitions->covers(topic.name)) return;
+        const TopicPolicy previous = policy_of(topic);
+        const TopicSettings settings = decode_settings(change.settings(), topic.details.settings);
+        count_settings(std::exchange(topic.details.settings, settings), settings);
+        if (policy_of(topic) == previous) return;
+        result.changed_rules = true;
+        result.died.extend(change_policy(topic, rule_of(topic), log.lsn));
+    };
+    NamedTopic base = *topics.describe(TopicId{change.topic()});
+    update(base);
+    *topics.find_details(base.record.id) = base.details;
+    result.work = 4 * topics.edit(partitions->text() + ":", update);
+    if (result.changed_rules) return finish_change(header, log, result);
+    update_activity(Index{header.index}, log.index);
+    return result;
 }
 
 KeepResult TopicRetention::change_rule(const EntryHeader& header, ChangeId id, const pb::RuleChange& change,
@@ -120,45 +270,31 @@ KeepResult TopicRetention::change_rule(const EntryHeader& header, ChangeId id, c
         record_.is_expiry_paused = 0;
         if (change.op() == pb::RuleChange::PAUSE) pause_expiry();
         record_.rules_changed_by = id;
-        return {.changed_rules = true};
+        return finish_change(header, log, {.changed_rules = true});
     }
     const Result<Pattern> pattern = Pattern::parse(change.pattern());
     if (!pattern) return {.is_rejected = true};
-    const bool had_rules = !rules_.empty();
     if (change.op() == pb::RuleChange::SET && (rules_.contains(*pattern) || rules_.size() < limits_.rules_max))
-        rules_[*pattern] = change.age_ms();
+        rules_[*pattern] = {change.age_ms(), change.tombstone_ms()};
     else if (change.op() == pb::RuleChange::REMOVE)
         rules_.erase(*pattern);
     else
         return {.is_rejected = true};
     record_.rules_changed_by = id;
-    if (had_rules == rules_.empty()) {
-        // Without rules, nothing below the log's start is live. A copy that is in progress becomes outdated.
-        files_.clear();
-        record_.uncopied = rules_.empty() ? Index{} : log.index;
-        record_.files_changed = Index{header.index};
-        record_.is_expiry_paused = 0;
-    }
-    const KeepResult result = reassign_topics(*pattern, log, topics);
-    if (!result.died.empty()) note_death(header);
-    return result;
+    return finish_change(header, log, reassign_topics(*pattern, log, topics));
 }
 
 /// Chooses the rule for each topic that the pattern `changed` covers, unless a more specific rule applies.
 KeepResult TopicRetention::reassign_topics(const Pattern& changed, const LogStart& log, TopicTable& topics) const {
-    std::vector<const Pattern*> candidates;
-    for (const auto& [pattern, age_ms] : rules_)
-        if (changed.literal().starts_with(pattern.literal())) candidates.push_back(&pattern);
-    std::ranges::sort(candidates, std::greater(), &Pattern::specificity);
+    std::vector<const Rules::value_type*> candidates;
+    for (const auto& rule : rules_)
+        if (changed.literal().starts_with(rule.first.literal())) candidates.push_back(&rule);
+    std::ranges::sort(candidates, std::greater(), [](auto* rule) { return rule->first.specificity(); });
     KeepResult result{.changed_rules = true};
     const uint64_t cost = topics.edit(changed.literal(), [&](NamedTopic& topic) {
-        TopicDetails& details = topic.details;
-        if (details.rule > changed.specificity() || !changed.covers(topic.name)) return;
-        const auto best = std::ranges::find_if(candidates, [&](auto* pattern) { return pattern->covers(topic.name); });
-        if (best == candidates.end()) result.died.extend(kept_before(topic, log.lsn));
-        // A new rule must not revive trimmed records.
-        details.first_lsn = floor_of(topic, log.lsn).lsn;
-        details.rule = best == candidates.end() ? 0 : (*best)->specificity();
+        if (topic.details.rule > changed.specificity() || !changed.covers(topic.name)) return;
+        const auto best = std::ranges::find_if(candidates, [&](auto* rule) { return rule->first.covers(topic.name); });
+        result.died.extend(change_policy(topic, best == candidates.end() ? nullptr : *best, log.lsn));
     });
     result.work = cost + rules_.size();
     return result;
@@ -173,10 +309,13 @@ KeepResult TopicRetention::trim_topic(const EntryHeader& header, TopicId id, Pos
     details.first_position = before;
     // Finding the LSN of the position would take a read. Each record that remains takes up at least one LSN.
     details.trimmed_end = details.end_lsn - std::min(raw(details.end_lsn), topic->record.next_position - before);
-    return {.died = on_deletion(header, *topic, log.lsn)};
+    const LsnRange died = kept_before(*topic, log.lsn);
+    if (!died.empty()) note_death(header);
+    return {.died = died};
 }
 
 LsnRange TopicRetention::on_deletion(const EntryHeader& header, const NamedTopic& topic, Lsn log_first) {
+    count_settings(topic.details.settings, {});
     const LsnRange died = kept_before(topic, log_first);
     if (!died.empty()) note_death(header);
     return died;
@@ -186,11 +325,12 @@ KeepResult TopicRetention::apply_step(const EntryHeader& header, const pb::KeepS
                                       TopicTable& topics) {
     if (step.has_expire() && record_.is_expiry_paused == 0) {
         const KeepResult result =
-            expire(step.expire().age_ms(), std::min(Lsn{step.expire().before()}, log.lsn), topics);
+            expire_topics(step.expire().age_ms(), std::min(Lsn{step.expire().before()}, log.lsn), topics);
         if (!result.died.empty()) note_death(header);
         return result;
     }
-    if (step.has_copy()) return {.is_rejected = !replace_files(Index{header.index}, step, log), .work = files_.size()};
+    if (step.has_copy()) return replace_files(Index{header.index}, step, log, topics);
+    if (step.has_progress()) return advance_compaction(header, step, log, topics);
     const Index upto{step.purge().upto()};
     if (upto <= record_.purged_upto || raw(upto) >= header.index) return {.is_rejected = true};
     record_.purged_at = Index{header.index};
@@ -201,50 +341,49 @@ KeepResult TopicRetention::apply_step(const EntryHeader& header, const pb::KeepS
     return {};
 }
 
-bool TopicRetention::can_expire(const TopicTable& topics, uint64_t age_ms, Lsn before) const {
-    bool can = false;
-    for (const auto& rule : rules_)
-        if (!can && rule.second != 0 && rule.second == age_ms)
-            topics.visit(rule.first.literal(), [&](const NamedTopic& topic) {
-                can = can || (is_governed_by(topic, rule.first) && !kept_before(topic, before).empty());
-            });
-    return can;
-}
-
-/// Raises the floors to `before` under every rule that keeps records for at most `age_ms`.
-KeepResult TopicRetention::expire(uint64_t age_ms, Lsn before, TopicTable& topics) const {
-    KeepResult result;
-    for (const auto& rule : rules_) {
-        if (rule.second == 0 || rule.second > age_ms) continue;
-        result.work += topics.edit(rule.first.literal(), [&](NamedTopic& topic) {
-            const LsnRange expired = kept_before(topic, before);
-            if (expired.empty() || !is_governed_by(topic, rule.first)) return;
-            topic.details.first_lsn = expired.end;
-            result.died.extend(expired);
-        });
+KeepResult TopicRetention::advance_compaction(const EntryHeader& header, const pb::KeepStep& step, const LogStart& log,
+                                              TopicTable& topics) const {
+    if (Index{step.progress().as_of()} < record_.compaction_outdated) return {.is_rejected = true};
+    for (const pb::KeepStep::Progress::Topic& update : step.progress().topics()) {
+        TopicDetails* details = topics.find_details(TopicId{update.id()});
+        if (details == nullptr) continue;
+        CompactionProgress& progress = details->progress;
+        progress.clean = std::max(progress.clean, std::min(Lsn{update.clean()}, log.lsn));
+        if (update.is_swept()) progress.horizon_ms = 0;
+        if (update.horizon() == 0) continue;
+        progress.horizon = std::min(Lsn{update.horizon()}, progress.clean);
+        progress.horizon_ms = std::max<uint64_t>(header.timestamp_ms, 1);
     }
-    return result;
+    return {};
 }
 
-/// Replaces the files in a range of entries with at most one file. Returns false if the step is invalid or outdated.
-bool TopicRetention::replace_files(Index at, const pb::KeepStep& step, const LogStart& log) {
+/// Replaces the files in a range of entries with at most one file. Rejects a step that is invalid or outdated.
+KeepResult TopicRetention::replace_files(Index at, const pb::KeepStep& step, const LogStart& log, TopicTable& topics) {
     const pb::KeepStep::Copy& copy = step.copy();
     const Index first{copy.first()}, last{copy.last()};
-    if (rules_.empty() || Index{copy.files_changed()} != record_.files_changed) return false;
-    if (first > last || first > record_.uncopied || last >= log.index) return false;
+    const KeepResult rejected{.is_rejected = true};
+    if (!is_active() || Index{copy.files_changed()} != record_.files_changed) return rejected;
+    if (copy.compacted_as_of() != 0 && Index{copy.compacted_as_of()} < record_.compaction_outdated) return rejected;
+    if (first > last || first > record_.uncopied || last >= log.index) return rejected;
     ByteReader reader(as_bytes(copy.file()));
     const std::optional<ArchiveInfo> file = read_kept_file(reader);
     if (!copy.file().empty() && (!file || !reader.is_at_end() || file->first() < first || file->last() > last))
-        return false;
+        return rejected;
     const std::span<const ArchiveInfo> replaced = find_overlapping(files_, first, last);
-    if (!replaced.empty() && (replaced.front().first() < first || replaced.back().last() > last)) return false;
-    if (file && files_.size() - replaced.size() >= limits_.files_max) return false;
+    if (!replaced.empty() && (replaced.front().first() < first || replaced.back().last() > last)) return rejected;
+    if (file && files_.size() - replaced.size() >= limits_.files_max) return rejected;
     if (file || !replaced.empty()) record_.files_changed = at;
     const auto begin = files_.begin() + (replaced.data() - files_.data());
     const auto next = files_.erase(begin, begin + std::ssize(replaced));
     if (file) files_.insert(next, *file);
     record_.uncopied = std::max(record_.uncopied, last + 1);
-    return true;
+    if (!file || !copy.is_from_sources()) return {.work = files_.size()};
+    record_.compaction_outdated = at;
+    return {.work = files_.size() + topics.edit({}, [&](NamedTopic& topic) {
+        CompactionProgress& progress = topic.details.progress;
+        progress.clean = std::min(progress.clean, file->before.lsn_next);
+        progress.horizon = std::min(progress.horizon, progress.clean);
+    })};
 }
 
 void TopicRetention::note_death(const EntryHeader& header) {
@@ -252,16 +391,15 @@ void TopicRetention::note_death(const EntryHeader& header) {
     if (record_.death_ms == 0) record_.death_ms = std::max<uint64_t>(header.timestamp_ms, 1);
 }
 
-void TopicRetention::pause_expiry() {
-    record_.is_expiry_paused = std::ranges::any_of(rules_, [](const auto& rule) { return rule.second != 0; });
-}
+void TopicRetention::pause_expiry() { record_.is_expiry_paused = longest_wait_ms() != 0; }
 
 void TopicRetention::roll_back(const LogPoint& at, Index first_archived, Rules rules) {
     rules_ = std::move(rules);
-    if (rules_.empty()) files_.clear();
+    record_.self_kept_topics = record_.self_kept_ms = 0;
     // The archives after the kept files are copied again, because more of their batches may be live now.
     const Index after_files = files_.empty() ? Index{} : files_.back().last() + 1;
-    record_.uncopied = rules_.empty() ? Index{} : std::max(first_archived, after_files);
+    record_.uncopied = std::max(first_archived, after_files);
+    record_.compaction_outdated = std::min(record_.compaction_outdated, at.index);
     record_.files_changed = std::min(record_.files_changed, at.index);
     record_.rules_changed_by = {};  // may have a later term than the new log
     record_.erase_requested = std::min(record_.erase_requested, at.index);
@@ -285,8 +423,8 @@ void TopicRetention::encode(const std::function<void(std::string key, std::strin
     if (record_ == KeepRecord{}) return;
     ByteWriter head;
     head.put(record_);
-    for (const auto& [pattern, age_ms] : rules_) {
-        head.put(age_ms);
+    for (const auto& [pattern, rule] : rules_) {
+        head.put(rule);
         head.put_text(pattern.text());
     }
     store(std::string(kRulesKey), std::string(as_text(head.view())));
@@ -306,9 +444,9 @@ bool TopicRetention::decode_entry(std::string_view key, std::string_view value) 
     if (key == kRulesKey) {
         record_ = reader.get<KeepRecord>();
         while (!reader.remaining().empty()) {
-            const auto age_ms = reader.get<uint64_t>();
+            const auto rule = reader.get<Rule>();
             const Result<Pattern> pattern = Pattern::parse(reader.get_text());
-            if (!pattern || !rules_.emplace(*pattern, age_ms).second) return false;
+            if (!pattern || !rules_.emplace(*pattern, rule).second) return false;
         }
         return reader.ok();
     }
@@ -322,14 +460,21 @@ bool TopicRetention::decode_entry(std::string_view key, std::string_view value) 
 
 bool TopicRetention::is_consistent(Index applied, const TopicTable& topics) const {
     if (rules_.size() > limits_.rules_max || files_.size() > limits_.files_max || record_.is_expiry_paused > 1 ||
-        rules_.empty() != (record_.uncopied == Index{}) || record_.uncopied > applied + 1)
+        is_active() != (!rules_.empty() || record_.self_kept_topics != 0) || record_.uncopied > applied + 1)
         return false;
     if (!files_.empty() && files_.back().last() >= record_.uncopied) return false;
-    if (std::max({record_.files_changed, record_.last_death, record_.erase_requested, record_.purged_at}) > applied)
+    if (std::max({record_.files_changed, record_.last_death, record_.erase_requested, record_.purged_at,
+                  record_.compaction_outdated}) > applied)
         return false;
-    bool has_rules = true;
-    topics.visit({}, [&](const NamedTopic& topic) { has_rules &= topic.details.rule == 0 || rule_of(topic); });
-    return has_rules;
+    bool has_policies = true;
+    uint64_t self_kept = 0;
+    topics.visit({}, [&](const NamedTopic& topic) {
+        TopicDetails expected = topic.details;
+        set_policy(expected, rule_of(topic));
+        has_policies &= expected == topic.details;
+        self_kept += topic.details.settings.keeps_records();
+    });
+    return has_policies && self_kept == record_.self_kept_topics;
 }
 
 }  // namespace raftd::snapshot

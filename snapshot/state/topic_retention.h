@@ -14,9 +14,11 @@
 #include "snapshot/state/topic_table.h"
 
 namespace raftd::pb {
+class ChangeSettings;
 class Command;
 class KeepStep;
 class RuleChange;
+class TopicSettings;
 }  // namespace raftd::pb
 
 namespace raftd::snapshot {
@@ -29,6 +31,7 @@ struct KeepLimits {
     uint64_t erase_delay_ms = 12 * 3'600'000;
     /// How long the leader waits for a regular archive boundary after the kept files have changed.
     uint64_t snapshot_delay_ms = 5000;
+    uint64_t compacted_keys_max = 1'500'000;  // in one pass of compaction by key, which then takes about 50 MiB
     bool operator==(const KeepLimits&) const = default;
 };
 
@@ -46,6 +49,38 @@ struct LsnRange {
     void extend(const LsnRange& other);
 };
 
+inline constexpr uint64_t kForeverMs = UINT64_MAX, kDefaultTombstoneMs = 86'400'000;
+
+/// What a retention rule demands.
+struct Rule {
+    uint64_t age_ms = 0;        // 0 keeps records forever
+    uint64_t tombstone_ms = 0;  // if nonzero, the topics are compacted by key, and tombstones stay for this long
+    bool operator==(const Rule&) const = default;
+};
+
+/// The combined effect of a topic's rule and settings.
+struct TopicPolicy {
+    uint64_t age_ms = 0;        // 0 if only the log's policy applies; may be kForeverMs
+    uint64_t tombstone_ms = 0;  // 0 unless the topic is compacted
+    uint64_t lag_ms = 0;        // newer records are not compacted
+    bool operator==(const TopicPolicy&) const = default;
+};
+/// Returns the policy that keeps every record that either `settings` or `rule` keeps. `rule` may be null.
+TopicPolicy combine_policies(const Rule* rule, const TopicSettings& settings);
+/// Returns `settings` with the fields that are present in `change`.
+TopicSettings decode_settings(const pb::TopicSettings& change, TopicSettings settings = {});
+/// Sets all fields of `out`.
+void encode_settings(const TopicSettings& settings, pb::TopicSettings& out);
+
+/// What the topics have before the log's trim point.
+struct KeptSummary {
+    /// For each finite TopicDetails::age_ms, an LSN before which those topics have no live record. Longest age first.
+    std::map<uint64_t, Lsn, std::greater<>> oldest;
+    bool has_compacted = false;
+};
+/// Summarizes the topics of a log whose oldest record is `log_first`. Visits each topic once.
+KeptSummary summarize_kept(const TopicTable& topics, Lsn log_first);
+
 /// Returns true if the rule with `pattern`, which must exist, is the one that applies to `topic`.
 bool is_governed_by(const NamedTopic& topic, const Pattern& pattern);
 /// Returns the floor of `topic` in a log whose oldest record is `log_first`.
@@ -62,15 +97,15 @@ std::string encode_kept_file(const ArchiveInfo& file);
 
 /// The effect of a command on TopicRetention.
 struct KeepResult {
-    bool is_rejected = false;  // the command had no effect, because it is invalid or outdated
-    bool changed_rules = false;
-    LsnRange died{};    // contains the records below the log's trim point that died
-    uint64_t work = 0;  // see ApplyResult::work
+    bool is_rejected = false;    // the command had no effect, because it is invalid or outdated
+    bool changed_rules = false;  // or the settings of a topic
+    LsnRange died{};             // contains the records below the log's trim point that died
+    uint64_t work = 0;           // see ApplyResult::work
 };
 
 /// The stored counters of TopicRetention. All of them are 0 until the log is trimmed or has a rule.
 struct KeepRecord {
-    Index uncopied{};       // if there are rules, the first entry whose live batches are not in a kept file yet
+    Index uncopied{};       // if topics are kept, the first entry whose live batches are not in a kept file yet
     Index files_changed{};  // the entry that last changed the kept files
     ChangeId rules_changed_by{};
     uint64_t is_expiry_paused = 0;  // 1 after a restore, until an operator resumes retention
@@ -80,34 +115,36 @@ struct KeepRecord {
     /// The last round of erasure. From the entry `purged_at` on, a snapshot has no record that was due for erasure at
     /// the entry `purged_upto`. Each member must then remove the entries before `purged_first` from all its files.
     Index purged_at{}, purged_upto{}, purged_first{};
-    uint64_t purged_death_ms = 0;  // `death_ms` before that round
+    uint64_t purged_death_ms = 0;   // `death_ms` before that round
+    uint64_t self_kept_topics = 0;  // the topics whose own settings keep records
+    uint64_t self_kept_ms = 0;      // at least the longest finite time in the settings of those topics
+    Index compaction_outdated{};    // the last entry that invalidated the compaction that was in progress
     bool operator==(const KeepRecord&) const = default;
 };
-static_assert(sizeof(KeepRecord) == 96);
+static_assert(sizeof(KeepRecord) == 120);
 
 /// Holds the rules and the kept files, and maintains the floors in the topic table. Updates are deterministic.
 class TopicRetention {
 public:
-    /// The age limit of each rule in milliseconds, or 0 if the rule keeps records forever.
-    using Rules = std::map<Pattern, uint64_t>;
+    using Rules = std::map<Pattern, Rule>;
 
     explicit TopicRetention(const KeepLimits& limits = {}) : limits_(limits) {}
 
     const Rules& rules() const { return rules_; }
     /// Returns the rule that applies to `topic`, or nullptr if the topic follows the log's policy.
     const Rules::value_type* rule_of(const NamedTopic& topic) const;
-    /// Returns the Pattern::specificity() of the rule for a new topic called `name`, or 0 if no rule covers the name.
-    uint32_t choose_rule(std::string_view name) const;
+    TopicPolicy policy_of(const NamedTopic& topic) const;
+    /// Returns true if a rule or the settings of a topic keep records longer than the log.
+    bool is_active() const { return record_.uncopied != Index{}; }
+    /// Returns at least the longest finite time after which a rule or a setting lets records be removed.
+    uint64_t longest_wait_ms() const;
     /// Returns the kept files in log order. Their ranges do not overlap, and their file sizes are those on the leader.
     const std::vector<ArchiveInfo>& files() const { return files_; }
     const KeepRecord& record() const { return record_; }
     /// Returns the first entry that a snapshot needs in archives, given that the log starts at `log_first`.
     Index first_needed(Index log_first) const {
-        return rules_.empty() ? log_first : std::min(log_first, record_.uncopied);
+        return is_active() ? std::min(log_first, record_.uncopied) : log_first;
     }
-    /// Returns true if expiring the records before `before` would raise the floor of a topic whose rule has the age
-    /// limit `age_ms`. Visits only the topics of those rules, so that a check of all limits takes linear time.
-    bool can_expire(const TopicTable& topics, uint64_t age_ms, Lsn before) const;
 
     /// Sets or removes a rule, or pauses or resumes expiry. A new rule keeps only the records from `log.lsn` on.
     KeepResult change_rule(const EntryHeader& header, ChangeId id, const pb::RuleChange& change, const LogStart& log,
@@ -115,17 +152,25 @@ public:
     /// Makes the records of `topic` before the position `before` dead. Rejects a position beyond the topic's next one.
     KeepResult trim_topic(const EntryHeader& header, TopicId topic, Position before, const LogStart& log,
                           TopicTable& topics);
-    /// Takes note of a topic that is about to be deleted, and returns the range of its records that die.
+    /// Changes the settings of a topic and of its partitions. Rejects an unknown topic.
+    KeepResult change_settings(const EntryHeader& header, const pb::ChangeSettings& change, const LogStart& log,
+                               TopicTable& topics);
+    /// Chooses the rule and the policy of a topic that is about to be created. Call update_activity() afterward.
+    void on_creation(NamedTopic& topic);
+    /// Takes note of a topic that is about to be deleted, and returns the range of its records that die. Call
+    /// update_activity() afterward.
     LsnRange on_deletion(const EntryHeader& header, const NamedTopic& topic, Lsn log_first);
+    /// Starts or stops keeping records at the entry `at`, in a log that starts with the entry `log_first`.
+    void update_activity(Index at, Index log_first);
     /// Applies a decision of the leader.
     KeepResult apply_step(const EntryHeader& header, const pb::KeepStep& step, const LogStart& log, TopicTable& topics);
     /// Records that the entry has made records due for erasure.
     void note_death(const EntryHeader& header);
     void request_erasure(Index at) { record_.erase_requested = at; }
-    /// Stops expiry by age until change_rule() resumes it. Has no effect unless a rule has an age limit.
+    /// Stops expiry and compaction until change_rule() resumes them. Has no effect if nothing would be removed.
     void pause_expiry();
     /// Returns to the earlier log point `at` and its `rules`, in a log whose archives start with the entry
-    /// `first_archived`. Keeps the files unless there are no rules. The caller must roll back the topics.
+    /// `first_archived`. The caller must roll back the topics, pass each to on_creation(), and call update_activity().
     void roll_back(const LogPoint& at, Index first_archived, Rules rules);
 
     uint64_t memory_bytes() const;  // estimated
@@ -144,8 +189,11 @@ public:
 
 private:
     KeepResult reassign_topics(const Pattern& changed, const LogStart& log, TopicTable& topics) const;
-    KeepResult expire(uint64_t age_ms, Lsn before, TopicTable& topics) const;
-    bool replace_files(Index at, const pb::KeepStep& step, const LogStart& log);
+    void count_settings(const TopicSettings& removed, const TopicSettings& added);
+    KeepResult finish_change(const EntryHeader& header, const LogStart& log, const KeepResult& result);
+    KeepResult replace_files(Index at, const pb::KeepStep& step, const LogStart& log, TopicTable& topics);
+    KeepResult advance_compaction(const EntryHeader& header, const pb::KeepStep& step, const LogStart& log,
+                                  TopicTable& topics) const;
 
     KeepLimits limits_;
     Rules rules_;

@@ -25,6 +25,26 @@ struct TopicRecord {
 };
 static_assert(sizeof(TopicRecord) == 24);
 
+/// A topic's own settings (pb::TopicSettings). Each field is 0 if it is not set.
+struct TopicSettings {
+    enum class Cleanup : uint64_t { unset, delete_only, compact, compact_and_delete };
+    uint64_t retention_ms = 0;  // UINT64_MAX keeps records forever
+    uint64_t tombstone_ms = 0;
+    uint64_t lag_ms = 0;  // newer records are not compacted
+    Cleanup cleanup = Cleanup::unset;
+    /// Returns true if the settings keep the topic longer than the log.
+    bool keeps_records() const { return retention_ms != 0 || cleanup == Cleanup::compact; }
+    bool operator==(const TopicSettings&) const = default;
+};
+
+/// How far a topic has been compacted by key (docs/decisions/0048-compaction.md).
+struct CompactionProgress {
+    Lsn clean{};              // no record before this LSN is superseded by another record before it
+    Lsn horizon{};            // the same has held for the files of every member since `horizon_ms`
+    uint64_t horizon_ms = 0;  // 0 once the tombstones before the horizon have been removed
+    bool operator==(const CompactionProgress&) const = default;
+};
+
 /// The part of a topic's replicated state that exists from feature level 3 on. It is all zeros before that level. See
 /// snapshot/state/topic_retention.h for the functions that interpret it.
 struct TopicDetails {
@@ -35,10 +55,17 @@ struct TopicDetails {
     Lsn trimmed_end{};           // those positions have lower LSNs than this
     Lsn first_lsn{};             // earlier records have expired, or were trimmed while no rule applied; only rises
     uint32_t rule = 0;           // Pattern::specificity() of the retention rule that applies, or 0 if none does
-    uint32_t reserved = 0;
+    uint16_t has_gaps = 0;       // 1 if the topic is or was compacted
+    // The next two fields follow from the rule and the settings. See TopicPolicy.
+    uint16_t is_compacted = 0;
+    uint64_t age_ms = 0;
+    TopicSettings settings{};
+    CompactionProgress progress{};
+    /// Returns true if the topic's records outlive the log's trim point.
+    bool is_kept() const { return age_ms != 0; }
     bool operator==(const TopicDetails&) const = default;
 };
-static_assert(sizeof(TopicDetails) == 64);
+static_assert(sizeof(TopicDetails) == 128);
 
 /// A topic and its name, which points into the table or into the caller's memory.
 struct NamedTopic {

@@ -63,7 +63,7 @@ struct KeptLog : BackupSource {
         change.set_pattern(pattern), change.set_age_ms(age_ms.value_or(0));
         const auto& rules = state.keeping().rules();
         if (const auto old = rules.find(Pattern::parse(pattern).value()); old != rules.end())
-            change.set_previous_age_ms(old->second);
+            change.set_previous_age_ms(old->second.age_ms);
         record_rule_floors(state.topics(), state.keeping(), state.applied(), command);
         return command;
     }

@@ -114,10 +114,8 @@ TEST_F(RuleState, ExpiryStopsAtTheTrimPointAndSparesLongerRules) {
     trim(36);
     apply("keep { expire { age_ms: 100 before: 1000 } }");
     EXPECT_EQ(std::tuple(lsn_floor("short"), lsn_floor("long"), lsn_floor("forever")), std::tuple(36u, 0u, 0u));
-    EXPECT_FALSE(state.keeping().can_expire(state.topics(), 100, Lsn{36}));
-    EXPECT_TRUE(state.keeping().can_expire(state.topics(), 200, Lsn{36}));
-    // Visiting the shorter rules for each of 1,024 age limits would stall every new leader until the next election.
-    EXPECT_FALSE(state.keeping().can_expire(state.topics(), 300, Lsn{36}));
+    const snapshot::KeptSummary summary = summarize_kept(state.topics(), state.first_lsn());
+    EXPECT_EQ(summary.oldest, (decltype(summary.oldest){{200, Lsn{11}}}));
     EXPECT_EQ(loss_end_of(topic("short"), state.first_lsn()), Lsn{36});
     EXPECT_EQ(loss_end_of(topic("long"), state.first_lsn()), Lsn{});
 }

@@ -38,7 +38,7 @@ struct TopicClient : testing::Test {
         ByteWriter details, frame;
         for (size_t entry : entries)
             details.put(proto::PatternBatch{entry == 0 ? log.before.chain : log.points[entry - 1].chain,
-                                            std::exchange(skipped, 0)});
+                                            static_cast<uint32_t>(std::exchange(skipped, 0))});
         details.put(kTopic), details.put_text("t");
         if (!other.empty()) details.put(kTopic + 1), details.put_text(other);
         frame.put(proto::PatternData{static_cast<uint32_t>(sizeof(proto::PatternData) + details.view().size()), 0,
