@@ -327,7 +327,18 @@ private:
         std::string message = fmt::format("{} is fetching a snapshot from {}: {}", member.name,
                                           from != nullptr ? from->name : "the leader", to_string(install));
         if (!install.why().empty()) message += "; waiting: " + install.why();
-        add({"snapshot_install", member.name, message, "raftctl wait caught-up " + member.name});
+        std::string hint = "raftctl wait caught-up " + member.name;
+        const uint64_t left = install.bytes_total() - install.bytes(), free = member.status->disk_free_bytes();
+        const auto is_disk_full = [](const std::string& alarm) {
+            const AlarmInfo* info = find_alarm(alarm);
+            return info != nullptr && info->kind == AlarmKind::disk_full;
+        };
+        if (!install.why().empty() && (left > free || std::ranges::any_of(member.status->alarms(), is_disk_full)))
+            hint = fmt::format(
+                "{} has {} free and must fetch another {}; add space to its disk, or shrink the snapshot with raftctl "
+                "trim",
+                member.name, format_bytes(free), format_bytes(left));
+        add({"snapshot_install", member.name, message, hint});
     }
 
     /// Reports a connection that carries no traffic. If the member still follows the leader, the broken

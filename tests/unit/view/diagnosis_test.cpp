@@ -153,6 +153,22 @@ TEST(Diagnosis, ReportsDisconnectedFollower) {
               "not_connected n3");
 }
 
+// Waiting does not help a member whose disk is too small for the snapshot.
+TEST(Diagnosis, SuggestsDiskSpaceIfASnapshotDoesNotFit) {
+    MemberResponse member = status_from(3, "follower");
+    pb::Status& status = *member.response->mutable_status();
+    pb::InstallStatus& install = *status.mutable_install();
+    install.set_bytes(1u << 20);
+    install.set_bytes_total(9u << 20);
+    install.set_why("not enough disk space");
+    const auto hint_with = [&](uint64_t free) {
+        status.set_disk_free_bytes(free);
+        return diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), member}).at(0).hint;
+    };
+    EXPECT_EQ(hint_with(1u << 30), "raftctl wait caught-up n3");
+    EXPECT_NE(hint_with(2u << 20).find("add space to its disk"), std::string::npos);
+}
+
 // An interrupted `member add` must not be diagnosed as a network problem.
 TEST(Diagnosis, DistinguishesJoiningFromRemovedMember) {
     MemberResponse leader = status_from(1, "leader");
