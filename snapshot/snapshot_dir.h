@@ -41,7 +41,10 @@ struct SnapshotManifest {
     std::set<NodeId> used_ids;
     StateFileInfo state;
     std::vector<ArchiveInfo> archives;  // contiguous and in log order; the last archive ends at S
-    std::vector<ArchiveInfo> kept;      // the kept files of the state at S, in log order
+    std::vector<ArchiveInfo> kept;      // the kept files of the state at S, in log order; but see `kept_as_of`
+    /// If not 0, `kept` has files of the later snapshot at this index, which the member was fetching when it ran out of
+    /// space. The files then lack the records that died before that index, and the last one may extend beyond S.
+    Index kept_as_of{};
 
     /// Returns the manifest's file name: `manifest-S.json`, or `manifest-S-REVISION.json` if the revision is
     /// not 0.
@@ -51,7 +54,7 @@ struct SnapshotManifest {
     static constexpr uint64_t kRevisionsPerAttempt = 1u << 20;
     /// Returns true if archives were trimmed after the snapshot was taken. Set `is_restored` for the initial
     /// snapshot of a restored cluster, which starts at revision 1 because the genesis uses the file name of
-    /// revision 0.
+    /// revision 0. Also returns true if `kept_as_of` is set.
     bool has_trimmed_archives(bool is_restored) const {
         return revision % kRevisionsPerAttempt > (is_restored ? 1u : 0u);
     }

@@ -83,6 +83,7 @@ SnapshotManifest manifest_from_json(const Json& json) {
     manifest.feature_level = number_from_json<uint32_t>(json.at("feature_level"));
     for (const Json& config : json.at("configurations")) manifest.configs.push_back(config_from_json(config));
     for (const Json& id : json.at("used_ids")) manifest.used_ids.insert(NodeId{number_from_json<uint64_t>(id)});
+    if (json.contains("kept_as_of")) manifest.kept_as_of = Index{number_from_json<uint64_t>(json.at("kept_as_of"))};
     const Json& state = json.at("state");
     manifest.state = {state_file_name(manifest.at.index), number_from_json<uint64_t>(state.at("bytes")),
                       content_hash_from_json(state, "sha256")};
@@ -98,9 +99,12 @@ std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) 
         if (archive.end.index <= archive.before.index || (i != 0 && manifest.archives[i - 1].end != archive.before))
             return "the archives are not contiguous";
     }
+    if (manifest.kept_as_of != Index{} && manifest.kept_as_of <= manifest.at.index)
+        return "the snapshot that the kept files belong to is not a later one";
+    const Index kept_last_max = std::max(manifest.at.index, manifest.kept_as_of);
     Index kept_upto{};
     for (const ArchiveInfo& file : manifest.kept) {
-        if (file.before.index < kept_upto || file.end.index <= file.before.index || file.last() > manifest.at.index)
+        if (file.before.index < kept_upto || file.end.index <= file.before.index || file.last() > kept_last_max)
             return "the kept files are out of order";
         kept_upto = file.last();
     }
@@ -142,6 +146,7 @@ std::string encode_after_archives(const SnapshotManifest& manifest) {
                  {"configurations", std::move(configs)},
                  {"used_ids", std::move(ids)},
                  {"state", {{"bytes", manifest.state.bytes}, {"sha256", to_hex(manifest.state.hash)}}}};
+    if (manifest.kept_as_of != Index{}) json["kept_as_of"] = raw(manifest.kept_as_of);
     return "," + json.dump(-1, ' ', true, Json::error_handler_t::replace).substr(1) + "\n";
 }
 

@@ -50,6 +50,7 @@ void check_archive(FsckRun& run, const std::string& dir, const ArchiveInfo& arch
 std::string find_missing_kept_records(const snapshot::CurrentManifest& current,
                                       const snapshot::TopicRetention& keeping) {
     const snapshot::SnapshotManifest& manifest = *current.snapshot;
+    if (manifest.kept_as_of != Index{}) return "";  // the state does not describe these files
     if (keeping.files() != manifest.kept) return "lists other kept files than " + manifest.state.name;
     // After a later trim, the state no longer tells which archives are needed.
     const bool is_pruned = manifest.has_trimmed_archives(manifest.at.index == genesis_point(current.genesis).index);

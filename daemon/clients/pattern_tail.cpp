@@ -83,7 +83,7 @@ bool TailService::check_losses(Tail& tail, uint64_t& budget) {
     const Lsn next = as_lsn(tail.topic->position);
     if (tail.topic->position >= tail.topic->stop) return true;
     if (tail.topic->is_start_open) read.accepted_loss = std::max(read.accepted_loss, find_loss_end(read, budget));
-    if (next < reader_.base().lsn_next && lacks_needed_files())
+    if (has_later_files() || (next < reader_.base().lsn_next && lacks_needed_files()))
         end(tail, proto::TailCode::lagging);
     else if (next < first_lsn() && find_loss_end(read, budget) > std::max(next, read.accepted_loss))
         end(tail, proto::TailCode::trimmed, as_position(read.extent.loss_end));

@@ -169,6 +169,8 @@ private:
     static uint64_t previous_chain_for(const Tail& tail, uint64_t previous_chain);
     void send_batches(const Tail& tail, ByteView fixed, const TopicFrame& frame);
     bool lacks_needed_files() const;
+    /// Returns true if the kept files omit records that the applied state considers live, with or without a rule.
+    bool has_later_files() const { return state_.applied() < reader_.kept_as_of(); }
 
     // Pattern tails
     void seek_pattern(Tail& tail);

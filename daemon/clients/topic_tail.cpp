@@ -62,6 +62,10 @@ bool TailService::lacks_needed_files() const {
 bool TailService::serve_topic(Tail& tail, uint64_t& budget) {
     TopicTail& read = *tail.topic;
     while (tail.phase == Phase::streaming && !tail.done) {
+        if (has_later_files()) {
+            end(tail, proto::TailCode::lagging);
+            return false;
+        }
         const std::optional<snapshot::NamedTopic> topic = find_topic(tail);
         if (!topic) return false;
         const snapshot::TopicRecord& record = topic->record;

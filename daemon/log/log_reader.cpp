@@ -66,6 +66,7 @@ LogPoint LogReader::base() const { return archives_.empty() ? wal_.base() : arch
 void LogReader::set_files(const snapshot::SnapshotManifest& manifest) {
     archives_ = manifest.archives;
     kept_ = manifest.kept;
+    kept_as_of_ = manifest.kept_as_of;
     archive_bytes_ = kept_file_bytes_ = 0;
     for (const auto& file : kept_) kept_file_bytes_ += file.file_bytes;
     for (const auto& archive : archives_) archive_bytes_ += archive.file_bytes;

@@ -58,6 +58,8 @@ public:
     uint64_t archive_bytes() const { return archive_bytes_; }  // total file size
     /// Returns the kept files in log order. They contain every live batch up to base(), and may overlap the archives.
     const std::vector<snapshot::ArchiveInfo>& kept_files() const { return kept_; }
+    /// Returns the entry that must be applied before the kept files may be read. See SnapshotManifest::kept_as_of.
+    Index kept_as_of() const { return kept_as_of_; }
     uint64_t kept_file_bytes() const { return kept_file_bytes_; }
     /// Returns true if the named file is still part of the snapshot, which distinguishes a lost archive from
     /// a trimmed archive. Set by Compaction.
@@ -85,6 +87,7 @@ private:
     Replica& replica_;
     wal::Wal& wal_;
     std::vector<snapshot::ArchiveInfo> archives_, kept_;
+    Index kept_as_of_{};
     uint64_t archive_bytes_ = 0, kept_file_bytes_ = 0;
     uint64_t last_cookie_ = 0;
     std::unordered_map<uint64_t, PendingRead> in_flight_;  // segment reads, by cookie

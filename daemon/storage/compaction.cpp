@@ -200,7 +200,7 @@ void Compaction::poll_saved_state() {
     if (!saved->file) return report_error(saved->file.error().message);  // the applier retries
     context_.log(LogLevel::debug, "state_saved")("index", raw(saved->point.at.index))("bytes", saved->file->bytes);
     record_digest(saved->point.at.index, *saved->file);
-    if (current_ && saved->point.at.index <= current_->at.index) {  // overtaken by an installed snapshot
+    if (is_outdated(*saved)) {
         if (saved->file->name != current_->state.name) superseded_.push_back(saved->file->name);
         sweep_due_ = true;
         if (!target_) last_error_.clear();
@@ -226,6 +226,28 @@ void Compaction::limit_queued_states(size_t limit) {
 void Compaction::discard_state(const Target& saved) {
     superseded_.push_back(saved.file->name);
     sweep_due_ = true;
+}
+
+/// Returns true if the state precedes an installed snapshot, or the snapshot whose kept files this member has adopted.
+/// In the latter case, the member has deleted records that are live in that state.
+bool Compaction::is_outdated(const Target& saved) const {
+    return current_ && (saved.point.at.index <= current_->at.index || saved.point.at.index < current_->kept_as_of);
+}
+
+/// Starts over from the current snapshot. Keeps later targets, because the log may advance during an installation.
+void Compaction::discard_outdated_targets() {
+    for (; target_ && is_outdated(*target_); select_next_target()) discard_state(*target_);
+    if (!target_) {  // there is no snapshot left to retry
+        failures_ = 0;
+        last_error_.clear();
+    }
+    for (const snapshot::ArchiveInfo& archive : progress_.archives) superseded_.push_back(archive.name());
+    if (progress_.builder) superseded_.push_back(snapshot::ArchiveWriter::kTempName);
+    progress_ = {};
+    kept_checked_.reset();
+    update_kept_files();
+    exclude_live_files();
+    sweep_due_ = !superseded_.empty() || !restored_.empty();
 }
 
 /// Selects the oldest queued state whose archive is still needed, or else the newest state.
@@ -394,16 +416,59 @@ bool Compaction::can_prune() const {
 /// Rewrites the current manifest without the trimmed archives. Waiting for the next snapshot could deadlock:
 /// a full disk accepts no records that would end an archive, and trimming is the way to free space.
 void Compaction::prune_archives() {
-    auto job = std::make_unique<Job>();
-    job->manifest = *current_;
-    job->manifest->revision = std::max(current_->revision + 1, next_revision_);
-    while (!was_pruned(*job->manifest)) ++job->manifest->revision;
-    job->superseded = take_superseded();
-    job->superseded.push_back(current_name_);
+    auto job = make_prune_job();
+    std::ranges::move(take_superseded(), std::back_inserter(job->superseded));
     drop_trimmed(*job, first_retained());
     exclude_pinned(*job);
     job->is_disk_full = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve;
     submit(Activity::pruning, std::move(job));
+}
+
+/// Returns a job that replaces the current manifest with its next revision.
+std::unique_ptr<Compaction::Job> Compaction::make_prune_job() const {
+    auto job = std::make_unique<Job>();
+    job->manifest = *current_;
+    job->manifest->revision = std::max(current_->revision + 1, next_revision_);
+    while (!was_pruned(*job->manifest)) ++job->manifest->revision;
+    job->superseded.push_back(current_name_);
+    return job;
+}
+
+// Because CURRENT lists the adopted files, they outlast a restart and a canceled installation, and are scrubbed,
+// repaired and served. A member cannot lead before it has applied `offered.at`, from which on the files are complete.
+bool Compaction::adopt_kept_files(const snapshot::SnapshotManifest& offered, size_t stored) {
+    if (!is_idle() || paused_ || !current_ || context_.now < prune_retry_at_) return false;
+    // Only the files of a later state can replace the current ones.
+    if (offered.kept_as_of != Index{} || offered.at.index < std::max(current_->at.index + 1, current_->kept_as_of) ||
+        current_->feature_level < kTopicRetentionFeatureLevel)
+        return false;
+    // The stored files have every live batch before this entry that is not in the offered archives.
+    const Index end = stored < offered.kept.size() ? offered.kept[stored].first() : offered.at.index + 1;
+    auto job = make_prune_job();
+    job->manifest->kept_as_of = offered.at.index;
+    std::vector<snapshot::ArchiveInfo>& kept = job->manifest->kept;
+    kept.clear();
+    for (const snapshot::ArchiveInfo& file : std::span(offered.kept).first(stored)) {
+        if (file.first() > current_->at.index) break;
+        kept.push_back(file);
+        if (!contains_archive(current_->kept, file)) job->new_kept.push_back(file);
+    }
+    for (const snapshot::ArchiveInfo& file : current_->kept) {
+        if (file.last() < end) {
+            if (!contains_archive(kept, file)) job->drop(file);
+        } else if (kept.empty() || kept.back().last() < file.first()) {
+            kept.push_back(file);
+        } else {
+            return false;  // a manifest cannot list files that overlap
+        }
+    }
+    drop_trimmed(*job, std::min(end, offered.log_start().index + 1));
+    if (job->sources.empty()) return false;
+    job->sources.clear();  // the applied state cannot tell what has died since, but the source has verified its files
+    job->is_adoption = true;
+    exclude_pinned(*job);
+    submit(Activity::pruning, std::move(job));
+    return true;
 }
 
 snapshot::SnapshotManifest Compaction::build_manifest() const {
@@ -468,6 +533,7 @@ void Compaction::on_commit_done(Job& job, const Work& work) {
         superseded_.insert(superseded_.end(), job.superseded.begin(), job.superseded.end());
         pruned_ |= job.is_disk_full;
         if (job.unreadable) on_kept_file_corrupt(*job.unreadable);
+        if (job.unreadable && job.is_adoption) on_file_restored(job.unreadable->name());  // so that it is fetched again
         if (is_prune) prune_retry_at_ = context_.now + kCompactRetryDelay;
         return retry_later(job.error->message);
     }
@@ -481,6 +547,7 @@ void Compaction::on_commit_done(Job& job, const Work& work) {
     if (failures_ != 0) context_.log(LogLevel::info, "snapshot_recovered")("failures", failures_);
     failures_ = 0;
     last_error_.clear();
+    if (job.is_adoption) discard_outdated_targets();
     if (is_prune) {
         retry_at_ = context_.now;  // space has been freed
         context_.log(LogLevel::info, "archives_released")("archives", current_->archives.size())(
@@ -516,29 +583,17 @@ void Compaction::exclude_live_files() {
 
 void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifest) {
     CHECK(is_paused());
-    // Keep later targets, because the log may have advanced during the installation.
-    for (; target_ && target_->point.at.index <= manifest.at.index; select_next_target()) discard_state(*target_);
-    if (!target_) {  // there is no snapshot left to retry
-        failures_ = 0;
-        last_error_.clear();
-    }
     if (current_) {  // the installer reports these too, unless it cannot list the directory
         superseded_.push_back(current_->state.name);
         superseded_.push_back(current_name_);
         for (size_t i = 0; i < current_->file_count(); ++i) superseded_.push_back(current_->file(i).name());
     }
-    for (const snapshot::ArchiveInfo& archive : progress_.archives) superseded_.push_back(archive.name());
-    if (progress_.builder) superseded_.push_back(snapshot::ArchiveWriter::kTempName);
-    progress_ = {};
     current_ = manifest;
     current_name_ = manifest.name();
     next_revision_ = 0;
     pruned_ = was_pruned(manifest);
     record_digest(current_->at.index, current_->state);
-    kept_checked_.reset();
-    update_kept_files();
-    exclude_live_files();
-    sweep_due_ = !superseded_.empty() || !restored_.empty();
+    discard_outdated_targets();
     reader_.set_files(*current_);
     drop_due_ = std::max(drop_due_, Drop::beyond_keep_bytes);
 }

@@ -41,7 +41,8 @@ namespace raftd::daemon {
 ///   reading     A part of the log before the target is read from files. `archiving` follows.
 ///   archiving   A job adds that part to the archives. The job owns the builder.
 ///   committing  The archives have reached the target, and a job makes it the current snapshot.
-///   pruning     A job replaces the current manifest with one that omits the trimmed archives.
+///   pruning     A job replaces the current manifest with one that omits the trimmed archives; see also
+///               adopt_kept_files().
 ///   sweeping    A job only deletes superseded files.
 ///
 /// Invariants, which check_invariants() verifies after each turn:
@@ -89,6 +90,10 @@ public:
     /// Reports that the cluster has trimmed the archives before entry `first`, although this member has not
     /// applied that trim. Its own copies of those archives are then removed.
     void note_trim(Index first) { trimmed_before_ = std::max(trimmed_before_, first); }
+    /// Starts freeing space for the installation of the snapshot `offered`, whose first `stored` kept files must be
+    /// verified and on disk. The current manifest then lists those files instead of the files that they replace.
+    /// Returns false and does nothing if no file could be deleted, or if compaction is busy.
+    bool adopt_kept_files(const snapshot::SnapshotManifest& offered, size_t stored);
     /// Pauses or resumes compaction. No new work starts while paused. Once is_paused() returns true, another
     /// component may rename CURRENT.
     void set_paused(bool paused) { paused_ = paused; }
@@ -181,6 +186,8 @@ private:
     void poll_saved_state();
     void record_digest(Index at, const snapshot::StateFileInfo& state);
     void discard_state(const Target& saved);
+    bool is_outdated(const Target& saved) const;
+    void discard_outdated_targets();
     void select_next_target();
     void limit_queued_states(size_t limit);
     void resume();
@@ -205,6 +212,7 @@ private:
     snapshot::SnapshotManifest build_manifest() const;
     bool can_prune() const;
     void prune_archives();
+    std::unique_ptr<Job> make_prune_job() const;
     void drop_trimmed(Job& job, Index first_index);
     void exclude_pinned(Job& job);
     void sweep();

@@ -48,6 +48,7 @@ struct Compaction::Job {
     // For committing:
     std::optional<snapshot::SnapshotManifest> manifest;
     bool is_disk_full = false;                        // allows deleting trimmed archives before the manifest is written
+    bool is_adoption = false;                         // see Compaction::adopt_kept_files()
     std::vector<snapshot::ArchiveInfo> sources;       // the archives and kept files that `manifest` omits
     std::vector<snapshot::ArchiveInfo> new_kept;      // the kept files that only `manifest` lists
     snapshot::KeptTopics kept_topics;                 // taken from the applied state
@@ -96,6 +97,7 @@ struct Compaction::Job {
     /// Publishes the manifest, if there is one, and then deletes the superseded files.
     Result<void> commit(io::Files& files) {
         TRY_VOID(check_replacements(files));
+        if (is_adoption) snapshot::update_archive_sizes(files, dir, *manifest);  // the source's sizes may differ
         Result<void> result = manifest ? snapshot::publish(files, dir, *manifest) : Result<void>();
         if (!result && is_disk_full) {
             // Without any free space, only the trimmed archives can make room for the manifest. The current snapshot's

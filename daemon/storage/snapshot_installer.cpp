@@ -229,7 +229,7 @@ void SnapshotInstaller::on_manifest_parsed(Job& job) {
     if (is_obsolete()) return cancel("the log has already caught up");
     if (!divergence_.check_snapshot(fetcher_.source(), manifest_))
         return retry_later("the source's archives differ from the local archives");
-    // Otherwise this member's archives may have live batches, of which it has no other copy yet.
+    // Otherwise this member's archives may have live batches, of which it has no other copy yet; see make_room().
     if (manifest_.kept.empty()) compaction_.note_trim(manifest_.log_start().index + 1);
     manifest_.genesis_name = context_.dir.current.genesis_name;
     auto list = std::make_unique<Job>();
@@ -272,11 +272,20 @@ void SnapshotInstaller::fetch_next_file() {
     if (!fetcher_.is_connected()) return retry_later("the connection was closed");
     const uint64_t needed = bytes_to_fetch(missing_.back()) + context_.options.settings.log.disk_free_reserve;
     if (const uint64_t free = context_.world.disk.free_bytes(); free < needed && !can_finish_within(free))
-        return retry_later(fmt::format(
+        return make_room(fmt::format(
             "not enough disk space: {} bytes are free, but the next file and [log] disk_free_reserve need {}", free,
             needed));
     stage_ = Stage::fetching;
     fetcher_.fetch(name_of(missing_.back()), partials_);
+}
+
+/// Ends the attempt, and lets compaction delete the files that the kept files fetched so far replace. This is a last
+/// resort, because the member's snapshot is then unusable for a recovery until the installation is complete.
+void SnapshotInstaller::make_room(std::string_view reason) {
+    if (unchecked_ != 0) return;  // on_check_done() continues
+    const size_t stored = std::min(std::ranges::min(missing_), manifest_.kept.size());
+    if (compaction_.adopt_kept_files(manifest_, stored)) failures_ = 0;
+    retry_later(reason);
 }
 
 /// Starts verifying the fetched file while the next file is downloaded.

@@ -1,7 +1,8 @@
 // Snapshot installation (H11). The steps are:
 //
 // 1. Fetch the leader's latest manifest and determine which files are missing locally.
-// 2. Fetch, verify, sync and rename each missing file. Verification overlaps with the next download.
+// 2. Fetch, verify, sync and rename each missing file. Verification overlaps with the next download. The kept
+//    files precede the archives, so that a member that runs out of space can delete the files that they replace.
 // 3. Load the state and commit the snapshot by renaming snapshot/CURRENT.
 // 4. Reset the core and the log (daemon/pump.cpp), rebuild the state store and respond to the leader.
 //
@@ -69,6 +70,7 @@ private:
     void on_manifest_parsed(Job& job);
     void on_list_done(Job& job);
     void fetch_next_file();
+    void make_room(std::string_view reason);
     std::string name_of(size_t file) const;
     uint64_t bytes_of(size_t file) const;
     uint64_t bytes_to_fetch(size_t file) const;

@@ -652,7 +652,8 @@ void Cluster::check_snapshot(uint32_t number, io::Files& files) const {
     if (!state) fail_run("cannot read the snapshot of n{}: {}", number, state.error().message);
     const snapshot::SnapshotManifest& manifest = reader->snapshot();
     const bool restored = manifest.at.index == snapshot::genesis_point(reader->genesis()).index;
-    if ((manifest.log_start().index + 1 > state->first_needed_index()) != manifest.has_trimmed_archives(restored))
+    const bool is_pruned = manifest.log_start().index >= state->first_needed_index() || manifest.kept_as_of != Index{};
+    if (is_pruned != manifest.has_trimmed_archives(restored))
         fail_run("the snapshot manifest of n{} and its state disagree about trimmed archives", number);
 }
 

@@ -276,6 +276,12 @@ Result<RestoredTopics> read_saved_topics(const BackupReader& backup) {
     }));
     if (!is_valid || !saved.keeping.is_consistent(backup.snapshot().at.index, saved.table))
         return corrupt_state_error(backup, "the topic table or the retention rules are invalid");
+    if (backup.snapshot().kept_as_of != Index{})
+        return error(Errc::conflict,
+                     backup.path() +
+                         ": the member has replaced some of its files with those of a snapshot that it "
+                         "has not finished fetching",
+                     "use the data directory of another member, or a backup");
     if (saved.keeping.files() != backup.snapshot().kept)
         return corrupt_state_error(backup, "the kept files do not match the manifest");
     return saved;

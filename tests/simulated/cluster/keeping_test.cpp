@@ -23,7 +23,7 @@ struct SimKeeping : SimFixture, testing::Test {
     std::optional<FileChecker> files;
     ControlClient admin{kernel, network, 190};
 
-    SimKeeping() : SimFixture(63, quick_erasure()) {}
+    explicit SimKeeping(const ClusterOptions& options = quick_erasure()) : SimFixture(63, options) {}
     void SetUp() override {
         trace.enabled = std::getenv("RAFTD_TRACE") != nullptr;
         cluster.checker().topics.emplace(100);
@@ -155,6 +155,89 @@ TEST_F(SimKeeping, SlowMemberSurvivesTheLossOfEntriesThatKeptFilesReplace) {
     EXPECT_EQ(cluster.node(slow)->repair_counts().holes, 0u);
     await_replacement({slow});
     expect_full_reads();
+}
+
+/// A cluster in which the isolated member `absent` needs the leader's snapshot, but lacks room even for its kept files.
+/// The others have trimmed the member's entire log and replaced its kept files. The other follower has all segments.
+struct SimKeepingCatchUp : SimKeeping {
+    uint32_t absent = 0;
+
+    static ClusterOptions options() {
+        ClusterOptions options = quick_erasure();
+        options.wal_keep_bytes = 1u << 30;
+        options.state.keep.erase_delay_ms = 300'000;  // erasure would delete the segments
+        return options;
+    }
+    SimKeepingCatchUp() : SimKeeping(options()) {}
+    void SetUp() override {
+        SimKeeping::SetUp();
+        pb::Request request;
+        request.mutable_change_rule()->set_pattern("t1");
+        call(request);
+        request.mutable_change_rule()->set_pattern("t*");
+        request.mutable_change_rule()->set_op(pb::RuleChange::REMOVE);
+        call(request);
+        trim_log();
+        write_for(seconds(20));
+        await_replacement({1, 2, 3});
+        absent = follower();
+        isolate(absent, true);
+        write_for(seconds(1));
+        request.mutable_trim_topic()->set_topic(raw(topic("t1")));
+        request.mutable_trim_topic()->set_before(raw(model().topics().at(topic("t1")).next_position()) / 2);
+        call(request);
+        trim_log();
+        write_for(seconds(12));
+        await_replacement({leader()});
+        limit_free_space(leader(), options().segment_bytes * 5 / 2);
+        cluster.reset_disk(leader());
+        limit_free_space(absent, options().segment_bytes + (48u << 10));  // the first term is the reserve
+    }
+    /// Leaves the member `bytes` free, and keeps doing so while it deletes its archived and recycled segments.
+    void limit_free_space(uint32_t member, uint64_t bytes) {
+        SimStorage& storage = cluster.storage(member);
+        do {
+            storage.set_free_bytes(bytes);
+            run_for(seconds(1));
+        } while (storage.free_bytes() > bytes);
+    }
+    bool has_adopted() { return cluster.node(absent)->snapshot()->kept_as_of != Index{}; }
+    void await_adoption_and_crash() {
+        isolate(absent, false);
+        run_until([&] { return has_adopted(); });
+        cluster.cut_power(absent, CrashPolicy::lose_all());
+        cluster.check_recovery(absent);
+    }
+    void expect_caught_up() {
+        expect_states_equal();
+        await_replacement({1, 2, 3});
+        EXPECT_FALSE(has_adopted());
+        expect_full_reads();
+    }
+};
+
+// The member would wait forever if it kept its trimmed archives until it had the entire snapshot.
+TEST_F(SimKeepingCatchUp, MemberWithoutRoomForBothSnapshotsCatchesUp) {
+    await_adoption_and_crash();
+    cluster.start(absent);
+    expect_caught_up();
+    EXPECT_EQ(coverage[CoveragePoint::snapshot_installed], 1u);
+}
+
+// The member passes states in which records are live that it has deleted. It must take no snapshot of those states, and
+// must not lose the fetched files along with the installation.
+TEST_F(SimKeepingCatchUp, MemberCatchesUpFromAnotherLogAfterDeletingItsArchives) {
+    const uint32_t source = leader();
+    await_adoption_and_crash();
+    cluster.kill(source);
+    cluster.reset_disk(absent);
+    cluster.start(absent);
+    const Index adopted_at = cluster.node(absent)->snapshot()->kept_as_of;
+    run_until([&] { return !has_adopted(); });
+    EXPECT_GE(cluster.node(absent)->snapshot()->at.index, adopted_at);
+    cluster.start(source);
+    expect_caught_up();
+    EXPECT_EQ(coverage[CoveragePoint::snapshot_installed], 0u);
 }
 
 }  // namespace

@@ -265,6 +265,16 @@ TEST_F(KeptRestore, RejectsManifestWithoutTheKeptFiles) {
     EXPECT_EQ(restore_topics(forged, std::nullopt, [] { return true; }).error().code, Errc::damaged);
 }
 
+// Adopted files may lack records that the state considers live, even if the lists of files happen to be equal.
+TEST_F(KeptRestore, RejectsManifestWithAdoptedKeptFiles) {
+    save();
+    SnapshotManifest manifest = backup->snapshot();
+    manifest.kept_as_of = manifest.at.index + 1;
+    ASSERT_TRUE(publish(files, "/member", manifest));
+    const BackupReader adopted = BackupReader::open_directory(files, "/member").value();
+    EXPECT_EQ(restore_topics(adopted, std::nullopt, [] { return true; }).error().code, Errc::conflict);
+}
+
 void expect_same_topic(const KeptLog& log, const daemon::State& then, const KeptLog::Restored& restored,
                        const NamedTopic& original) {
     SCOPED_TRACE(original.name);
