@@ -15,6 +15,8 @@ constexpr Duration kInstallRetryDelay = milliseconds(200);
 constexpr uint32_t kInstallRetryDoublings = 5;  // 0.2 s to 6.4 s between attempts
 constexpr uint32_t kTooSlowFailures = 2;        // failed attempts
 constexpr size_t kUncheckedMax = 5;             // fetching pauses at this many unverified files
+/// The time after which Disk::free_bytes() reflects the files that an attempt has written.
+constexpr Duration kFreeSpaceDelay = milliseconds(1500);
 
 NodeId highest_id(const std::set<NodeId>& ids) { return ids.empty() ? NodeId{} : *ids.rbegin(); }
 
@@ -254,6 +256,8 @@ void SnapshotInstaller::on_list_done(Job& job) {
     partials_ = std::move(job.partials);
     missing_ = std::move(job.missing);
     state_path_.clear();
+    // The free space is UINT64_MAX if it is unknown.
+    disk_full_at_ = fetcher_.bytes_fetched() + std::min(context_.world.disk.free_bytes(), UINT64_MAX / 2);
     bytes_total_ = bytes_done_ = 0;
     for (size_t file : missing_) bytes_total_ += bytes_of(file);
     context_.log(LogLevel::info, "snapshot_fetching")("at", raw(manifest_.at.index))("from", raw(fetcher_.source()))(
@@ -271,7 +275,10 @@ void SnapshotInstaller::fetch_next_file() {
     }
     if (!fetcher_.is_connected()) return retry_later("the connection was closed");
     const uint64_t needed = bytes_to_fetch(missing_.back()) + context_.options.settings.log.disk_free_reserve;
-    if (const uint64_t free = context_.world.disk.free_bytes(); free < needed && !can_finish_within(free))
+    // The disk's free space is only sampled, and a fast transfer can use up the reserve between two samples.
+    const uint64_t free =
+        std::min(context_.world.disk.free_bytes(), disk_full_at_ - std::min(disk_full_at_, fetcher_.bytes_fetched()));
+    if (free < needed && !can_finish_within(free))
         return make_room(fmt::format(
             "not enough disk space: {} bytes are free, but the next file and [log] disk_free_reserve need {}", free,
             needed));
@@ -286,6 +293,7 @@ void SnapshotInstaller::make_room(std::string_view reason) {
     const size_t stored = std::min(std::ranges::min(missing_), manifest_.kept.size());
     if (compaction_.adopt_kept_files(manifest_, stored)) failures_ = 0;
     retry_later(reason);
+    retry_at_ = std::max(retry_at_, context_.now + kFreeSpaceDelay);
 }
 
 /// Starts verifying the fetched file while the next file is downloaded.

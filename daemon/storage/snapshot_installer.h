@@ -108,6 +108,7 @@ private:
     Instant started_at_{};
     Instant reset_at_ = kNever;                  // the log's writes up to this time complete the installation
     uint64_t bytes_total_ = 0, bytes_done_ = 0;  // size of the missing files, and of those fetched
+    uint64_t disk_full_at_ = 0;                  // the value of bytes_fetched() at which this attempt fills the disk
     std::string last_error_;                     // from the last attempt
 };
 
