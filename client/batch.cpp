@@ -10,6 +10,11 @@ namespace {
 /// Copies `bytes` to `out` and returns the end of the copy. GCC 12 makes std::ranges::copy() copy one byte at a time.
 std::byte* copy_bytes(ByteView bytes, std::byte* out) { return std::copy_n(bytes.data(), bytes.size(), out); }
 
+/// Returns the start of the metadata block of a batch without producer times, or nothing if it has no metadata.
+ByteView base_time_of(const EncodedBatch& batch) {
+    return std::as_bytes(std::span(&kNoProducerTime, batch.has_metadata ? 1u : 0u));
+}
+
 /// Writes the request header of a batch whose body is complete.
 void write_draft(EncodedBatch& batch) {
     proto::AppendRequest append{};
@@ -22,7 +27,7 @@ void write_draft(EncodedBatch& batch) {
 }  // namespace
 
 EncodedBatch EncodedBatch::encode(std::span<const ByteView> records, std::span<const ByteView> metadata,
-                                  int64_t base_time_ms) {
+                                  std::optional<int64_t> base_time_ms) {
     EncodedBatch batch;
     uint64_t payload_bytes = 0;
     for (ByteView record : records) {
@@ -30,27 +35,32 @@ EncodedBatch EncodedBatch::encode(std::span<const ByteView> records, std::span<c
         batch.record_bytes_max = std::max<uint64_t>(batch.record_bytes_max, record.size());
     }
     const uint64_t records_end = kHeaderBytes + body_bytes_for(records.size(), payload_bytes);
-    const std::string block = metadata.empty() ? std::string() : encode_metadata_block(base_time_ms, metadata);
+    batch.has_metadata = !std::ranges::all_of(metadata, &ByteView::empty);
+    batch.has_producer_times = base_time_ms.has_value();
+    const std::string block =
+        batch.has_metadata ? encode_metadata_block(base_time_ms.value_or(kNoProducerTime), metadata) : std::string();
     const uint64_t total_bytes = records_end + block.size();
     if (records.empty() || total_bytes > UINT32_MAX) return batch;
     batch.count = static_cast<uint32_t>(records.size());
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
     encode_body(records, batch.frame.writable().first(records_end).subspan(kHeaderBytes));
     copy_bytes(as_bytes(block), batch.frame.data() + records_end);
-    batch.has_metadata = !metadata.empty();
     write_draft(batch);
     return batch;
 }
 
-EncodedBatch EncodedBatch::encode_packed(std::span<const uint32_t> lengths, ByteView payload) {
+EncodedBatch EncodedBatch::encode_packed(std::span<const uint32_t> lengths, ByteView payload, ByteView items) {
     EncodedBatch batch;
-    const uint64_t total_bytes = kHeaderBytes + body_bytes_for(lengths.size(), payload.size());
+    batch.has_metadata = !items.empty();
+    const ByteView base_time = base_time_of(batch);
+    const uint64_t total_bytes =
+        kHeaderBytes + body_bytes_for(lengths.size(), payload.size()) + base_time.size() + items.size();
     if (lengths.empty() || total_bytes > UINT32_MAX) return batch;
     batch.count = static_cast<uint32_t>(lengths.size());
     batch.record_bytes_max = std::ranges::max(lengths);
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
     std::byte* body = batch.frame.data() + kHeaderBytes;
-    copy_bytes(payload, copy_bytes(std::as_bytes(lengths), body));
+    for (ByteView part : {std::as_bytes(lengths), payload, base_time, items}) body = copy_bytes(part, body);
     write_draft(batch);
     return batch;
 }
@@ -59,9 +69,11 @@ EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
     EncodedBatch batch;
     batch.topic = parts.front().topic;
     batch.topic_id = parts.front().topic_id;
-    uint64_t total_bytes = kHeaderBytes;
+    batch.has_metadata = parts.front().has_metadata;
+    const ByteView base_time = base_time_of(batch);
+    uint64_t total_bytes = kHeaderBytes + base_time.size();
     for (const EncodedBatch& part : parts) {
-        total_bytes += part.body_bytes();
+        total_bytes += part.body_bytes() - base_time.size();
         batch.count += part.count;
         batch.record_bytes_max = std::max(batch.record_bytes_max, part.record_bytes_max);
     }
@@ -69,10 +81,16 @@ EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
     std::byte* lengths = batch.frame.data() + kHeaderBytes;
     std::byte* payload = lengths + body_bytes_for(batch.count, 0);
     for (const EncodedBatch& part : parts) {
-        const ByteView body = part.frame.view().subspan(kHeaderBytes);
+        ByteView body = part.frame.view().subspan(kHeaderBytes);
+        if (batch.has_metadata) body = body.first(records_bytes(part.count, body));
         const size_t lengths_bytes = body_bytes_for(part.count, 0);
         lengths = copy_bytes(body.first(lengths_bytes), lengths);
         payload = copy_bytes(body.subspan(lengths_bytes), payload);
+    }
+    std::byte* items = copy_bytes(base_time, payload);
+    for (const EncodedBatch& part : batch.has_metadata ? parts : parts.first(0)) {
+        const ByteView body = part.frame.view().subspan(kHeaderBytes);
+        items = copy_bytes(body.subspan(records_bytes(part.count, body) + base_time.size()), items);
     }
     write_draft(batch);
     return batch;

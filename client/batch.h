@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
@@ -47,7 +48,8 @@ struct EncodedBatch {
     TopicId expected_topic_id = kNoTopic;  // the ID that the name `topic` must have, or kNoTopic for any
     Position expected_position{};          // the position that the first record must get; 0 for any
     bool has_metadata = false;
-    const char* problem = nullptr;  // if set, Appender refuses the batch with `bad_input` and this message
+    bool has_producer_times = false;  // the metadata has timestamps, which are relative to this batch
+    const char* problem = nullptr;    // if set, Appender refuses the batch with `bad_input` and this message
 
     static constexpr uint32_t kHeaderBytes = proto::kFrameHeaderBytes + sizeof(proto::AppendRequest);
     uint64_t body_bytes() const { return frame.size() - kHeaderBytes; }
@@ -69,16 +71,17 @@ struct EncodedBatch {
     /// header, because the network may still reference the previous attempt.
     void append_frame(std::vector<Slice>& buffers, const SendParams& params) const;
     /// Encodes `records` as a batch. If there are no records or they need 4 GiB or more, the result has a
-    /// `count` of 0 and the appender refuses it. `metadata` must be empty or have one item per record
-    /// (base/record_metadata.h), whose timestamps are relative to `base_time_ms`.
+    /// `count` of 0 and the appender refuses it. `metadata` must be empty or have one item per record, such as
+    /// the result of RecordMetadata::encode_if_needed(). Its timestamps are relative to `base_time_ms`, and must be 0
+    /// if that is not set. If all items are empty, the batch has no metadata.
     static EncodedBatch encode(std::span<const ByteView> records, std::span<const ByteView> metadata = {},
-                               int64_t base_time_ms = 0);
+                               std::optional<int64_t> base_time_ms = {});
     static EncodedBatch encode(ByteView record) { return encode({&record, 1}); }
     /// Encodes the records that have the given `lengths` and are concatenated in `payload`, with the limits of
-    /// encode().
-    static EncodedBatch encode_packed(std::span<const uint32_t> lengths, ByteView payload);
-    /// Returns a batch with the records of all `parts`, in order. The parts must have records, the same topic
-    /// and no metadata, and their total size must be below 4 GiB.
+    /// encode(). `items` must be empty, or have the varint length and the metadata item of each record.
+    static EncodedBatch encode_packed(std::span<const uint32_t> lengths, ByteView payload, ByteView items = {});
+    /// Returns a batch with the records of all `parts`, in order. The parts must have records, the same topic,
+    /// the same `has_metadata` and no producer times, and their total size must be below 4 GiB.
     static EncodedBatch concatenate(std::span<const EncodedBatch> parts);
 };
 

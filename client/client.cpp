@@ -2,6 +2,7 @@
 #include <charconv>
 #include <utility>
 
+#include "base/record_metadata.h"
 #include "client/client_impl.h"
 
 namespace raftd {
@@ -148,9 +149,33 @@ int Client::wait_fd() {
     return impl_->runner->wait_fd();
 }
 
+void Batch::add_record(const Record& record) {
+    std::string headers;
+    for (const RecordHeader& header : record.headers) put_header(headers, header);
+    const RecordMetadata metadata{.is_null = record.is_tombstone, .key = record.key, .headers = headers};
+    client::Internals::add_record(*this, record.data, metadata.encode_if_needed());
+    has_invalid_tombstone_ |= record.is_tombstone && !record.data.empty();
+}
+
+void client::Internals::add_record(Batch& batch, std::string_view data, std::string_view item) {
+    batch.add_text(data);
+    if (item.empty()) return;
+    // Replace the empty item that add_text() has added, or else give the earlier records theirs.
+    batch.metadata_.resize(std::max(batch.metadata_.size(), batch.size()) - 1);
+    put_varint(batch.metadata_, item.size());
+    batch.metadata_ += item;
+}
+
+client::EncodedBatch client::Internals::encode(const Batch& batch) {
+    EncodedBatch encoded =
+        EncodedBatch::encode_packed(batch.lengths_, as_bytes(batch.payload_), as_bytes(batch.metadata_));
+    if (batch.has_invalid_tombstone_) encoded.problem = "a tombstone cannot have data";
+    return encoded;
+}
+
 AppendResult Client::append(const Batch& records, const AppendOptions& options) {
     const auto scope = impl_->use_check.enter();
-    client::EncodedBatch batch = client::EncodedBatch::encode_packed(records.lengths_, as_bytes(records.payload_));
+    client::EncodedBatch batch = client::Internals::encode(records);
     apply_options(options, batch);
     std::optional<AppendReceipt> result;
     uint64_t ticket = 0;
@@ -174,7 +199,7 @@ AppendResult Client::append(const Batch& records, const AppendOptions& options) 
 
 std::optional<Ticket> Client::submit(const Batch& records, const AppendOptions& options) {
     const auto scope = impl_->use_check.enter();
-    client::EncodedBatch batch = client::EncodedBatch::encode_packed(records.lengths_, as_bytes(records.payload_));
+    client::EncodedBatch batch = client::Internals::encode(records);
     apply_options(options, batch);
     return unless_zero(Ticket{impl_->session.submit(std::move(batch))});
 }

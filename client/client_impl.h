@@ -43,6 +43,10 @@ RetentionInfo decode_retention(const pb::RetentionInfo& source);
 struct Internals {
     static const std::shared_ptr<Client::Impl>& of(const Client& client) { return client.impl_; }
     static const Tail::Impl& of(const Tail& tail) { return *tail.impl_; }
+    /// Adds a record with an encoded metadata item, which may be empty, to `batch`.
+    static void add_record(Batch& batch, std::string_view data, std::string_view item);
+    /// Returns `batch` in wire format.
+    static EncodedBatch encode(const Batch& batch);
     /// Starts a tail without validating `request`.
     static Tail open_tail(const Client& client, TailRequest request);
 };
@@ -127,7 +131,8 @@ struct Tail::Impl {
     std::optional<Error> failure;          // the error that next() returns from now on
     bool has_reported_failure = false;
     std::array<client::StreamRecord, 128> buffer;
-    size_t index = 0, count = 0;  // next() has yet to return the records in [index, count)
+    size_t index = 0, count = 0;        // next() has yet to return the records in [index, count)
+    std::vector<RecordHeader> headers;  // of the record that next() has returned last
 };
 
 }  // namespace raftd

@@ -37,7 +37,26 @@ std::optional<std::chrono::milliseconds> decode_age(uint64_t age_ms) {
 }
 
 RetentionRule decode_rule(const pb::RuleInfo& rule) {
-    return {rule.pattern(), decode_age(rule.age_ms()), rule.topics(), rule.bytes()};
+    return {rule.pattern(), decode_age(rule.age_ms()), rule.topics(),
+            rule.bytes(),   rule.tombstone_ms() != 0,  decode_age(rule.tombstone_ms())};
+}
+
+TopicInfo::Settings decode_settings(const pb::TopicSettings& source) {
+    TopicInfo::Settings settings{{},
+                                 decode_age(source.retention_ms()),
+                                 decode_age(source.tombstone_ms()),
+                                 decode_age(source.compaction_lag_ms())};
+    if (source.cleanup() == pb::TopicSettings::DELETE) settings.cleanup_policy = "delete";
+    if (source.cleanup() == pb::TopicSettings::COMPACT) settings.cleanup_policy = "compact";
+    if (source.cleanup() == pb::TopicSettings::COMPACT_AND_DELETE) settings.cleanup_policy = "compact,delete";
+    return settings;
+}
+
+std::optional<TopicInfo::Policy> decode_policy(const pb::TopicPolicy& source) {
+    if (source.age_ms() == 0) return std::nullopt;
+    return TopicInfo::Policy{decode_age(source.age_ms() == UINT64_MAX ? 0 : source.age_ms()),
+                             source.tombstone_ms() != 0, decode_age(source.tombstone_ms()),
+                             decode_age(source.compaction_lag_ms())};
 }
 
 std::vector<TopicInfo> decode_topics(const pb::Topics& source) {
@@ -45,17 +64,21 @@ std::vector<TopicInfo> decode_topics(const pb::Topics& source) {
     for (const pb::TopicInfo& topic : source.topics())
         topics.push_back({TopicId{topic.id()}, topic.name(), Position{topic.next_position()}, topic.is_new(),
                           topic.has_rule() ? std::optional(decode_rule(topic.rule())) : std::nullopt, topic.bytes(),
-                          topic.appended_bytes(), client::unless_zero(topic.last_write_ms())});
+                          topic.appended_bytes(), client::unless_zero(topic.last_write_ms()),
+                          decode_settings(topic.settings()), decode_policy(topic.policy()), topic.has_gaps()});
     return topics;
 }
 
 Result<RetentionInfo> change_rule(Client::Impl& impl, pb::RuleChange::Op op, std::string_view pattern,
-                                  uint64_t age_ms = 0) {
+                                  const RetentionRule& rule = {}) {
     if (op != pb::RuleChange::RESUME) TRY_VOID(Pattern::parse(pattern));
     pb::Request request;
     request.mutable_change_rule()->set_op(op);
     request.mutable_change_rule()->set_pattern(std::string(pattern));
-    request.mutable_change_rule()->set_age_ms(age_ms);
+    request.mutable_change_rule()->set_age_ms(rule.age ? static_cast<uint64_t>(rule.age->count()) : 0);
+    if (rule.compact)
+        request.mutable_change_rule()->set_tombstone_ms(
+            static_cast<uint64_t>(rule.tombstone_age.value_or(std::chrono::days(1)).count()));
     TRY(state, impl.call_retention(request));
     return client::decode_retention(*state);
 }
@@ -364,11 +387,14 @@ Result<RetentionInfo> Client::set_retention(const RetentionPolicy& policy) {
     return client::decode_retention(*state);
 }
 
-Result<RetentionInfo> Client::set_retention_rule(std::string_view pattern,
-                                                 std::optional<std::chrono::milliseconds> age) {
+Result<RetentionInfo> Client::set_retention_rule(std::string_view pattern, std::optional<std::chrono::milliseconds> age,
+                                                 const RuleOptions& options) {
+    if (options.tombstone_age && (!options.compact || options.tombstone_age->count() <= 0))
+        return error(Errc::bad_input, "tombstone_age must be positive and requires compact");
     if (age && age->count() <= 0)
         return error(Errc::bad_input, "the age of a rule must be positive", "leave the age unset to keep forever");
-    return change_rule(*impl_, pb::RuleChange::SET, pattern, age ? static_cast<uint64_t>(age->count()) : 0);
+    return change_rule(*impl_, pb::RuleChange::SET, pattern,
+                       {.pattern = {}, .age = age, .compact = options.compact, .tombstone_age = options.tombstone_age});
 }
 
 Result<RetentionInfo> Client::delete_retention_rule(std::string_view pattern) {

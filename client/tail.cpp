@@ -19,7 +19,8 @@ Result<void> check_tail_arguments(const Location& from, const TailOptions& optio
 }
 
 /// Fills in the result in place. Copying a Record through temporaries takes longer than decoding the record.
-Result<std::optional<Record>> to_result(const client::StreamRecord& source) {
+/// The record refers to `headers`.
+Result<std::optional<Record>> to_result(const client::StreamRecord& source, std::vector<RecordHeader>& headers) {
     Result<std::optional<Record>> result(boost::system::in_place_value, std::in_place,
                                          Record{.lsn = source.lsn, .data = {}});
     Record& record = **result;
@@ -27,6 +28,13 @@ Result<std::optional<Record>> to_result(const client::StreamRecord& source) {
     record.time = Timestamp(std::chrono::milliseconds(static_cast<int64_t>(source.timestamp_ms)));
     record.topic = source.topic_name;
     if (source.topic != kNoTopic) record.position = source.position;
+    if (source.metadata.empty()) return result;
+    RecordMetadata metadata = RecordMetadata::decode(source.metadata).value_or(RecordMetadata());
+    headers.clear();
+    while (const std::optional<RecordHeader> header = take_header(metadata.headers)) headers.push_back(*header);
+    record.key = metadata.key;
+    record.headers = headers;
+    record.is_tombstone = metadata.is_null && record.data.empty();
     return result;
 }
 
@@ -148,7 +156,7 @@ Result<std::optional<Record>> Tail::next(std::optional<std::chrono::milliseconds
         state.has_reported_failure = true;
         return *state.failure;
     }
-    return to_result(state.buffer[state.index++]);
+    return to_result(state.buffer[state.index++], state.headers);
 }
 
 bool Tail::has_ended() const {

@@ -11,6 +11,7 @@ raftd_add_library(raftd_view PCH raftd_daemon_pch
         limits.cpp
         location.cpp
         metrics.cpp
+        record_json.cpp
         records.cpp
         text.cpp
         timeline/event_order.cpp
@@ -18,6 +19,7 @@ raftd_add_library(raftd_view PCH raftd_daemon_pch
         timeline/page.cpp
         top.cpp
     LINK raftd_proto raftd_conf fmt::fmt)
+target_link_libraries(raftd_view PRIVATE nlohmann_json::nlohmann_json)
 
 # The timeline page is opened as a local file, so it needs no Content-Security-Policy.
 raftd_read_page(timeline/page.html html)

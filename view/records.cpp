@@ -15,6 +15,8 @@ constexpr std::pair<std::string_view, Framing> kFramings[] = {
 constexpr std::pair<std::string_view, DataEncoding> kEncodings[] = {
     {"auto", DataEncoding::automatic}, {"base64", DataEncoding::encode_base64}, {"text", DataEncoding::text}};
 
+constexpr std::string_view kBase64Digits = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+
 uint32_t decode_big_endian(std::string_view bytes) {
     uint32_t value = 0;
     for (char byte : bytes.substr(0, 4)) value = value << 8 | static_cast<unsigned char>(byte);
@@ -122,7 +124,6 @@ void write_record(std::string& into, Framing framing, ByteView data, bool escape
 }
 
 std::string encode_base64(ByteView bytes) {
-    static constexpr char kDigits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     std::string text;
     text.reserve((bytes.size() + 2) / 3 * 4);
     for (size_t i = 0; i < bytes.size(); i += 3) {
@@ -130,9 +131,23 @@ std::string encode_base64(ByteView bytes) {
         for (size_t k = 0; k < 3; ++k)
             group = group << 8 | (i + k < bytes.size() ? static_cast<uint32_t>(bytes[i + k]) : 0u);
         for (size_t k = 0; k < 4; ++k)
-            text.push_back(i + k <= bytes.size() ? kDigits[group >> (18 - 6 * k) & 63] : '=');
+            text.push_back(i + k <= bytes.size() ? kBase64Digits[group >> (18 - 6 * k) & 63] : '=');
     }
     return text;
+}
+
+std::optional<std::string> decode_base64(std::string_view text) {
+    if (text.size() % 4 != 0) return std::nullopt;
+    for (int i = 0; i < 2 && text.ends_with('='); ++i) text.remove_suffix(1);
+    std::string bytes;
+    uint32_t group = 0, bits = 0;
+    for (const char digit : text) {
+        const size_t value = kBase64Digits.find(digit);
+        if (value == std::string_view::npos) return std::nullopt;
+        group = group << 6 | static_cast<uint32_t>(value);
+        if ((bits += 6) >= 8) bytes.push_back(static_cast<char>(group >> (bits -= 8)));
+    }
+    return bytes;
 }
 
 std::string format_data_field(ByteView data, DataEncoding encoding, const std::string& name) {
@@ -141,15 +156,17 @@ std::string format_data_field(ByteView data, DataEncoding encoding, const std::s
     return "\"" + name + "_base64\":\"" + encode_base64(data) + "\"";
 }
 
-/// Returns the `key` and `headers` fields, each followed by a comma. Omits metadata that cannot be parsed, because
-/// members store any bytes. Also omits large metadata, because empty headers take twelve times as much space in JSON.
+/// Returns the `key`, `tombstone` and `headers` fields, each followed by a comma. Omits metadata that cannot be parsed,
+/// because members store any bytes. Also omits large headers, because empty ones take twelve times as much space in
+/// JSON.
 static std::string format_metadata_fields(ByteView encoded, DataEncoding encoding) {
-    constexpr size_t kMetadataBytesMax = 64u << 10;
-    if (encoded.size() > kMetadataBytesMax) return {};
+    constexpr size_t kHeadersBytesMax = 64u << 10;
     std::optional<RecordMetadata> metadata = RecordMetadata::decode(encoded);
     if (!metadata) return {};
     std::string json = metadata->key ? format_data_field(as_bytes(*metadata->key), encoding, "key") + "," : "";
+    if (metadata->is_null) json += "\"tombstone\":true,";
     if (metadata->headers.empty()) return json;
+    if (metadata->headers.size() > kHeadersBytesMax) return json + "\"headers_omitted\":true,";
     json += "\"headers\":[";
     while (const std::optional<RecordHeader> header = take_header(metadata->headers))
         json += "{" + format_data_field(as_bytes(header->name), DataEncoding::automatic, "name") + "," +

@@ -63,6 +63,16 @@ private:
     std::string assembled_;  // a record that spanned chunks and was completed by the last one
 };
 
+/// A record to be appended.
+struct InputRecord {
+    std::string data;
+    std::string metadata;  // the result of RecordMetadata::encode_if_needed()
+};
+/// Parses a JSON object in the format of format_record_json(). Ignores the fields that the cluster assigns, such as
+/// `lsn`. Fails with Errc::bad_input if the object is malformed, has an unknown field, was truncated for
+/// output, or does not have either data or `"tombstone":true`. Needs at most a few times the memory of `line`.
+Result<InputRecord> parse_record_json(std::string_view line);
+
 /// Appends `data` to `into` with the given framing. If `escape` is true, writes control bytes as \xNN so that
 /// the output is safe for a terminal.
 void write_record(std::string& into, Framing framing, ByteView data, bool escape);
@@ -82,5 +92,7 @@ std::string format_data_field(ByteView data, DataEncoding encoding, const std::s
 /// Returns a topic in the form that raftctl and the gateway publish.
 Json topic_to_json(std::string_view name, TopicId id, Position next_position);
 std::string encode_base64(ByteView bytes);
+/// Returns std::nullopt unless `text` is padded Base64.
+std::optional<std::string> decode_base64(std::string_view text);
 
 }  // namespace raftd::view

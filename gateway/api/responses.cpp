@@ -48,8 +48,9 @@ const ObjectSchema kRecordSchema{
      {"position", kInteger, "", "The record's position in its topic, if it has one.", kOptional},
      {"key", kString, "", "The key in the record's metadata, if it has one, as text.", kOptional},
      {"key_base64", kString, "", "The key in Base64, if it is not UTF-8 or with `data=base64`.", kOptional},
-     {"headers", kObjects, "", "The record's headers, if any. Metadata over 64 KiB is omitted.", kOptional,
-      &kRecordHeaderSchema},
+     {"tombstone", kBoolean, "", "True if the record deletes its key. The data is then empty.", kOptional},
+     {"headers", kObjects, "", "The record's headers, if any.", kOptional, &kRecordHeaderSchema},
+     {"headers_omitted", kBoolean, "", "True if the headers were omitted because they exceed 64 KiB.", kOptional},
      {"size", kInteger, "", "The full length in bytes, if the parameter `bytes` truncated the data.", kOptional},
      {"data", kString, R"("hello")", "The data as text. A record has either `data` or `data_base64`.", kOptional},
      {"data_base64", kString, "", "The data in Base64, if it is not UTF-8 or with `data=base64`.", kOptional}}};

@@ -160,8 +160,9 @@ void seal_batch(BatchHeader header, std::string& batch) {
 bool RecordBatchWriter::try_add(const client::StreamRecord& record, int64_t offset, uint64_t bytes_max) {
     const std::optional<RecordMetadata> decoded = RecordMetadata::decode(record.metadata);
     const RecordMetadata metadata = decoded.value_or(RecordMetadata());
-    const int64_t time_ms = decoded ? wrapping_add(record.base_time_ms, static_cast<uint64_t>(metadata.time_delta_ms))
-                                    : static_cast<int64_t>(record.timestamp_ms);
+    const bool has_time = decoded && (record.base_time_ms != kNoProducerTime || metadata.time_delta_ms != 0);
+    const int64_t time_ms = has_time ? wrapping_add(record.base_time_ms, static_cast<uint64_t>(metadata.time_delta_ms))
+                                     : static_cast<int64_t>(record.timestamp_ms);
     if (bytes_.empty()) header_ = {.base_offset = offset, .base_time_ms = time_ms};
     const int64_t time_delta = wrapping_add(time_ms, 0 - static_cast<uint64_t>(header_.base_time_ms));
     const std::string_view key = metadata.key.value_or(""), value = as_text(record.data);

@@ -18,6 +18,7 @@
 #include <memory>
 #include <optional>
 #include <ranges>
+#include <span>
 #include <string>
 #include <string_view>
 #include <type_traits>
@@ -64,15 +65,20 @@ struct ClientOptions {
 /// A time by the leader's wall clock. Timestamps never decrease along the log.
 using Timestamp = std::chrono::sys_time<std::chrono::milliseconds>;
 
-/// A record that was read from the log.
+/// A record that was read from the log. To append a record with a key or headers, pass a Record as well, such as
+/// `Record{.data = "blue", .key = "color"}`.
 struct Record {
-    Lsn lsn{};              // the record's number in the entire log
-    std::string_view data;  // arbitrary bytes; valid until the tail returns its next record or is destroyed
-    Timestamp time{};       // when the leader appended the record
+    Lsn lsn{};                   // the record's number in the entire log
+    std::string_view data = {};  // arbitrary bytes; valid until the tail returns its next record or is destroyed
+    Timestamp time{};            // when the leader appended the record
     /// The name of the record's topic, which is valid as long as `data`. Is empty if the record has no topic or its
     /// topic was deleted.
     std::string_view topic = {};
     std::optional<Position> position = {};  // within the topic, even a deleted one; empty if the record has no topic
+    /// Arbitrary bytes that are valid as long as `data`. A compacted topic keeps the newest record of each key.
+    std::optional<std::string_view> key = {};
+    std::span<const RecordHeader> headers = {};  // valid as long as `data`
+    bool is_tombstone = false;                   // the record deletes its key, and `data` is empty
 
     /// Returns the record's position in `scope`, which must contain the record.
     [[nodiscard]] Position position_in(const Scope& scope) const {
@@ -106,11 +112,12 @@ public:
         for (const auto& record : records) add(record);
     }
 
-    /// Adds a copy of `record` to the end of the batch. Of a Record, only the data is copied.
+    /// Adds a copy of `record` to the end of the batch. Of a Record, this copies `data`, `key`, `headers` and
+    /// `is_tombstone`. The last three need feature level 2, and count toward the size limit of the batch.
     template <RecordData T>
     void add(const T& record) {
         if constexpr (std::same_as<T, Record>)
-            add_text(record.data);
+            add_record(record);
         else if constexpr (std::convertible_to<const T&, std::string_view>)
             add_text(record);
         else
@@ -122,18 +129,24 @@ public:
     void clear() {
         lengths_.clear();
         payload_.clear();
+        metadata_.clear();
+        has_invalid_tombstone_ = false;
     }
 
 private:
-    friend class Client;
+    friend struct client::Internals;
+    void add_record(const Record& record);
     void add_text(std::string_view record) {
         payload_.append(record);
         lengths_.push_back(static_cast<uint32_t>(record.size()));  // a batch of 4 GiB or more is refused
+        if (!metadata_.empty()) metadata_.push_back(0);
     }
 
-    // The two parts of a batch's body in the wire format.
+    // The parts of a batch's body in the wire format.
     std::vector<uint32_t> lengths_;
     std::string payload_;
+    std::string metadata_;  // empty if no record has metadata; otherwise each record's item, preceded by its length
+    bool has_invalid_tombstone_ = false;
 };
 
 /// Settings for Client::append() and Client::submit().
@@ -208,7 +221,8 @@ struct TailOptions {
     Lsn accepted_loss{};
 };
 
-/// A stream of records in LSN order, without gaps or duplicates, that survives reconnects and leader changes.
+/// A stream of records in LSN order, without gaps or duplicates, that survives reconnects and leader changes. Only
+/// in a compacted topic can positions be missing. A tail that starts at such a position begins with the next record.
 ///
 /// A Tail is an input range of Record. Iterating blocks while no record is available, and throws Exception if the
 /// tail fails, so a loop that ends normally has seen every requested record. next() reports errors without throwing.
@@ -347,6 +361,15 @@ struct RetentionPolicy {
     std::optional<uint64_t> records = {};               // number of records to keep
 };
 
+/// Settings for Client::set_retention_rule().
+struct RuleOptions {
+    /// If true, only the newest record of each key is kept once the log has been trimmed past the records.
+    bool compact = false;
+    /// How long a tombstone stays after it has been compacted; one day if not set. A reader that takes longer to read
+    /// the topic can miss a deletion. Must be positive, and requires `compact`.
+    std::optional<std::chrono::milliseconds> tombstone_age = {};
+};
+
 /// The retention policy and the extent of the log. The available records are those in [first_lsn, next_lsn).
 struct RetentionInfo {
     RetentionPolicy policy;                 // the active limits
@@ -388,8 +411,9 @@ public:
     ~Client() = default;
 
     /// Appends `records` atomically and blocks until the outcome is committed, refused or unknown. If a response is
-    /// lost, the client resends the batch and the cluster commits it only once. An empty or oversized batch is refused
-    /// with `bad_input`. The outcomes of batches from submit() remain available to poll().
+    /// lost, the client resends the batch and the cluster commits it only once. An empty or oversized batch, or a
+    /// tombstone with data, is refused with `bad_input`. The outcomes of batches from submit() remain available to
+    /// poll().
     [[nodiscard]] AppendResult append(const Batch& records, const AppendOptions& options = {});
     /// Queues `records` as one atomic batch and returns immediately. The next call to poll() sends the batch, and a
     /// later call reports its outcome, including any error. Batches are appended in the order of submission.
@@ -508,12 +532,14 @@ public:
     /// but not positive.
     [[nodiscard]] Result<RetentionInfo> set_retention(const RetentionPolicy& policy);
     /// Creates or replaces the rule for `pattern`, which keeps the matching topics for `age`, or forever if `age` is
-    /// not set. The rule does not bring back trimmed records. Fails with `bad_input` if the pattern is invalid or `age`
+    /// not set. The rule does not bring back trimmed records. Fails with `bad_input` if an argument is invalid or `age`
     /// is not positive, and with `conflict` and Reason::rule_limit if the cluster has 1,024 other rules.
     [[nodiscard]] Result<RetentionInfo> set_retention_rule(std::string_view pattern,
-                                                           std::optional<std::chrono::milliseconds> age);
-    /// Removes the rule for `pattern`, if there is one. Unless another rule covers them, its topics immediately lose
-    /// the records that precede the start of the log. Fails with `bad_input` if the pattern is invalid.
+                                                           std::optional<std::chrono::milliseconds> age,
+                                                           const RuleOptions& options = {});
+    /// Removes the rule for `pattern`, if there is one. Unless another rule or their own settings keep them, its topics
+    /// immediately lose the records that precede the start of the log. Fails with `bad_input` if the pattern is
+    /// invalid.
     [[nodiscard]] Result<RetentionInfo> delete_retention_rule(std::string_view pattern);
     /// Lets the rules of a restored cluster delete records again (see RetentionInfo::is_expiry_paused).
     [[nodiscard]] Result<RetentionInfo> resume_retention_rules();

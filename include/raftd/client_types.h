@@ -51,9 +51,11 @@ struct ProducerInfo {
 /// Keeps the topics that match a pattern for longer than the log. The most specific matching rule applies to a topic.
 struct RetentionRule {
     std::string pattern;  // a topic name, which also covers its partitions, or a prefix followed by `*`
-    std::optional<std::chrono::milliseconds> age = {};  // how long to keep a record; forever if not set
-    uint64_t topics = 0;                                // the number of topics to which the rule applies
-    uint64_t bytes = 0;                                 // approximate encoded size of their available records
+    std::optional<std::chrono::milliseconds> age = {};            // how long to keep a record; forever if not set
+    uint64_t topics = 0;                                          // the number of topics to which the rule applies
+    uint64_t bytes = 0;                                           // approximate encoded size of their available records
+    bool compact = false;                                         // see RuleOptions
+    std::optional<std::chrono::milliseconds> tombstone_age = {};  // set if and only if `compact` is true
 };
 
 /// The result of Client::trim().
@@ -69,16 +71,36 @@ struct TrimResult {
 
 /// A named stream of records within the log. Its records have the positions 1, 2, 3 and so on.
 struct TopicInfo {
+    /// The topic's own settings, which Kafka clients set. They never shorten the retention of a matching rule.
+    struct Settings {
+        std::optional<std::string> cleanup_policy = {};           // `delete`, `compact` or `compact,delete`
+        std::optional<std::chrono::milliseconds> retention = {};  // milliseconds::max() keeps records forever
+        std::optional<std::chrono::milliseconds> tombstone_age = {};
+        std::optional<std::chrono::milliseconds> compaction_lag = {};
+        bool operator==(const Settings&) const = default;
+    };
+    /// The combined effect of the topic's rule and its settings.
+    struct Policy {
+        std::optional<std::chrono::milliseconds> age = {};             // how long to keep a record; forever if not set
+        bool compact = false;                                          // only the newest record of each key is kept
+        std::optional<std::chrono::milliseconds> tombstone_age = {};   // set if and only if `compact` is true
+        std::optional<std::chrono::milliseconds> compaction_lag = {};  // if set, newer records are not compacted
+        bool operator==(const Policy&) const = default;
+    };
+
     TopicId id = kNoTopic;  // differs from the ID of an earlier topic with the same name
     std::string name;
     Position next_position{1};  // the position that the next appended record will get
     bool is_new = false;        // the call that returned this value created the topic
-    /// The retention rule that applies to the topic, without its counts. Is empty if the log's policy applies.
+    /// The retention rule that applies to the topic, without its counts. Is empty if no rule matches.
     std::optional<RetentionRule> rule = {};
     /// The approximate encoded size of the available records, and of all records that were ever appended. Neither
     /// includes records from before feature level 3.
     uint64_t bytes = 0, appended_bytes = 0;
     std::optional<uint64_t> last_write_ms = {};  // by the log's clock, in Unix milliseconds; empty if unknown
+    Settings settings = {};
+    std::optional<Policy> policy = {};  // empty if only the log's policy applies
+    bool has_gaps = false;              // the topic is or was compacted, so some positions may have no record
 
     /// Returns a scope that selects this topic, and never a newer one with the same name.
     [[nodiscard]] Scope scope() const { return {name, id}; }
@@ -93,7 +115,7 @@ struct Cursor {
     std::optional<uint64_t> hold_bytes_max = {};
     uint64_t updated_ms = 0;    // time of the last update by the log's clock, in Unix milliseconds
     bool hold_expired = false;  // the hold expired because of `hold_bytes_max`
-    uint64_t lag_records = 0;   // number of records at or after the cursor, including trimmed ones
+    uint64_t lag_records = 0;   // number of records at or after the cursor, including trimmed and compacted ones
     /// The age of the oldest unprocessed record in milliseconds. Is 0 without lag, and empty if
     /// the age is unknown.
     std::optional<uint64_t> lag_ms = {};

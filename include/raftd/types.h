@@ -208,6 +208,13 @@ struct TermRun {
     bool operator==(const TermRun&) const = default;
 };
 
+/// A header of a record: a name and an optional value, both arbitrary bytes. Names may repeat within a record.
+struct RecordHeader {
+    std::string_view name;
+    std::optional<std::string_view> value;
+    bool operator==(const RecordHeader&) const = default;
+};
+
 /// A 128-bit ID of a cluster or of a member's data directory (its incarnation).
 struct Uuid {
     uint64_t high = 0, low = 0;

@@ -23,6 +23,13 @@ bool take_nullable(std::string_view& input, std::optional<std::string_view>& byt
     return bytes || from_zigzag(*length) == -1;
 }
 
+void put_header(std::string& headers, const RecordHeader& header) {
+    for (const std::optional<std::string_view>& bytes : {std::optional(header.name), header.value}) {
+        put_varint(headers, to_zigzag(bytes ? std::ssize(*bytes) : -1));
+        headers += bytes.value_or("");
+    }
+}
+
 std::optional<RecordHeader> take_header(std::string_view& headers) {
     std::optional<std::string_view> name, value;
     if (!take_nullable(headers, name) || !name || !take_nullable(headers, value)) return std::nullopt;
@@ -34,6 +41,12 @@ void RecordMetadata::encode(std::string& out) const {
     put_varint(out, (key ? key->size() + 1 : 0) * 2 + is_null);
     if (key) out += *key;
     out += headers;
+}
+
+std::string RecordMetadata::encode_if_needed() const {
+    std::string item;
+    if (key || is_null || !headers.empty()) encode(item);
+    return item;
 }
 
 std::optional<RecordMetadata> RecordMetadata::decode(ByteView item) {

@@ -38,11 +38,8 @@ constexpr int64_t from_zigzag(uint64_t value) { return static_cast<int64_t>(valu
 /// std::nullopt. Returns false if the input is malformed.
 bool take_nullable(std::string_view& input, std::optional<std::string_view>& bytes);
 
-/// A name and an optional value. Names may repeat within a record.
-struct RecordHeader {
-    std::string_view name;
-    std::optional<std::string_view> value;
-};
+/// Appends the encoding of `header` to `headers`.
+void put_header(std::string& headers, const RecordHeader& header);
 /// Removes one header from the front of `headers`. Returns std::nullopt if the header is missing or malformed.
 std::optional<RecordHeader> take_header(std::string_view& headers);
 
@@ -56,9 +53,16 @@ struct RecordMetadata {
 
     /// Appends the encoded item to `out`.
     void encode(std::string& out) const;
+    /// Returns the encoded item, or an empty item if the record has no key, no headers and is not null.
+    std::string encode_if_needed() const;
     /// Returns std::nullopt if `item` is empty or malformed.
     static std::optional<RecordMetadata> decode(ByteView item);
 };
+
+/// The base time of a batch whose producer supplies no timestamps, so that readers use the time of the append. Only
+/// Kafka clients supply them. The encoding of other batches must not depend on the time, because a repeated batch is
+/// recognized by its checksum.
+inline constexpr int64_t kNoProducerTime = -1;
 
 /// Returns a metadata block with one of `items` for each record. Times are Unix milliseconds.
 std::string encode_metadata_block(int64_t base_time_ms, std::span<const ByteView> items);

@@ -60,7 +60,7 @@ HEAVY = {
     "boost/asio": ["lib/io/asio/*", "client/asio_runner*"],
     "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.cpp", "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
-    "nlohmann/": ["snapshot/*", "daemon/*", "cli/*", "examples/kv/*"],
+    "nlohmann/": ["snapshot/*", "view/record_json.cpp", "daemon/*", "cli/*", "examples/kv/*"],
     "openssl/": ["lib/base/sha256.cpp", "lib/io/asio/tls*", "lib/io/asio/health_probe.cpp", "cli/tls/authority.cpp",
                  "examples/kv/checkpoint.cpp"],
     "leveldb/": ["snapshot/state/leveldb_store.cpp", "tests/*"],
