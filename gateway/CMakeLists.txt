@@ -33,6 +33,7 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         kafka/group.cpp
         kafka/group_requests.cpp
         kafka/listener.cpp
+        kafka/messages.cpp
         kafka/produce_requests.cpp
         kafka/record_batch.cpp
         kafka/topic_requests.cpp

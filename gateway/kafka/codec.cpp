@@ -1,6 +1,6 @@
 #include "gateway/kafka/codec.h"
 
-#include <algorithm>
+#include <limits>
 
 #include "base/text.h"
 
@@ -22,54 +22,84 @@ uint64_t Codec::transfer_integer(uint64_t value, size_t bytes) {
         return value;
     }
     uint64_t decoded = 0;
-    for (const char byte : transfer_raw({}, static_cast<int32_t>(bytes)))
+    for (const char byte : transfer_raw({}, static_cast<int64_t>(bytes)))
         decoded = decoded << 8 | static_cast<uint8_t>(byte);
     return decoded;
 }
 
+/// Transfers an unsigned integer of up to five bytes, each of which holds seven bits. The lowest bits come first.
+int64_t Codec::transfer_varint(int64_t value) {
+    int64_t result = 0;
+    for (int shift = 0; shift < 35; shift += 7) {
+        const auto rest = static_cast<uint64_t>(value >> shift);
+        const uint64_t byte = transfer_integer(rest > 0x7f ? (rest & 0x7f) | 0x80 : rest, 1);
+        result |= static_cast<int64_t>(byte & 0x7f) << shift;
+        if (byte <= 0x7f) return result;
+    }
+    is_valid_ = false;
+    return 0;
+}
+
 /// Encodes `bytes`, or decodes `length` bytes. A length of -1 stands for null and yields no bytes.
-std::string_view Codec::transfer_raw(std::string_view bytes, int32_t length) {
+std::string_view Codec::transfer_raw(std::string_view bytes, int64_t length) {
     if (output_ != nullptr) {
         *output_ += bytes;
         return bytes;
     }
     is_valid_ &= length >= -1 && length <= std::ssize(input_);
-    const std::string_view decoded = input_.substr(0, is_valid_ ? static_cast<size_t>(std::max(length, 0)) : 0);
+    const std::string_view decoded = input_.substr(0, is_valid_ && length > 0 ? static_cast<size_t>(length) : 0);
     input_.remove_prefix(decoded.size());
     return decoded;
 }
 
-int32_t Codec::transfer_length(int64_t length) {
-    auto value = static_cast<int32_t>(length);
-    transfer(value);
-    if (output_ != nullptr) return value;
-    element_count_ += static_cast<uint64_t>(std::max(value, 0));
-    is_valid_ &= value >= -1 && value <= std::ssize(input_) && element_count_ <= kElementsMax;
-    return is_valid_ ? value : 0;
+/// Transfers the size of a string or an array, which is -1 for null. The classic encoding uses the type `Classic`.
+template <class Classic>
+int64_t Codec::transfer_size(int64_t size) {
+    if (!version_.is_flexible)
+        return static_cast<Classic>(transfer_integer(static_cast<uint64_t>(size), sizeof(Classic)));
+    const int64_t result = transfer_varint(size + 1) - 1;
+    is_valid_ &= result <= std::numeric_limits<Classic>::max();
+    return result;
 }
 
-void Codec::transfer(std::string& text) {
-    auto length = static_cast<int16_t>(std::min<size_t>(text.size(), INT16_MAX));
-    transfer(length);
+/// Transfers the length of an array. `length` and the result are -1 for null.
+int64_t Codec::transfer_length(int64_t length) {
+    const int64_t result = transfer_size<int32_t>(length);
+    if (output_ != nullptr) return result;
+    element_count_ += static_cast<uint64_t>(std::max<int64_t>(result, 0));
+    is_valid_ &= result >= -1 && result <= std::ssize(input_) && element_count_ <= kElementsMax;
+    return is_valid_ ? result : 0;
+}
+
+void Codec::transfer_tags() {
+    int64_t count = transfer_varint(0);
+    // Counting the fields as elements bounds the time for skipping them.
+    is_valid_ &= (element_count_ += static_cast<uint64_t>(count)) <= kElementsMax;
+    for (; count > 0 && is_valid_; --count) {
+        transfer_varint(0);  // the tag
+        transfer_raw({}, transfer_varint(0));
+    }
+}
+
+/// Transfers `text`, or null if `is_null` is true. Returns false if the string is null.
+bool Codec::transfer_string(std::string& text, bool is_null) {
+    const int64_t length = transfer_size<int16_t>(is_null ? -1 : std::min<int64_t>(std::ssize(text), INT16_MAX));
     if (output_ != nullptr) {
         transfer_raw(to_kafka_string(text, INT16_MAX), length);
-        return;
+    } else {
+        text = transfer_raw({}, length);
+        is_valid_ &= (string_bytes_ += text.size()) <= kStringBytesMax;
     }
-    const std::string_view result = transfer_raw({}, length);
-    is_valid_ &= (string_bytes_ += result.size()) <= kStringBytesMax;
-    text = result;
+    return length != -1;
 }
 
 void Codec::transfer(std::optional<std::string>& text) {
-    const bool is_null = output_ != nullptr ? !text : input_.starts_with("\xff\xff");
-    if (is_null) return constant(0, int16_t{-1});
-    transfer(text ? *text : text.emplace());
+    const bool is_null = !text;
+    if (!transfer_string(is_null ? text.emplace() : *text, is_null)) text.reset();
 }
 
 void Codec::transfer(BytesView& bytes) {
-    auto length = static_cast<int32_t>(bytes.data.size());
-    transfer(length);
-    bytes.data = transfer_raw(bytes.data, length);
+    bytes.data = transfer_raw(bytes.data, transfer_size<int32_t>(std::ssize(bytes.data)));
 }
 
 void Codec::transfer(Bytes& bytes) {

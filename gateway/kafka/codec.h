@@ -1,8 +1,10 @@
 // Encodes and decodes the messages of the Kafka protocol (https://kafka.apache.org/protocol). A message lists its
-// fields once, in a member function describe(), and a Codec uses that list in either direction. Only the classic
-// encoding is supported, which has no tagged fields.
+// fields once, in a member function describe(), and a Codec uses that list in either direction and in either
+// encoding. The flexible encoding (KIP-482) has lengths of variable size, and tagged fields at the end of each
+// structure. The encoder writes no tagged fields, and the decoder skips them.
 #pragma once
 
+#include <algorithm>
 #include <concepts>
 #include <cstdint>
 #include <optional>
@@ -46,12 +48,14 @@ enum class ErrorCode : int16_t {
     unsupported_version = 35,
     topic_already_exists = 36,
     invalid_partitions = 37,
+    invalid_replica_assignment = 39,
     invalid_config = 40,
     invalid_request = 42,
     unsupported_for_message_format = 43,
     policy_violation = 44,
     out_of_order_sequence_number = 45,
     transactional_id_authorization_failed = 53,
+    security_disabled = 54,
     kafka_storage_error = 56,
     sasl_authentication_failed = 58,
     unknown_producer_id = 59,
@@ -62,6 +66,7 @@ enum class ErrorCode : int16_t {
     member_id_required = 79,
     group_max_size_reached = 81,
     fenced_instance_id = 82,
+    group_subscribed_to_topic = 86,
     invalid_record = 87,
 };
 
@@ -71,7 +76,7 @@ struct Failure {
     std::optional<std::string> message = {};
 };
 
-/// A byte string with a 32-bit length. Null is decoded as empty.
+/// A byte string. Null is decoded as empty.
 struct Bytes {
     std::string data = {};
     bool operator==(const Bytes&) const = default;
@@ -79,6 +84,15 @@ struct Bytes {
 /// Like Bytes, but points into the decoded message instead of copying from it.
 struct BytesView {
     std::string_view data = {};
+};
+
+/// An array that never has elements.
+struct EmptyArray {};
+
+/// The version of a message, and the encoding that the version uses.
+struct Version {
+    int16_t number = 0;
+    bool is_flexible = false;
 };
 
 /// Transfers fields between C++ values and one version of an encoded message.
@@ -92,9 +106,9 @@ public:
     static constexpr uint64_t kElementsMax = 32'768, kStringBytesMax = 2u << 20;
 
     /// Returns a codec that decodes `input`, which must outlive the codec and any decoded BytesView.
-    static Codec decoder(std::string_view input, int16_t version = 0) { return {input, nullptr, version}; }
+    static Codec decoder(std::string_view input, Version version = {}) { return {input, nullptr, version}; }
     /// Returns a codec that appends to `output`.
-    static Codec encoder(std::string& output, int16_t version = 0) { return {{}, &output, version}; }
+    static Codec encoder(std::string& output, Version version = {}) { return {{}, &output, version}; }
 
     /// Transfers fields that all supported versions have.
     template <class... Fields>
@@ -104,19 +118,36 @@ public:
     /// Transfers fields that exist from version `first` on.
     template <class... Fields>
     void since(int first, Fields&... fields) {
-        if (version_ >= first) (transfer(fields), ...);
+        if (version_.number >= first) (transfer(fields), ...);
     }
     /// Transfers fields that exist up to and including version `last`.
     template <class... Fields>
     void until(int last, Fields&... fields) {
-        if (version_ <= last) (transfer(fields), ...);
+        if (version_.number <= last) (transfer(fields), ...);
     }
     /// Encodes `value` from version `first` on. The decoder reads the field and discards it.
     template <class Field>
     void constant(int first, Field value) {
         since(first, value);
     }
+    /// Transfers an array of structures that each have a single field.
+    template <class Field>
+    void wrapped(std::optional<std::vector<Field>>& array) {
+        if (!transfer_nullable_length(array)) return;
+        for (Field& field : *array) {
+            transfer(field);
+            tagged_fields();
+        }
+    }
+    /// Transfers a list of tagged fields. The codec calls this itself at the end of each structure. Does nothing in the
+    /// classic encoding.
+    void tagged_fields() {
+        if (version_.is_flexible) transfer_tags();
+    }
+    /// Like tagged_fields(), but in either encoding. Headers mix the two.
+    void transfer_tags();
 
+    bool is_flexible() const { return version_.is_flexible; }
     bool is_valid() const { return is_valid_; }
     /// Returns the input that has not been decoded yet.
     std::string_view remaining() const { return input_; }
@@ -128,45 +159,54 @@ public:
     uint64_t copied_bytes() const { return copied_bytes_; }
 
 private:
-    Codec(std::string_view input, std::string* output, int16_t version)
+    Codec(std::string_view input, std::string* output, Version version)
         : input_(input), output_(output), version_(version) {}
 
     uint64_t transfer_integer(uint64_t value, size_t bytes);
-    std::string_view transfer_raw(std::string_view bytes, int32_t length);
-    /// Transfers the length of an array. `length` and the result are -1 for null.
-    int32_t transfer_length(int64_t length);
+    int64_t transfer_varint(int64_t value);
+    std::string_view transfer_raw(std::string_view bytes, int64_t length);
+    template <class Classic>
+    int64_t transfer_size(int64_t size);
+    int64_t transfer_length(int64_t length);
+    bool transfer_string(std::string& text, bool is_null);
+    /// Transfers the length of `array`, and resizes the array to match. Returns false if the array is null.
+    template <class Element>
+    bool transfer_nullable_length(std::optional<std::vector<Element>>& array) {
+        const int64_t length = transfer_length(array ? std::ssize(*array) : -1);
+        if (length >= 0) (array ? *array : array.emplace()).resize(static_cast<size_t>(length));
+        return length >= 0;
+    }
 
     template <class Integer>
     requires std::integral<Integer> || std::is_enum_v<Integer>
     void transfer(Integer& value) {
         value = static_cast<Integer>(transfer_integer(static_cast<uint64_t>(value), sizeof value));
     }
-    void transfer(std::string& text);
+    void transfer(std::string& text) { transfer_string(text, false); }
     void transfer(std::optional<std::string>& text);
     void transfer(Bytes& bytes);
     void transfer(BytesView& bytes);
+    void transfer(EmptyArray&) { is_valid_ &= transfer_length(0) <= 0; }
     template <class Element>
     void transfer(std::vector<Element>& array) {
-        const int32_t length = transfer_length(std::ssize(array));
-        transfer_elements(array, length < 0 ? 0 : length);
+        array.resize(static_cast<size_t>(std::max<int64_t>(transfer_length(std::ssize(array)), 0)));
+        for (Element& element : array) transfer(element);
     }
     template <class Element>
     void transfer(std::optional<std::vector<Element>>& array) {
-        const int32_t length = transfer_length(array ? std::ssize(*array) : -1);
-        if (length >= 0) transfer_elements(array ? *array : array.emplace(), length);
-    }
-    template <class Element>
-    void transfer_elements(std::vector<Element>& array, int32_t length) {
-        array.resize(static_cast<size_t>(length));
-        for (Element& element : array) transfer(element);
+        if (!transfer_nullable_length(array)) return;
+        for (Element& element : *array) transfer(element);
     }
     template <class Message>
     requires requires(Message& message, Codec& codec) { message.describe(codec); }
-    void transfer(Message& message) { message.describe(*this); }
+    void transfer(Message& message) {
+        message.describe(*this);
+        tagged_fields();
+    }
 
     std::string_view input_;
     std::string* output_;  // null in a decoder
-    int16_t version_;
+    Version version_;
     bool is_valid_ = true;
     uint64_t element_count_ = 0, string_bytes_ = 0, copied_bytes_ = 0;
 };

@@ -8,7 +8,7 @@ namespace {
 
 constexpr int16_t kProduceKey = 0, kFetchKey = 1, kListOffsetsKey = 2, kOffsetCommitKey = 8, kHeartbeatKey = 12;
 constexpr int16_t kJoinGroupKey = 11, kLeaveGroupKey = 13, kSyncGroupKey = 14;
-constexpr int16_t kSaslHandshakeKey = 17, kApiVersionsKey = 18, kSaslAuthenticateKey = 36;
+constexpr int16_t kSaslHandshakeKey = 17, kSaslAuthenticateKey = 36;
 constexpr int32_t kKafkaRequestBytesMax = 16 << 20, kUnauthenticatedRequestBytesMax = 64 << 10;
 constexpr size_t kPrefixBytes = 14;  // the size, and a header with an empty client ID
 constexpr size_t kLargeReadBytes = 64u << 10, kPipelinedRequestsMax = 64;
@@ -45,7 +45,7 @@ bool outlives_client(const Exchange& exchange) {
     if (key != kProduceKey) return key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
     std::optional<std::string> transactional_id;
     int16_t acks = 0;
-    Codec codec = Codec::decoder(exchange.body(), exchange.header.version);
+    Codec codec = Codec::decoder(exchange.body(), exchange.header.body_version());
     codec.since(3, transactional_id);
     codec(acks);
     return acks == 0;
@@ -57,7 +57,7 @@ void decode_request(Exchange& exchange, std::function<void(Exchange&, Request)> 
     exchange.await([&exchange, handler, bytes = uint64_t{0}](Instant) mutable {
         if (bytes != 0 && !exchange.charge_decoded(bytes)) return false;
         Request request;
-        Codec codec = Codec::decoder(exchange.body(), exchange.header.version);
+        Codec codec = Codec::decoder(exchange.body(), exchange.header.body_version());
         codec(request);
         if (!codec.is_valid()) {
             exchange.disconnect(
@@ -94,7 +94,6 @@ std::function<void(Connection&, Exchange&)> with_request(void (Connection::*hand
 }  // namespace
 
 struct Connection::Api {
-    std::string_view name;
     ApiVersionsResponse::Api versions;
     std::function<void(Connection&, Exchange&)> start;
     /// The handler checks and filters each topic and group by name. Otherwise, limited clients cannot send the request.
@@ -105,30 +104,27 @@ std::span<const Connection::Api> Connection::apis() {
     constexpr bool kChecksGrants = true;
     static const Api kApis[] = {
         // Produce 0 to 2 and SaslHandshake 0 are rejected, but librdkafka disables features unless they are listed.
-        {"Produce", {kProduceKey, 0, 8}, with_request(handle_produce), kChecksGrants},
-        {"Fetch", {kFetchKey, 4, 11}, with_request(handle_fetch), kChecksGrants},
-        {"ListOffsets", {kListOffsetsKey, 1, 5}, with_request(handle_list_offsets), kChecksGrants},
-        {"Metadata", {3, 0, 8}, with_request(handle_metadata), kChecksGrants},
-        {"OffsetCommit", {kOffsetCommitKey, 2, 7}, with_request(handle_offset_commit), kChecksGrants},
-        {"OffsetFetch", {9, 1, 5}, with_request(handle_offset_fetch), kChecksGrants},
-        {"FindCoordinator", {10, 0, 2}, with_request(handle_find_coordinator), kChecksGrants},
-        {"JoinGroup", {kJoinGroupKey, 0, 5}, with_request(handle_join_group), kChecksGrants},
-        {"Heartbeat", {kHeartbeatKey, 0, 3}, with_request(handle_heartbeat), kChecksGrants},
-        {"LeaveGroup", {kLeaveGroupKey, 0, 3}, with_request(handle_leave_group), kChecksGrants},
-        {"SyncGroup", {kSyncGroupKey, 0, 3}, with_request(handle_sync_group), kChecksGrants},
-        {"DescribeGroups", {15, 0, 4}, with_request(handle_describe_groups), kChecksGrants},
-        {"ListGroups", {16, 0, 2}, with_request(handle_list_groups), kChecksGrants},
-        {"SaslHandshake", {kSaslHandshakeKey, 0, 1}, with_request(&Connection::handle_sasl_handshake), kChecksGrants},
-        {"ApiVersions", {kApiVersionsKey, 0, 2}, with_request(&Connection::handle_api_versions), kChecksGrants},
-        {"CreateTopics", {19, 2, 4}, with_request(handle_create_topics), kChecksGrants},
-        {"DeleteTopics", {20, 1, 3}, with_request(handle_delete_topics), kChecksGrants},
-        {"InitProducerId", {22, 0, 1}, with_request(handle_init_producer_id), kChecksGrants},
-        {"DescribeConfigs", {32, 1, 2}, with_request(handle_describe_configs), kChecksGrants},
-        {"SaslAuthenticate",
-         {kSaslAuthenticateKey, 0, 1},
-         with_request(&Connection::handle_sasl_authenticate),
-         kChecksGrants},
-        {"DeleteGroups", {42, 0, 1}, with_request(handle_delete_groups), kChecksGrants},
+        {{kProduceKey, 0, 9}, with_request(handle_produce), kChecksGrants},
+        {{kFetchKey, 4, 12}, with_request(handle_fetch), kChecksGrants},
+        {{kListOffsetsKey, 1, 6}, with_request(handle_list_offsets), kChecksGrants},
+        {{3, 0, 9}, with_request(handle_metadata), kChecksGrants},
+        {{kOffsetCommitKey, 2, 8}, with_request(handle_offset_commit), kChecksGrants},
+        {{9, 1, 6}, with_request(handle_offset_fetch), kChecksGrants},
+        {{10, 0, 3}, with_request(handle_find_coordinator), kChecksGrants},
+        {{kJoinGroupKey, 0, 6}, with_request(handle_join_group), kChecksGrants},
+        {{kHeartbeatKey, 0, 4}, with_request(handle_heartbeat), kChecksGrants},
+        {{kLeaveGroupKey, 0, 4}, with_request(handle_leave_group), kChecksGrants},
+        {{kSyncGroupKey, 0, 4}, with_request(handle_sync_group), kChecksGrants},
+        {{15, 0, 5}, with_request(handle_describe_groups), kChecksGrants},
+        {{16, 0, 4}, with_request(handle_list_groups), kChecksGrants},
+        {{kSaslHandshakeKey, 0, 1}, with_request(&Connection::handle_sasl_handshake), kChecksGrants},
+        {{kApiVersionsKey, 0, 3}, &Connection::handle_api_versions, kChecksGrants},
+        {{19, 2, 4}, with_request(handle_create_topics), kChecksGrants},
+        {{20, 1, 4}, with_request(handle_delete_topics), kChecksGrants},
+        {{22, 0, 2}, with_request(handle_init_producer_id), kChecksGrants},
+        {{32, 1, 2}, with_request(handle_describe_configs), kChecksGrants},
+        {{kSaslAuthenticateKey, 0, 2}, with_request(&Connection::handle_sasl_authenticate), kChecksGrants},
+        {{42, 0, 2}, with_request(handle_delete_groups), kChecksGrants},
     };
     return kApis;
 }
@@ -391,8 +387,7 @@ bool Connection::check_prefix(Exchange& exchange, int32_t size) {
                             "this port speaks the Kafka protocol; send HTTP requests to " + http_address_);
     } else if (input_.starts_with("\x16\x03")) {
         exchange.disconnect("kafka_wrong_protocol", "the client uses TLS, but this gateway does not");
-    } else if (exchange.api_name = api != nullptr ? api->name : "unknown request";
-               size < int32_t{kPrefixBytes} - 4 || size > size_max) {
+    } else if (exchange.api_name = request_name(key); size < int32_t{kPrefixBytes} - 4 || size > size_max) {
         exchange.disconnect("kafka_too_large",
                             fmt::format("the request has a size of {} bytes, but the limit is {} and the minimum is {}",
                                         size, size_max, kPrefixBytes - 4));
@@ -434,8 +429,9 @@ void Connection::dispatch(Exchange& exchange) {
 }
 
 // A client first sends its newest version. If that version is too new, the response uses version 0, from which the
-// client can still read the list of supported versions (KIP-511).
-void Connection::handle_api_versions(Exchange& exchange, const EmptyRequest&) {
+// client can still read the list of supported versions (KIP-511). The request is not decoded, because its layout may be
+// unknown.
+void Connection::handle_api_versions(Exchange& exchange) {
     ApiVersionsResponse response;
     for (const Api& api : apis()) response.apis.push_back(api.versions);
     if (exchange.header.version > find_api(kApiVersionsKey)->versions.version_max) {

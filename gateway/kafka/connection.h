@@ -61,7 +61,7 @@ private:
     void dispatch(Exchange& exchange);
     void request_data(size_t bytes);
     void authenticate(const std::string& caller, const Permissions& permissions, uint64_t token_id = 0);
-    void handle_api_versions(Exchange& exchange, const EmptyRequest& request);
+    void handle_api_versions(Exchange& exchange);
     void handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRequest& request);
     void handle_sasl_authenticate(Exchange& exchange, const SaslAuthenticateRequest& request);
     void check_timeouts(Instant now);

@@ -232,10 +232,8 @@ Codec Exchange::start_response(size_t bytes_expected) {
     CHECK(state_ == State::running);
     finish();
     response_.reserve(bytes_expected);
-    Codec codec = Codec::encoder(response_, header.version);
-    codec.constant(0, int32_t{0});  // the size
-    codec(header.correlation_id);
-    return codec;
+    Codec::encoder(response_).constant(0, ResponseHeader{header.api_key, header.version, header.correlation_id});
+    return Codec::encoder(response_, header.body_version());
 }
 
 void Exchange::log_rejection(std::string_view reason, const std::string& detail) {

@@ -8,6 +8,7 @@
 #include <span>
 
 #include "base/random.h"
+#include "gateway/kafka/admin_messages.h"
 #include "gateway/kafka/coordinator.h"
 #include "gateway/kafka/offset.h"
 
@@ -357,7 +358,7 @@ void handle_heartbeat(Exchange& exchange, HeartbeatRequest request);
 void handle_leave_group(Exchange& exchange, LeaveGroupRequest request);
 void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request);
 void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request);
-void handle_list_groups(Exchange& exchange, EmptyRequest request);
+void handle_list_groups(Exchange& exchange, ListGroupsRequest request);
 void handle_describe_groups(Exchange& exchange, GroupsRequest request);
 void handle_delete_groups(Exchange& exchange, GroupsRequest request);
 

@@ -352,11 +352,15 @@ void Group::remove_revoked(const std::function<bool(uint64_t token_id)>& is_revo
     remove_members([&](const Member& member) { return is_revoked(member.token_id); }, now);
 }
 
-void Group::describe(DescribeGroupsResponse::Item& out) const {
+std::string_view Group::state_name() const {
     constexpr const char* kPhaseNames[] = {"Empty", "PreparingRebalance", "PreparingRebalance", "CompletingRebalance",
                                            "Stable"};
+    return kPhaseNames[static_cast<size_t>(phase_)];
+}
+
+void Group::describe(DescribeGroupsResponse::Item& out) const {
     const bool is_stable = phase_ == Phase::stable;
-    out.state = kPhaseNames[static_cast<size_t>(phase_)];
+    out.state = state_name();
     out.protocol_type = protocol_type_;
     if (is_stable) out.protocol = generation_.protocol;
     for (const Member& member : members_)

@@ -84,6 +84,8 @@ public:
 
     size_t member_count() const { return members_.size(); }
     const std::string& protocol_type() const { return protocol_type_; }
+    /// Returns Kafka's name for the group's phase.
+    std::string_view state_name() const;
     /// Fills in everything except the name and the error.
     void describe(DescribeGroupsResponse::Item& out) const;
 

@@ -263,10 +263,18 @@ void delete_next_group(Exchange& exchange, const std::shared_ptr<DeleteResponse>
     });
 }
 
-void list_groups(Exchange& exchange) {
+/// Returns true if `states` is empty or contains `state`, in any case.
+bool matches_state(const std::vector<std::string>& states, std::string_view state) {
+    const auto lower = [](unsigned char c) { return std::tolower(c); };
+    return states.empty() || std::ranges::any_of(states, [&](const std::string& wanted) {
+               return std::ranges::equal(wanted, state, {}, lower, lower);
+           });
+}
+
+void list_groups(Exchange& exchange, const std::vector<std::string>& states) {
     pb::Request request;
     request.mutable_cursors();
-    exchange.query(request, [&exchange](const QueryResult& result) {
+    exchange.query(request, [&exchange, states](const QueryResult& result) {
         if (!result) return exchange.respond(ListGroupsResponse{ErrorCode::coordinator_not_available});
         std::map<std::string, std::string> types;
         for (const pb::CursorInfo& cursor : (*result)->retained().cursors())
@@ -276,8 +284,14 @@ void list_groups(Exchange& exchange) {
             if (group.member_count() != 0)
                 types[name] = group.protocol_type().empty() ? "consumer" : group.protocol_type();
         ListGroupsResponse response;
-        for (const auto& [name, type] : types)
-            if (exchange.may(Permission::cursor, cursor_name(name))) response.groups.push_back({name, type});
+        std::map<std::string_view, bool> is_wanted;  // by state, because `states` can be long
+        for (const auto& [name, type] : types) {
+            const Group* group = exchange.services.coordinator.find(name);
+            const std::string_view state = group != nullptr ? group->state_name() : "Empty";
+            if (!is_wanted.contains(state)) is_wanted[state] = matches_state(states, state);
+            if (is_wanted[state] && exchange.may(Permission::cursor, cursor_name(name)))
+                response.groups.push_back({name, type, std::string(state)});
+        }
         exchange.respond(std::move(response));
     });
 }
@@ -409,10 +423,11 @@ void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
 }
 
 // Clients send this request to every broker and merge the responses, so only the coordinator lists any groups.
-void handle_list_groups(Exchange& exchange, EmptyRequest) {
+void handle_list_groups(Exchange& exchange, ListGroupsRequest request) {
     if (!exchange.may(Permission::cursor, Subject::some())) return exchange.respond(ListGroupsResponse{});
     if (exchange.services.coordinator.epoch() != 0)
-        return exchange.wait_to_list([&exchange] { list_groups(exchange); });
+        return exchange.wait_to_list(
+            [&exchange, request = std::move(request)] { list_groups(exchange, request.states); });
     const bool has_coordinator = exchange.backend.registration.table().coordinator() != 0;
     exchange.respond(ListGroupsResponse{has_coordinator ? ErrorCode::none : ErrorCode::coordinator_not_available});
 }

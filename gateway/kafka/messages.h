@@ -1,17 +1,25 @@
 // The requests and responses of the Kafka protocol, in the versions that the table in connection.cpp lists. A field
-// that raftd ignores or never varies is described as a constant. Bytes after the last described field are ignored.
+// that raftd ignores or never varies is described as a constant. Bytes after the end of a request are ignored.
+// admin_messages.h has the messages that manage topics and describe the cluster.
 #pragma once
 
 #include "gateway/kafka/codec.h"
 
 namespace raftd::gateway::kafka {
 
-inline constexpr int32_t kNoThrottling = 0, kEmptyArray = 0;
+inline constexpr int32_t kNoThrottling = 0;
+inline constexpr EmptyArray kEmptyArray;
+inline constexpr int16_t kApiVersionsKey = 18;
+
+/// Returns Kafka's name for the request with the API key `key`, even if the listener does not support the request.
+std::string_view request_name(int16_t key);
+/// Returns the version `number` of the request with the API key `key`, which is also the version of its response.
+Version version_of(int16_t key, int16_t number);
 
 /// The bits of an "authorized operations" field (KIP-430), and the field's value if the client did not request it.
 inline constexpr int32_t kMayRead = 1 << 3, kMayWrite = 1 << 4, kMayCreate = 1 << 5, kMayDelete = 1 << 6,
-                         kMayDescribe = 1 << 8, kMayDescribeConfigs = 1 << 10, kMayWriteIdempotently = 1 << 12,
-                         kOperationsOmitted = INT32_MIN;
+                         kMayAlter = 1 << 7, kMayDescribe = 1 << 8, kMayDescribeConfigs = 1 << 10,
+                         kMayAlterConfigs = 1 << 11, kMayWriteIdempotently = 1 << 12, kOperationsOmitted = INT32_MIN;
 
 /// The part of a message that concerns the partitions of one topic.
 template <class Partition>
@@ -21,20 +29,39 @@ struct PerTopic {
     void describe(Codec& codec) { codec(name, partitions); }
 };
 
-/// Precedes every request, after its 32-bit size.
+/// Precedes every request, after its 32-bit size. Both headers need a codec for the classic encoding.
 struct RequestHeader {
     int16_t api_key = 0;
     int16_t version = 0;
     int32_t correlation_id = 0;
     std::string client_id = {};
-    void describe(Codec& codec) { codec(api_key, version, correlation_id, client_id); }
+    Version body_version() const { return version_of(api_key, version); }
+    void describe(Codec& codec) {
+        codec(api_key, version, correlation_id, client_id);
+        if (body_version().is_flexible) codec.transfer_tags();
+    }
+};
+
+/// Starts every response. Its layout depends on `api_key` and `version`, which are those of the request.
+struct ResponseHeader {
+    int16_t api_key = 0;
+    int16_t version = 0;
+    int32_t correlation_id = 0;
+    int32_t size = 0;
+    void describe(Codec& codec) {
+        codec(size, correlation_id);
+        // A client must be able to read the response to ApiVersions before it knows the broker's versions.
+        if (api_key != kApiVersionsKey && version_of(api_key, version).is_flexible) codec.transfer_tags();
+    }
 };
 
 // Connections
 
-/// ApiVersions and ListGroups have no parameters.
-struct EmptyRequest {
-    void describe(Codec&) {}
+struct ApiVersionsRequest {
+    void describe(Codec& codec) {
+        codec.constant(3, std::string());  // name of the client's software
+        codec.constant(3, std::string());  // its version
+    }
 };
 
 struct ApiVersionsResponse {
@@ -136,7 +163,6 @@ struct ProduceResponse {
     }
 };
 
-/// The forgotten topics and the rack ID that follow the topics are not decoded.
 struct FetchRequest {
     struct Partition {
         int32_t index = 0;
@@ -146,7 +172,8 @@ struct FetchRequest {
             codec(index);
             codec.constant(9, int32_t{-1});  // leader epoch
             codec(offset);
-            codec.constant(5, int64_t{-1});  // log start offset
+            codec.constant(12, int32_t{-1});  // epoch of the last fetched record
+            codec.constant(5, int64_t{-1});   // log start offset
             codec(max_bytes);
         }
     };
@@ -162,6 +189,8 @@ struct FetchRequest {
         codec.since(7, session_id);
         codec.constant(7, int32_t{-1});  // session epoch
         codec(topics);
+        codec.constant(7, std::vector<PerTopic<int32_t>>());  // forgotten topics
+        codec.constant(11, std::string());                    // rack
     }
 };
 
@@ -235,7 +264,7 @@ struct MetadataRequest {
     bool allows_creation = true;
     bool wants_cluster_operations = false, wants_topic_operations = false;
     void describe(Codec& codec) {
-        codec(topics);
+        codec.wrapped(topics);
         codec.since(4, allows_creation);
         codec.since(8, wants_cluster_operations, wants_topic_operations);
     }
@@ -248,7 +277,8 @@ struct MetadataResponse {
         int32_t port = 0;
         void describe(Codec& codec) {
             codec(id, host, port);
-            codec.constant(1, std::optional<std::string>());  // rack
+            // The rack. Metadata lacks it only in version 0, and version 0 of DescribeCluster is flexible.
+            codec.constant(codec.is_flexible() ? 0 : 1, std::optional<std::string>());
         }
     };
     struct Partition {
@@ -288,115 +318,6 @@ struct MetadataResponse {
         codec.since(1, controller_id);
         codec(topics);
         codec.since(8, cluster_operations);
-    }
-};
-
-struct CreateTopicsRequest {
-    struct Assignment {
-        int32_t partition = 0;
-        std::vector<int32_t> brokers = {};
-        void describe(Codec& codec) { codec(partition, brokers); }
-    };
-    struct Config {
-        std::string name = {};
-        std::optional<std::string> value = {};
-        void describe(Codec& codec) { codec(name, value); }
-    };
-    struct Topic {
-        std::string name = {};
-        int32_t partition_count = -1;
-        std::vector<Assignment> assignments = {};
-        std::vector<Config> configs = {};
-        void describe(Codec& codec) {
-            codec(name, partition_count);
-            codec.constant(0, int16_t{-1});  // replication factor
-            codec(assignments, configs);
-        }
-    };
-    std::vector<Topic> topics = {};
-    bool only_validates = false;
-    void describe(Codec& codec) {
-        codec(topics);
-        codec.constant(0, int32_t{0});  // timeout
-        codec(only_validates);
-    }
-};
-
-struct CreateTopicsResponse {
-    struct Topic {
-        std::string name = {};
-        ErrorCode error = ErrorCode::none;
-        std::optional<std::string> error_message = {};
-        void describe(Codec& codec) { codec(name, error, error_message); }
-    };
-    std::vector<Topic> topics = {};
-    void describe(Codec& codec) {
-        codec.constant(0, kNoThrottling);
-        codec(topics);
-    }
-};
-
-struct DeleteTopicsRequest {
-    std::vector<std::string> names = {};
-    void describe(Codec& codec) {
-        codec(names);
-        codec.constant(0, int32_t{0});  // timeout
-    }
-};
-
-/// The response to DeleteTopics and to DeleteGroups.
-struct DeleteResponse {
-    struct Item {
-        std::string name = {};
-        ErrorCode error = ErrorCode::none;
-        void describe(Codec& codec) { codec(name, error); }
-    };
-    std::vector<Item> results = {};
-    void describe(Codec& codec) {
-        codec.constant(0, kNoThrottling);
-        codec(results);
-    }
-};
-
-struct DescribeConfigsRequest {
-    static constexpr int8_t kTopic = 2, kBroker = 4;  // values of `type`
-    struct Item {
-        int8_t type = kTopic;
-        std::string name = {};
-        std::optional<std::vector<std::string>> keys = {};
-        void describe(Codec& codec) { codec(type, name, keys); }
-    };
-    std::vector<Item> resources = {};
-    void describe(Codec& codec) {
-        codec(resources);
-        codec.constant(0, false);  // include synonyms
-    }
-};
-
-struct DescribeConfigsResponse {
-    struct Config {
-        std::string name = {};
-        std::string value = {};
-        void describe(Codec& codec) {
-            codec(name, value);
-            codec.constant(0, true);         // read-only
-            codec.constant(0, int8_t{5});    // source; the default configuration
-            codec.constant(0, false);        // sensitive
-            codec.constant(0, kEmptyArray);  // synonyms
-        }
-    };
-    struct Item {
-        ErrorCode error = ErrorCode::none;
-        std::optional<std::string> error_message = {};
-        int8_t type = 0;
-        std::string name = {};
-        std::vector<Config> configs = {};
-        void describe(Codec& codec) { codec(error, error_message, type, name, configs); }
-    };
-    std::vector<Item> results = {};
-    void describe(Codec& codec) {
-        codec.constant(0, kNoThrottling);
-        codec(results);
     }
 };
 
@@ -653,11 +574,20 @@ struct DescribeGroupsResponse {
     }
 };
 
+struct ListGroupsRequest {
+    std::vector<std::string> states = {};  // if not empty, only groups in these states are listed
+    void describe(Codec& codec) { codec.since(4, states); }
+};
+
 struct ListGroupsResponse {
     struct Item {
         std::string name = {};
         std::string protocol_type = {};
-        void describe(Codec& codec) { codec(name, protocol_type); }
+        std::string state = {};
+        void describe(Codec& codec) {
+            codec(name, protocol_type);
+            codec.since(4, state);
+        }
     };
     ErrorCode error = ErrorCode::none;
     std::vector<Item> groups = {};

@@ -42,10 +42,10 @@ bool KafkaClient::receive(Channel& from) {
         checker_.fail(GatewayCheck::protocol, "{} got an unexpected response from {}", name_, from.broker);
         return false;
     }
-    const std::string_view body = std::string_view(input).substr(8, static_cast<size_t>(size) - 4);
+    const std::string_view bytes = std::string_view(input).substr(0, static_cast<size_t>(size) + 4);
     if (const std::optional<Instant> sent_at = from.requests.front().authenticated_at)
         checker_.on_token_used(from.token, from.connection->gateway, *sent_at, true);
-    from.requests.front().complete(&body);
+    from.requests.front().complete(&bytes);
     from.requests.pop_front();
     input.erase(0, static_cast<size_t>(size) + 4);
     return true;

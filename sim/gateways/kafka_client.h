@@ -35,7 +35,7 @@ protected:
             int32_t id;
             Instant deadline;
             std::optional<Instant> authenticated_at;  // when the request was sent, if it requires authentication
-            std::function<void(const std::string_view* body)> complete;
+            std::function<void(const std::string_view* bytes)> complete;
         };
         std::string broker;
         std::shared_ptr<GatewayConnection> connection;
@@ -57,14 +57,14 @@ protected:
     template <class Request, class Response>
     void call(Channel& to, kafka::Api<Request, Response> api, std::type_identity_t<Request> request,
               std::type_identity_t<std::function<void(const Response*)>> then, Duration extra_wait = {}) {
-        const auto complete = [this, api, then = std::move(then)](const std::string_view* body) {
-            if (body == nullptr) return then(nullptr);
-            Response response;
-            kafka::Codec codec = kafka::Codec::decoder(*body, api.version);
-            codec(response);
-            if (!codec.is_valid() || !codec.remaining().empty())
+        // A third of the requests use the preceding version, which usually has the classic encoding.
+        if (kafka::version_of(api.key, api.version).is_flexible && api.version > 0 && last_id_ % 3 == 0) --api.version;
+        const auto complete = [this, api, then = std::move(then)](const std::string_view* bytes) {
+            if (bytes == nullptr) return then(nullptr);
+            const std::optional<Response> response = kafka::decode_response(api, *bytes);
+            if (!response)
                 checker_.fail(GatewayCheck::protocol, "{} got a malformed response for API key {}", name_, api.key);
-            then(&response);
+            then(response ? &*response : nullptr);
         };
         const bool is_sasl = api.key == kafka::kSaslHandshake.key || api.key == kafka::kSaslAuthenticate.key;
         to.requests.push_back({++last_id_, now() + request_timeout_ + extra_wait,

@@ -2,7 +2,7 @@
 // the end-to-end tests with real clients check the encoding.
 #pragma once
 
-#include "gateway/kafka/messages.h"
+#include "gateway/kafka/admin_messages.h"
 #include "gateway/kafka/record_batch.h"
 
 namespace raftd::gateway::kafka {
@@ -12,27 +12,27 @@ template <class Request, class Response>
 struct Api {
     int16_t key, version;
 };
-constexpr Api<ProduceRequest, ProduceResponse> kProduce{0, 8};
-constexpr Api<FetchRequest, FetchResponse> kFetch{1, 11};
-constexpr Api<ListOffsetsRequest, ListOffsetsResponse> kListOffsets{2, 5};
-constexpr Api<MetadataRequest, MetadataResponse> kMetadata{3, 8};
-constexpr Api<OffsetCommitRequest, OffsetCommitResponse> kOffsetCommit{8, 7};
-constexpr Api<OffsetFetchRequest, OffsetFetchResponse> kOffsetFetch{9, 5};
-constexpr Api<FindCoordinatorRequest, FindCoordinatorResponse> kFindCoordinator{10, 2};
-constexpr Api<JoinGroupRequest, JoinGroupResponse> kJoinGroup{11, 3}, kJoinGroupInTwoSteps{11, 5};
-constexpr Api<HeartbeatRequest, HeartbeatResponse> kHeartbeat{12, 3};
+constexpr Api<ProduceRequest, ProduceResponse> kProduce{0, 9};
+constexpr Api<FetchRequest, FetchResponse> kFetch{1, 12};
+constexpr Api<ListOffsetsRequest, ListOffsetsResponse> kListOffsets{2, 6};
+constexpr Api<MetadataRequest, MetadataResponse> kMetadata{3, 9};
+constexpr Api<OffsetCommitRequest, OffsetCommitResponse> kOffsetCommit{8, 8};
+constexpr Api<OffsetFetchRequest, OffsetFetchResponse> kOffsetFetch{9, 6};
+constexpr Api<FindCoordinatorRequest, FindCoordinatorResponse> kFindCoordinator{10, 3};
+constexpr Api<JoinGroupRequest, JoinGroupResponse> kJoinGroup{11, 3}, kJoinGroupInTwoSteps{11, 6};
+constexpr Api<HeartbeatRequest, HeartbeatResponse> kHeartbeat{12, 4};
 constexpr Api<LeaveGroupRequest, LeaveGroupResponse> kLeaveGroup{13, 2};
-constexpr Api<SyncGroupRequest, SyncGroupResponse> kSyncGroup{14, 3};
-constexpr Api<GroupsRequest, DescribeGroupsResponse> kDescribeGroups{15, 4};
-constexpr Api<EmptyRequest, ListGroupsResponse> kListGroups{16, 2};
+constexpr Api<SyncGroupRequest, SyncGroupResponse> kSyncGroup{14, 4};
+constexpr Api<GroupsRequest, DescribeGroupsResponse> kDescribeGroups{15, 5};
+constexpr Api<ListGroupsRequest, ListGroupsResponse> kListGroups{16, 4};
 constexpr Api<SaslHandshakeRequest, SaslHandshakeResponse> kSaslHandshake{17, 1};
-constexpr Api<EmptyRequest, ApiVersionsResponse> kApiVersions{18, 0};
+constexpr Api<ApiVersionsRequest, ApiVersionsResponse> kApiVersions{18, 3};
 constexpr Api<CreateTopicsRequest, CreateTopicsResponse> kCreateTopics{19, 4};
-constexpr Api<DeleteTopicsRequest, DeleteResponse> kDeleteTopics{20, 3};
-constexpr Api<InitProducerIdRequest, InitProducerIdResponse> kInitProducerId{22, 1};
+constexpr Api<DeleteTopicsRequest, DeleteResponse> kDeleteTopics{20, 4};
+constexpr Api<InitProducerIdRequest, InitProducerIdResponse> kInitProducerId{22, 2};
 constexpr Api<DescribeConfigsRequest, DescribeConfigsResponse> kDescribeConfigs{32, 2};
-constexpr Api<SaslAuthenticateRequest, SaslAuthenticateResponse> kSaslAuthenticate{36, 1};
-constexpr Api<GroupsRequest, DeleteResponse> kDeleteGroups{42, 1};
+constexpr Api<SaslAuthenticateRequest, SaslAuthenticateResponse> kSaslAuthenticate{36, 2};
+constexpr Api<GroupsRequest, DeleteResponse> kDeleteGroups{42, 2};
 
 using Values = std::vector<std::string>;
 
@@ -60,9 +60,21 @@ template <class Request, class Response>
 std::string encode_request(Api<Request, Response> api, std::type_identity_t<Request> request, int32_t id) {
     std::string bytes(4, '\0');
     RequestHeader header{api.key, api.version, id, "tester"};
-    Codec::encoder(bytes, api.version)(header, request);
+    Codec::encoder(bytes)(header);
+    Codec::encoder(bytes, header.body_version())(request);
     patch_int32(bytes, 0, bytes.size() - 4);
     return bytes;
+}
+/// Decodes a response that starts with its size. Returns std::nullopt unless the response fills `bytes` exactly.
+template <class Request, class Response>
+std::optional<Response> decode_response(Api<Request, Response> api, std::string_view bytes) {
+    Codec prefix = Codec::decoder(bytes);
+    prefix.constant(0, ResponseHeader{api.key, api.version});
+    Codec body = Codec::decoder(prefix.remaining(), version_of(api.key, api.version));
+    Response response;
+    body(response);
+    if (!prefix.is_valid() || !body.is_valid() || !body.remaining().empty()) return std::nullopt;
+    return response;
 }
 
 }  // namespace raftd::gateway::kafka

@@ -1,6 +1,7 @@
 // Fuzzes the decoders of Kafka requests, record batches and compressed records, and the state of a consumer group. The
 // input is a sequence of requests, as a client sends them.
 #include "base/record_metadata.h"
+#include "gateway/kafka/admin_messages.h"
 #include "gateway/kafka/group.h"
 #include "gateway/kafka/record_batch.h"
 #include "tests/fuzz/require.h"
@@ -11,7 +12,7 @@ namespace {
 /// Returns the decoded request, which is empty if `body` is invalid. Encoding it again must not lose any field that the
 /// decoder keeps.
 template <class Request>
-Request decode_checked(std::string_view body, int16_t version) {
+Request decode_checked(std::string_view body, Version version) {
     Request request, copy;
     Codec codec = Codec::decoder(body, version);
     codec(request);
@@ -59,7 +60,7 @@ void check_batch(std::string encoded) {
 std::unique_ptr<Quotas::Usage> make_usage(Quotas& quotas) { return std::make_unique<Quotas::Usage>(quotas, "caller"); }
 
 void run_request(const RequestHeader& header, std::string_view body, Group& group, Quotas& quotas, Instant now) {
-    const int16_t version = header.version;
+    const Version version = header.body_version();
     switch (header.api_key) {
         case 0:
             for (const auto& topic : decode_checked<ProduceRequest>(body, version).topics)
@@ -73,7 +74,7 @@ void run_request(const RequestHeader& header, std::string_view body, Group& grou
         case 10: decode_checked<FindCoordinatorRequest>(body, version); break;
         case 11:  // A new member's ID is the client ID, which is easier to guess than a random number.
             group.join(decode_checked<JoinGroupRequest>(body, version),
-                       {header.client_id, version >= 4, {}, {}, 100, make_usage(quotas)}, now);
+                       {header.client_id, version.number >= 4, {}, {}, 100, make_usage(quotas)}, now);
             break;
         case 12: group.heartbeat(decode_checked<HeartbeatRequest>(body, version).sender, now); break;
         case 13:
@@ -82,6 +83,7 @@ void run_request(const RequestHeader& header, std::string_view body, Group& grou
             break;
         case 14: group.sync(decode_checked<SyncGroupRequest>(body, version), nullptr, now); break;
         case 15: decode_checked<GroupsRequest>(body, version); break;
+        case 16: decode_checked<ListGroupsRequest>(body, version); break;
         case 17: decode_checked<SaslHandshakeRequest>(body, version); break;
         case 19: decode_checked<CreateTopicsRequest>(body, version); break;
         case 20: decode_checked<DeleteTopicsRequest>(body, version); break;

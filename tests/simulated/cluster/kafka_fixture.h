@@ -104,15 +104,14 @@ public:
     template <class Request, class Response>
     Response receive(Api<Request, Response> api) {
         if (!wait()) throw std::runtime_error(fmt::format("no response to API key {}", api.key));
-        Codec codec = Codec::decoder(socket->to_client, api.version);
         int32_t size = 0, id = 0;
-        Response response;
-        codec(size, id, response);
-        EXPECT_TRUE(codec.is_valid());
-        EXPECT_EQ(std::ssize(socket->to_client) - std::ssize(codec.remaining()), size + 4);
+        Codec::decoder(socket->to_client)(size, id);
         EXPECT_EQ(id, received_++);
-        socket->to_client.erase(0, static_cast<size_t>(size) + 4);
-        return response;
+        const size_t bytes = static_cast<size_t>(size) + 4;
+        std::optional<Response> response = decode_response(api, std::string_view(socket->to_client).substr(0, bytes));
+        if (!response) throw std::runtime_error(fmt::format("malformed response to API key {}", api.key));
+        socket->to_client.erase(0, bytes);
+        return std::move(*response);
     }
     template <class Request, class Response>
     Response call(Api<Request, Response> api, std::type_identity_t<Request> request) {

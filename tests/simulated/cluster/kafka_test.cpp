@@ -473,8 +473,8 @@ TEST_F(SimKafka, InvalidRequestsGetTheirErrorCodes) {
     EXPECT_EQ(client.commit({long_name.substr(1)}, "t", 0), none);
     EXPECT_EQ(client.call(kJoinGroup, join_request("g", "stranger")).error, unknown_member_id);
 
-    client.send(decltype(kApiVersions){18, 3}, {});
-    const ApiVersionsResponse versions = client.receive(kApiVersions);
+    client.send(decltype(kApiVersions){18, 4}, {});
+    const ApiVersionsResponse versions = client.receive(decltype(kApiVersions){18, 0});
     EXPECT_EQ(versions.error, unsupported_version);
     EXPECT_EQ(versions.apis.size(), 21u);
 }
@@ -483,15 +483,16 @@ TEST_F(SimKafka, MalformedRequestsCloseTheConnectionAndAreLogged) {
     const auto patch = [](std::string bytes, size_t offset, uint64_t value) {
         return patch_int32(bytes, offset, value), bytes;
     };
-    const std::string metadata = TestClient::encode(kMetadata, {Values{"t"}});
+    const std::string metadata = TestClient::encode(decltype(kMetadata){3, 8}, {Values{"t"}});
     const std::pair<std::string, const char*> kCases[] = {
         {patch(metadata, 0, (16 << 20) + 1), "reason=kafka_too_large"},
         {patch(metadata, 0, UINT32_MAX), "reason=kafka_too_large"},
         {patch(metadata, 20, INT32_MAX), "Metadata v8 from client `tester`"},  // the number of topics
         {TestClient::encode(kMetadata, {Values(32'769)}), "reason=kafka_malformed"},
         {TestClient::encode(kMetadata, {Values(100, std::string(30'000, 'x'))}), "reason=kafka_malformed"},
-        {TestClient::encode(decltype(kMetadata){3, 9}, {}), "Metadata v9 from client `tester`"},
+        {TestClient::encode(decltype(kMetadata){3, 10}, {}), "Metadata v10 from client `tester`"},
         {TestClient::encode(decltype(kFetch){1, 3}, {}), "reason=kafka_unsupported"},
+        {TestClient::encode(decltype(kMetadata){26, 0}, {}), "EndTxn v0 from client `tester`"},
         {TestClient::encode(decltype(kMetadata){99, 0}, {}), "API key 99"},
         {"GET / HTTP/1.1\r\nHost: g\r\n\r\n", "send HTTP requests to g:7301"},
         {metadata.substr(0, 20), "reason=kafka_timeout"},
