@@ -97,10 +97,11 @@ Result<Index> KeptFileWriter::add(io::Files& files, LogPoint before, ByteView en
     for (const EntryHeader* header; !is_full() && (header = cursor.next()) != nullptr; before = point_after(*header)) {
         if (!topics_.is_live(*header)) continue;
         const size_t size_before = items.view().size();
-        if (!writer_)
-            writer_.emplace(dir_, before, level_, ArchiveKind::kept);
-        else if (before.index != last_kept_)
-            items.put(make_gap(before));
+        if (!writer_) {
+            writer_.emplace(dir_, start_.value_or(before), level_, ArchiveKind::kept);
+            last_kept_ = start_.value_or(before).index;
+        }
+        if (before.index != last_kept_) items.put(make_gap(before));
         items.put_bytes(cursor.entry());
         bytes_ += items.view().size() - size_before;
         last_kept_ = Index{header->index};
@@ -131,12 +132,7 @@ Result<void> check_replacement(io::Files& files, const std::string& dir, const A
     const Result<LiveRows> needed = read_live_rows(files, dir, source, topics);
     if (!needed || needed->rows.empty()) return {};
     std::vector<TopicRow> present;
-    std::span<const ArchiveInfo> candidates = find_overlapping(kept, source.first(), source.last());
-    // The next file may start with a compacted batch that accounts for earlier entries.
-    if (candidates.data() + candidates.size() != kept.data() + kept.size() &&
-        std::ranges::any_of(needed->rows, [&](const TopicRow& row) { return topics.find(row.topic)->has_gaps; }))
-        candidates = {candidates.data(), candidates.size() + 1};
-    for (const ArchiveInfo& file : candidates) {
+    for (const ArchiveInfo& file : find_overlapping(kept, source.first(), source.last())) {
         TRY(reader, ArchiveReader::open(files, dir, file));
         TRY(rows, reader.read_topic_rows());
         present.insert(present.end(), rows.begin(), rows.end());

@@ -1,6 +1,6 @@
 // Kept files, which hold the batches that retention rules keep beyond the log's trim point
 // (docs/decisions/0046-kept-files.md). A kept file is an archive in which each run of omitted entries is replaced by a
-// gap (snapshot/archive.h). It starts and ends with a batch.
+// gap (snapshot/archive.h). It ends with a batch, and starts with one unless it keeps the range of an earlier file.
 //
 // File I/O blocks, so the daemon runs it in background jobs. See also daemon/storage/keeper.h.
 #pragma once
@@ -46,9 +46,11 @@ private:
 class KeptFileWriter {
 public:
     /// Prepares to write a file in `dir` with the zstd compression `level`. The file is full as soon as its content has
-    /// `bytes_max` bytes.
-    KeptFileWriter(std::string dir, KeptTopics topics, int level, uint64_t bytes_max)
-        : dir_(std::move(dir)), topics_(std::move(topics)), level_(level), bytes_max_(bytes_max) {}
+    /// `bytes_max` bytes. If `start` is given, the file's range begins there instead of at the first live batch. The
+    /// range of a file with compacted batches must include the omitted batches that those account for.
+    KeptFileWriter(std::string dir, KeptTopics topics, int level, uint64_t bytes_max,
+                   std::optional<LogPoint> start = {})
+        : dir_(std::move(dir)), topics_(std::move(topics)), level_(level), bytes_max_(bytes_max), start_(start) {}
 
     /// Adds the live batches among `entries` until the file is full. The entries follow the log point `before`, which
     /// must not precede those of earlier calls, and may contain gaps. Returns the index of the last entry that was
@@ -64,6 +66,7 @@ private:
     KeptTopics topics_;
     int level_;
     uint64_t bytes_max_, bytes_ = 0;
+    std::optional<LogPoint> start_;
     std::optional<ArchiveWriter> writer_;  // created for the first live batch
     Index last_kept_{};
 };
@@ -78,10 +81,10 @@ struct LiveCounts {
 Result<LiveCounts> count_live_records(io::Files& files, const std::string& dir, const ArchiveInfo& file,
                                       const KeptTopics& topics);
 
-/// Verifies that the files in `kept`, which must be in log order, contain every live batch of `source`, or
-/// account for its positions in a compacted batch. All files are
-/// in `dir`. Succeeds without the check if `source` is unreadable, because that file could otherwise block all
-/// snapshots. Errors: failed, with the first missing record; not_found, damaged or io for a file in `kept`.
+/// Verifies that the files in `kept`, which must be in log order, contain every live batch of `source`, or account for
+/// its positions in a compacted batch. All files are in `dir`. Succeeds without the check if `source` is unreadable,
+/// because that file could otherwise block all snapshots. Errors: failed, with the first missing record; not_found,
+/// damaged or io for a file in `kept`.
 Result<void> check_replacement(io::Files& files, const std::string& dir, const ArchiveInfo& source,
                                std::span<const ArchiveInfo> kept, const KeptTopics& topics);
 

@@ -198,7 +198,7 @@ Result<bool> KeyCompactor::rewrite_step(io::Files& files, const ArchiveInfo& fil
         if (writer_) {
             TRY_VOID(writer_->add(files, reader.frames()[frame].before, as_bytes(compact_entries(entries))));
         } else if (has_waste(entries)) {
-            writer_.emplace(dir_, live_, level_, UINT64_MAX);
+            writer_.emplace(dir_, live_, level_, UINT64_MAX, file.before);
             frames_->clear();
             while (frames_->size() < reader.frames().size()) frames_->push_back(frames_->size());
         }

@@ -65,6 +65,7 @@ LogPoint LogReader::base() const { return archives_.empty() ? wal_.base() : arch
 
 void LogReader::set_files(const snapshot::SnapshotManifest& manifest) {
     archives_ = manifest.archives;
+    kept_version_ += kept_ != manifest.kept;
     kept_ = manifest.kept;
     kept_as_of_ = manifest.kept_as_of;
     archive_bytes_ = kept_file_bytes_ = 0;
@@ -90,7 +91,10 @@ void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, 
     ++context_.counters.log_reads;
     const snapshot::ArchiveInfo* archive = from != ReadFrom::segments ? choose_archive(request) : nullptr;
     PendingRead pending{request, from, std::move(callback)};
-    if (from == ReadFrom::any_file && !archives_.empty() && is_below(request, base()))
+    if (from == ReadFrom::kept_files_first)
+        if (const auto* file = snapshot::find_archive(kept_, Index{request.value}))
+            return read_archive(*file, std::move(pending), 0);
+    if (from >= ReadFrom::any_file && !archives_.empty() && is_below(request, base()))
         return read_before_base(std::move(pending));
     if (archive != nullptr) return read_archive(*archive, std::move(pending), 0);
     if (in_flight_.empty()) last_progress_at_ = context_.now;

@@ -22,7 +22,8 @@ namespace raftd::daemon {
 /// With `any_file`, a read that starts at or before LogReader::base() uses the kept files. It then starts at the first
 /// stored item that qualifies, which may be a gap (snapshot/archive.h) or in a later file. The result is `past_end` if
 /// no item ends within the requested range, and `discarded` if a snapshot has just replaced the file.
-enum class ReadFrom : uint8_t { segments, segments_or_archives, any_file };
+/// `kept_files_first` requires a read by index, and also uses a kept file where it overlaps an archive.
+enum class ReadFrom : uint8_t { segments, segments_or_archives, any_file, kept_files_first };
 
 /// Reads log entries synchronously from the in-memory buffer, or asynchronously from segments and archives.
 class LogReader {
@@ -60,6 +61,8 @@ public:
     const std::vector<snapshot::ArchiveInfo>& kept_files() const { return kept_; }
     /// Returns the entry that must be applied before the kept files may be read. See SnapshotManifest::kept_as_of.
     Index kept_as_of() const { return kept_as_of_; }
+    /// Returns a number that changes whenever kept_files() does.
+    uint64_t kept_version() const { return kept_version_; }
     uint64_t kept_file_bytes() const { return kept_file_bytes_; }
     /// Returns true if the named file is still part of the snapshot, which distinguishes a lost archive from
     /// a trimmed archive. Set by Compaction.
@@ -88,7 +91,7 @@ private:
     wal::Wal& wal_;
     std::vector<snapshot::ArchiveInfo> archives_, kept_;
     Index kept_as_of_{};
-    uint64_t archive_bytes_ = 0, kept_file_bytes_ = 0;
+    uint64_t archive_bytes_ = 0, kept_file_bytes_ = 0, kept_version_ = 0;
     uint64_t last_cookie_ = 0;
     std::unordered_map<uint64_t, PendingRead> in_flight_;  // segment reads, by cookie
     Instant last_progress_at_{};  // when a segment read last completed, or in_flight_ became nonempty

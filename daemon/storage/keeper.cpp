@@ -130,6 +130,10 @@ bool Keeper::decide() {
     // A task that has had no reason to try again no longer fails.
     std::erase_if(plan_.failures,
                   [this](const auto& item) { return context_.now > item.second.retry_at + kKeepCheckInterval * 10; });
+    if (plan_.compaction.as_of < keeping().record().compaction_outdated) {
+        pass_.reset();
+        plan_.compaction = {.as_of = state_.applied()};
+    }
     return rebuild() || request_snapshot() || begin_round() || expire() || survey() || finish_round() || rewrite() ||
            copy() || compact() || merge();
 }
@@ -438,21 +442,19 @@ bool Keeper::has_gaps() const {
 /// before `last`, because the other tasks replace files.
 void Keeper::begin_copy(Task task, Index first, Index last) {
     CopyJob job{task, plan_.term, first, last, keeping().record().files_changed};
+    std::optional<LogPoint> start;
     if (task != Task::copy && has_gaps()) {
         const std::span<const ArchiveInfo> replaced = snapshot::find_overlapping(keeping().files(), first, last);
-        const auto is_read = [&](const ArchiveInfo& file) {
-            return snapshot::contains_archive(reader_.kept_files(), file);
-        };
-        job.is_from_sources = last > reader_.base().index || !std::ranges::all_of(replaced, is_read);
-        // A compacted batch accounts for earlier entries, which the sources still have.
-        const Index previous = replaced.data() == keeping().files().data() ? Index{} : replaced.data()[-1].last();
-        if (job.is_from_sources) job.first = job.next = previous + 1;
+        const std::span<const ArchiveInfo> sources = snapshot::find_overlapping(reader_.kept_files(), first, last);
+        job.is_from_sources = !std::ranges::equal(replaced, sources);
+        job.sources.emplace(sources.begin(), sources.end());
+        start = replaced.front().before;
     }
-    snapshot::KeptTopics topics = collect_kept_topics(state_.topics(), job.first, last);
+    snapshot::KeptTopics topics = collect_kept_topics(state_.topics(), first, last);
     if (topics.empty()) return propose_copy(job);
     job.writer.emplace(context_.dir.path + "/snapshot", std::move(topics),
                        static_cast<int>(context_.options.settings.snapshot.compression),
-                       task == Task::copy ? state_.limits().archive.bytes : UINT64_MAX);
+                       task == Task::copy ? state_.limits().archive.bytes : UINT64_MAX, start);
     copy_ = std::make_unique<CopyJob>(std::move(job));
     read_next();
 }
@@ -460,11 +462,16 @@ void Keeper::begin_copy(Task task, Index first, Index last) {
 void Keeper::read_next() {
     is_waiting_ = true;
     reader_.read_from_files({wal::ReadRequest::By::index, raw(copy_->next), kCopyStepBytes, copy_->last},
-                            ReadFrom::any_file, [this](const wal::ReadResult& result) { on_read_done(result); });
+                            ReadFrom::kept_files_first,
+                            [this](const wal::ReadResult& result) { on_read_done(result); });
 }
 
 void Keeper::on_read_done(const wal::ReadResult& result) {
     is_waiting_ = false;
+    // Two versions of a compacted file do not continue each other, so the copy starts over.
+    if (copy_->sources && !std::ranges::equal(*copy_->sources, snapshot::find_overlapping(reader_.kept_files(),
+                                                                                          copy_->first, copy_->last)))
+        return abandon_copy();
     copy_->before = result.before;
     copy_->entries = result.entries;
     // Before the oldest archive, only live batches exist.

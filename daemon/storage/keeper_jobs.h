@@ -13,8 +13,9 @@ struct Keeper::CopyJob {
     Index first, last, files_changed;
     Index compacted_as_of{};  // see pb::KeepStep::Copy
     bool is_from_sources = false;
-    std::optional<snapshot::KeptFileWriter> writer{};  // absent if a PassJob writes the file
-    Index next = first;                                // the next entry to read
+    std::optional<std::vector<snapshot::ArchiveInfo>> sources{};  // the kept files to read, if they may be compacted
+    std::optional<snapshot::KeptFileWriter> writer{};             // absent if a PassJob writes the file
+    Index next = first;                                           // the next entry to read
     // The input of one step:
     LogPoint before{};
     Slice entries{};

@@ -32,10 +32,6 @@ bool Keeper::is_round_compacted() {
 
 bool Keeper::compact() {
     CompactionPlan& plan = plan_.compaction;
-    if (plan.as_of < keeping().record().compaction_outdated) {
-        pass_.reset();
-        plan = {.as_of = state_.applied()};
-    }
     if (!plan.progress.empty()) return propose_progress();
     if (!summary().has_compacted || keeping().record().is_expiry_paused != 0) {
         pass_.reset();
