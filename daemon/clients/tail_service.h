@@ -89,6 +89,7 @@ private:
         Lsn lsn_min{1};              // the record at `position` has at least this LSN; 0 if unknown
         Index index_min{};           // and is in this entry or a later one
         bool uses_index = true;      // false once the index has proven wrong
+        uint64_t kept_version = 0;   // LogReader::kept_version() when the search last started over
         TopicRanges found{};
         snapshot::TopicFloor floor{};  // updated by find_topic()
         Index after_empty_read{};      // where the tail continues if the pending read finds no entries

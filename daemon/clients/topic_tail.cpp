@@ -35,6 +35,7 @@ void TailService::seek_topic(Tail& tail) {
     if (!tail.follow) read.stop = next;
     if (read.to != Position{} && read.to < read.stop) read.stop = read.to + 1;
     read.index_min = creation_index(read.id) + 1;
+    read.kept_version = reader_.kept_version();
     start_streaming(tail, read.index_min);
 }
 
@@ -136,7 +137,9 @@ void TailService::find_topic_ranges(Tail& tail) {
 /// Sends one frame from the ranges that are in memory, or starts reading the next range from files.
 void TailService::read_topic(Tail& tail, uint64_t& budget) {
     const std::deque<IndexRange>& ranges = tail.topic->found.ranges;
-    if (!reader_.is_in_memory(tail.next)) {
+    // Memory may still have records that compaction has removed from the kept files, and whose tombstones are gone.
+    const bool is_in_kept_files = state_.keeping().is_active() && tail.next <= reader_.base().index;
+    if (is_in_kept_files || !reader_.is_in_memory(tail.next)) {
         tail.phase = Phase::reading;
         // The read may stop short of the range's end. The credit does not limit it, because most entries may be
         // filtered out; filter_topic() enforces the credit instead.
@@ -225,7 +228,11 @@ bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_
 bool TailService::skip_topic_gap(Tail& tail, Position available) {
     TopicTail& read = *tail.topic;
     const bool is_untrimmed = read.lsn_min >= read.floor.lsn && read.position >= read.floor.position;
-    if (is_untrimmed && std::exchange(read.uses_index, false)) {
+    if (read.floor.has_gaps && std::exchange(read.kept_version, reader_.kept_version()) != reader_.kept_version()) {
+        // A file that was written from its sources again has batches that the search of its predecessor skipped.
+        read.found = {};
+        tail.next = read.index_min;
+    } else if (is_untrimmed && std::exchange(read.uses_index, false)) {
         // The index lacks a row. Filter the log instead; the scrubber finds and repairs the archive.
         context_.log(LogLevel::error, "topic_index_wrong")("topic", read.id)("position", read.position);
         ++topic_index_.counts.misses;
