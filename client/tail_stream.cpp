@@ -412,6 +412,7 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
     }
     topic_.is_confirmed = true;
     topic_.caught_up_lsn = Lsn{data.last_lsn};
+    topic_.has_gaps |= (data.flags & proto::kTailHasGaps) != 0;
     pool_.record_commit(data.last_lsn);
     enqueue({std::move(payload), entries, entries.size()}, data.last_position, data.flags, now);
 }
@@ -739,6 +740,7 @@ size_t TailStream::next(std::span<StreamRecord> out) {
         const uint32_t offset = record->offset;
         const Position position = first_position(scope(), header) + offset;
         if (position < next_ || position < first_ || offset < entry_->skipped) continue;
+        if (is_compacted(header)) next_ = position;  // the range may end in the gap before this record
         if ((tail_options_.to && position > *tail_options_.to) || header.timestamp_ms > tail_options_.to_ms) {
             finish({});
             for (QueuedFrame& queued : buffer_.frames)

@@ -84,6 +84,8 @@ public:
     const Scope& scope() const { return tail_options_.scope; }
     /// Returns the ID of the tail's topic. Is kNoTopic without a topic, and until a member has confirmed the ID.
     TopicId topic_id() const { return topic_.is_confirmed ? topic_.id : kNoTopic; }
+    /// Returns true once a member has reported that the tail's topic is or was compacted.
+    bool has_gaps() const { return topic_.has_gaps; }
     /// For a tail of one topic that is caught up, returns an LSN up to which the topic has no further record.
     Lsn caught_up_lsn() const { return topic_.caught_up_lsn; }
     /// Returns and clears the IDs of the topics whose deletion or trim next() has passed. Requires
@@ -120,6 +122,7 @@ private:
         bool is_confirmed = false;  // `id` cannot be a stale entry of the resolver's cache
         std::shared_ptr<const TopicLookup> lookup = {};
         Lsn caught_up_lsn{};
+        bool has_gaps = false;
     };
     /// The open stream while streaming, and otherwise the latest one.
     struct Stream {

@@ -258,10 +258,10 @@ void TailService::send_topic(Tail& tail, const TopicFrame& frame) {
     // The first frame of a tail without `follow` reports the end as of seek_topic(), like that of any other tail.
     const Position last_position = (tail.announced || tail.follow ? topic->next_position : tail.initial_end) - 1;
     const ByteView chains = frame.descriptions.view();
+    const uint32_t flags = (is_caught_up ? proto::kTailCaughtUp : 0) | (read.floor.has_gaps ? proto::kTailHasGaps : 0);
     ByteWriter fixed;
-    fixed.put(proto::TopicData{static_cast<uint32_t>(sizeof(proto::TopicData) + chains.size()),
-                               is_caught_up ? proto::kTailCaughtUp : 0, frame.position, last_position,
-                               raw(state_.point().lsn_next) - 1});
+    fixed.put(proto::TopicData{static_cast<uint32_t>(sizeof(proto::TopicData) + chains.size()), flags, frame.position,
+                               last_position, raw(state_.point().lsn_next) - 1});
     fixed.put_bytes(chains);
     send_batches(tail, fixed.view(), frame);
     on_sent(tail, frame.bytes, is_caught_up);

@@ -150,6 +150,7 @@ inline constexpr uint32_t kTailCaughtUp = 1;  // TailData flag: all locally comm
 inline constexpr uint32_t kTailWaiting = 2;
 /// PatternData flag: the tail started at the first record or at a time, and lost records may belong to that range.
 inline constexpr uint32_t kTailClipped = 4;
+inline constexpr uint32_t kTailHasGaps = 8;  // TopicData flag: the topic is or was compacted
 
 /// Carries complete log entries, including internal entries, so that the client can verify the chain starting
 /// from `prev_chain`. A batch that contains the requested LSN is sent in full.
@@ -171,7 +172,7 @@ struct TailData {
 /// that contains the start position is sent in full. The first frame is sent even if there are no entries yet.
 struct TopicData {
     uint32_t size;
-    uint32_t flags;          // kTailCaughtUp
+    uint32_t flags;          // kTailCaughtUp and kTailHasGaps
     Position position;       // next position to deliver; 0 until a record with the requested time exists
     Position last_position;  // the topic's last position, as known to the sender
     uint64_t last_lsn;       // the log's last LSN; with kTailCaughtUp, the topic has no unsent record up to this LSN
