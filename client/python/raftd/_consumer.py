@@ -102,21 +102,22 @@ class Consumer:
         return last
 
     def _read_from_next(self, last):
-        attempted, due = self._next, time.monotonic() + _COMMIT_S
+        processed, due = 0, time.monotonic() + _COMMIT_S
         with contextlib.closing(self._open_tail(last)) as records:
             for record in records:
                 if isinstance(record, int):
                     self._next = record
                 else:
                     yield record
-                if self._next > last or self._next - attempted >= _COMMIT_RECORDS or time.monotonic() >= due:
+                    processed += 1
+                if self._next > last or processed >= _COMMIT_RECORDS or time.monotonic() >= due:
                     try:
                         self._retry(self._commit)
                     except Refused as refusal:
                         # The tail may already have received the trimmed records. Otherwise the tail reports the gap.
                         if refusal.code != "trimmed" or (self._next > last and not self._follow):
                             raise
-                    attempted, due = self._next, time.monotonic() + _COMMIT_S
+                    processed, due = 0, time.monotonic() + _COMMIT_S
                 if self._next > last:
                     last = self._find_last()
 

@@ -448,7 +448,7 @@ def stream(gateways, start, last_event_id, get_wait=lambda: math.inf, query=None
                 # An ID that starts with "any-" belongs to no cluster and only repeats `start`.
                 if b"id" in event and b"event" not in event and not event[b"id"].startswith(b"any-"):
                     gateways.check_cluster(event_id := event[b"id"].decode())
-                    yield event_id, _record(json.loads(event[b"data"])) if b"data" in event else None
+                    yield event_id, parse_record(json.loads(event[b"data"])) if b"data" in event else None
                 event = {}
                 response.sock.settimeout(get_timeout())  # A heartbeat must not extend the wait.
             raise http.client.HTTPException("the gateway ended the stream")
@@ -456,7 +456,17 @@ def stream(gateways, start, last_event_id, get_wait=lambda: math.inf, query=None
         reason.raise_if_permanent()
 
 
-def _record(document) -> Record:
-    text = document.get("data")
-    data = base64.b64decode(document["data_base64"]) if text is None else text.encode()
-    return Record(document["lsn"], document["timestamp_ms"], data, document.get("topic"), document.get("position"))
+def _get_bytes(document, name):
+    """Returns the field `name` or its Base64 variant as bytes, or None if it is null or absent."""
+    if (text := document.get(name)) is not None:
+        return text.encode()
+    encoded = document.get(name + "_base64")
+    return None if encoded is None else base64.b64decode(encoded)
+
+
+def parse_record(document) -> Record:
+    headers = None if document.get("headers_omitted") else tuple(
+        (_get_bytes(header, "name").decode(errors="surrogateescape"), _get_bytes(header, "value"))
+        for header in document.get("headers", ()))
+    return Record(document["lsn"], document["timestamp_ms"], _get_bytes(document, "data") or b"", document.get("topic"),
+                  document.get("position"), _get_bytes(document, "key"), headers, document.get("tombstone", False))

@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import copy
+import dataclasses
 import hashlib
 import inspect
 import itertools
@@ -19,18 +20,19 @@ from typing import Any, Self, TypeVar
 from ._arguments import (check_location, check_number, check_seconds, check_text, check_topic_name, choose_location,
                          condition_query)
 from ._consumer import Consumer
-from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, Gateways, TlsContext, change_error, parse_url, read_bytes, refusal_from,
-                    stream)
+from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, Gateways, TlsContext, change_error, parse_record, parse_url, read_bytes,
+                    refusal_from, stream)
 from ._producer import Producer, encode_records, to_bytes
 from ._retention import RetentionMethods
 from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, position_of, topic_path, topic_query, unit_of
-from ._types import Checkpoint, CheckpointData, Committed, Cursor, Data, Error, Record, Refused, Topic, Unknown
+from ._types import (Checkpoint, CheckpointData, Committed, Cursor, Data, Error, Headers, NewRecord, Record, Refused,
+                     Topic, Unknown)
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
 _TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "unknown_outcome")
 
 _Path = str | os.PathLike[str]
-_DataT = TypeVar("_DataT", bound=Data)
+_DataT = TypeVar("_DataT", bound=Data | Record | NewRecord)
 
 
 def _cursor_path(name):
@@ -156,12 +158,16 @@ class Log(RetentionMethods):
 
     # Appending
 
-    def append(self, *records: Data | Record | Sequence[Data | Record], expect_lsn: int | None = None,
-               topic: str | Topic | None = None, expect_position: int | None = None) -> Committed:
+    def append(self, *records: Data | Record | NewRecord | Sequence[Data | Record | NewRecord],
+               expect_lsn: int | None = None, topic: str | Topic | None = None, expect_position: int | None = None,
+               key: Data | None = None, headers: Headers = (), tombstone: bool = False) -> Committed:
         """Appends records atomically and exactly once, and returns their position in the log.
 
         Args:
-            *records: The records, or a single list or tuple of records. Text is encoded as UTF-8.
+            *records: The records, or a single list or tuple of records. Text is encoded as UTF-8. A NewRecord or a
+                Record also has a key and headers.
+            key, headers: The key and headers of a single record.
+            tombstone: If True, appends a tombstone for `key`. `records` must be empty.
             expect_lsn: If set, the append succeeds only if the first record gets this LSN.
             topic: The topic of the records. A name that does not exist is created, unless `expect_position` is above 1.
             expect_position: If set, the append succeeds only if the first record gets this position in the topic. If
@@ -175,6 +181,11 @@ class Log(RetentionMethods):
         """
         if len(records) == 1 and isinstance(records[0], list | tuple):
             records = records[0]
+        if key is not None or headers or tombstone:
+            if len(records) != (0 if tombstone else 1) or any(isinstance(item, Record) for item in records):
+                raise ValueError("key and headers apply to the data of one record, or to a tombstone without data; "
+                                 "pass a NewRecord for each of several records")
+            records = (NewRecord(to_bytes(records[0]) if records else b"", key, headers, tombstone),)
         if not records:
             raise ValueError("cannot append an empty batch: pass at least one record")
         options = condition_query(topic, expect_lsn, expect_position)
@@ -276,17 +287,24 @@ class Log(RetentionMethods):
         """Returns the record at the location `at`, or the last one for `end`. Without a topic, `lsn` can replace `at`.
 
         Raises:
-            Refused: With the code `trimmed` if the record was trimmed, or `beyond_end` if it does not exist yet.
+            Refused: With the code `trimmed` if the record was trimmed, `beyond_end` if it does not exist yet, or
+                `not_found` if compaction has removed it.
         """
         at, query = choose_location(at, lsn, topic), topic_query(topic)
         found = self._get("/v1/records/" + urllib.parse.quote(str(at), safe=""), query, read=read_bytes)
         headers, name = found["headers"], query.get("topic")
+        number = int(headers["Raftd-Position" if name else "Raftd-Lsn"])
         position = int(headers["Raftd-Position"]) if "Raftd-Position" in headers else None
         if name:
-            self._topic_ids.remember(name, int(headers["Raftd-Topic-Id"]))
-        elif position:  # The headers do not include the topic's name.
-            name = self._get("/v1/records", {"from": headers["Raftd-Lsn"], "count": 1, "bytes": 1})["topic"]
-        return Record(int(headers["Raftd-Lsn"]), int(headers["Raftd-Timestamp-Ms"]), found["data"], name, position)
+            query["topic_id"] = int(headers["Raftd-Topic-Id"])
+            self._topic_ids.remember(name, query["topic_id"])
+        if "Raftd-Has-Metadata" not in headers and (name or not position):
+            return Record(int(headers["Raftd-Lsn"]), int(headers["Raftd-Timestamp-Ms"]), found["data"], name, position,
+                          is_tombstone="Raftd-Tombstone" in headers)
+        # The response lacks the record's key and headers, and the topic's name.
+        if not (document := self._get("/v1/records", {"from": number, "to": number, "bytes": 1, **query})):
+            raise Refused("not_found", f"the record at position {number} was removed by compaction")
+        return dataclasses.replace(parse_record(document), data=found["data"])
 
     def status(self) -> dict[str, Any]:
         """Returns the status of the cluster and its members, with the same keys as `raftctl status -o json`.
@@ -298,7 +316,7 @@ class Log(RetentionMethods):
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | str | None = None, timeout: float | None = None,
              topic: str | Topic | None = None) -> Generator[Record, None, None]:
-        """Returns an iterator over the records in order, without gaps or duplicates.
+        """Returns an iterator over the records in order, without duplicates, and without gaps except from compaction.
 
         If the start is `end`, a relative time or `last`, this call determines it, so the tail includes every later
         append. Otherwise no request is sent until the first record is requested. The iterator reconnects after a
@@ -311,7 +329,7 @@ class Log(RetentionMethods):
                 waits for a topic that does not exist yet, and `end` and `last` then start at its first record. If
                 False, the tail ends with the record that was last when the tail started.
             last: If set, the tail starts with the last `last` records, or with the first record if the log has
-                fewer. Cannot be combined with `start` or a pattern.
+                fewer. Cannot be combined with `start` or a pattern. In a compacted topic, it counts positions.
             to: If set, the tail ends after the record with this number at the latest, or before the first record that
                 is newer than this time. `end` is the default, and cannot be combined with `follow`.
             timeout: The longest wait for each record in seconds. The default is the Log's timeout, or no limit if
@@ -402,6 +420,9 @@ class Log(RetentionMethods):
             number = self._find_start(start, topic, newest)
             first = 1 if start in ("first", "end") else self._find_first(topic)
             is_clipped = first >= (number or newest + 1)
+        if warns and is_clipped and isinstance(topic, Topic) and topic.has_gaps:  # The topic may start with a gap.
+            query = {"from": "first", "count": 1, "bytes": 1, **topic_query(topic)}
+            first = int(self._get("/v1/records", query, read=read_bytes)["headers"].get("Raftd-Trimmed-Before", 1))
         if warns and is_clipped and first > 1:
             warnings.warn(f"the records of {whole} before {unit} {first} were trimmed", RuntimeWarning)
         return topic, number, newest

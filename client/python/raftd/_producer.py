@@ -1,11 +1,14 @@
 """The idempotent producer that makes appends exactly-once."""
 
+import base64
 import contextlib
+import json
 import threading
 import time
+from collections.abc import Mapping
 
 from ._http import is_temporary, refusal_from
-from ._types import Committed, Record, Refused, Unknown
+from ._types import Committed, NewRecord, Record, Refused, Unknown
 
 _CLOSE_S = 1  # the time that close() waits for the cluster
 
@@ -22,8 +25,39 @@ def to_bytes(data):
         raise TypeError(f"expected bytes or str, got {type(data).__name__}") from None
 
 
+def _to_base64(data):
+    return base64.b64encode(to_bytes(data)).decode()
+
+
+def _encode_header(name, value):
+    if not isinstance(name, str):
+        raise TypeError(f"the name of a header must be a string, got {type(name).__name__}")
+    return {"name_base64": _to_base64(name.encode(errors="surrogateescape")),
+            **({"value": None} if value is None else {"value_base64": _to_base64(value)})}
+
+
+def _encode_line(record):
+    """Returns a Record or a NewRecord as a line of the format `jsonl`."""
+    data = _to_base64(record.data)
+    if record.is_tombstone and (data or record.key is None):
+        raise ValueError("a tombstone must have a key and no data")
+    fields = {"tombstone": True} if record.is_tombstone else {"data_base64": data}
+    if record.key is not None:
+        fields["key_base64"] = _to_base64(record.key)
+    if record.headers:
+        pairs = record.headers.items() if isinstance(record.headers, Mapping) else record.headers
+        fields["headers"] = [_encode_header(*pair) for pair in pairs]
+    return json.dumps(fields, separators=(",", ":")).encode() + b"\n"
+
+
 def encode_records(records):
-    return b"".join(len(record).to_bytes(4, "big") + record for record in map(to_bytes, records))
+    """Returns the format and the body of an append."""
+    records = [record if isinstance(record, Record | NewRecord) else NewRecord(record) for record in records]
+    if any(isinstance(record, Record) and record.headers is None for record in records):
+        raise ValueError("cannot append a Record whose headers were omitted when it was read")
+    if any(record.key is not None or record.headers or record.is_tombstone for record in records):
+        return "jsonl", b"".join(map(_encode_line, records))
+    return "length", b"".join(len(data).to_bytes(4, "big") + data for data in (to_bytes(r.data) for r in records))
 
 
 def _committed(document):
@@ -48,13 +82,13 @@ class Producer:
         self._fenced = None  # the refusal, once another Log has taken the name
         self._lost_openings = 0  # Each of them may have raised the epoch.
         self._unresolved = None  # the Unknown for the last batch
-        self._body, self._options = b"", {}  # the last batch
+        self._body, self._options = None, {}  # the last batch
 
     def send(self, state, sequence, body, options, end):
-        """Sends one batch. `options` are the query parameters for the batch's topic and condition."""
-        query = {"format": "length", "producer": state["id"], "key": state["key"], "epoch": state["epoch"],
+        """Sends a `body` from encode_records(). `options` are the query parameters for its topic and condition."""
+        query = {"format": body[0], "producer": state["id"], "key": state["key"], "epoch": state["epoch"],
                  "sequence": sequence, **options}
-        return self.gateways.call("POST", "/v1/records", query, end, body)
+        return self.gateways.call("POST", "/v1/records", query, end, body[1])
 
     def append(self, body, options, end):
         while True:

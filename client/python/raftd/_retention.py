@@ -46,18 +46,30 @@ class RetentionMethods:
             check_number(name, value)
         self._change_retention("PUT", "/v1/retention", query if age is None else {**query, "age": _format_age(age)})
 
-    def set_retention_rule(self, pattern: str, age: datetime.timedelta | str) -> None:
+    def set_retention_rule(self, pattern: str, age: datetime.timedelta | str | None = None, *, compact: bool = False,
+                           tombstone_age: datetime.timedelta | str | None = None) -> None:
         """Creates or replaces the rule that keeps the topics that match `pattern` for longer than the log.
 
         Args:
             pattern: A topic's name, which also covers its partitions, or a prefix followed by `*`.
-            age: How long to keep a record: a timedelta, a string such as "7y", or "forever".
+            age: How long to keep a record: a timedelta, a string such as "7y", or "forever". Required without
+                `compact`; otherwise the default is "forever".
+            compact: Whether to keep only the newest record of each key among the records that precede the start of
+                the log. A log that is never trimmed is never compacted.
+            tombstone_age: With `compact`, how long to keep a tombstone. The default is one day.
 
         Raises:
             Refused: With the code `rule_limit` if the cluster has 1,024 other rules.
         """
         check_text("pattern", pattern)
-        self._change_retention("PUT", "/v1/retention/rules", {"pattern": pattern, "age": _format_age(age)})
+        query = {"pattern": pattern, "age": _format_age("forever" if compact and age is None else age)}
+        if compact:
+            query["compact"] = "true"
+        if tombstone_age is not None:
+            if not compact:
+                raise ValueError("tombstone_age requires compact=True")
+            query["tombstone_age"] = _format_age(tombstone_age)
+        self._change_retention("PUT", "/v1/retention/rules", query)
 
     def delete_retention_rule(self, pattern: str) -> None:
         """Removes the rule for `pattern`, if there is one.

@@ -4,7 +4,7 @@ import collections
 import dataclasses
 import urllib.parse
 
-from ._types import RetentionRule, Topic
+from ._types import RetentionRule, Topic, TopicPolicy
 
 _REMEMBERED_MAX = 100_000  # A cluster has at most this many topics at a time.
 
@@ -61,7 +61,12 @@ def topic_path(name):
 
 
 def parse_rule(document):
-    return RetentionRule(*map(document.get, ("pattern", "age_ms", "topics", "bytes")))
+    return RetentionRule(*map(document.get, ("pattern", "age_ms", "topics", "bytes")),
+                         document.get("compact", False), document.get("tombstone_age_ms"))
+
+
+def _parse_policy(document):
+    return TopicPolicy(*map(document.get, ("age_ms", "compact", "tombstone_age_ms", "compaction_lag_ms")))
 
 
 class TopicIds:
@@ -84,8 +89,10 @@ class TopicIds:
         """Returns the Topic that a response describes, and remembers its ID."""
         self.remember(document["name"], document["id"])
         rule = parse_rule(document["rule"]) if document.get("rule") else None
+        policy = _parse_policy(document["policy"]) if document.get("policy") else None
         return Topic(document["name"], document["id"], document["next_position"], rule,
-                     *map(document.get, ("bytes", "last_write_ms", "first_position")))
+                     *map(document.get, ("bytes", "last_write_ms", "first_position")), policy,
+                     document.get("has_gaps", False))
 
     def pin(self, query):
         """Returns `query` with the remembered ID of its topic, unless the query has an ID or none is known."""

@@ -2,9 +2,28 @@
 
 import copyreg
 import dataclasses
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 Data = bytes | bytearray | memoryview | str
+Headers = Mapping[str, Data | None] | Sequence[tuple[str, Data | None]]
+
+
+@dataclasses.dataclass(frozen=True)
+class NewRecord:
+    """A record to append that has a key or headers. Text is encoded as UTF-8.
+
+    Attributes:
+        data: The payload, which must be empty in a tombstone.
+        key: The key by which a topic is compacted, or None.
+        headers: A mapping, or pairs of name and value if names repeat. A value may be None.
+        is_tombstone: Whether the record marks its key as deleted.
+    """
+
+    data: Data = b""
+    key: Data | None = None
+    headers: Headers = ()
+    is_tombstone: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -12,6 +31,8 @@ class Record:
     """A record read from the log: its log sequence number (LSN), append time and payload.
 
     A record of a topic also has the topic's name and a position in the topic. A deleted topic's name is None.
+    NewRecord describes the other attributes. In the name of a header, a byte that is not UTF-8 is a surrogate.
+    `headers` is None if the gateway has omitted them because they exceed 64 KiB.
     """
 
     lsn: int
@@ -19,6 +40,9 @@ class Record:
     data: bytes
     topic: str | None = None
     position: int | None = None
+    key: bytes | None = None
+    headers: tuple[tuple[str, bytes | None], ...] | None = ()
+    is_tombstone: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -44,12 +68,33 @@ class RetentionRule:
         age_ms: How long the rule keeps a record in milliseconds, or None for forever.
         topics: The number of topics to which the rule applies, or None in the rule of a Topic.
         bytes: The approximate size of their available records, or None in the rule of a Topic.
+        compact: Whether the rule keeps only the newest record of each key.
+        tombstone_age_ms: How long compaction keeps a tombstone in milliseconds, or None without compaction.
     """
 
     pattern: str
     age_ms: int | None
     topics: int | None = None
     bytes: int | None = None
+    compact: bool = False
+    tombstone_age_ms: int | None = None
+
+
+@dataclasses.dataclass(frozen=True)
+class TopicPolicy:
+    """The combined effect of a topic's rule and of the settings that a Kafka client has given to the topic.
+
+    Attributes:
+        age_ms: How long a record is kept in milliseconds, or None for forever.
+        compact: Whether only the newest record of each key is kept.
+        tombstone_age_ms: How long compaction keeps a tombstone in milliseconds, or None without compaction.
+        compaction_lag_ms: The age in milliseconds below which a record is not compacted, or None.
+    """
+
+    age_ms: int | None
+    compact: bool
+    tombstone_age_ms: int | None
+    compaction_lag_ms: int | None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -102,11 +147,13 @@ class Topic:
         name: The topic's name.
         id: A number that is never reused, even if the topic is deleted and its name is reused.
         next_position: The position that the topic's next record would have received when this object was created.
-        rule: The retention rule that applies to the topic, or None if the log's policy applies.
+        rule: The retention rule that applies to the topic, or None if no rule matches.
         bytes: The approximate size of the available records, or None if the gateway is too old to report it.
         last_write_ms: The time of the last append in milliseconds since the Unix epoch, or None if it is unknown.
         first_position: The oldest available position, or `next_position` if there is none. Only describe_topic() sets
             this attribute.
+        policy: What the cluster keeps of the topic, or None if the log's policy applies.
+        has_gaps: Whether the topic is or was compacted, so that some positions may have no record.
 
     Comparisons use only `name`, `id` and `next_position`.
     """
@@ -118,6 +165,8 @@ class Topic:
     bytes: int | None = dataclasses.field(default=None, compare=False)
     last_write_ms: int | None = dataclasses.field(default=None, compare=False)
     first_position: int | None = dataclasses.field(default=None, compare=False)
+    policy: TopicPolicy | None = dataclasses.field(default=None, compare=False)
+    has_gaps: bool = dataclasses.field(default=False, compare=False)
 
 
 @dataclasses.dataclass(frozen=True)

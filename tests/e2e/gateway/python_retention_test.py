@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import datetime
+import warnings
 
 from client.python import raftd
 from tests.e2e.gateway.python_test import OneMember
@@ -90,6 +91,55 @@ class Retention(OneMember):
             end = log.append("x").last_lsn + 1
             until(lambda: done.done() or log.cursor("jobs", topic="job/*") == end, "the cursor after the last record")
         self.assertEqual((done.result(), [record.topic for record in records]), (None, ["job/3"]))
+
+
+class Compaction(OneMember):
+    def test_keys_headers_and_tombstones_are_read_back(self):
+        log = self.log(producer="keys")
+        records = [raftd.NewRecord(b"\xff", b"\xfe", (("h\udcff", b"\x00"), ("a", None), ("a", b""))),
+                   raftd.NewRecord(b"", b""), raftd.NewRecord(b"plain"), raftd.NewRecord(b"", b"k", (), True)]
+        lsn = log.append(records, topic="keys").first_lsn
+        found = list(log.tail(topic="keys"))
+        self.assertEqual([raftd.NewRecord(r.data, r.key, r.headers, r.is_tombstone) for r in found], records)
+        self.assertEqual([log.get(position, topic="keys") for position in (1, 2, 3, 4)], found)
+        self.assertEqual(log.get(lsn), found[0])
+        self.assertEqual(list(self.log(producer="keys").resume([*found, "next"], topic="keys")), ["next"])
+        with self.assertRaisesRegex(raftd.Refused, "differs"):
+            self.log(producer="keys").resume([*records[:3], raftd.NewRecord(b"", b"k")], topic="keys")
+        for arguments, options in ((("a", "b"), {"key": "k"}), (("a",), {"key": "k", "tombstone": True}),
+                                   ((), {"tombstone": True}), ((), {"key": "k"})):
+            self.assertRaises(ValueError, log.append, *arguments, **options)
+
+    def test_readers_skip_the_gaps(self):
+        def read(*arguments, **options):
+            return [record.position for record in log.tail(*arguments, topic="table", **options)]
+
+        async def delete_and_read():
+            async with raftd.AsyncLog(self.url) as other:
+                await other.append(topic="table", key="a", tombstone=True)
+                return [record.is_tombstone async for record in other.tail(5, topic="table")]
+
+        log = self.log()
+        log.set_retention_rule("table", compact=True, tombstone_age="1h")
+        log.append([raftd.NewRecord(str(n), key) for n, key in enumerate("aabc")], topic="table")
+        log.append("x", topic="table", key="d")
+        log.append("y", topic="table", key="d", headers={"h": "v"})
+        self.cluster.run("snapshot", "take")
+        log.trim("end")
+        self.cluster.run("trim", "--erase", "--timeout", "30s")
+        until(lambda: read() == [2, 3, 4, 6], "the compaction")
+        with warnings.catch_warnings(action="error"):  # The first gap is not a trim.
+            self.assertEqual([read("first"), read("-1h"), read(last=99)], [[2, 3, 4, 6]] * 3)
+        self.assertEqual([read(5), read(to=5), read(5, to=5), read(3, to=5, follow=True)], [[6], [2, 3, 4], [], [3, 4]])
+        with self.assertRaisesRegex(raftd.Refused, "compaction"):
+            log.get(5, topic="table")
+        topic = log.describe_topic("table")
+        self.assertEqual((topic.policy, topic.has_gaps), (raftd.TopicPolicy(None, True, 3_600_000, None), True))
+        self.assertEqual((topic.first_position, topic.rule.compact), (1, True))
+        records = []
+        log.consume("reader", records.append, follow=False, topic="table")
+        self.assertEqual((records[-1].headers, log.cursor("reader", topic="table")), ((("h", b"v"),), 7))
+        self.assertEqual(asyncio.run(delete_and_read()), [False, True])
 
 
 if __name__ == "__main__":
