@@ -43,7 +43,10 @@ const std::map<int, std::string_view> kErrorDescriptions{
 const std::map<std::string_view, std::string_view> kHeaderDescriptions{
     {"Raftd-Cluster", "The first eight digits of the ID of the cluster to which the LSNs belong."},
     {"Raftd-Count",
-     "The number of records in the complete response. Absent with `follow`. With a pattern, present only if it is 0."},
+     "The number of records in the complete response. Absent with `follow`. With a pattern or a compacted topic, "
+     "present only if it is 0."},
+    {"Raftd-Last-Position",
+     "With a compacted topic and without `follow`, the last position of the range that the response covers."},
     {"Raftd-Last-Lsn", "With a pattern and without `follow`, the last LSN of the range that the response covers."},
     {"Raftd-Accepted-Loss", "With a pattern, the value for `accepted_loss` when the read is continued."},
     {"Raftd-Trimmed-Before",
@@ -56,6 +59,8 @@ const std::map<std::string_view, std::string_view> kHeaderDescriptions{
     {"Raftd-Lsn", "The record's LSN."},
     {"Raftd-Topic-Id", "The ID of the topic to which the records belong. Absent without a topic."},
     {"Raftd-Position", "The record's position in its topic. Absent without a topic."},
+    {"Raftd-Has-Metadata", "Present if the record has a key or headers."},
+    {"Raftd-Tombstone", "Present if the record is a tombstone."},
     {"Raftd-Term", "The Raft term in which the record was appended."},
     {"Raftd-Timestamp-Ms", "When the record was appended, in Unix milliseconds."},
     {"Raftd-Upto", "The last LSN that the checkpoint covers."},
@@ -81,7 +86,8 @@ Json parameter_schema(ParamType type) {
         return type_json("integer").add("minimum", 0);
     if (type == ParamType::location)
         return any_of_json({parameter_schema(ParamType::number), parameter_schema(ParamType::opaque)});
-    if (type == ParamType::topic_part) return type_json("string");
+    if (type == ParamType::topic_part || type == ParamType::bytes) return type_json("string");
+    if (type == ParamType::header) return type_json("array").add("items", parameter_schema(ParamType::opaque));
     if (type == ParamType::flag) return type_json("boolean");
     return type_json("string").add("minLength", 1);
 }

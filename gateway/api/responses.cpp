@@ -97,17 +97,38 @@ const ObjectSchema kReceiptOutcomeSchema{
 // Topics
 
 const FieldSchema kPatternField{"pattern", kString, R"("audit/*")", "A topic's name, or a prefix followed by `*`."},
-    kAgeField{"age_ms", kInteger, "220752000000", "How long the rule keeps a record; null for forever.", kNullable};
+    kAgeField{"age_ms", kInteger, "220752000000", "How long the rule keeps a record; null for forever.", kNullable},
+    kCompactField{"compact", kBoolean, "false", "True if only the newest record of each key is kept."},
+    kTombstoneAgeField{"tombstone_age_ms", kInteger, "null", "How long compaction keeps a tombstone.", kNullable},
+    kCompactionLagField{"compaction_lag_ms", kInteger, "null", "Newer records are not compacted.", kNullable};
 
-const ObjectSchema kTopicRuleSchema{"TopicRule", {kPatternField, kAgeField}};
+const ObjectSchema kTopicRuleSchema{"TopicRule", {kPatternField, kAgeField, kCompactField, kTombstoneAgeField}};
+
+const ObjectSchema kTopicSettingsSchema{
+    "TopicSettings",
+    {{"cleanup_policy", kString, "null", "`delete`, `compact` or `compact,delete`. Unset fields are null.", kNullable},
+     {"retention_ms", kInteger, "null", "How long to keep a record; -1 for forever.", kNullable},
+     kTombstoneAgeField,
+     kCompactionLagField}};
+
+const ObjectSchema kTopicPolicySchema{
+    "TopicPolicy",
+    {{"age_ms", kInteger, "null", "How long a record is kept; null for forever.", kNullable},
+     kCompactField,
+     kTombstoneAgeField,
+     kCompactionLagField}};
 
 /// Returns the fields that describe a topic, followed by `extra`.
 std::vector<FieldSchema> topic_fields(const FieldSchema& extra) {
     return {{"name", kString, R"("orders")", "The topic's name."},
             {"id", kInteger, "5120", "The topic's ID, which is never reused."},
             {"next_position", kInteger, "1", "The position that the next record will be assigned."},
-            {"rule", kObject, "null", "The retention rule; null if the log's policy applies.", kNullable,
-             &kTopicRuleSchema},
+            {"rule", kObject, "null", "The retention rule; null if no rule matches.", kNullable, &kTopicRuleSchema},
+            {"settings", kObject, "null", "The topic's own settings, if a Kafka client has set any.", kNullable,
+             &kTopicSettingsSchema},
+            {"policy", kObject, "null", "The effect of `rule` and `settings`; null if the log's policy applies.",
+             kNullable, &kTopicPolicySchema},
+            {"has_gaps", kBoolean, "false", "True if the topic is or was compacted, so positions may lack records."},
             {"bytes", kInteger, "0",
              "The approximate size of the available records that were appended at feature level 3."},
             {"last_write_ms", kInteger, "null", "The time of the last append in Unix milliseconds, if it is known.",
@@ -176,6 +197,8 @@ const ObjectSchema kRuleSchema{
     "Rule",
     {kPatternField,
      kAgeField,
+     kCompactField,
+     kTombstoneAgeField,
      {"topics", kInteger, "2", "The number of topics to which the rule applies."},
      {"bytes", kInteger, "210", "The approximate encoded size of their available records."}}};
 
@@ -409,7 +432,7 @@ const std::vector<OperationSchema> kOperationSchemas{
 {"schema":1,"lsn":2,"timestamp_ms":1795168800250,"data_base64":"/wD+"}
 )",
        {kClusterHeader, "Raftd-Count", "Raftd-Topic-Id", "Raftd-Trimmed-Before", "Raftd-Last-Lsn",
-        "Raftd-Accepted-Loss"}},
+        "Raftd-Last-Position", "Raftd-Accepted-Loss"}},
       {200,
        kEventStreamType,
        "With `Accept: text/event-stream`, each event without a name is one record.",
@@ -428,7 +451,8 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
        "The body is the record's data.",
        {},
        "hello",
-       {kClusterHeader, "Raftd-Lsn", "Raftd-Term", "Raftd-Timestamp-Ms", "Raftd-Topic-Id", "Raftd-Position"}}},
+       {kClusterHeader, "Raftd-Lsn", "Raftd-Term", "Raftd-Timestamp-Ms", "Raftd-Topic-Id", "Raftd-Position",
+        "Raftd-Has-Metadata", "Raftd-Tombstone"}}},
      {404, 409, 410, 416}},
     {Operation::list_topics,
      "listTopics",
@@ -445,8 +469,8 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
        kJsonType,
        "The topic already exists.",
        {&kCreatedTopicSchema},
-       R"({"schema":1,"name":"orders","id":5120,"next_position":1,"rule":null,"bytes":0,)"
-       R"("last_write_ms":null,"created":false})",
+       R"({"schema":1,"name":"orders","id":5120,"next_position":1,"rule":null,"settings":null,"policy":null,)"
+       R"("has_gaps":false,"bytes":0,"last_write_ms":null,"created":false})",
        {kClusterHeader}}},
      {409}},
     {Operation::delete_topic, "deleteTopic", {kNoContentResponse}, {404, 409, 424}},

@@ -45,8 +45,11 @@ const std::vector<Route> kRoutes{
      "Appends the body as one record, or as multiple records if `format` is given. Responds once they are "
      "committed.",
      {{"format", ParamType::framing,
-       "split the body into records: `lines`, `nul` or `length` (a big-endian u32 length before each "
-       "record)"},
+       "split the body into records: `lines`, `nul`, `length` (a big-endian u32 length before each record) or "
+       "[`jsonl`](#keys-headers-and-tombstones)"},
+      {"record_key", ParamType::bytes, "without `format`, the record's [key](#keys-headers-and-tombstones)"},
+      {"header", ParamType::header, "without `format`, a header of the record as `NAME=VALUE`; may be repeated"},
+      {"tombstone", ParamType::flag, "with `record_key` and an empty body, append a record that deletes the key"},
       {"expect_lsn", ParamType::lsn, "append only if the first record would be assigned this LSN"},
       {"topic", ParamType::topic,
        "append to this [topic](#topics); creates it unless `topic_id` is given or `expect_position` is above 1"},
@@ -89,7 +92,9 @@ const std::vector<Route> kRoutes{
      Permission::read,
      "Returns the raw bytes of one record. LSN may also be `first`, `@TIME`, `-2h`, or `end` for the last record. "
      "The response has the headers `Raftd-Lsn`, `Raftd-Term` and "
-     "`Raftd-Timestamp-Ms`, as well as `Raftd-Topic-Id` and `Raftd-Position` if the record belongs to a topic.",
+     "`Raftd-Timestamp-Ms`, as well as `Raftd-Topic-Id` and `Raftd-Position` if the record belongs to a topic. "
+     "`Raftd-Tombstone` marks a tombstone, and `Raftd-Has-Metadata` a record with a key or headers, which "
+     "`GET /v1/records` returns.",
      {{"stale", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
       kReadTopic,
       kTopicId},
@@ -257,7 +262,9 @@ const std::vector<Route> kRoutes{
      "Creates or replaces a rule. The most specific rule applies to a topic. A rule does not bring back trimmed "
      "records.",
      {kRulePattern,
-      {"age", ParamType::age, "how long to keep a record, such as `7y`, or `forever`", true},
+      {"age", ParamType::age, "how long to keep a record, such as `7y`, or `forever`; required without `compact`"},
+      {"compact", ParamType::flag, "keep only the newest record of each key; see [Compaction](#compaction)"},
+      {"tombstone_age", ParamType::age, "with `compact`, how long to keep a tombstone; the default is `1d`"},
       kPrecondition},
      "-X PUT 'URL/v1/retention/rules?pattern=audit/*&age=7y'"},
     {"DELETE",
@@ -372,7 +379,7 @@ const std::vector<Route> kRoutes{
      "URL/readyz"},
 };
 
-const std::vector<std::string_view> kFramings{"lines", "nul", "length"};
+const std::vector<std::string_view> kFramings{"lines", "nul", "length", "jsonl"};
 const std::vector<std::string_view> kFormats{"jsonl", "lines", "nul", "length", "raw"};
 const std::vector<std::string_view> kEncodings{"auto", "text", "base64"};
 
@@ -450,6 +457,8 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         case ParamType::topic_part:
             if (value.size() <= kTopicNameBytesMax) return std::nullopt;
             return invalid("expected at most 255 bytes");
+        case ParamType::bytes: break;
+        case ParamType::header:
         case ParamType::opaque:
             if (!value.empty()) return std::nullopt;
             return invalid("expected a non-empty value");
@@ -519,9 +528,25 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
             fmt::format("invalid value `{}` for `{}`: {}", value->substr(0, 200), *name, invalid->message);
         return HttpError{400, std::move(*invalid)};
     }
-    if (!into.params.emplace(*name, std::move(*value)).second)
+    if (match->type == ParamType::header) into.record_headers.push_back(*value);
+    if (!into.params.emplace(*name, std::move(*value)).second && match->type != ParamType::header)
         return bad_request(fmt::format("duplicate parameter `{}`", *name), "pass each parameter only once");
     return std::nullopt;
+}
+
+/// Checks the parameters for keys and compaction that depend on each other.
+std::optional<HttpError> check_key_parameters(const ParsedRequest& parsed) {
+    for (const char* name : {"record_key", "header", "tombstone"})
+        if (parsed.has(name) && parsed.has("format"))
+            return bad_request(fmt::format("cannot combine `{}` and `format`", name),
+                               "with format=jsonl, each line has its own key and headers");
+    if (parsed.flag("tombstone") && !parsed.has("record_key")) return bad_request("`tombstone` requires `record_key`");
+    if (parsed.route->operation != Operation::set_rule) return std::nullopt;
+    if (parsed.text("tombstone_age") == "forever") return bad_request("`tombstone_age` cannot be `forever`");
+    if (parsed.flag("compact")) return std::nullopt;
+    if (parsed.has("tombstone_age")) return bad_request("`tombstone_age` requires `compact`");
+    if (parsed.has("age")) return std::nullopt;
+    return bad_request("missing parameter `age`: how long to keep a record, such as `7y`, or `forever`");
 }
 
 /// Checks the topic in the path, and the parameters that depend on whether the request has a topic.
@@ -618,6 +643,7 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
     for (const Parameter& parameter : into.route->parameters)
         if (parameter.is_required && !into.has(parameter.name))
             return bad_request(fmt::format("missing parameter `{}`: {}", parameter.name, parameter.description));
+    if (auto http_error = check_key_parameters(into)) return http_error;
     return check_topic_parameters(into);
 }
 

@@ -75,7 +75,9 @@ enum class ParamType : uint8_t {
     topic,
     topic_part,  // may be empty
     pattern,     // also accepts the name of a topic
-    opaque
+    opaque,
+    bytes,  // may be empty
+    header  // NAME=VALUE or NAME; may be repeated
 };
 
 /// Describes a query parameter that a route accepts.
@@ -114,6 +116,7 @@ struct ParsedRequest {
     std::string caller = {};                       // the authenticated caller's name; empty without TLS
     std::string path_param;                        // the decoded value of the path's placeholder, if any
     std::map<std::string, std::string, std::less<>> params;
+    std::vector<std::string> record_headers = {};  // all values of the parameter `header`, in order
 
     /// Returns the caller if its grants must apply to the gateway's requests to the leader.
     std::optional<Principal> limited_caller() const {

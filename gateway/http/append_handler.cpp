@@ -5,6 +5,7 @@
 #include <deque>
 
 #include "base/format.h"
+#include "base/record_metadata.h"
 #include "gateway/backend/append_queue.h"
 #include "gateway/http/request_handler.h"
 #include "gateway/http/topic_selector.h"
@@ -26,31 +27,58 @@ constexpr uint64_t kSmallBodyBytes = 64u << 10;
 /// A series that a busy cluster keeps refusing fails after this long without a commit.
 constexpr Duration kBusyTimeout = seconds(300);
 
+/// A read omits larger headers (view/records.cpp).
+constexpr size_t kRecordHeadersBytesMax = 64u << 10;
+
 /// Accumulates copies of the records for one batch, because the splitter reuses its buffer.
 struct BatchBuilder {
-    std::string bytes;
-    std::vector<size_t> end_offsets;
+    std::string payload;
+    std::vector<uint32_t> lengths;
+    std::string items;  // the metadata items with their lengths; empty until a record has metadata
 
-    uint64_t body_bytes_with(ByteView record) const {
-        return bytes.size() + record.size() + (end_offsets.size() + 1) * 4;
+    /// Returns the size of the batch's body if `record` and its metadata `item` were added.
+    uint64_t body_bytes_with(ByteView record, std::string_view item) const {
+        const uint64_t bytes = body_bytes_for(lengths.size() + 1, payload.size() + record.size());
+        if (items.empty() && item.empty()) return bytes;
+        std::string length;
+        put_varint(length, item.size());
+        return bytes + sizeof kNoProducerTime + std::max(items.size(), lengths.size()) + length.size() + item.size();
     }
-    void add(ByteView record) {
-        bytes += as_text(record);
-        end_offsets.push_back(bytes.size());
+    void add(ByteView record, std::string_view item) {
+        if (!items.empty() || !item.empty()) {
+            items.resize(std::max(items.size(), lengths.size()));  // an empty item for each earlier record
+            put_varint(items, item.size());
+            items += item;
+        }
+        payload += as_text(record);
+        lengths.push_back(static_cast<uint32_t>(record.size()));
+    }
+    bool empty() const { return lengths.empty(); }
+    uint64_t memory_bytes() const {
+        return payload.capacity() + lengths.capacity() * sizeof(uint32_t) + items.capacity();
     }
     client::EncodedBatch build() const {
-        std::vector<ByteView> records;
-        size_t start = 0;
-        for (size_t end : end_offsets) {
-            records.push_back(as_bytes(std::string_view(bytes).substr(start, end - start)));
-            start = end;
-        }
-        return client::EncodedBatch::encode(records);
+        return client::EncodedBatch::encode_packed(lengths, as_bytes(payload), as_bytes(items));
     }
 };
 
 Framing parse_framing(const ParsedRequest& parsed) {
+    if (parsed.text("format") == "jsonl") return Framing::lines;
     return view::find_framing(parsed.text("format")).value_or(Framing::raw);
+}
+
+/// Returns the metadata item that the parameters specify, which may be empty.
+std::string parse_metadata(const ParsedRequest& parsed) {
+    std::string headers;
+    for (const std::string_view header : parsed.record_headers) {
+        const size_t equals = header.find('=');
+        put_header(headers, {header.substr(0, equals),
+                             equals == header.npos ? std::nullopt : std::optional(header.substr(equals + 1))});
+    }
+    const std::string key = parsed.text("record_key");
+    RecordMetadata metadata{.is_null = parsed.flag("tombstone"), .headers = headers};
+    if (parsed.has("record_key")) metadata.key = key;
+    return metadata.encode_if_needed();
 }
 
 /// Returns the response for a refused batch. `scope` is the scope of its condition.
@@ -103,6 +131,9 @@ public:
           caller_(std::move(caller)),
           framing_(parse_framing(parsed)),
           is_single_record_(!parsed.has("format")),
+          is_json_(parsed.text("format") == "jsonl"),
+          is_tombstone_(parsed.flag("tombstone")),
+          metadata_(parse_metadata(parsed)),
           body_bytes_(request.body_bytes),
           topic_(context.session.topics(), parsed, context.timeout),
           expected_lsn_{parsed.number("expect_lsn")},
@@ -146,10 +177,10 @@ public:
         }
         if (!status && !error_) error_ = input_error(status.error());
         is_body_complete_ = chunk.is_last;
-        if (is_body_complete_ && batch_id_ && builder_.end_offsets.empty() && !error_)
+        if (is_body_complete_ && batch_id_ && builder_.empty() && !error_)
             error_ = bad_request("an append with `sequence` needs at least one record",
                                  "skip empty batches, and use the sequence number for the next batch");
-        if (is_body_complete_ && is_conditional_ && !has_sealed_ && builder_.end_offsets.empty() && !error_)
+        if (is_body_complete_ && is_conditional_ && !has_sealed_ && builder_.empty() && !error_)
             error_ = bad_request("an append with `expect_lsn` or `expect_position` needs at least one record");
         if (is_body_complete_ || (!body_bytes_ && !is_atomic_)) seal_batch();
         if (is_body_complete_) splitter_.emplace(framing_, record_bytes_max_);  // frees the copy of the last record
@@ -180,7 +211,7 @@ public:
         return splitter_ ? std::min(context_.append_queue.read_deadline(), topic_.deadline()) : start_deadline_;
     }
     uint64_t buffered_bytes() const override {
-        uint64_t bytes = builder_.bytes.capacity() + builder_.end_offsets.capacity() * sizeof(size_t);
+        uint64_t bytes = builder_.memory_bytes();
         for (const client::EncodedBatch& batch : unsubmitted_) bytes += batch.frame.size();
         for (const Submitted& submitted : in_flight_) bytes += submitted.bytes;
         return bytes + (splitter_ ? splitter_->buffer_bytes() : 0);
@@ -280,7 +311,8 @@ private:
         }
         record_bytes_max_ = limits->record_bytes_max;
         batch_bytes_max_ = limits->batch_bytes_max;
-        splitter_.emplace(framing_, record_bytes_max_);
+        // A line has room for the largest record and the largest headers in Base64.
+        splitter_.emplace(framing_, is_json_ ? record_bytes_max_ / 3 * 4 + (96u << 10) : record_bytes_max_);
         if (batch_id_) error_ = context_.append_queue.signer()->check_key(batch_id_->producer, key_);
         if (is_single_record_ && body_bytes_.value_or(0) > record_bytes_max_)
             error_ = record_too_large_error(*body_bytes_);
@@ -312,30 +344,64 @@ private:
     void add_records(const std::vector<ByteView>& records) {
         for (ByteView record : records) {
             if (error_) return;
-            if (!builder_.end_offsets.empty() && builder_.body_bytes_with(record) > batch_bytes_max_) {
-                if (is_atomic_) {
-                    error_ = HttpError{413, error(Errc::bad_input, Reason::too_large,
-                                                  fmt::format("the records do not fit in one batch of {} bytes, "
-                                                              "including 4 bytes of overhead per record",
-                                                              batch_bytes_max_),
-                                                  "send fewer records per request")};
-                    return;
-                }
-                seal_batch();
-            }
-            builder_.add(record);
+            if (is_json_)
+                add_line(as_text(record));
+            else if (is_tombstone_ && !record.empty())
+                error_ = bad_request("a tombstone cannot have data", "send an empty body");
+            else
+                add_record(record, metadata_);
         }
     }
 
+    void add_line(std::string_view line) {
+        ++line_count_;
+        if (line.find_first_not_of(" \t\r") == line.npos) return;
+        const Result<view::InputRecord> record = view::parse_record_json(line);
+        if (!record)
+            error_ = bad_request(record.error().message);
+        else if (record->data.size() > record_bytes_max_)
+            error_ = record_too_large_error(record->data.size());
+        else
+            add_record(as_bytes(record->data), record->metadata);
+        if (!error_) return;
+        error_->error.message = fmt::format("line {}: {}", line_count_, error_->error.message);
+        error_->number_fields.emplace_back("record", line_count_);
+    }
+
+    /// Adds a record with its metadata `item` to the current batch, or to a new one if that is full.
+    void add_record(ByteView record, std::string_view item) {
+        const auto refuse = [&](std::string message, const char* hint = "") {
+            error_ = HttpError{413, error(Errc::bad_input, Reason::too_large, std::move(message), hint)};
+        };
+        if (!item.empty()) {
+            const uint64_t bytes = BatchBuilder().body_bytes_with(record, item);
+            const uint64_t bytes_max = std::max(batch_bytes_max_, body_bytes_for(1, record_bytes_max_));
+            if (bytes > bytes_max)
+                return refuse(fmt::format(
+                    "a record is too large: {} bytes with its key and headers, but the limit is {}", bytes, bytes_max));
+            if (RecordMetadata::decode(as_bytes(item))->headers.size() > kRecordHeadersBytesMax)
+                return refuse(fmt::format("the headers of a record exceed {} bytes", kRecordHeadersBytesMax));
+        }
+        if (!builder_.empty() && builder_.body_bytes_with(record, item) > batch_bytes_max_) {
+            if (is_atomic_)
+                return refuse(fmt::format("the records do not fit in one batch of {} bytes, including 4 bytes of "
+                                          "overhead per record",
+                                          batch_bytes_max_),
+                              "send fewer records per request");
+            seal_batch();
+        }
+        builder_.add(record, item);
+    }
+
     void seal_batch() {
-        if (builder_.end_offsets.empty() || error_) return;
+        if (builder_.empty() || error_) return;
         unsubmitted_.push_back(builder_.build());
         if (!std::exchange(has_sealed_, true)) {
             unsubmitted_.back().expected_lsn = expected_lsn_;
             unsubmitted_.back().expected_position = expected_position_;
         }
         builder_ = {};
-        if (!body_bytes_ || is_body_complete_) builder_.bytes.shrink_to_fit();  // no more data may arrive for long
+        if (!body_bytes_ || is_body_complete_) builder_.payload.shrink_to_fit();  // no more data may arrive for long
     }
 
     void record_commit(const AppendReceipt& result) {
@@ -415,7 +481,9 @@ private:
 
     const std::string caller_;
     const Framing framing_;
-    const bool is_single_record_;               // the body is one record
+    const bool is_single_record_;  // the body is one record
+    const bool is_json_, is_tombstone_;
+    const std::string metadata_;                // the item of a single record
     const std::optional<uint64_t> body_bytes_;  // std::nullopt for a chunked body
     TopicSelector topic_;
     const Lsn expected_lsn_;            // of the first record; 0 for any
@@ -429,6 +497,7 @@ private:
     std::optional<view::RecordSplitter> splitter_;
     std::optional<SequencedAppender::BatchId> batch_id_;
     BatchBuilder builder_;
+    uint64_t line_count_ = 0;  // the JSON lines that have been parsed
     std::deque<client::EncodedBatch> unsubmitted_;
     std::deque<Submitted> in_flight_;
     std::shared_ptr<client::BatchSeries> series_;  // null if the request is a single batch

@@ -19,6 +19,8 @@ namespace {
 
 using client::LeaderResponse;
 
+constexpr uint64_t kDayMs = 86'400'000;
+
 view::Json to_json(const pb::CursorInfo& cursor) {
     view::Json json = view::Json::object().add("name", cursor.name());
     if (!is_utf8(cursor.name())) json.add("name_base64", view::encode_base64(as_bytes(cursor.name())));
@@ -38,13 +40,43 @@ view::Json to_json(const pb::CursorInfo& cursor) {
         .add("trimmed", cursor.is_trimmed());
 }
 
+/// Returns the duration for a JSON field, or std::nullopt for 0. Kafka clients can set any 63-bit duration.
+std::optional<int64_t> json_duration(uint64_t ms) {
+    return view::null_if_empty(static_cast<int64_t>(std::min(ms, (uint64_t{1} << 53) - 1)));
+}
+
 view::Json to_json(const pb::RuleInfo& rule) {
-    return view::Json::object().add("pattern", rule.pattern()).add("age_ms", view::null_if_empty(rule.age_ms()));
+    return view::Json::object()
+        .add("pattern", rule.pattern())
+        .add("age_ms", view::null_if_empty(rule.age_ms()))
+        .add("compact", rule.tombstone_ms() != 0)
+        .add("tombstone_age_ms", json_duration(rule.tombstone_ms()));
+}
+
+view::Json to_json(const pb::TopicPolicy& policy) {
+    return view::Json::object()
+        .add("age_ms", json_duration(policy.age_ms() == UINT64_MAX ? 0 : policy.age_ms()))
+        .add("compact", policy.tombstone_ms() != 0)
+        .add("tombstone_age_ms", json_duration(policy.tombstone_ms()))
+        .add("compaction_lag_ms", json_duration(policy.compaction_lag_ms()));
+}
+
+view::Json to_json(const pb::TopicSettings& settings) {
+    constexpr std::string_view kCleanups[] = {"", "delete", "compact", "compact,delete"};
+    const size_t cleanup = static_cast<size_t>(settings.cleanup());
+    return view::Json::object()
+        .add("cleanup_policy", view::null_if_empty(kCleanups[cleanup < std::size(kCleanups) ? cleanup : 0]))
+        .add("retention_ms", settings.retention_ms() == UINT64_MAX ? -1 : json_duration(settings.retention_ms()))
+        .add("tombstone_age_ms", json_duration(settings.tombstone_ms()))
+        .add("compaction_lag_ms", json_duration(settings.compaction_lag_ms()));
 }
 
 view::Json to_json(const pb::TopicInfo& topic) {
     return view::topic_to_json(topic.name(), TopicId{topic.id()}, Position{topic.next_position()})
         .add("rule", topic.has_rule() ? std::optional(to_json(topic.rule())) : std::nullopt)
+        .add("settings", topic.has_settings() ? std::optional(to_json(topic.settings())) : std::nullopt)
+        .add("policy", topic.has_policy() ? std::optional(to_json(topic.policy())) : std::nullopt)
+        .add("has_gaps", topic.has_gaps())
         .add("bytes", topic.bytes())
         .add("last_write_ms", view::null_if_empty(topic.last_write_ms()));
 }
@@ -135,9 +167,9 @@ std::string retention_request(bool with_rules = false) {
     return request.SerializeAsString();
 }
 
-/// Returns the `age` parameter in milliseconds, or 0 if it is absent or `forever`.
-uint64_t parse_age_ms(const ParsedRequest& parsed) {
-    return static_cast<uint64_t>(conf::parse_duration(parsed.text("age")).value_or(Duration{}).ns / milliseconds(1).ns);
+/// Returns the parameter `name` in milliseconds, or 0 if it is absent or `forever`.
+uint64_t parse_age_ms(const ParsedRequest& parsed, std::string_view name = "age") {
+    return static_cast<uint64_t>(conf::parse_duration(parsed.text(name)).value_or(Duration{}).ns / milliseconds(1).ns);
 }
 
 pb::Request policy_change_request(const ParsedRequest& parsed) {
@@ -155,6 +187,8 @@ pb::Request rule_change_request(const ParsedRequest& parsed, pb::RuleChange::Op 
     change.set_op(op);
     change.set_pattern(parsed.text("pattern"));
     change.set_age_ms(parse_age_ms(parsed));
+    if (parsed.flag("compact"))
+        change.set_tombstone_ms(parsed.has("tombstone_age") ? parse_age_ms(parsed, "tombstone_age") : kDayMs);
     return request;
 }
 

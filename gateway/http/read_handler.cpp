@@ -9,9 +9,12 @@
 // without ever aborting a slow client.
 //
 // The positions of a pattern are LSNs with gaps, so the number of its records is not known in advance, and its reader
-// also advances without a record. Such a reader keeps its own tail, because only a member can detect its losses.
+// also advances without a record. Such a reader keeps its own tail, because only a member can detect its losses. The
+// positions of a compacted topic also have gaps, but only before the records that TailFanout can deliver.
 #include <algorithm>
 
+#include "base/format.h"
+#include "base/record_metadata.h"
 #include "gateway/backend/leader_probe.h"
 #include "gateway/backend/quotas.h"
 #include "gateway/backend/signer.h"
@@ -148,8 +151,13 @@ private:
             client::TailStream& tail = context_.session.tail(*tail_);
             client::StreamRecord records[kRecordsPerRead];
             const size_t count = tail.next({records, std::min<uint64_t>(kRecordsPerRead, query_.count)});
-            if (scope().is_pattern() && !is_finding_end()) {
-                if (track_pattern(tail, {records, count}, now)) return true;
+            has_gaps_ |= scope().is_pattern() || tail.has_gaps();
+            if (has_gaps_ && !is_finding_end()) {
+                if (scope().is_pattern()) track_pattern(tail, count == 0, now);
+                // The topic's compaction began after the headers, which have promised a record for each position.
+                if (has_sent_count_ && count > 0 && records[count - 1].position_in(scope()) >= next_ + count)
+                    return abort();
+                if (skip_gap(count > 0 ? records[0].position_in(scope()) : tail.next_position())) return true;
                 if (query_.count == 0) continue;
             }
             if (is_finding_end() && (count > 0 || (tail.has_ended() && !tail.failure()))) {
@@ -175,22 +183,25 @@ private:
         return false;
     }
 
-    /// Advances a pattern's reader to the first of `records`, or as far as `tail` has searched if `records` is empty.
-    /// Returns true if the response has ended.
-    bool track_pattern(const client::TailStream& tail, std::span<const client::StreamRecord> records, Instant now) {
+    /// Adopts the losses that a pattern's `tail` has accepted, and sends the headers if its search takes long.
+    void track_pattern(const client::TailStream& tail, bool is_empty, Instant now) {
         if (std::exchange(query_.tail.accepted_loss, tail.accepted_loss()) != tail.accepted_loss())
             query_.set_source(cluster_, topic_.scope());
-        const Position next = records.empty() ? tail.next_position() : as_position(records[0].lsn);
         // The headers wait as long as possible, because the search may still end with an error. An event stream starts
         // earlier, because its client resumes where the search has stopped.
-        const bool is_searching = records.empty() && !tail.has_ended() && tail.last_position() != Position{};
+        const bool is_searching = is_empty && !tail.has_ended() && tail.last_position() != Position{};
         const Instant begin_at = is_event_stream() ? opened_at_ + kProgressInterval : headers_deadline_;
-        if (!has_begun_ && is_searching && next != Position{} && now >= begin_at) {
+        if (!has_begun_ && is_searching && tail.next_position() != Position{} && now >= begin_at) {
             if (!query_.tail.follow) last_ = std::min(last_, tail.last_position());
             set_start_without_records(tail, now);
         }
+    }
+
+    /// Advances to `next`, because the positions before it have no records. Returns true if the response has ended.
+    bool skip_gap(Position next) {
         if (next_ == Position{} || next <= next_) return false;
-        if (unsent_bytes_ != 0) return abort();  // the topic of a partly sent record was deleted
+        // A partly sent record was compacted away or its topic was deleted, or the headers have promised the records.
+        if (unsent_bytes_ != 0 || has_sent_count_) return abort();
         set_position(next);
         has_used_slice_ = true;
         return false;
@@ -208,8 +219,8 @@ private:
             // Following makes a member that lags behind the previous member wait instead of ending early.
             options = {.from = next_, .follow = true, .scope = scope()};
             options.accepted_loss = query_.tail.accepted_loss;
-            if (scope().is_pattern() && last_ != kNoLast) options.to = last_;
-            if (!scope().is_pattern() && query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
+            if (has_gaps_ && last_ != kNoLast) options.to = last_;
+            if (!has_gaps_ && query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
         }
         options.with_trim_check = !has_begun_ && !is_finding_end();
         options.with_topic_names = !query_.is_single && query_.record_format.kind != FormatKind::framed;
@@ -254,7 +265,7 @@ private:
     }
 
     /// Sets the next position and expresses all bounds except a time as a number of records. For a pattern, that number
-    /// is known only at the end of the range.
+    /// is known only at the end of the range. For a compacted topic, it is an upper bound.
     void set_position(Position first) {
         next_ = first;
         if (query_.tail.to) last_ = std::min(last_, *query_.tail.to);
@@ -398,11 +409,17 @@ private:
             response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(raw(record.topic)));
             response_head.headers.emplace_back("Raftd-Position", std::to_string(raw(record.position)));
         }
+        if (const auto metadata = RecordMetadata::decode(record.metadata)) {
+            if (metadata->key || metadata->header_count != 0)
+                response_head.headers.emplace_back("Raftd-Has-Metadata", "true");
+            if (metadata->is_null) response_head.headers.emplace_back("Raftd-Tombstone", "true");
+        }
         if (record.data.size() <= io::kSmallWriteBytes) {
             context_.http.respond(id_, with_cluster_header(response_head), std::string(as_text(record.data)));
             return true;
         }
         response_head.headers.emplace_back("Content-Length", std::to_string(record.data.size()));
+        has_sent_count_ = true;
         query_.record_format.kind = FormatKind::framed;
         query_.record_format.framing = view::Framing::raw;
         send_headers(response_head, now);
@@ -424,13 +441,14 @@ private:
         if (scope().is_pattern())
             response_head.headers.emplace_back("Raftd-Accepted-Loss", std::to_string(raw(query_.tail.accepted_loss)));
         // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
-        // For a pattern, the count is known only if it is 0.
+        // If there are gaps, the count is known only if it is 0.
+        has_sent_count_ = !query_.tail.follow && (!has_gaps_ || query_.count == 0);
+        if (has_sent_count_) response_head.headers.emplace_back("Raftd-Count", std::to_string(query_.count));
         if (query_.tail.follow)
             response_head.headers.emplace_back("X-Accel-Buffering", "no");
-        else if (!scope().is_pattern() || query_.count == 0)
-            response_head.headers.emplace_back("Raftd-Count", std::to_string(query_.count));
-        if (!query_.tail.follow && scope().is_pattern())
-            response_head.headers.emplace_back("Raftd-Last-Lsn", std::to_string(raw(last_)));
+        else if (has_gaps_)
+            response_head.headers.emplace_back(scope().is_pattern() ? "Raftd-Last-Lsn" : "Raftd-Last-Position",
+                                               std::to_string(raw(last_)));
         send_headers(response_head, now);
         if (first != Position{} && is_event_stream() && scope().is_topic())  // an EventSource cannot read headers
             context_.http.send_body(
@@ -471,6 +489,7 @@ private:
         if (can_look_up) {  // The cached ID was stale, and the name may belong to a newer topic.
             close_tail();
             last_ = kNoLast;
+            has_gaps_ = false;
             context_.clock.wake_at(now);
             return false;
         }
@@ -485,6 +504,10 @@ private:
         const bool is_next = start == tail.nearest_position() + 1 && !query_.is_single;
         const bool is_empty = failure && failure->code == Errc::not_found && !has_loss(*failure) && (!start || is_next);
         if (failure && !is_empty) return respond_error(tail_error(*failure, tail));
+        if (query_.is_single && start && has_gaps_)
+            return respond_error(
+                error(Errc::not_found, fmt::format("the record at position {} was removed by compaction", *start),
+                      fmt::format("GET /v1/records?topic={}&from={} returns the next records", topic_.name(), *start)));
         if (query_.is_single) return respond_error(error(Errc::not_found, "the record does not exist"));
         last_ = std::min(last_, tail.next_position() != Position{} ? tail.next_position() - 1 : tail.last_position());
         if (query_.tail.to) last_ = std::min(last_, *query_.tail.to);
@@ -530,6 +553,8 @@ private:
     Position scope_end_{};       // after the last record of the scope, when the reader last caught up
     Position reported_{};        // the client knows that it has received all records before this position
     bool has_begun_ = false;
+    bool has_gaps_ = false;           // the scope is a pattern, or a member has reported that the topic is compacted
+    bool has_sent_count_ = false;     // the headers state the exact number of records
     bool is_awaiting_topic_ = false;  // the response has begun, but the topic does not exist yet
 
     std::optional<client::TailId> tail_;

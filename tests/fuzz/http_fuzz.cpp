@@ -1,5 +1,6 @@
 // Fuzzes the HTTP parser, whose result must not depend on chunk boundaries. Also fuzzes the gateway's
-// routing, host check, authorization, record splitter and token file parser.
+// routing, host check, authorization, record splitter, JSON record parser and token file parser.
+#include "base/record_metadata.h"
 #include "gateway/api/routes.h"
 #include "gateway/http/auth.h"
 #include "io/asio/http_parser.h"
@@ -44,6 +45,17 @@ ParseSummary read_requests(std::string_view bytes, size_t chunk_size, std::vecto
     return {text, false};
 }
 
+/// A valid line must keep its meaning when it is formatted for a reader and parsed again.
+void check_json_record(std::string_view line) {
+    const auto record = view::parse_record_json(line);
+    if (!record || record->metadata.size() > 64u << 10) return;
+    const ByteView item = as_bytes(record->metadata);
+    require(item.empty() || RecordMetadata::decode(item));
+    const auto copy = view::parse_record_json(view::format_record_json(
+        1, 1, as_bytes(record->data), view::DataEncoding::automatic, UINT64_MAX, {.metadata = item}));
+    require(copy && copy->data == record->data && copy->metadata == record->metadata);
+}
+
 }  // namespace
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
@@ -67,6 +79,10 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     if (const auto tokens = conf::parse_tokens(bytes)) {
         const auto reparsed = conf::parse_tokens(conf::render_tokens(*tokens));
         require(reparsed && *reparsed == *tokens);
+    }
+    for (size_t start = 0, end = 0; start < size; start = end + 1) {
+        end = std::min(bytes.find('\n', start), size);
+        check_json_record(bytes.substr(start, end - start));
     }
     for (const auto framing : {view::Framing::lines, view::Framing::nul, view::Framing::length}) {
         view::RecordSplitter splitter(framing, 1000);

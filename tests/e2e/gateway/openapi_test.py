@@ -99,6 +99,7 @@ class OpenApi(unittest.TestCase):
             self.call_checkpoint_routes(client, cluster)
             self.call_topic_routes(client)
             self.call_retention_routes(client)
+            self.call_compaction_routes(client)
             self.call_status_routes(client)
             cluster.kill("n2", "n3")
             until(lambda: client.call("GET", "/v1/status")[1]["state"] == "unavailable", "the loss of the quorum")
@@ -225,6 +226,14 @@ class OpenApi(unittest.TestCase):
         client.call("GET", "/v1/retention/rules")
         client.call("POST", "/v1/retention/resume")
         self.assertEqual(client.call("DELETE", "/v1/retention/rules?pattern=audit/*")[1]["rules"], [])
+
+    def call_compaction_routes(self, client):
+        client.call("PUT", "/v1/retention/rules?pattern=table&compact&tombstone_age=1h")
+        client.call("POST", "/v1/records?topic=table&record_key=%FF&header=a=b&header=c&tombstone", b"")
+        client.call("POST", "/v1/records?topic=table&format=jsonl", b'{"key":"k","data":"v"}')
+        self.assertEqual(client.call("GET", "/v1/records?topic=table")[0].headers["Raftd-Last-Position"], "2")
+        client.call("GET", "/v1/records/1?topic=table")
+        self.assertEqual(client.call("GET", "/v1/topics/table")[1]["policy"]["tombstone_age_ms"], 3_600_000)
 
     def call_status_routes(self, client):
         for path in ("/v1/retention", "/v1/status", "/v1/why", "/", "/openapi.json", "/metrics", "/healthz", "/readyz"):

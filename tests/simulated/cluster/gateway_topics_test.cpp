@@ -509,5 +509,132 @@ TEST_F(SimGatewayPatterns, AStalledReaderContinuesInTheSameRecordOrFails) {
     }
 }
 
+// Keys and compaction
+
+TEST_F(SimGatewayTopics, RecordsWithMetadataAreReadBackAndCanBeAppendedAgain) {
+    const auto read_fields = [&](const std::string& topic) {
+        std::istringstream lines(gate.get("/v1/records?from=1&topic=" + topic).body);
+        std::string fields;
+        for (std::string line; std::getline(lines, line);) fields += line.substr(line.find("\"position\":")) + "\n";
+        return fields;
+    };
+    gate.append("topic=t&record_key=%FF&header=a=b=c&header=a&header=e=", "v");
+    gate.append("topic=t&record_key=&tombstone", "");
+    gate.append("topic=t&format=jsonl", "{\"data\":\"plain\"}\n{\"key\":\"k\",\"data_base64\":\"/w==\"}");
+    EXPECT_EQ(read_fields("t"),
+              R"("position":1,"key_base64":"/w==","headers":[{"name":"a","value":"b=c"},{"name":"a","value":null},)"
+              R"({"name":"e","value":""}],"data":"v"}
+"position":2,"key":"","tombstone":true,"data":""}
+"position":3,"data":"plain"}
+"position":4,"key":"k","data_base64":"/w=="}
+)");
+    EXPECT_EQ(gate.get("/v1/records/2?topic=t").header("Raftd-Tombstone"), "true");
+    const std::string lines = gate.get("/v1/records?topic=t").body;
+    gate.wait(gate.send("POST", "/v1/records?topic=copy&format=jsonl", lines, {{"transfer-encoding", "chunked"}}, 7));
+    EXPECT_EQ(read_fields("copy"), read_fields("t"));
+
+    const FakeResponse& producer = gate.call("POST", "/v1/producers");
+    const std::string once = "topic=t&expect_position=5&epoch=1&sequence=1&producer=" + producer.value("id") +
+                             "&key=" + producer.value("key") + "&record_key=";
+    EXPECT_EQ(gate.append(once + "a", "v").value("first_position"), "5");
+    run_for(seconds(1));
+    EXPECT_EQ(other.append(once + "a", "v").value("repeated"), "true");
+    EXPECT_EQ(outcome(other.append(once + "b", "v")), "409 sequence_reused");
+}
+
+TEST_F(SimGatewayTopics, MetadataIsValidatedAndCountsTowardTheSizeLimits) {
+    for (const char* query : {"tombstone", "record_key=k&tombstone", "record_key=k&format=lines", "format=jsonl"})
+        EXPECT_EQ(outcome(gate.append(query, "v")), "400 bad_input") << query;
+    const FakeResponse& invalid = gate.append("format=jsonl", "{\"data\":\"a\"}\n{\"data\":1}\n{\"data\":\"c\"}\n");
+    EXPECT_EQ(outcome(invalid) + " " + invalid.value("record"), "400 bad_input 2");
+    const auto line = [](size_t bytes) {
+        return R"({"data":"","headers":[{"name":")" + std::string(bytes, 'h') + "\"}]}\n";
+    };
+    EXPECT_EQ(outcome(gate.append("format=jsonl", line(70'000))), "413 too_large");
+    std::string lines;
+    for (int i = 0; i < 80; ++i) lines += line(60'000);
+    EXPECT_EQ(outcome(gate.append("format=jsonl&atomic", lines)), "413 too_large");
+    const FakeResponse& split = gate.append("format=jsonl", lines);
+    EXPECT_EQ(split.value("first_lsn") + " " + split.value("count"), "1 80") << split.body;
+    for (const char* query : {"", "&age=1d&tombstone_age=1h", "&compact&tombstone_age=forever"})
+        EXPECT_EQ(gate.call("PUT", std::string("/v1/retention/rules?pattern=t") + query).status, 400) << query;
+}
+
+struct SimGatewayCompaction : SimGatewayPatterns {
+    /// Appends one batch to the topic `t`. Each character of `keys` is the key and the data of a record.
+    void put(std::string_view keys) {
+        std::string lines;
+        for (const char key : keys) lines += std::string(R"({"key":")") + key + R"(","data":")" + key + "\"}\n";
+        EXPECT_EQ(other.append("topic=t&format=jsonl", lines).status, 200);
+    }
+    void compact() {
+        EXPECT_EQ(other.call("PUT", "/v1/retention/rules?pattern=t&compact").value("tombstone_age_ms"), "86400000");
+        EXPECT_EQ(other.call("POST", "/v1/trim?before=end").status, 200);
+        EXPECT_EQ(other.call("POST", "/v1/erase").status, 204);
+        run_for(seconds(30));
+    }
+    const FakeResponse& read(const std::string& query) { return gate.get("/v1/records?topic=t&format=raw&" + query); }
+};
+
+TEST_F(SimGatewayCompaction, RangesSkipGapsAndCountRecords) {
+    for (const char* keys : {"aab", "cc", "c", "cdd", "e"}) put(keys);  // leaves the positions 2, 3, 7, 9 and 10
+    compact();
+    for (const auto& [query, expected] : {std::pair{"from=1", "abcde 10"},
+                                          {"from=first&count=3", "abc 10"},
+                                          {"from=3&to=5", "b 5"},
+                                          {"from=4&to=6", " 6"},
+                                          {"from=8&to=8", " 8"},
+                                          {"from=5&to=8", "c 8"},
+                                          {"last=3", "de 10"},
+                                          {"from=@0&to=@4000000000", "abcde 10"},
+                                          {"from=3&to=8&follow", "bc "},
+                                          {"from=4&to=5&follow", " "},
+                                          {"from=3&count=3&follow", "bcd "}}) {
+        const FakeResponse& page = read(query);
+        EXPECT_TRUE(page.ended) << query;
+        EXPECT_EQ(page.body + " " + page.header("Raftd-Last-Position"), expected) << query;
+        EXPECT_EQ(page.header("Raftd-Count"), page.body.empty() && !strstr(query, "follow") ? "0" : "") << query;
+    }
+    for (const std::string position : {"1", "4", "6", "8"})
+        EXPECT_EQ(outcome(gate.get("/v1/records/" + position + "?topic=t")), "404 not_found") << position;
+    EXPECT_EQ(gate.get("/v1/records/first?topic=t").header("Raftd-Position"), "2");
+
+    const std::string id = last_id(gate.wait(stream("topic=t&from=3&count=1")));
+    const std::string after_b = id.substr(0, id.find('-')) + "-3";
+    EXPECT_EQ(gate.wait(stream("topic=t&from=1&to=8", after_b)).value("position"), "7");
+    EXPECT_TRUE(gate.wait(stream("topic=t&from=1&to=6", after_b)).body.starts_with(": end\n"));
+    const FakeResponse& follower = gate.send("GET", "/v1/records?topic=t&format=raw&from=4&follow");
+    run_for(seconds(1));
+    put("ff");
+    run_until([&] { return follower.body == "cdeff"; }, seconds(5));
+}
+
+// A stalled reader releases its tail, and compaction changes the records that it fetches again.
+TEST_F(SimGatewayCompaction, AStalledReaderContinuesAfterAGapOrFails) {
+    const std::string large(300'000, 'l');
+    for (const char* key : {"x", "l"}) other.append(std::string("topic=t&record_key=") + key, large);
+    put("xaaabbc");  // leaves the positions 2, 3, 6, 8 and 9
+    const auto stall = [&](const std::string& query) {
+        FakeResponse& reader = gate.send("GET", "/v1/records?topic=t&format=raw&" + query);
+        reader.window = 1000;
+        run_for(seconds(3));
+        return &reader;
+    };
+    const auto resume = [&](FakeResponse* reader) {
+        reader->window = UINT64_MAX;
+        gate.wake();
+        return gate.wait(*reader).aborted ? "aborted" : reader->body.substr(large.size());
+    };
+    FakeResponse *counted = stall("from=2"), *removed = stall("from=1&to=3&follow");
+    FakeResponse *limited = stall("from=2&count=4&follow"), *bounded = stall("from=2&to=7&follow");
+    compact();
+    EXPECT_EQ(resume(counted), "aborted");  // its Raftd-Count no longer holds
+    EXPECT_EQ(resume(removed), "aborted");
+    EXPECT_EQ(resume(limited), "xab");
+    EXPECT_EQ(resume(bounded), "xa");
+    EXPECT_EQ(resume(stall("from=1&count=4")), "xab");
+    EXPECT_EQ(resume(stall("from=1&to=5")), "x");
+}
+
 }  // namespace
 }  // namespace raftd::sim

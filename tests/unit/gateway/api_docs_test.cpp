@@ -121,6 +121,44 @@ $ curl -X POST 'URL/v1/trim?topic=audit/logins&before=5000'
 - If the outcome of a trim is unknown and a retry could delete other records, the status is 424. Send the request in
   `resolve`, which has a number for `before` and the topic's ID.
 
+## Keys, headers and tombstones
+
+A record can have a key and headers. A tombstone is a record without data that marks its key as deleted. For one record,
+pass them as parameters, and percent-encode any bytes. For many records, use `format=jsonl`:
+
+```
+$ curl --data-binary 'Ada' 'URL/v1/records?topic=users&record_key=17&header=source=signup'
+$ curl --data-binary '' 'URL/v1/records?topic=users&record_key=17&tombstone'
+$ curl --data-binary @- 'URL/v1/records?topic=users&format=jsonl' <<END
+{"key":"18","headers":[{"name":"source","value":"import"}],"data":"Grace"}
+{"key_base64":"/w==","tombstone":true}
+END
+```
+
+Each line has the fields that a read returns, so the output of a read is valid input. The fields that the cluster
+assigns, such as `lsn`, are ignored. Keys and headers count toward the size of a batch, and the headers of one record
+may take 64 KiB. The limit for a line is four thirds of `record_bytes_max` plus 96 KiB, so use `data_base64` for a large
+record whose text needs many escapes.
+
+## Compaction
+
+A rule with `compact` keeps only the newest record of each key among the records that precede the start of the log. A
+log that is never trimmed is never compacted. A topic's `policy` shows the effect of its rule and its own `settings`.
+
+```
+$ curl -X PUT 'URL/v1/retention/rules?pattern=users&compact&tombstone_age=1d'
+$ curl 'URL/v1/records?topic=users&from=1'
+```
+
+The remaining records keep their positions, so a topic whose `has_gaps` is true has positions without records:
+
+- A read that starts in a gap begins at the next record. `GET /v1/records/LSN` fails with 404 `not_found` in a gap.
+- `count` counts records, whereas `last` and a cursor's `lag_records` count positions.
+- A response has `Raftd-Last-Position` instead of `Raftd-Count`, unless the count is 0. Read pages as for a
+  [pattern](#patterns).
+- A reader that applies all records in order gets the current table if it finishes within the tombstone age. A read
+  without `follow` omits a key whose record was replaced and compacted during the read; the next read returns that key.
+
 ## Patterns
 
 A `topic` that ends with `*` is a pattern. It selects all topics whose names start with the rest, including those that
@@ -264,7 +302,8 @@ has accepted no data for a minute.
 
 **Detecting truncation.** Once records have been sent, a response ends normally only if it is complete. Otherwise the
 last chunk is missing or, with HTTP/1.0, the connection is reset, so `curl` exits with an error. Because some proxies
-hide an abort, a read without `follow` or a pattern also reports the number of records in the `Raftd-Count` header.
+hide an abort, a read without `follow` also reports the number of records in the `Raftd-Count` header, unless it reads a
+pattern or a compacted topic.
 
 )";
 
@@ -281,6 +320,7 @@ for the same error (see `raftctl help exit-codes`). Some errors have additional 
 | 401 | `denied` | the request has no credentials, or the token is unknown or revoked (HTTPS only) |
 | 403 | `denied` | the permission named in the message is missing, or the cross-origin request is not allowed |
 | 404, 405 | `not_found`, `bad_input` | no such path, cursor, producer or checkpoint; the method is not allowed |
+| 404 | `not_found` | compaction has removed the record |
 | 404, 409 | `no_topic` | the topic does not exist; the topic of `topic_id` or `Last-Event-ID` was deleted |
 | 408, 431 | `bad_input` | the request was sent too slowly; the headers exceed 8 KiB or 128 lines |
 | 409 | `fenced`, `out_of_order`, `sequence_reused`, `expired` | stale producer state; see `epoch` or `last_sequence` |
