@@ -48,7 +48,11 @@ Result<Start> find_start(Client& client, const Location& location, const Scope& 
 Result<FoundRecord> find_record(Client& client, const Scope& scope, Position position) {
     const Location location = in_scope(position, scope);
     Tail tail = client.tail(location, {.to = location, .topic = scope});
-    const auto record = tail.next();
+    auto record = tail.next();
+    if (record && !*record && scope.is_topic()) {  // compaction may have removed the record
+        tail = client.tail(location, {.topic = scope});
+        record = tail.next();
+    }
     if (record) return FoundRecord{position, *record ? (*record)->lsn : Lsn{}};
     if (record.error().reason == Reason::beyond_end) return FoundRecord{position};
     if (record.error().reason != Reason::trimmed) return record.error();

@@ -5,7 +5,11 @@
 namespace raftd::client {
 
 Locator::Locator(Session& session, const Scope& scope, const Location& location, const Extent& extent)
-    : session_(session), scope_(scope), extent_(extent), number_(location.number()) {
+    : session_(session),
+      scope_(scope),
+      extent_(extent),
+      number_(location.number()),
+      is_topic_start_(scope.is_topic() && location == Location::first()) {
     if (scope.is_pattern())
         tail_ = session.open_tail(
             {.from = number_ ? Location::end() : location, .window_bytes = kWindowBytes, .scope = scope});
@@ -27,8 +31,10 @@ const std::optional<Result<Position>>& Locator::poll() {
     if (result_) return result_;
     TailStream& tail = session_.tail(*tail_);
     if (StreamRecord record; tail.next({&record, 1}) != 0) {
+        // A compacted topic starts where it was trimmed, even if that position no longer has a record.
+        const Position found = is_topic_start_ ? tail.trimmed_before() : record.position_in(scope_);
         // The member has every committed record, but may not have applied the latest trim.
-        result_ = std::max(record.position_in(scope_), scope_.is_pattern() ? Position{} : extent_.first);
+        result_ = std::max(found, scope_.is_pattern() ? Position{} : extent_.first);
     } else if (tail.failure()) {
         result_ = *tail.failure();
     } else if (tail.has_ended()) {

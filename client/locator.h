@@ -36,6 +36,7 @@ private:
     const Scope scope_;
     const Extent extent_;
     const std::optional<Position> number_;
+    const bool is_topic_start_;
     Lsn accepted_loss_{};
     std::optional<TailId> tail_;  // empty if the location needs no read
     std::optional<Result<Position>> result_;
