@@ -101,6 +101,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         records/exec_consumer.cpp
         records/input_files.cpp
         records/read_options.cpp
+        records/record_decoder.cpp
         records/resume_skipper.cpp
         records/shell_command.cpp
         records/trim_preview.cpp

@@ -101,6 +101,10 @@ Reply Admin::wait(MemberCall& call) {
     return call.take_reply();
 }
 
+void Admin::add_record(Batch& batch, ByteView data, ByteView metadata) {
+    Internals::add_record(batch, as_text(data), as_text(metadata));
+}
+
 std::span<const AppendReceipt> Admin::last_receipts() const { return impl_->reported_appends; }
 
 std::span<const AppendReceipt> Admin::poll_receipts(Duration wait) {

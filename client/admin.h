@@ -106,6 +106,8 @@ public:
 
     // Appends.
 
+    /// Adds a record with the result of RecordMetadata::encode_if_needed() to `batch`.
+    static void add_record(Batch& batch, ByteView data, ByteView metadata);
     /// Returns the details of the outcomes that the latest poll reported, in the same order. They are valid until the
     /// next poll.
     std::span<const AppendReceipt> last_receipts() const;

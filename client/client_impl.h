@@ -36,9 +36,6 @@ inline Duration to_bounded_duration(std::chrono::milliseconds time) {
 /// Fails with `bad_input` if `location` is 0, or is an LSN although `scope` is a topic.
 Result<void> check_location(const Location& location, const Scope& scope);
 
-/// Extracts the retention policy and the extent of the log from a response.
-RetentionInfo decode_retention(const pb::RetentionInfo& source);
-
 /// Gives the code in client/ access to the private state of the public classes.
 struct Internals {
     static const std::shared_ptr<Client::Impl>& of(const Client& client) { return client.impl_; }

@@ -7,11 +7,18 @@
 
 #include "raftd/client.h"
 
+namespace raftd::pb {
+class RetentionInfo;
+}
+
 namespace raftd::client {
 
 /// Returns the topic that `scope` names, using a linearizable read. Fails with the errors of Client::topic(), and with
 /// Reason::no_topic if `scope` has another ID.
 Result<TopicInfo> find_topic(Client& client, const Scope& scope);
+
+/// Extracts the retention policy and the extent of the log from a response.
+RetentionInfo decode_retention(const pb::RetentionInfo& source);
 
 /// The result of find_start().
 struct Start {
@@ -26,7 +33,7 @@ Result<Start> find_start(Client& client, const Location& location, const Scope& 
 /// The result of find_record().
 struct FoundRecord {
     Position available{};  // the requested position or, if that was trimmed, the first available position
-    Lsn lsn{};             // LSN at the requested position; 0 if that record was trimmed or does not exist yet
+    Lsn lsn{};  // of the first record at or after the position; 0 if the position was trimmed or is at the end
 };
 
 /// Reads the record at `position` in `scope`. Fails with the errors of a tail, except that a position outside the scope

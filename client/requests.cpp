@@ -341,6 +341,8 @@ RetentionInfo client::decode_retention(const pb::RetentionInfo& source) {
     for (const pb::RuleInfo& rule : source.rules()) info.rules.push_back(decode_rule(rule));
     info.is_expiry_paused = source.is_expiry_paused();
     info.kept_file_bytes = source.kept_file_bytes();
+    info.self_kept_topics = source.self_kept().topics();
+    info.self_kept_bytes = source.self_kept().bytes();
     return info;
 }
 

@@ -156,6 +156,11 @@ std::string format_data_field(ByteView data, DataEncoding encoding, const std::s
     return "\"" + name + "_base64\":\"" + encode_base64(data) + "\"";
 }
 
+std::string format_header_json(const RecordHeader& header, DataEncoding encoding) {
+    return "{" + format_data_field(as_bytes(header.name), DataEncoding::automatic, "name") + "," +
+           (header.value ? format_data_field(as_bytes(*header.value), encoding, "value") : "\"value\":null") + "}";
+}
+
 /// Returns the `key`, `tombstone` and `headers` fields, each followed by a comma. Omits metadata that cannot be parsed,
 /// because members store any bytes. Also omits large headers, because empty ones take twelve times as much space in
 /// JSON.
@@ -169,9 +174,7 @@ static std::string format_metadata_fields(ByteView encoded, DataEncoding encodin
     if (metadata->headers.size() > kHeadersBytesMax) return json + "\"headers_omitted\":true,";
     json += "\"headers\":[";
     while (const std::optional<RecordHeader> header = take_header(metadata->headers))
-        json += "{" + format_data_field(as_bytes(header->name), DataEncoding::automatic, "name") + "," +
-                (header->value ? format_data_field(as_bytes(*header->value), encoding, "value") : "\"value\":null") +
-                "},";
+        json += format_header_json(*header, encoding) + ",";
     json.back() = ']';
     return json + ",";
 }

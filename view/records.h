@@ -89,6 +89,8 @@ std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView dat
                                uint64_t bytes_max = UINT64_MAX, const RecordExtras& extras = {});
 /// Returns `"data":"..."` or `"data_base64":"..."` for inclusion in a JSON object, with `name` in place of `data`.
 std::string format_data_field(ByteView data, DataEncoding encoding, const std::string& name = "data");
+/// Returns a header as a JSON object.
+std::string format_header_json(const RecordHeader& header, DataEncoding encoding);
 /// Returns a topic in the form that raftctl and the gateway publish.
 Json topic_to_json(std::string_view name, TopicId id, Position next_position);
 std::string encode_base64(ByteView bytes);

@@ -117,7 +117,7 @@ void track_trim(const EntryHeader& header, const pb::Command& command, SourceRet
 }
 
 void track_rule(const pb::RuleChange& change, SourceRetention& retention) {
-    if (change.op() == pb::RuleChange::SET && change.age_ms() != 0)
+    if (change.op() == pb::RuleChange::SET && (change.age_ms() != 0 || change.tombstone_ms() != 0))
         retention.expiring_rules.insert(change.pattern());
     else if (change.op() == pb::RuleChange::SET || change.op() == pb::RuleChange::REMOVE)
         retention.expiring_rules.erase(change.pattern());
@@ -131,8 +131,11 @@ void track_retention(const EntryHeader& header, ByteView body, SourceRetention& 
     if (request.has_change_cursor()) track_hold(header, request.change_cursor(), retention);
     if (request.has_trim()) track_trim(header, command, retention);
     if (request.has_change_rule()) track_rule(request.change_rule(), retention);
-    if (request.has_delete_topics() || request.has_trim_topic() || request.keep().has_expire() ||
-        request.change_rule().op() == pb::RuleChange::REMOVE)
+    for (const pb::TopicSettings* settings :
+         {&request.create_topics().settings(), &request.change_settings().settings()})
+        retention.has_self_kept_topics |= snapshot::decode_settings(*settings).keeps_records();
+    if (request.has_delete_topics() || request.has_change_settings() || request.has_trim_topic() ||
+        request.keep().has_expire() || request.change_rule().op() == pb::RuleChange::REMOVE)
         retention.last_deletion = header;
     const pb::RetentionChange& change = request.change_retention();
     if (change.has_bytes()) retention.state.bytes = change.bytes();
@@ -285,6 +288,7 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
         TRY(topics, snapshot::restore_topics(*source.backup, source.truncation, should_continue));
         for (const auto& [pattern, rule] : topics.keeping.rules())
             if (rule != snapshot::Rule{}) retention.expiring_rules.insert(pattern.text());
+        retention.has_self_kept_topics = topics.keeping.record().self_kept_topics != 0;
         retention.incomplete_topics = std::move(topics.incomplete);
     }
     retention.has_had_policy = (retention.state.bytes | retention.state.age_ms | retention.state.records) != 0;

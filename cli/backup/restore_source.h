@@ -64,13 +64,17 @@ struct SourceRetention {
     snapshot::RetentionRecord state{1, 0, 0, 0};          // the first LSN and the policy
     std::map<std::string, snapshot::CursorRecord> holds;  // by cursor name
     bool has_had_policy = false;                          // a policy was set in the snapshot or anywhere in the log
-    std::set<std::string> expiring_rules;                 // the patterns of the rules that have an age limit
+    std::set<std::string> expiring_rules;                 // the patterns of the rules that have an age limit or compact
+    bool has_self_kept_topics = false;                    // the settings of a topic may expire or compact records
     std::vector<std::string> incomplete_topics;           // see snapshot::RestoredTopics
     /// The last entry in the member's log that trims or expires records, or removes topics or a rule.
     std::optional<EntryHeader> last_deletion;
     uint32_t feature_level = 1;
     bool has_token_command = false;  // gateways no longer use their token files
     bool has_kafka_groups = false;   // the members of a consumer group were stored
+
+    /// Returns true if the new cluster could delete the records of kept topics unless that is paused.
+    bool needs_pause() const { return !expiring_rules.empty() || has_self_kept_topics; }
 };
 /// Returns the retention state after the last entry of `source`. The first LSN and the holds are for information
 /// only: a cluster also considers the byte limits of holds when it applies a trim. Errors: failed if

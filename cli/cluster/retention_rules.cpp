@@ -5,14 +5,35 @@
 #include "base/format.h"
 #include "base/pattern.h"
 #include "cli/cluster/query.h"
+#include "client/locate.h"
+#include "snapshot/state/topic_retention.h"
 
 namespace raftd::cli {
 namespace {
 
-/// Returns the age limit of `rule` as a number that is higher if records are kept longer.
-int64_t kept_ms(const RetentionRule* rule) {
-    if (rule == nullptr) return 0;
-    return rule->age ? rule->age->count() : INT64_MAX;
+/// Returns `time` as the cluster stores it, with 0 for no time.
+uint64_t to_stored_ms(std::optional<std::chrono::milliseconds> time) {
+    if (time == std::chrono::milliseconds::max()) return snapshot::kForeverMs;
+    return time ? static_cast<uint64_t>(time->count()) : 0;
+}
+
+/// Returns the policy that `topic` has under `rule`, which may be null.
+snapshot::TopicPolicy predict_policy(const TopicInfo& topic, const RetentionRule* rule) {
+    using Cleanup = snapshot::TopicSettings::Cleanup;
+    const TopicInfo::Settings& own = topic.settings;
+    snapshot::TopicSettings settings{to_stored_ms(own.retention), to_stored_ms(own.tombstone_age),
+                                     to_stored_ms(own.compaction_lag)};
+    if (own.cleanup_policy) settings.cleanup = Cleanup::compact_and_delete;
+    if (own.cleanup_policy == "delete") settings.cleanup = Cleanup::delete_only;
+    if (own.cleanup_policy == "compact") settings.cleanup = Cleanup::compact;
+    if (rule == nullptr) return combine_policies(nullptr, settings);
+    const snapshot::Rule stored{to_stored_ms(rule->age), to_stored_ms(rule->tombstone_age)};
+    return combine_policies(&stored, settings);
+}
+
+std::string format_stored_age(uint64_t age_ms) {
+    if (age_ms == 0) return "the log's policy";
+    return age_ms >= INT64_MAX ? "forever" : format_kept_age(std::chrono::milliseconds(age_ms));
 }
 
 /// Rules with their parsed patterns, the most specific one first.
@@ -36,30 +57,58 @@ Result<RankedRules> rank_changed_rules(std::vector<RetentionRule> rules, const P
 
 /// Describes how `change` shortens the retention of `topic`, or returns an empty string if it does not.
 std::string describe_rule_shortening(const TopicInfo& topic, const ProposedRule& change, const RankedRules& after) {
-    if (!topic.rule) return {};
-    if (change.op == ProposedRule::Op::resume) return topic.rule->age ? "after " + format_rule_age(*topic.rule) : "";
+    const snapshot::TopicPolicy from = predict_policy(topic, topic.rule ? &*topic.rule : nullptr);
+    if (change.op == ProposedRule::Op::resume) {
+        if (from.tombstone_ms != 0) return format_topic_policy(topic.policy);
+        return from.age_ms == 0 || from.age_ms == snapshot::kForeverMs ? "" : "after " + format_stored_age(from.age_ms);
+    }
     const auto best = std::ranges::find_if(after, [&](const auto& item) { return item.first.covers(topic.name); });
-    const RetentionRule* rule = best == after.end() ? nullptr : &best->second;
-    if (kept_ms(rule) >= kept_ms(&*topic.rule)) return {};
-    return fmt::format("from {} to {}", format_rule_age(*topic.rule),
-                       rule == nullptr ? "the log's policy" : format_rule_age(*rule));
+    const snapshot::TopicPolicy to = predict_policy(topic, best == after.end() ? nullptr : &best->second);
+    std::vector<std::string> changes;
+    const auto compare = [&](const char* subject, uint64_t from_ms, uint64_t to_ms) {
+        if (to_ms < from_ms)
+            changes.push_back(
+                fmt::format("{}from {} to {}", subject, format_stored_age(from_ms), format_stored_age(to_ms)));
+    };
+    compare("", from.age_ms, to.age_ms);
+    if (to.tombstone_ms != 0 && from.tombstone_ms != 0) {
+        compare("tombstones ", from.tombstone_ms, to.tombstone_ms);
+        compare("superseded records ", from.lag_ms, to.lag_ms);
+    } else if (to.tombstone_ms != 0 && to.lag_ms < from.age_ms) {
+        changes.emplace_back("keeps only the newest record of each key");
+    }
+    return fmt::format("{}", fmt::join(changes, ", "));
 }
 
 }  // namespace
 
-std::string format_rule_age(const RetentionRule& rule) {
+std::string format_kept_age(std::optional<std::chrono::milliseconds> age) {
     constexpr int64_t kDayMs = 86'400'000, kYearMs = 365 * kDayMs;
-    if (!rule.age) return "forever";
-    const int64_t age_ms = rule.age->count();
+    if (!age || age == std::chrono::milliseconds::max()) return "forever";
+    const int64_t age_ms = age->count();
     // A client library can set an age that does not fit into a Duration.
     if (age_ms % kYearMs == 0 || age_ms > 290 * kYearMs) return fmt::format("{} y", age_ms / kYearMs);
     return format_duration(milliseconds(age_ms));
 }
 
+std::string format_topic_policy(const std::optional<TopicInfo::Policy>& policy) {
+    if (!policy) return "the log's policy";
+    if (!policy->compact) return format_kept_age(policy->age);
+    return fmt::format("{}, compacted{} (tombstones {})", format_kept_age(policy->age),
+                       policy->compaction_lag ? " after " + format_kept_age(policy->compaction_lag) : "",
+                       format_kept_age(policy->tombstone_age));
+}
+
+std::string format_rule(const RetentionRule& rule) {
+    return format_topic_policy(TopicInfo::Policy{rule.age, rule.compact, rule.tombstone_age});
+}
+
 Json rule_to_json(const RetentionRule& rule) {
     return Json::object()
         .add("pattern", rule.pattern)
-        .add("age_ms", rule.age ? std::optional(rule.age->count()) : std::nullopt);
+        .add("age_ms", to_json_ms(rule.age))
+        .add("compact", rule.compact)
+        .add("tombstone_age_ms", to_json_ms(rule.tombstone_age));
 }
 
 Json rules_to_json(const std::vector<RetentionRule>& rules) {
@@ -76,16 +125,29 @@ std::string format_kept_topics(std::vector<RetentionRule> rules) {
     std::vector<std::string> items;
     for (const RetentionRule& rule : rules) {
         topics += rule.topics;
-        items.push_back(fmt::format("{} ({}, {})", rule.pattern, format_rule_age(rule), format_bytes(rule.bytes)));
+        items.push_back(fmt::format("{} ({}, {}{})", rule.pattern, format_kept_age(rule.age),
+                                    rule.compact ? "compacted, " : "", format_bytes(rule.bytes)));
     }
     return rules.empty() ? "" : format_count(topics, "topic") + ": " + format_short_list(items);
+}
+
+std::string format_self_kept_topics(const RetentionInfo& retention) {
+    if (retention.self_kept_topics == 0) return {};
+    return fmt::format("the settings of {} keep {}", format_count(retention.self_kept_topics, "topic"),
+                       format_bytes(retention.self_kept_bytes));
+}
+
+std::string describe_keeping(const RetentionInfo& retention) {
+    const std::string by_rules = format_kept_topics(retention.rules), by_settings = format_self_kept_topics(retention);
+    if (by_rules.empty()) return by_settings;
+    return "retention rules keep " + by_rules + (by_settings.empty() ? "" : "; ") + by_settings;
 }
 
 Result<RuleEffect> predict_rule_change(Client& client, const ProposedRule& change) {
     const bool is_resume = change.op == ProposedRule::Op::resume;
     TRY(retention, client.retention());
     TRY(after, rank_changed_rules(retention.rules, change));
-    if (retention.rules.empty() || (is_resume && !retention.is_expiry_paused)) return RuleEffect{};
+    if (!keeps_topics(retention) || (is_resume && !retention.is_expiry_paused)) return RuleEffect{};
     TRY(pattern, Pattern::parse(is_resume ? "*" : change.rule.pattern));
     TRY(topics, client.topics(pattern.literal()));
     RuleEffect effect;
@@ -107,17 +169,17 @@ std::string find_kept_space_hint(const LocatedCluster& cluster) {
     const auto response =
         send_to_leader(cluster.endpoints, request, seconds(1), known_cluster_id(cluster), [] { return false; });
     if (!response) return {};
-    std::vector<RetentionRule> rules;
-    uint64_t bytes = 0;
-    for (const pb::RuleInfo& rule : response->retained().rules()) {
-        const std::chrono::milliseconds age(static_cast<int64_t>(std::min<uint64_t>(rule.age_ms(), INT64_MAX)));
-        rules.push_back({rule.pattern(), null_if_empty(age), rule.topics(), rule.bytes()});
-        bytes += rule.bytes();
-    }
-    if (bytes <= response->retained().kept_bytes() / 4) return {};
-    return "retention rules keep " + format_kept_topics(rules) +
-           "; to free space, shorten a rule (raftctl retention set --topic PATTERN --age DUR), trim a topic (raftctl "
-           "trim --topic TOPIC --before POSITION) or delete one (raftctl topic delete TOPIC), and then trim the log";
+    const RetentionInfo retention = client::decode_retention(response->retained());
+    uint64_t rule_bytes = 0;
+    for (const RetentionRule& rule : retention.rules) rule_bytes += rule.bytes;
+    if (rule_bytes + retention.self_kept_bytes <= retention.kept_bytes / 4) return {};
+    const char* const shorten = rule_bytes > retention.self_kept_bytes
+                                    ? "shorten a rule (raftctl retention set --topic PATTERN --age DUR)"
+                                    : "lower a topic's retention.ms with a Kafka client (see raftctl topic list)";
+    return fmt::format(
+        "{}; to free space, {}, trim a topic (raftctl trim --topic TOPIC --before POSITION) or delete one (raftctl "
+        "topic delete TOPIC), and then trim the log",
+        describe_keeping(retention), shorten);
 }
 
 }  // namespace raftd::cli

@@ -11,15 +11,33 @@
 
 namespace raftd::cli {
 
-/// Formats how long `rule` keeps records, such as "7 y", "12 h" or "forever".
-std::string format_rule_age(const RetentionRule& rule);
-/// Returns a JSON object with the pattern and the age of `rule`.
+/// Returns true if a rule or the settings of a topic may keep records longer than the log.
+inline bool keeps_topics(const RetentionInfo& retention) {
+    return !retention.rules.empty() || retention.self_kept_topics != 0;
+}
+
+/// Formats how long records are kept, such as "7 y", "12 h" or "forever".
+std::string format_kept_age(std::optional<std::chrono::milliseconds> age);
+/// Describes `policy`, as in "7 y" or "forever, compacted (tombstones 1 d)".
+std::string format_topic_policy(const std::optional<TopicInfo::Policy>& policy);
+/// Describes what `rule` keeps, in the form of format_topic_policy().
+std::string format_rule(const RetentionRule& rule);
+/// Returns `age` as a JSON value.
+inline std::optional<int64_t> to_json_ms(std::optional<std::chrono::milliseconds> age) {
+    return age ? std::optional(age->count()) : std::nullopt;
+}
+/// Returns a JSON object with the pattern, the age and the compaction settings of `rule`.
 view::Json rule_to_json(const RetentionRule& rule);
 /// Returns a JSON array that also has the number of topics and the size of each rule.
 view::Json rules_to_json(const std::vector<RetentionRule>& rules);
 /// Describes the topics that `rules` keep, largest rule first, as in "3 topics: audit/* (7 y, 12 GiB), table (forever,
 /// 1 MiB)". Returns an empty string if no rule applies to a topic.
 std::string format_kept_topics(std::vector<RetentionRule> rules);
+/// Describes the topics that their own settings keep, as in "the settings of 2 topics keep 1 MiB". Returns an empty
+/// string if there are none.
+std::string format_self_kept_topics(const RetentionInfo& retention);
+/// Returns a sentence about what both the rules and the settings keep, or an empty string if they keep no topic.
+std::string describe_keeping(const RetentionInfo& retention);
 
 /// A change of the retention rules.
 struct ProposedRule {
@@ -36,7 +54,7 @@ struct RuleEffect {
 /// does not exist.
 Result<RuleEffect> predict_rule_change(Client& client, const ProposedRule& change);
 
-/// Returns a hint that names the largest rules and the ways to keep less. Returns an empty string if the rules keep
+/// Returns a hint that names the largest rules and the ways to keep less. Returns an empty string if the topics keep
 /// little compared with the log, or if the leader does not respond within a second.
 std::string find_kept_space_hint(const LocatedCluster& cluster);
 

@@ -20,11 +20,16 @@ Result<ExitCode> append_resolve(const Context& context, const std::string& argum
 
 namespace {
 
+struct InputFormat {
+    Framing framing = Framing::lines;
+    bool is_json = false;
+};
+
 struct AppendFlags {
     std::vector<std::string> records;  // if empty, read `files` or standard input
     bool use_stdin = false;            // `-`: standard input
     std::vector<std::string> files;    // --file
-    Framing framing = Framing::lines;  // --format
+    InputFormat format;                // --format
     uint32_t batch = 0;                // --batch: maximum records per batch; 0 means one batch per read
     Duration linger{};                 // --linger: how long a partial batch waits for more records
     uint32_t in_flight = 1024;         // --in-flight: maximum unacknowledged batches
@@ -36,6 +41,7 @@ struct AppendFlags {
     TopicId topic_id = kNoTopic;       // --topic-id
     Position expect_position{};        // --expect-position: required position of the first record
     std::string resolve;               // --resolve PRODUCER:SEQUENCE
+    MetadataFlags metadata;
 
     /// Returns the condition on the first record, if there is one.
     std::optional<Location> expected() const {
@@ -62,6 +68,12 @@ struct InDoubtRange {
     }
 };
 
+/// Returns the size limit for a record as it appears in the input. JSON takes up to six characters for a byte.
+uint64_t input_record_bytes_max(const AppendFlags& options, const client::Limits& limits) {
+    return options.metadata.has_inline_keys() ? 6 * std::max(limits.batch_bytes_max, limits.record_bytes_max)
+                                              : limits.record_bytes_max;
+}
+
 class AppendCommand {
 public:
     /// `bytes` is the total size of the input, or 0 if unknown.
@@ -72,7 +84,8 @@ public:
           client_(connection.client),
           admin_(connection.admin),
           limits_(admin_.cluster().limits),
-          splitter_(options.framing, limits_.record_bytes_max),
+          splitter_(options.format.framing, input_record_bytes_max(options, limits_)),
+          decoder_(options.metadata),
           batcher_(connection, {options.batch, options.linger, {.expected = options.expected()}}),
           input_bytes_(bytes) {
         scope_ = named_scope(options.topic);
@@ -109,6 +122,10 @@ private:
 
     /// Returns the scope in which the expected position counts.
     Scope condition_scope() const { return options_.expect_position != Position{} ? scope_ : Scope(); }
+
+    const char* input_unit() const {
+        return options_.records.empty() && options_.format.framing == Framing::lines ? "line" : "record";
+    }
 
     bool is_topic_missing() const { return scope_.is_topic() && scope_.id() == kNoTopic; }
 
@@ -156,9 +173,8 @@ private:
         }
         if (has_met_condition(info.records, batches)) batcher_.clear_condition();
         skipper_ = ResumeSkipper(info.records, std::move(batches), scope_.id());
-        const bool is_lines = options_.records.empty() && options_.framing == Framing::lines;
-        print_note(context_, fmt::format("resuming {} at input {} {}", options_.producer, is_lines ? "line" : "record",
-                                         info.records + 1));
+        print_note(context_,
+                   fmt::format("resuming {} at input {} {}", options_.producer, input_unit(), info.records + 1));
         return std::nullopt;
     }
 
@@ -324,10 +340,27 @@ private:
                    "warning: --resume is still skipping records: so far the input has only " + describe_shortfall());
     }
 
+    Result<DecodedRecord> decode(ByteView input) {
+        ++input_records_;
+        Result<DecodedRecord> record = decoder_.decode(input);
+        if (!record || record->data.size() <= limits_.record_bytes_max) return record;
+        return error(Errc::bad_input, Reason::too_large,
+                     fmt::format("the data is too large: {} bytes, but the limit is {}", record->data.size(),
+                                 limits_.record_bytes_max));
+    }
+
     void add_records(const std::vector<ByteView>& records) {
-        for (ByteView record : records) {
+        for (ByteView input : records) {
+            const Result<DecodedRecord> decoded = decode(input);
+            if (!decoded) {
+                on_input_error(error(Errc::bad_input, decoded.error().reason,
+                                     fmt::format("{} {}: {}", input_unit(), input_records_, decoded.error().message)));
+                break;
+            }
+            const DecodedRecord& record = *decoded;
             if (skipper_.remaining() > 0) {
-                if (auto matched = skipper_.skip(record); !matched) return on_input_mismatch(matched.error());
+                if (auto matched = skipper_.skip(record.data, record.metadata); !matched)
+                    return on_input_mismatch(matched.error());
                 continue;
             }
             if (batcher_.is_full_for(record)) flush_batch();
@@ -413,10 +446,11 @@ private:
     }
 
     void print_resume_hint() {
-        bool is_lines = options_.records.empty() && options_.files.size() == 1 && options_.framing == Framing::lines;
+        bool is_lines =
+            options_.records.empty() && options_.files.size() == 1 && options_.format.framing == Framing::lines;
         if (!options_.producer.empty())
             print_hint(context_, retry_command(true));
-        else if (is_lines)
+        else if (is_lines && options_.metadata == MetadataFlags{})
             print_hint(context_, fmt::format("tail -n +{} {} | raftctl append{}", committed_ + 1,
                                              shell_quote(options_.files[0]), topic_flag(scope_)));
     }
@@ -462,12 +496,13 @@ private:
     client::Admin& admin_;
     client::Limits limits_;
     RecordSplitter splitter_;
+    RecordDecoder decoder_;
     Batcher batcher_;
     std::string output_;
     bool output_failed_ = false;    // cannot print LSNs; appending continues anyway
     bool output_closed_ = false;    // the reader closed standard output
     bool input_abandoned_ = false;  // the input then went idle, so stop reading it
-    uint64_t input_bytes_, bytes_read_ = 0;
+    uint64_t input_bytes_, bytes_read_ = 0, input_records_ = 0;
     Instant last_progress_at_ = admin_.now(), next_warning_at_ = last_progress_at_ + seconds(1);
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;
     Scope scope_;  // has no ID until the topic exists
@@ -488,6 +523,12 @@ Result<void> check_append_input(const AppendFlags& options) {
     }
     if (!options.records.empty() && !options.files.empty())
         return error(Errc::bad_input, "cannot combine record arguments with --file", "specify one or the other");
+    const MetadataFlags& metadata = options.metadata;
+    if (metadata.tombstone && (!options.records.empty() || !options.files.empty()))
+        return error(Errc::bad_input, "a tombstone cannot have data", "omit --tombstone, or the records");
+    if (options.format.is_json && metadata != MetadataFlags{})
+        return error(Errc::bad_input, "--format jsonl cannot be used with --key, --key-separator or --header",
+                     "put the key and the headers in each line");
     return {};
 }
 
@@ -495,6 +536,8 @@ Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     TRY_VOID(check_append_input(given));
     AppendFlags options = given;
     if (options.use_stdin) options.records.clear();
+    options.metadata.is_json = options.format.is_json;
+    if (options.metadata.tombstone) options.records = {""};
     if (!options.resolve.empty()) return append_resolve(context, options.resolve);
     if (options.resume && options.producer.empty())
         return error(Errc::bad_input, "--resume requires --producer NAME to determine which records to skip",
@@ -518,6 +561,22 @@ Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     return exit;
 }
 
+/// Declares the flags that determine how the input becomes records.
+void add_format_flags(Command& command, AppendFlags& options) {
+    std::vector<std::pair<std::string, InputFormat>> formats{{"jsonl", {.is_json = true}}};
+    for (const auto& [name, framing] : framing_names()) formats.push_back({name, {framing}});
+    command.add_choice("--format", options.format, formats,
+                       "lines (default), nul, raw (all input is one record), length (big-endian u32 length prefix), "
+                       "jsonl (one object per line, as tail -o jsonl prints it)");
+    MetadataFlags& metadata = options.metadata;
+    const Flag key = command.add_string("--key KEY", metadata.key, "give each record this key");
+    command.add_string("--key-separator TEXT", metadata.key_separator, "the part of each record before TEXT is its key")
+        .excludes(key);
+    command.add_string("--header NAME=VALUE", metadata.headers, "give each record this header; may be repeated");
+    command.add_flag("--tombstone", metadata.tombstone, "append a record that deletes --key in a compacted topic")
+        .needs(key);
+}
+
 }  // namespace
 
 void add_append(Command& raftctl) {
@@ -534,8 +593,7 @@ void add_append(Command& raftctl) {
     Flag topic = add_topic_flag(command, options.topic,
                                 "append to this topic and print positions instead of LSNs; creates a missing topic");
     command.add_string("--file F", options.files, "read records from this file");
-    command.add_choice("--format", options.framing, framing_names(),
-                       "lines (default), nul, raw (all input is one record), length (big-endian u32 length prefix)");
+    add_format_flags(command, options);
     command.add_number("--batch N", options.batch,
                        "maximum number of records per batch; default: all records from a single read");
     command.add_duration("--linger DUR", options.linger, "how long a batch waits for more records; default 0");

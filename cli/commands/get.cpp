@@ -15,6 +15,7 @@ struct GetOptions {
     std::string location;
     std::string topic;
     DataEncoding data = DataEncoding::automatic;
+    MetadataColumns columns;
     bool stale = false;
     Duration max_lag{};
     std::string node;
@@ -24,6 +25,8 @@ ExitCode print_record(const Context& context, const GetOptions& options, const T
     std::string output;
     if (context.output == Output::text) {
         bool is_terminal = ::isatty(STDOUT_FILENO) != 0;
+        if (record.is_tombstone) print_note(context, "the record is a tombstone, which deletes its key");
+        options.columns.write(output, record);
         write_record(output, is_terminal ? Framing::lines : Framing::raw, as_bytes(record.data), is_terminal);
     } else {
         output = last_record_to_json(tail, options.data) + "\n";
@@ -75,6 +78,9 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     }
     const client::TailEnding ending = client::Admin::ending(tail);
     Error failure = ending.cause.value_or(error(Errc::not_found, "there is no such record"));
+    if (!ending.cause && scope->is_topic() && from.number())
+        failure = error(Errc::not_found, "compaction has removed the record",
+                        fmt::format("raftctl tail{} --from {} --count 1", topic_flag(*scope), *from.number()));
     if (ending.cause && failure.code == Errc::not_found && failure.hint.empty())
         failure = with_nearest_hint(connection.client, *scope, ending.nearest, options.stale, std::move(failure));
     return fail_with_cluster(context, connection, failure,
@@ -98,6 +104,7 @@ void add_get(Command& raftctl) {
                    "read from this topic, or by LSN from the topics that match a pattern such as 'order/*'",
                    Patterns::accepted);
     command.add_choice("--data", options.data, encoding_names(), "data encoding in JSON output: auto, text or base64");
+    options.columns.add_flags(command);
     command.add_flag("--stale", options.stale, "read the member's local copy without contacting the leader");
     command.add_duration("--max-lag DUR", options.max_lag,
                          "with --stale, exit with code 4 if the member may be lagging by more than this duration");

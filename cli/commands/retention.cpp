@@ -13,11 +13,12 @@ namespace {
 
 /// Holds the unparsed flag values. An empty string means that the flag was not given.
 struct RetentionOptions {
-    std::string bytes;    // --bytes SIZE|off
-    std::string age;      // --age DUR|off
-    std::string records;  // --records N|off
-    std::string topic;    // --topic PATTERN
-    bool forever = false, remove = false, resume = false;
+    std::string bytes;         // --bytes SIZE|off
+    std::string age;           // --age DUR|off
+    std::string records;       // --records N|off
+    std::string topic;         // --topic PATTERN
+    Duration tombstone_age{};  // --tombstone-age; 0 if not given
+    bool compact = false, forever = false, remove = false, resume = false;
     ConfirmOptions confirm;
 };
 
@@ -38,7 +39,10 @@ std::array<Limit, 3> format_limits(const RetentionPolicy& policy) {
 std::string format_rules(const RetentionInfo& retention) {
     std::vector<std::vector<std::string>> rows{{"RULE", "KEEPS", "TOPICS", "SIZE"}};
     for (const RetentionRule& rule : retention.rules)
-        rows.push_back({rule.pattern, format_rule_age(rule), std::to_string(rule.topics), format_bytes(rule.bytes)});
+        rows.push_back({rule.pattern, format_rule(rule), std::to_string(rule.topics), format_bytes(rule.bytes)});
+    if (retention.self_kept_topics != 0)
+        rows.push_back({"(own settings)", "see topic list", std::to_string(retention.self_kept_topics),
+                        format_bytes(retention.self_kept_bytes)});
     return fmt::format("\n{}\nkept files take {} on each member\n", format_table(rows, "llrr"),
                        format_bytes(retention.kept_file_bytes));
 }
@@ -56,6 +60,8 @@ void print_retention(const Context& context, const RetentionInfo& retention, Jso
                        .add("kept_records", retention.next_lsn - retention.first_lsn)
                        .add("kept_bytes", retention.kept_bytes)
                        .add("rules", rules_to_json(retention.rules))
+                       .add("self_kept_topics", retention.self_kept_topics)
+                       .add("self_kept_bytes", retention.self_kept_bytes)
                        .add("kept_file_bytes", retention.kept_file_bytes)
                        .add("expiry_paused", retention.is_expiry_paused));
         return;
@@ -64,7 +70,7 @@ void print_retention(const Context& context, const RetentionInfo& retention, Jso
     for (const Limit& limit : format_limits(policy))
         text += fmt::format("{:9}{}\n", limit.name, limit.text.value_or("off"));
     if (!erasure.empty()) text += "erasure  " + escape_unprintable(erasure) + "\n";
-    if (!retention.rules.empty()) text += format_rules(retention);
+    if (keeps_topics(retention)) text += format_rules(retention);
     if (retention.is_expiry_paused)
         text += "since the restore, the rules delete nothing; resume them with raftctl retention set --resume\n";
     write_stdout(text);
@@ -72,7 +78,7 @@ void print_retention(const Context& context, const RetentionInfo& retention, Jso
 
 void note_retained(const Context& context, const RetentionInfo& retention) {
     if (context.output != Output::text) return;
-    print_note(context, fmt::format("retained{}: {} from LSN {}, {}", retention.rules.empty() ? "" : " in the log",
+    print_note(context, fmt::format("retained{}: {} from LSN {}, {}", keeps_topics(retention) ? " in the log" : "",
                                     format_count(retention.next_lsn - retention.first_lsn, "record"),
                                     retention.first_lsn, format_bytes(retention.kept_bytes)));
 }
@@ -98,10 +104,16 @@ Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
     if (options.resume) return ProposedRule{ProposedRule::Op::resume};
     TRY_VOID(Pattern::parse(options.topic));
     ProposedRule change{options.remove ? ProposedRule::Op::remove : ProposedRule::Op::set, {options.topic}};
-    if (options.remove || options.forever) return change;
+    change.rule.compact = options.compact;
+    if (options.compact)
+        change.rule.tombstone_age = options.tombstone_age == Duration{}
+                                        ? std::chrono::days(1)
+                                        : std::chrono::milliseconds(options.tombstone_age.ns / 1'000'000);
+    if (options.remove || options.forever || (options.compact && options.age.empty())) return change;
     const std::string hint = "use --forever to keep the topics without a limit, or a duration such as --age 90d";
     if (options.age.empty())
-        return error(Errc::bad_input, "nothing to set: with --topic, specify --age, --forever or --remove", hint);
+        return error(Errc::bad_input, "nothing to set: with --topic, specify --age, --forever, --compact or --remove",
+                     hint);
     const auto age = parse_age_limit(options.age, "; to end the limit of a rule, use --forever or --remove");
     if (!age) return error(Errc::bad_input, age.error().message, hint);
     change.rule.age = *age;
@@ -180,7 +192,8 @@ Result<ExitCode> retention_show(const Context& context) {
 Result<RetentionInfo> apply_rule_change(Client& client, const ProposedRule& change) {
     if (change.op == ProposedRule::Op::resume) return client.resume_retention_rules();
     if (change.op == ProposedRule::Op::remove) return client.delete_retention_rule(change.rule.pattern);
-    return client.set_retention_rule(change.rule.pattern, change.rule.age);
+    return client.set_retention_rule(change.rule.pattern, change.rule.age,
+                                     {change.rule.compact, change.rule.tombstone_age});
 }
 
 /// Explains why the rule for `pattern`, if it exists, may not do what the user expects.
@@ -189,11 +202,15 @@ void note_ineffective_rule(const Context& context, const RetentionInfo& retentio
     if (rule == retention.rules.end()) return;
     const RetentionPolicy& policy = retention.policy;
     if (rule->topics == 0) print_note(context, "the rule applies to no topic yet");
-    if (rule->age && policy.age && *rule->age < *policy.age)
+    const bool lacks_policy = !policy.bytes && !policy.age && !policy.records;
+    if (rule->compact && lacks_policy) {
+        print_note(context, "the log has no retention policy, so nothing is compacted until the log is trimmed");
+        print_hint(context, "set rules for all topics that must stay, and then run raftctl retention set --age 1d");
+    } else if (rule->age && policy.age && *rule->age < *policy.age)
         print_note(context,
                    "the rule is shorter than the log's policy, so only records that have left the log "
                    "expire at the rule's age");
-    else if (rule->age && !policy.bytes && !policy.age && !policy.records)
+    else if (rule->age && lacks_policy)
         print_note(context,
                    "the log has no retention policy, so only records that a trim has removed from the log "
                    "expire at the rule's age");
@@ -265,10 +282,17 @@ void add_retention(Command& raftctl) {
     topic.excludes(bytes).excludes(records);
     const Flag forever = set.add_flag("--forever", options.forever, "with --topic, keep the topics without a limit");
     forever.needs(topic).excludes(age);
-    set.add_flag("--remove", options.remove, "with --topic, remove the rule")
-        .needs(topic)
-        .excludes(age)
-        .excludes(forever);
+    const Flag compact = set.add_flag("--compact", options.compact,
+                                      "with --topic, keep only the newest record of each key once the records have "
+                                      "left the log; forever unless --age is given");
+    compact.needs(topic);
+    set.add_duration("--tombstone-age DUR", options.tombstone_age,
+                     "with --compact, how long a tombstone stays, which is how long a reader may take to read a topic; "
+                     "default 1d",
+                     milliseconds(1))
+        .needs(compact);
+    const Flag remove = set.add_flag("--remove", options.remove, "with --topic, remove the rule").needs(topic);
+    for (const Flag other : {age, forever, compact}) remove.excludes(other);
     const Flag resume = set.add_flag("--resume", options.resume, "let the rules delete records again after a restore");
     for (const Flag other : {bytes, age, records, topic}) resume.excludes(other);
     set.add_confirm_flags(options.confirm);

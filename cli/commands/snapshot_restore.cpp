@@ -465,7 +465,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     suspended.had_tokens = retention.has_token_command || source_uses_tls(source).value_or(false);
     suspended.had_kafka_groups = retention.has_kafka_groups;
     suspended.resume_command = format_retention_command(retention.state);
-    suspended.has_paused_rules = !retention.expiring_rules.empty();
+    suspended.has_paused_rules = retention.needs_pause();
     suspended.incomplete_topics = std::move(retention.incomplete_topics);
     if (!suspended.incomplete_topics.empty())
         warn_about_restore(context, fmt::format("{} may lack old records that were removed after the restore point: "

@@ -2,6 +2,8 @@
 // runs a command for each record instead.
 #include <unistd.h>
 
+#include <deque>
+
 #include "base/format.h"
 #include "cli/cluster/connect.h"
 #include "cli/framework/deadline.h"
@@ -27,6 +29,7 @@ struct TailFlags {
     bool with_lsn = false;
     bool with_position = false;
     bool with_time = false;
+    MetadataColumns columns;
     bool stale = false;         // --stale: read from a member without contacting the leader
     Duration max_lag{};         // --max-lag: staleness bound for --stale; 0 if not given
     bool strict = false;        // --strict: trimmed records are an error
@@ -93,6 +96,10 @@ Result<void> check_output_flags(const Context& context, const TailFlags& options
         return error(Errc::bad_input, "--with-position cannot be used with --format length", "raftctl tail -o jsonl");
     if (context.output == Output::text && options.with_time && options.framing == Framing::length)
         return error(Errc::bad_input, "--with-time cannot be used with --format length", "raftctl tail -o jsonl");
+    if (context.output == Output::text && (options.columns.key || options.columns.headers) &&
+        options.framing == Framing::length)
+        return error(Errc::bad_input, "--with-key and --with-headers cannot be used with --format length",
+                     "raftctl tail -o jsonl");
     if (context.output != Output::text && !options.exec.empty())
         return error(Errc::bad_input, "--exec cannot be used with JSON output", "omit -o");
     return {};
@@ -162,6 +169,34 @@ Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
     if (*range.to == Position{}) range.count = 0;
     if (!range.counts_back_from_to) return {};
     range.from = *after - std::min(*range.from.count(), raw(*range.to));
+    return {};
+}
+
+/// Moves the start of `range` back until the range has `count` records, if its topic is compacted. Members count back
+/// in positions, and some positions of such a topic have no record.
+Result<void> count_back_over_gaps(Client& client, TailRange& range, uint64_t count) {
+    if (!range.scope.is_topic() || range.count == 0) return {};
+    const Result<TopicInfo> topic = client::find_topic(client, range.scope);
+    if (!topic || !topic->has_gaps) return {};  // the tail reports the error, or waits
+    const Position last = std::min(range.to.value_or(Position{UINT64_MAX}), topic->next_position - 1);
+    TRY(first, client.locate(Location::first(), range.scope));
+    if (last < first) return {};
+    TailOptions options = range.options;
+    options.follow = false;
+    options.to = last;
+    options.topic = range.scope;
+    std::deque<Position> found;
+    for (uint64_t span = count, start = 0; found.size() < count && start != raw(first); span *= 4) {
+        start = raw(last) - std::min(span - 1, last - first);
+        found.clear();
+        for (Tail tail = client.tail(Position{start}, options); !tail.has_ended();) {
+            TRY(record, tail.next(std::chrono::milliseconds(100)));
+            if (is_interrupted()) return error(Errc::failed, "interrupted");
+            if (record) found.push_back(*record->position);
+            if (found.size() > count) found.pop_front();
+        }
+    }
+    range.from = found.size() == count ? From(found.front()) : From::first();
     return {};
 }
 
@@ -320,6 +355,7 @@ private:
             if (options_.with_lsn) output_ += std::to_string(raw(record.lsn)) + "\t";
             if (options_.with_position) output_ += std::to_string(raw(*record.position)) + "\t";
             if (options_.with_time) output_ += format_time_ms(record.time.time_since_epoch().count()) + "\t";
+            options_.columns.write(output_, record);
             write_record(output_, options_.framing, as_bytes(record.data), escape_);
             return;
         }
@@ -452,10 +488,14 @@ Result<ExitCode> run_tail(const Context& context, const TailFlags& options) {
     if (!has_scope) return fail_with_cluster(context, connection, has_scope.error());
     if (!*has_scope) return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
     can_cancel = options.exec.empty();
+    const std::optional<uint64_t> last_count = options.cursor.empty() ? range.from.count() : std::nullopt;
     if (range.counts_back_from_to || (options.follow && !options.to.empty())) {
         auto resolved = resolve_range_end(connection.client, range, options.stale);
         if (!resolved) return fail_with_cluster(context, connection, resolved.error());
     }
+    if (auto counted = last_count ? count_back_over_gaps(connection.client, range, *last_count) : Result<void>();
+        !counted)
+        return fail_with_cluster(context, connection, counted.error());
     if (!options.exec.empty())
         return run_exec_consumer(context, connection,
                                  {.scope = range.scope,
@@ -504,6 +544,7 @@ void add_tail(Command& raftctl) {
         command.add_flag("--with-position", options.with_position, "show the position in the topic before each record")
             .needs(topic);
     Flag with_time = command.add_flag("--with-time", options.with_time, "show the timestamp (UTC) before each record");
+    const auto [with_key, with_headers] = options.columns.add_flags(command);
     Flag stale = command.add_flag("--stale", options.stale,
                                   "read from a member without contacting the leader; results may be stale");
     command.add_duration("--max-lag DUR", options.max_lag,
@@ -515,12 +556,13 @@ void add_tail(Command& raftctl) {
         "--exec COMMAND", options.exec,
         "run this shell command for each record, and advance the cursor only if it succeeds; the record is on "
         "standard input, and $RAFTD_LSN and $RAFTD_TIMESTAMP_MS are set, as are $RAFTD_TOPIC and $RAFTD_POSITION "
-        "for a record in a topic");
+        "for a record in a topic, and $RAFTD_KEY, $RAFTD_HEADERS and $RAFTD_TOMBSTONE if they apply");
     Flag skip_trimmed = command.add_flag("--skip-trimmed", options.skip_trimmed,
                                          "if records after the cursor were trimmed, skip them instead of failing");
     Flag node = command.add_string("--member MEMBER", options.node, "read from this member");
     for (Flag flag : {exec, skip_trimmed}) flag.needs(cursor);
-    for (Flag flag : {format, with_lsn, with_position, with_time, stale, node}) exec.excludes(flag);
+    for (Flag flag : {format, with_lsn, with_position, with_time, with_key, with_headers, stale, node})
+        exec.excludes(flag);
     skip_trimmed.excludes(strict);
 }
 

@@ -34,6 +34,30 @@ void print_topics_json(const Context& context, const std::vector<TopicInfo>& top
     write_stdout(context.output == Output::jsonl ? lines : Json::object().add("topics", list).to_line());
 }
 
+/// Adds the topic's own settings and its effective policy to `json`.
+void add_retention_json(Json& json, const TopicInfo& topic) {
+    const TopicInfo::Settings& own = topic.settings;
+    if (own == TopicInfo::Settings{})
+        json.add_null("settings");
+    else
+        json.add(
+            "settings",
+            Json::object()
+                .add("cleanup_policy", own.cleanup_policy)
+                .add("retention_ms", own.retention == std::chrono::milliseconds::max() ? -1 : to_json_ms(own.retention))
+                .add("tombstone_age_ms", to_json_ms(own.tombstone_age))
+                .add("compaction_lag_ms", to_json_ms(own.compaction_lag)));
+    if (const std::optional<TopicInfo::Policy>& policy = topic.policy)
+        json.add("policy", Json::object()
+                               .add("age_ms", to_json_ms(policy->age))
+                               .add("compact", policy->compact)
+                               .add("tombstone_age_ms", to_json_ms(policy->tombstone_age))
+                               .add("compaction_lag_ms", to_json_ms(policy->compaction_lag)));
+    else
+        json.add_null("policy");
+    json.add("has_gaps", topic.has_gaps);
+}
+
 /// Returns `names` without duplicates. Fails with `bad_input` if a name is invalid or there are too many.
 Result<std::vector<std::string>> distinct_topic_names(std::vector<std::string> names) {
     for (const std::string& name : names) TRY_VOID(check_topic_name(name));
@@ -52,25 +76,47 @@ Result<ExitCode> topic_list(const Context& context, const TopicOptions& options)
     const auto topics = connection.client.topics(prefix);
     if (!topics) return fail_with_cluster(context, connection, topics.error());
     if (context.output != Output::text) {
-        print_topics_json(context, *topics);
+        print_topics_json(context, *topics, add_retention_json);
     } else if (topics->empty()) {
         print_note(context, prefix.empty() ? "there are no topics" : "no topic starts with " + prefix);
     } else {
         std::vector<std::vector<std::string>> rows{{"NAME", "NEXT POSITION"}};
-        for (const TopicInfo& topic : *topics) rows.push_back({topic.name, std::to_string(raw(topic.next_position))});
-        write_stdout(format_table(rows, "lr"));
+        const bool shows_retention =
+            std::ranges::any_of(*topics, [](const auto& topic) { return topic.policy.has_value(); });
+        if (shows_retention) rows.back().emplace_back("RETENTION");
+        for (const TopicInfo& topic : *topics) {
+            rows.push_back({topic.name, std::to_string(raw(topic.next_position))});
+            if (shows_retention) rows.back().push_back(format_topic_policy(topic.policy));
+        }
+        write_stdout(format_table(rows, "lrl"));
     }
     return finish_output(ExitCode::success);
 }
 
-/// Describes how long the records of a topic with the given rule, or without one, are kept.
-std::string describe_topic_retention(Client& client, const std::optional<RetentionRule>& rule) {
-    if (!rule) return "the log's policy";
-    const std::string text = fmt::format("{} (rule {})", format_rule_age(*rule), rule->pattern);
-    if (!rule->age) return text;
+/// Describes how long the records of `topic` are kept, and why.
+std::string describe_topic_retention(Client& client, const TopicInfo& topic) {
+    std::string text = format_topic_policy(topic.policy);
+    if (!topic.policy) return text;
+    if (topic.rule)
+        text += fmt::format(" (rule {}{})", topic.rule->pattern,
+                            topic.settings == TopicInfo::Settings{} ? "" : " and settings");
+    if (!topic.policy->age && !topic.policy->compact) return text;
     const auto log = client.retention();
     const bool lacks_policy = log && !log->policy.bytes && !log->policy.age && !log->policy.records;
-    return "at least " + text + (lacks_policy ? "; the log has no policy, so records stay until it is trimmed" : "");
+    return (topic.policy->age ? "at least " : "") + text +
+           (lacks_policy ? "; the log has no policy, so records stay until it is trimmed" : "");
+}
+
+/// Lists the settings that are set, under their names in Kafka.
+std::string format_topic_settings(const TopicInfo::Settings& settings) {
+    std::vector<std::string> items;
+    if (settings.cleanup_policy) items.push_back("cleanup.policy=" + *settings.cleanup_policy);
+    for (const auto& [name, time] : {std::pair("retention.ms", settings.retention),
+                                     {"delete.retention.ms", settings.tombstone_age},
+                                     {"min.compaction.lag.ms", settings.compaction_lag}})
+        if (time)
+            items.push_back(fmt::format("{}={}", name, time == std::chrono::milliseconds::max() ? -1 : time->count()));
+    return fmt::format("{}", fmt::join(items, " "));
 }
 
 Result<ExitCode> topic_describe(const Context& context, const TopicOptions& options) {
@@ -84,23 +130,25 @@ Result<ExitCode> topic_describe(const Context& context, const TopicOptions& opti
     const uint64_t bytes = estimate_topic_bytes(*topic, topic->next_position - first);
     const std::optional<RetentionRule>& rule = topic->rule;
     if (context.output != Output::text) {
-        print_json(topic_to_json(topic->name, topic->id, topic->next_position)
-                       .add("first_position", first)
+        Json json = topic_to_json(topic->name, topic->id, topic->next_position);
+        add_retention_json(json, *topic);
+        print_json(json.add("first_position", first)
                        .add("rule", rule ? std::optional(rule_to_json(*rule)) : std::nullopt)
                        .add("bytes", bytes)
                        .add("last_write_ms", topic->last_write_ms));
         return finish_output(ExitCode::success);
     }
     const std::string no_write = topic->next_position == Position{1} ? "never" : "unknown";
-    write_stdout(format_table(
-        {{"name", topic->name},
-         {"id", std::to_string(raw(topic->id))},
-         {"retention", describe_topic_retention(connection.client, rule)},
-         {"first position", std::to_string(raw(first))},
-         {"next position", std::to_string(raw(topic->next_position))},
-         {"size", "about " + format_bytes(bytes)},
-         {"last write", topic->last_write_ms ? format_time_ms(static_cast<int64_t>(*topic->last_write_ms)) : no_write}},
-        "ll"));
+    std::vector<std::vector<std::string>> rows{
+        {"name", topic->name},
+        {"id", std::to_string(raw(topic->id))},
+        {"retention", describe_topic_retention(connection.client, *topic)},
+        {"first position", std::to_string(raw(first))},
+        {"next position", std::to_string(raw(topic->next_position))},
+        {"size", "about " + format_bytes(bytes) + (topic->has_gaps ? " before compaction" : "")},
+        {"last write", topic->last_write_ms ? format_time_ms(static_cast<int64_t>(*topic->last_write_ms)) : no_write}};
+    if (topic->settings != TopicInfo::Settings{}) rows.push_back({"settings", format_topic_settings(topic->settings)});
+    write_stdout(format_table(rows, "ll"));
     return finish_output(ExitCode::success);
 }
 
@@ -128,14 +176,14 @@ Result<std::string> preview_topic_deletion(Client& client, const std::vector<std
     std::vector<std::string> kept;
     for (const std::string& name : names) {
         TRY(topic, client.topic(name));
-        if (topic.rule) kept.push_back(name);
+        if (topic.policy) kept.push_back(name);
         TRY(cursors, client.cursors(name));
         cursor_count += cursors.size();
     }
     return fmt::format(
         "delete {}{} (the records stay in the log until they are trimmed){}", format_topic_subject(names),
         cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor"),
-        kept.empty() ? "" : ", and lose the older records that rules keep for " + format_short_list(kept));
+        kept.empty() ? "" : ", and lose the older records that rules or settings keep for " + format_short_list(kept));
 }
 
 /// Warns if deleting `names` would remove a Kafka topic's first partition and keep its second one.

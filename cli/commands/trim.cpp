@@ -40,9 +40,15 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     std::vector<std::string> names;
     if (const auto topics = client.topics())
         for (const TopicInfo& topic : *topics)
-            if (!topic.rule && topic.next_position != Position{1}) names.push_back(topic.name);
+            if (!topic.policy && topic.next_position != Position{1}) names.push_back(topic.name);
     if (!names.empty()) effect.loss += "; the trim applies to every topic without a rule: " + format_short_list(names);
     return effect;
+}
+
+void note_kept_topics(const Context& context, Client& client) {
+    const auto retention = client.retention();
+    if (const std::string kept = retention ? describe_keeping(*retention) : ""; !kept.empty())
+        print_note(context, kept);
 }
 
 /// Names the trimmed records that cannot be erased yet.
@@ -109,8 +115,7 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
         write_summary(context, scope->is_topic() ? fmt::format("topic {} is now trimmed before position {}\n",
                                                                options.topic, *position)
                                                  : fmt::format("the first record is LSN {}\n", result->first_lsn));
-    if (const std::string kept = format_kept_topics(result->rules); !kept.empty())
-        print_note(context, "retention rules keep " + kept);
+    if (!scope->is_topic()) note_kept_topics(context, client);
     if (auto exit = erase_if_requested(context, connection, options, json)) return *exit;
     // An append can have joined the trimmed records in the open archive before the erasure began. Repeating the trim
     // changes nothing, but reports that.

@@ -2,6 +2,7 @@
 #pragma once
 
 #include "cli/cluster/connect.h"
+#include "cli/records/record_decoder.h"
 
 namespace raftd::cli {
 
@@ -25,17 +26,21 @@ public:
     void clear_condition() { options_.append.expected.reset(); }
     /// Returns true if `record` does not fit in the current batch, in which case the caller must flush()
     /// first.
-    bool is_full_for(ByteView record) const {
+    bool is_full_for(const DecodedRecord& record) const {
         if (batch_.size() == 0) return false;
-        return payload_bytes_ + record.size() + (batch_.size() + 1) * 4 > bytes_max_ || is_full();
+        const uint64_t count = batch_.size() + 1, metadata_bytes = metadata_bytes_ + record.metadata.size();
+        // A metadata block has a base time, and a length of up to 5 bytes for each record.
+        const uint64_t block_bytes = metadata_bytes == 0 ? 0 : 8 + count * 5 + metadata_bytes;
+        return payload_bytes_ + record.data.size() + count * 4 + block_bytes > bytes_max_ || is_full();
     }
     /// Returns true if the current batch has reached Options::records_max.
     bool is_full() const { return options_.records_max != 0 && batch_.size() >= options_.records_max; }
     /// Copies `record` into the current batch. Check is_full_for() first.
-    void add(ByteView record) {
+    void add(const DecodedRecord& record) {
         if (batch_.size() == 0) first_record_at_ = connection_.admin.now();
-        batch_.add(record);
-        payload_bytes_ += record.size();
+        client::Admin::add_record(batch_, record.data, record.metadata);
+        payload_bytes_ += record.data.size();
+        metadata_bytes_ += record.metadata.size();
     }
     /// Returns true if the current batch may wait for more records: it has not reached Options::records_max,
     /// and its first record is less than Options::linger old.
@@ -49,7 +54,7 @@ public:
         if (!connection_.client.submit(batch_, options_.append)) return false;
         clear_condition();
         batch_.clear();
-        payload_bytes_ = 0;
+        payload_bytes_ = metadata_bytes_ = 0;
         return true;
     }
 
@@ -58,7 +63,7 @@ private:
     Options options_;
     uint64_t bytes_max_;
     Batch batch_;
-    uint64_t payload_bytes_ = 0;
+    uint64_t payload_bytes_ = 0, metadata_bytes_ = 0;
     Instant first_record_at_{};
 };
 

@@ -1,5 +1,7 @@
 #include "cli/records/read_options.h"
 
+#include "view/text.h"
+
 namespace raftd::cli {
 
 Result<void> check_data_flag(const Context& context, DataEncoding data, const std::string& command) {
@@ -21,6 +23,26 @@ Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool stale, bool follow) {
 
 std::chrono::milliseconds to_max_staleness(uint32_t max_lag_ms) {
     return max_lag_ms == 0 ? std::chrono::milliseconds::max() : std::chrono::milliseconds(max_lag_ms);
+}
+
+std::string headers_to_json(const Record& record) {
+    std::string json;
+    for (const RecordHeader& header : record.headers)
+        json += (json.empty() ? "" : ",") + format_header_json(header, DataEncoding::automatic);
+    return "[" + json + "]";
+}
+
+std::array<Flag, 2> MetadataColumns::add_flags(Command& command) {
+    return {command.add_flag("--with-key", key, "show the key and a tab before the data; a tombstone has no tab"),
+            command.add_flag("--with-headers", headers, "show the headers, as JSON, before the key and the data")};
+}
+
+void MetadataColumns::write(std::string& into, const Record& record) const {
+    if (headers) into += escape_unprintable(headers_to_json(record)) + "\t";
+    if (!key) return;
+    for (const char byte : escape_unprintable(record.key.value_or("")))
+        into += byte == '\t' ? std::string_view("\\x09") : std::string_view(&byte, 1);
+    if (!record.is_tombstone) into += '\t';
 }
 
 std::string last_record_to_json(const Tail& tail, DataEncoding data) {

@@ -1,7 +1,8 @@
-// The flag validation and the JSON format that `tail` and `get` share.
+// The flag validation and the output formats that `tail` and `get` share.
 #pragma once
 
 #include "cli/framework/command.h"
+#include "cli/framework/flags.h"
 #include "client/admin.h"
 #include "view/records.h"
 
@@ -19,6 +20,20 @@ std::chrono::milliseconds to_max_staleness(uint32_t max_lag_ms);
 inline uint64_t timestamp_ms(const Record& record) {
     return static_cast<uint64_t>(record.time.time_since_epoch().count());
 }
+/// Returns the headers of `record` as a JSON array.
+std::string headers_to_json(const Record& record);
+
+/// The columns that text output shows before the data of a record.
+struct MetadataColumns {
+    bool key = false, headers = false;
+
+    /// Declares --with-key and --with-headers, and returns them.
+    std::array<Flag, 2> add_flags(Command& command);
+    /// Appends each selected column and a tab to `into`. With the key, a tombstone lacks the last tab, which
+    /// distinguishes it from a record with empty data.
+    void write(std::string& into, const Record& record) const;
+};
+
 /// Returns the record that `tail` has just returned as a JSON object that starts with the schema version, without a
 /// newline.
 std::string last_record_to_json(const Tail& tail, DataEncoding data);

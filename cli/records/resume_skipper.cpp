@@ -16,14 +16,17 @@ std::string ResumeSkipper::describe_shortfall(const std::string& producer) const
                        records_);
 }
 
-Result<void> ResumeSkipper::skip(ByteView record) {
+Result<void> ResumeSkipper::skip(ByteView record, ByteView metadata) {
     if (++skipped_ <= compared_ || batches_.empty()) return {};
-    partial_batch_.emplace_back(as_text(record));
+    partial_batch_.push_back({std::string(as_text(record)), std::string(as_text(metadata))});
     const client::BatchInfo& expected = batches_.back();
     if (partial_batch_.size() < expected.count) return {};
-    std::vector<ByteView> views;
-    for (const std::string& text : partial_batch_) views.push_back(as_bytes(text));
-    client::EncodedBatch batch = client::EncodedBatch::encode(views);
+    std::vector<ByteView> values, items;
+    for (const view::InputRecord& seen : partial_batch_) {
+        values.push_back(as_bytes(seen.data));
+        items.push_back(as_bytes(seen.metadata));
+    }
+    client::EncodedBatch batch = client::EncodedBatch::encode(values, items);
     batch.topic_id = topic_;
     if (batch.body_checksum() != expected.body_checksum) {
         // The checksum covers the topic's ID, so it does not show which of the two differs.

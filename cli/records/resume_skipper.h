@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "client/types.h"
+#include "view/records.h"
 
 namespace raftd::cli {
 
@@ -25,13 +26,13 @@ public:
     std::string describe_shortfall(const std::string& producer) const;
     /// Skips the next input record. Requires remaining() > 0. Returns a `bad_input` error if the record
     /// completes a batch whose checksum differs from that of the appended batch.
-    Result<void> skip(ByteView record);
+    Result<void> skip(ByteView record, ByteView metadata = {});
 
 private:
     uint64_t records_ = 0, skipped_ = 0;
-    uint64_t compared_ = 0;                   // the number of records before the next batch to verify
-    std::vector<client::BatchInfo> batches_;  // the batches still to verify, newest first
-    std::vector<std::string> partial_batch_;  // the records seen so far of the next batch
+    uint64_t compared_ = 0;                         // the number of records before the next batch to verify
+    std::vector<client::BatchInfo> batches_;        // the batches still to verify, newest first
+    std::vector<view::InputRecord> partial_batch_;  // the records seen so far of the next batch
     TopicId topic_ = kNoTopic;
 };
 

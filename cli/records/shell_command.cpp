@@ -6,14 +6,19 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cstring>
 #include <vector>
 
 #include "base/format.h"
+#include "cli/records/read_options.h"
 #include "io/asio/posix.h"
 
 namespace raftd::cli {
 namespace {
+
+constexpr std::string_view kRecordVariables[] = {"RAFTD_LSN", "RAFTD_TIMESTAMP_MS", "RAFTD_TOPIC",   "RAFTD_POSITION",
+                                                 "RAFTD_KEY", "RAFTD_KEY_BASE64",   "RAFTD_HEADERS", "RAFTD_TOMBSTONE"};
 
 Error shell_command_error(const std::string& label, int error_number) {
     return error(Errc::failed, fmt::format("cannot run the command for {}: {}", label, std::strerror(error_number)));
@@ -27,11 +32,17 @@ std::vector<std::string> record_environment(const Record& record) {
         variables.push_back(fmt::format("RAFTD_TOPIC={}", record.topic));
         variables.push_back(fmt::format("RAFTD_POSITION={}", *record.position));
     }
+    if (record.key && record.key->find('\0') == std::string_view::npos)
+        variables.push_back(fmt::format("RAFTD_KEY={}", *record.key));
+    if (record.key) variables.push_back("RAFTD_KEY_BASE64=" + encode_base64(as_bytes(*record.key)));
+    if (!record.headers.empty()) variables.push_back("RAFTD_HEADERS=" + headers_to_json(record));
+    if (record.is_tombstone) variables.emplace_back("RAFTD_TOMBSTONE=1");
+    // Linux cannot start a program with a variable of 128 KiB, so such a record would block the consumer forever.
+    std::erase_if(variables, [](const std::string& variable) { return variable.size() >= (128u << 10); });
     for (char** entry = environ; *entry != nullptr; ++entry) {
         const std::string_view variable = *entry;
         const std::string_view name = variable.substr(0, variable.find('='));
-        if (name != "RAFTD_LSN" && name != "RAFTD_TIMESTAMP_MS" && name != "RAFTD_TOPIC" && name != "RAFTD_POSITION")
-            variables.emplace_back(variable);
+        if (std::ranges::count(kRecordVariables, name) == 0) variables.emplace_back(variable);
     }
     return variables;
 }

@@ -21,7 +21,7 @@ public:
 
     /// Returns the LSN before which the trim removes records of `scope`, or 0 if the rules keep all of them.
     Result<Lsn> find_end(const Scope& scope) {
-        if (scope.is_log() || retention_.rules.empty()) return before_;
+        if (scope.is_log() || !keeps_topics(retention_)) return before_;
         if (scope.is_topic()) {
             TRY(topic, client_.topic(scope.name()));
             return find_end(topic);
@@ -38,8 +38,8 @@ public:
 
 private:
     Result<Lsn> find_end(const TopicInfo& topic) {
-        if (!topic.rule) return before_;
-        const uint64_t age_ms = topic.rule->age ? static_cast<uint64_t>(topic.rule->age->count()) : UINT64_MAX;
+        if (!topic.policy) return before_;
+        const uint64_t age_ms = topic.policy->age ? static_cast<uint64_t>(topic.policy->age->count()) : UINT64_MAX;
         if (age_ms >= time_ms_ || retention_.is_expiry_paused) return Lsn{};
         if (!ends_.contains(age_ms)) {
             TRY(recent, client_.locate(Location::unix_ms(time_ms_ - age_ms)));
@@ -131,6 +131,7 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     TrimEffect effect = make_trim_effect(std::move(loss), std::move(overtaken));
     if (const std::string kept = format_kept_topics(retention.rules); !kept.empty())
         effect.loss += ", except what the rules keep of " + kept;
+    if (const std::string kept = format_self_kept_topics(retention); !kept.empty()) effect.loss += ", but " + kept;
     return effect;
 }
 
@@ -152,7 +153,7 @@ Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Positi
                as_lsn(cursor.position) + (topic.next_position - before) > last.lsn;
     });
     return make_trim_effect(
-        fmt::format("remove about {} from topic {}, position {} to {}",
+        fmt::format("remove {} {} from topic {}, position {} to {}", topic.has_gaps ? "up to" : "about",
                     format_bytes(estimate_topic_bytes(topic, before - first)), topic.name, first, before - 1),
         std::move(cursors));
 }

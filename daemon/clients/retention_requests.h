@@ -101,7 +101,8 @@ private:
     std::map<TopicId, EntryId> changing_topics_;  // see propose_change_of()
 };
 
-/// Adds each rule to `info`, with the number and size of its topics. Takes time for each of those topics.
+/// Adds each rule to `info`, with the number and size of its topics, and the same for the topics that their own
+/// settings keep. Takes time for each of those topics, or for all topics if there are such settings.
 void add_rule_infos(const State& state, pb::RetentionInfo& info);
 
 /// Returns the approximate encoded size of the records that have been applied and not trimmed.

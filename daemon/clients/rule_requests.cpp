@@ -16,20 +16,45 @@ Result<void> check_rule_pattern(const State& state, const Pattern& pattern) {
                                      : "use the name of a topic, or a prefix followed by *");
 }
 
+/// Stores the number and the approximate size of the selected topics in `out`. The state does not record what
+/// compaction has removed, so `kept_bytes`, the size of all kept files, limits the estimate for compacted records.
+void count_topics(const State& state, std::string_view prefix, uint64_t kept_bytes, const auto& is_selected,
+                  pb::RuleInfo& out) {
+    uint64_t bytes = 0, compacted_bytes = 0;
+    state.topics().visit(prefix, [&](const snapshot::NamedTopic& topic) {
+        if (!is_selected(topic)) return;
+        out.set_topics(out.topics() + 1);
+        const uint64_t live_bytes = estimate_live_bytes(topic, state.first_lsn());
+        snapshot::NamedTopic uncompacted = topic;
+        uncompacted.details.first_lsn = std::max(topic.details.first_lsn, topic.details.progress.clean);
+        const uint64_t uncompacted_bytes = estimate_live_bytes(uncompacted, state.first_lsn());
+        bytes += uncompacted_bytes;
+        compacted_bytes += live_bytes - uncompacted_bytes;
+    });
+    out.set_bytes(bytes + std::min(compacted_bytes, kept_bytes));
+}
+
 }  // namespace
 
 void add_rule_infos(const State& state, pb::RetentionInfo& info) {
-    for (const auto& rule : state.keeping().rules()) {
+    const snapshot::TopicRetention& keeping = state.keeping();
+    uint64_t kept_bytes = 0;
+    for (const snapshot::ArchiveInfo& file : keeping.files()) kept_bytes += file.content_bytes;
+    for (const auto& rule : keeping.rules()) {
         pb::RuleInfo& added = *info.add_rules();
         added.set_pattern(rule.first.text());
         added.set_age_ms(rule.second.age_ms);
         added.set_tombstone_ms(rule.second.tombstone_ms);
-        state.topics().visit(rule.first.literal(), [&](const snapshot::NamedTopic& topic) {
-            if (!is_governed_by(topic, rule.first)) return;
-            added.set_topics(added.topics() + 1);
-            added.set_bytes(added.bytes() + estimate_live_bytes(topic, state.first_lsn()));
-        });
+        const auto is_governed = [&](const snapshot::NamedTopic& topic) { return is_governed_by(topic, rule.first); };
+        count_topics(state, rule.first.literal(), kept_bytes, is_governed, added);
     }
+    if (keeping.record().self_kept_topics == 0) return;
+    const auto outlives_rule = [&](const snapshot::NamedTopic& topic) {
+        if (!topic.details.settings.keeps_records()) return false;
+        const auto* rule = keeping.rule_of(topic);
+        return rule == nullptr || (rule->second.age_ms != 0 && topic.details.age_ms > rule->second.age_ms);
+    };
+    count_topics(state, {}, kept_bytes, outlives_rule, *info.mutable_self_kept());
 }
 
 /// Returns true if the cluster supports retention per topic and this leader has applied all earlier changes of `topic`,

@@ -379,6 +379,8 @@ struct RetentionInfo {
     std::vector<RetentionRule> rules = {};  // in order of pattern
     bool is_expiry_paused = false;          // the cluster was restored, and its rules delete nothing yet
     uint64_t kept_file_bytes = 0;           // disk space per member for the records that only the rules keep
+    /// The number and the approximate size of the topics that TopicInfo::settings keep longer than any rule does.
+    uint64_t self_kept_topics = 0, self_kept_bytes = 0;
 };
 
 /// A client of one cluster. The client finds the leader, follows leader changes and reconnects automatically. It is
@@ -447,7 +449,8 @@ public:
     [[nodiscard]] Tail tail(Location from, const TailOptions& options = {});
     /// Returns the position of `location` in the entire log or in `topic`, using linearizable reads. The result is at
     /// most the position after the last record, except that a number is returned without checking that it exists.
-    /// Fails with the errors of Tail::next() if a record has to be read. For a pattern, the result is an LSN.
+    /// Fails with the errors of Tail::next() if a record has to be read. For a pattern, the result is an LSN. In a
+    /// compacted topic, the result may be a position without a record, and Location::last() counts such positions too.
     [[nodiscard]] Result<Position> locate(Location location, const Scope& topic = {});
     /// Calls `handler` for each record in order, starting at the cursor `name`, and advances the cursor past the
     /// records for which `handler` has succeeded. Blocks until `options` end the loop or an error occurs. `handler` may

@@ -180,6 +180,15 @@ class Cluster:
         except json.JSONDecodeError:
             return {}
 
+    def disk_use(self):
+        """Returns the size of the largest data directory."""
+        sizes = dict.fromkeys(self.names, 0)
+        for name in sizes:
+            for file in (self.dir / name / "data").rglob("*"):
+                with contextlib.suppress(FileNotFoundError):
+                    sizes[name] += file.stat().st_blocks * 512
+        return max(sizes.values())
+
     def url(self):
         """Returns the URL of the first member's gateway."""
         return "http://" + (self.dir / "cluster.toml").read_text().split('http = "')[1].split('"')[0]

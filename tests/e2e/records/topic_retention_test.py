@@ -1,7 +1,6 @@
 """Tests retention per topic through raftctl: rules, confirmations, trims of one topic and requests for erasure."""
 
 import base64
-import contextlib
 import json
 import random
 import subprocess
@@ -104,7 +103,7 @@ class TopicRetention(unittest.TestCase):
         self.rule("t", "--forever")
         full = self.document("topic", "describe", "t")
         self.assertEqual((full["first_position"], full["next_position"], full["rule"], full["last_write_ms"]),
-                         (1, 11, {"pattern": "t", "age_ms": None},
+                         (1, 11, {"pattern": "t", "age_ms": None, "compact": False, "tombstone_age_ms": None},
                           json.loads(self.run_("tail", "-n", 1, "-o", "jsonl").stdout)["timestamp_ms"]))
         self.assertIn("position 1 to 5, and overtake 1 cursor: slow",
                       self.run_("trim", "--topic", "t", "--before", 6, check=2).stderr)
@@ -157,15 +156,6 @@ class TopicRetention(unittest.TestCase):
         self.addCleanup(writer.kill)
         return writer
 
-    def disk_use(self):
-        """Returns the size of the largest data directory."""
-        sizes = dict.fromkeys(self.cluster.names, 0)
-        for name in sizes:
-            for file in (self.cluster.dir / name / "data").rglob("*"):
-                with contextlib.suppress(FileNotFoundError):
-                    sizes[name] += file.stat().st_blocks * 512
-        return max(sizes.values())
-
     @long_tier
     def test_a_kept_topic_survives_kills_while_disk_use_stays_flat(self):
         self.cluster = self.enterContext(Cluster(3, start=False, gateways=0))
@@ -193,7 +183,7 @@ class TopicRetention(unittest.TestCase):
             self.cluster.kill(victim)
             self.run_("start", victim, "--timeout", "60s")
             if kill % 5 == 4:
-                until(lambda: self.disk_use() < 24 * MIB, f"the release of disk space after {kill + 1} kills")
+                until(lambda: self.cluster.disk_use() < 24 * MIB, f"the release of disk space after {kill + 1} kills")
         for writer in audit, debug:
             writer.stdin.close()
             self.assertEqual(writer.wait(TIMEOUT), 0)

@@ -87,6 +87,30 @@ TEST_F(ClientApi, AppendsAndPrintsRecordsOfATail) {
     EXPECT_EQ(cluster.log().records(), (Strings{"a", "b", "a", "b"}));
 }
 
+// Appends that wait together share an entry, whose metadata must stay aligned with its records.
+TEST_F(ClientApi, KeepsMetadataInCombinedBatchesAndCopies) {
+    Client client = open();
+    ASSERT_TRUE(client.append("first"));
+    const RecordHeader headers[] = {{"h", "1"}, {"h", {}}};
+    Batch mixed{"a", "b"};
+    mixed.add(Record{.data = "c", .key = "", .headers = headers});
+    mixed.add("d");
+    mixed.add(Record{.data = "e", .key = "k"});
+    ASSERT_TRUE(client.submit(mixed) && client.submit(Record{.key = "k", .is_tombstone = true}) && client.submit("f"));
+    std::vector<uint64_t> sequences;
+    while (client.pending_appends() != 0)
+        for (const AppendResult& result : client.poll(60s)) sequences.push_back(result.id.value().sequence);
+    EXPECT_EQ(sequences, (std::vector<uint64_t>{2, 2, 3}));
+    ASSERT_TRUE(client.append(client.tail(Lsn{2})));
+    std::string seen;
+    for (const Record& record : client.tail(Lsn{2})) {
+        seen += std::string(record.key.value_or("-")) + (record.is_tombstone ? "!" : "=") + std::string(record.data);
+        seen += std::ranges::equal(record.headers, headers) ? "+ " : " ";
+    }
+    EXPECT_EQ(seen, "-=a -=b =c+ -=d k=e k! -=f -=a -=b =c+ -=d k=e k! -=f ");
+    EXPECT_EQ(client.append(Record{.data = "x", .is_tombstone = true}).error.value().code, Errc::bad_input);
+}
+
 TEST_F(ClientApi, FailedConditionReportsNextLsn) {
     Client client = open();
     EXPECT_TRUE(client.append("a", {.expected = Lsn{1}}));

@@ -110,8 +110,29 @@ TEST(Format, OmitsInvalidAndOversizedMetadata) {
               R"({"schema":1,"lsn":1,"timestamp_ms":2,"key":"k","headers":[{"name":"","value":null}],"data":""})");
     EXPECT_EQ(format("\xff"), format(""));
     std::string oversized = key;
-    while (oversized.size() <= 64u << 10) oversized += empty_header;
-    EXPECT_EQ(format(oversized).size(), format("").size());
+    while (oversized.size() <= key.size() + (64u << 10)) oversized += empty_header;
+    EXPECT_EQ(format(oversized), R"({"schema":1,"lsn":1,"timestamp_ms":2,"key":"k","headers_omitted":true,"data":""})");
+}
+
+TEST(RecordJson, ParsesWhatReadsPrint) {
+    for (const std::string fields :
+         {R"("data":"a\n")", R"("key":"","data_base64":"/w==")", R"("key_base64":"//8=","tombstone":true,"data":"")",
+          R"("headers":[{"name":"a","value":null},{"name_base64":"////","value":""}],"data":"")"}) {
+        const std::string json = R"({"schema":1,"lsn":1,"timestamp_ms":2,)" + fields + "}";
+        const InputRecord record = parse_record_json(json).value();
+        EXPECT_EQ(format_record_json(1, 2, as_bytes(record.data), DataEncoding::automatic, UINT64_MAX,
+                                     {.metadata = as_bytes(record.metadata)}),
+                  json);
+    }
+}
+
+TEST(RecordJson, RejectsInputThatWouldLoseInformation) {
+    for (const char* json :
+         {"", "[]", "1", R"({"data":"a"} {})", R"({"key":"k"})", R"({"data":null})", R"({"data":1})", R"({"data":{}})",
+          R"({"data":"a","data_base64":"YQ=="})", R"({"data_base64":"YQ"})", R"({"data_base64":"Y=Q="})",
+          R"({"data":"a","tombstone":true})", R"({"data":"a","size":9})", R"({"data":"","headers_omitted":true})",
+          R"({"data":"","kye":"k"})", R"({"data":"","headers":[{"value":"v"}]})", R"({"data":"","headers":["a"]})"})
+        EXPECT_FALSE(parse_record_json(json)) << json;
 }
 
 }  // namespace

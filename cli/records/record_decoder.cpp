@@ -1,0 +1,33 @@
+#include "cli/records/record_decoder.h"
+
+#include "base/record_metadata.h"
+
+namespace raftd::cli {
+
+RecordDecoder::RecordDecoder(const MetadataFlags& flags) : flags_(flags) {
+    for (const std::string_view header : flags.headers) {
+        const size_t equals = header.find('=');
+        put_header(headers_, {header.substr(0, equals),
+                              equals == header.npos ? std::nullopt : std::optional(header.substr(equals + 1))});
+    }
+    RecordMetadata metadata{.is_null = flags.tombstone, .headers = headers_};
+    if (!flags.key.empty()) metadata.key = flags.key;
+    record_.metadata = metadata.encode_if_needed();
+}
+
+Result<DecodedRecord> RecordDecoder::decode(ByteView input) {
+    if (flags_.is_json) {
+        TRY(parsed, view::parse_record_json(as_text(input)));
+        record_ = std::move(parsed);
+        input = as_bytes(record_.data);
+    } else if (!flags_.key_separator.empty()) {
+        const size_t key_end = as_text(input).find(flags_.key_separator);
+        if (key_end == std::string_view::npos) return error(Errc::bad_input, "the key separator is missing");
+        record_.metadata.clear();
+        RecordMetadata{.key = as_text(input.first(key_end)), .headers = headers_}.encode(record_.metadata);
+        input = input.subspan(key_end + flags_.key_separator.size());
+    }
+    return DecodedRecord{input, as_bytes(record_.metadata)};
+}
+
+}  // namespace raftd::cli

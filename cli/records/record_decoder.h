@@ -1,0 +1,44 @@
+// Extracts the data, the key and the headers from each input record of `raftctl append`.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "view/records.h"
+
+namespace raftd::cli {
+
+/// The flags that give records keys and headers.
+struct MetadataFlags {
+    std::string key;                   // --key
+    std::string key_separator;         // --key-separator
+    std::vector<std::string> headers;  // --header: NAME=VALUE, or NAME for a header without a value
+    bool tombstone = false;            // --tombstone
+    bool is_json = false;              // --format jsonl
+
+    /// Returns true if an input record contains more than the data of the record to append.
+    bool has_inline_keys() const { return is_json || !key_separator.empty(); }
+    bool operator==(const MetadataFlags&) const = default;
+};
+
+/// A record to append. `metadata` is the result of RecordMetadata::encode_if_needed().
+struct DecodedRecord {
+    ByteView data, metadata = {};
+};
+
+class RecordDecoder {
+public:
+    /// `flags` must outlive the decoder.
+    explicit RecordDecoder(const MetadataFlags& flags);
+
+    /// Returns views into `input` or into the decoder, which are valid until the next call. Fails with `bad_input` if
+    /// the key separator is missing or the JSON is invalid.
+    Result<DecodedRecord> decode(ByteView input);
+
+private:
+    const MetadataFlags& flags_;
+    std::string headers_;  // encoded
+    view::InputRecord record_;
+};
+
+}  // namespace raftd::cli
