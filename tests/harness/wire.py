@@ -5,7 +5,8 @@ import socket
 import struct
 
 HELLO_ACCEPT = 2
-PUT_CHECKPOINT = 86  # field number in the message Request
+PUT_CHECKPOINT, CREATE_TOPICS = 86, 90  # field numbers in the message Request
+DELETE, COMPACT = 1, 2  # values of TopicSettings.cleanup
 COMMITTED, BAD_BATCH = 0, 5
 
 _xxhash = ctypes.CDLL("libxxhash.so.0")
@@ -50,6 +51,14 @@ def put_checkpoint(stream, upto, size, sha256, data):
     """Returns a request that uploads the first part of a checkpoint."""
     part = b"\x08" + varint(upto) + b"\x10" + varint(size) + b"\x1a\x20" + sha256 + b"\x2a" + varint(len(data)) + data
     message = varint(PUT_CHECKPOINT << 3 | 2) + varint(len(part)) + part
+    return frame(40, stream, struct.pack("<I", 4 + len(message)) + message)
+
+
+def create_topic(stream, name, cleanup=0, retention_ms=0):
+    """Returns a request that creates a topic with its own settings."""
+    settings = b"\x08" + varint(cleanup) + b"\x10" + varint(retention_ms)
+    part = b"\x0a" + varint(len(name)) + name.encode() + b"\x1a" + varint(len(settings)) + settings
+    message = varint(CREATE_TOPICS << 3 | 2) + varint(len(part)) + part
     return frame(40, stream, struct.pack("<I", 4 + len(message)) + message)
 
 

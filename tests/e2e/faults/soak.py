@@ -142,6 +142,24 @@ def soak_cluster(options):
     {"bounded": soak_bounded, "kv": soak_kv}[options.workload](options)
 
 
+def soak_compaction(options):
+    """Updates the keys of a compacted topic under a log policy of 1 MiB, and kills a member or the leader 20 times.
+
+    Prints the disk use of the largest member after each kill. Exits with code 1 if replaying the topic gives a wrong
+    table, or if the disk use does not return to a bound that depends only on the size of the table.
+    """
+    from tests.e2e.faults import key_updates
+    if options.updates < key_updates.KILLS or options.keys < 1:
+        options.usage_error(f"--updates must be at least {key_updates.KILLS}, and --keys at least 1")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    try:
+        key_updates.run(options.updates, options.keys, options.value)
+    except AssertionError as error:
+        sys.exit(f"compaction: {error}")
+    except KeyboardInterrupt:
+        sys.exit(130)
+
+
 def soak_upgrade(options):
     """Upgrades three members and their gateways from version 0.1.0 under load, and prints a transcript.
 
@@ -228,6 +246,10 @@ def main():
     add("--retention", type=parse_bytes, default="1GiB", help="bounded: bytes to retain (default: %(default)s)")
     add("--write", type=parse_bytes, default="50GiB", help="bounded: bytes to write (default: %(default)s)")
     add("--record", type=parse_bytes, default="16KiB", help="bounded: record size (default: %(default)s)")
+    add = add_subcommand("compaction", soak_compaction)
+    add("--updates", type=int, default=10_000_000, help="the number of updates (default: %(default)s)")
+    add("--keys", type=int, default=100_000, help="the number of keys (default: %(default)s)")
+    add("--value", type=parse_bytes, default="32", help="the size of a value (default: %(default)s)")
     add = add_subcommand("upgrade", soak_upgrade)
     add("--old", type=Path, metavar="DIR",
         help="a directory with raftd, raftctl and raftgate of version 0.1.0 (default: build them in build-0.1.0)")

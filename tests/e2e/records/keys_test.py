@@ -1,0 +1,157 @@
+"""Tests keys, headers, tombstones and compaction by key through raftctl."""
+
+import json
+import unittest
+
+from tests.e2e.faults import key_updates
+from tests.harness import wire
+from tests.harness.cluster import Cluster, long_tier, main, until
+
+DAY_MS = 86_400_000
+
+
+class Keys(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(1, gateways=0))
+
+    def run_(self, *arguments, **options):
+        return self.cluster.run(*arguments, **options)
+
+    def document(self, *arguments):
+        return json.loads(self.run_(*arguments, "-o", "json").stdout)
+
+    def append(self, *arguments, topic="t", **options):
+        return self.run_("append", "--topic", topic, *arguments, **options)
+
+    def tail(self, *flags, topic="t"):
+        return self.run_("tail", "--topic", topic, *flags).stdout
+
+    def rule(self, pattern, *flags, **options):
+        return self.run_("retention", "set", "--topic", pattern, *flags, **options)
+
+    def compact(self):
+        self.run_("trim", "--before", "end", "--erase", "--yes", "--timeout", "60s")
+
+    def create_topic(self, name, **settings):
+        """Creates a topic with its own settings, as the Kafka gateway does."""
+        host, port = self.document("member", "list")["members"][0]["client"].split(":")
+        with wire.handshake((host, int(port))) as connection:
+            connection.sendall(wire.create_topic(1, name, **settings))
+            wire.receive(connection)
+
+    def test_metadata_is_written_shown_and_copied(self):
+        self.append("--key", "a\tb", "--header", "h=1=2", "--header", "none", "one")
+        self.append("--key-separator", "::", stdin="c::x::y\n::\n")
+        self.append("--key", "c", "--tombstone")
+        self.append("--format", "jsonl", stdin='{"data":"plain"}\n{"key_base64":"AP8=","data":"binary"}\n')
+        self.assertEqual(self.tail(), "one\nx::y\n\n\nplain\nbinary\n")
+        self.assertEqual(self.tail("--with-key"), "a\\x09b\tone\nc\tx::y\n\t\nc\n\tplain\n\\x00\\xff\tbinary\n")
+        headers = '[{"name":"h","value":"1=2"},{"name":"none","value":null}]'
+        self.assertEqual(self.run_("get", 1, "--with-headers").stdout, headers + "\tone")
+        self.assertIn("tombstone", self.run_("get", 4).stderr)
+        self.append("--format", "jsonl", topic="copy", stdin=self.tail("-o", "jsonl"))
+        command = 'echo "${RAFTD_KEY-unset},$RAFTD_KEY_BASE64,$RAFTD_TOMBSTONE,$RAFTD_HEADERS,$(cat)"'
+        self.assertEqual(self.tail("--cursor", "c", "--exec", command, topic="copy").splitlines(),
+                         [f"a\tb,YQli,,{headers},one", "c,Yw==,,,x::y", ",,,,", "c,Yw==,1,,", "unset,,,,plain",
+                          "unset,AP8=,,,binary"])
+
+    def test_bad_input_is_refused(self):
+        for flags in (["--tombstone"], ["--key", "k", "--tombstone", "x"], ["--key", "k", "--key-separator", "="],
+                      ["--key", "k", "--format", "jsonl"], ["--key", ""]):
+            self.append(*flags, check=2)
+        for flags in ["--tombstone-age", "1h"], ["--compact", "--remove"], ["--compact", "--tombstone-age", "0s"]:
+            self.rule("t", *flags, check=2)
+        self.run_("retention", "set", "--compact", check=2)
+        self.assertRegex(self.append("--key-separator", "=", stdin="a=1\nb\nc=3\n", check=2).stderr,
+                         "line 2: the key separator is missing.* 1 record was appended")
+        self.assertIn('line 1: field "value"', self.append("--format", "jsonl", stdin='{"value":""}', check=2).stderr)
+        self.assertIn("too large", self.append("--key-separator", "=", stdin="k=" + "x" * (2 << 20), check=2).stderr)
+        self.assertEqual(self.tail(), "1\n")
+
+    def test_batches_leave_room_for_keys_and_resume_compares_them(self):
+        self.append("--key", "k" * 10_000, topic="large", stdin="x\n" * 1000)
+        resume = "--producer", "job", "--resume", "--key-separator", "="
+        self.append(*resume, stdin="a=1\nb=2\n")
+        self.assertIn("differ", self.append(*resume, stdin="a=1\nc=2\nd=3\n", check=2).stderr)
+        self.assertEqual(self.append(*resume, stdin="a=1\nb=2\nd=3\n").stdout, "3\n")
+
+    def test_readers_skip_what_compaction_has_removed(self):
+        self.assertIn("nothing is compacted until", self.rule("t", "--compact").stderr)
+        self.append("--key-separator", "=", "a=1", "gone=2", "b=3", *(f"a={n}" for n in range(4, 21)))
+        self.append("--key", "gone", "--tombstone")
+        self.append("--key", "c", "22")
+        self.compact()
+        self.assertEqual(self.tail("--with-position", "--with-key"), "3\tb\t3\n20\ta\t20\n21\tgone\n22\tc\t22\n")
+        self.assertEqual(self.tail("-n", 4), "3\n20\n\n22\n")
+        self.assertEqual(self.tail("-n", 1, "--to", 10), "3\n")
+        self.assertEqual(self.tail("--from", 1, "--strict", "--to", 10, "-f"), "3\n")
+        self.assertEqual(self.tail("--from", 4, "--to", 19), "")
+        self.assertEqual(self.tail("--from", 1, topic="t*"), "3\n20\n\n22\n")
+        self.assertIn("compaction has removed", self.run_("get", "--topic", "t", 5, check=6).stderr)
+        self.assertEqual(self.run_("get", "--topic", "t", "first").stdout, "3")
+        self.assertEqual(self.document("topic", "describe", "t")["first_position"], 1)
+        consume = "--cursor", "c", "--exec", "echo $RAFTD_POSITION"
+        self.assertEqual((self.tail(*consume, "--to", 10), self.tail(*consume)), ("3\n", "20\n21\n22\n"))
+        self.run_("cursor", "set", "c", 5, "--topic", "t")
+        self.run_("append", "other")
+        self.assertEqual(self.document("trim", "--before", "end", "--dry-run")["overtaken_cursors"], [])
+        self.rule("t", "--compact", "--tombstone-age", "1ms", "--yes")
+        until(lambda: self.run_("snapshot", "take") and self.tail() == "3\n20\n22\n", "the tombstone's removal")
+        self.run_("verify", "--deep")
+        self.run_("snapshot", "save", "../backup.tar")
+        self.run_("snapshot", "verify", "../backup.tar")
+        self.run_("stop")
+        self.assertIn("1 kept file", self.run_("fsck", "n1").stdout)
+
+    def test_confirmations_account_for_the_settings_of_topics(self):
+        def loss(pattern, *flags):
+            return self.document("retention", "set", "--topic", pattern, *flags, "--dry-run")["loss"] or ""
+
+        self.run_("topic", "create", "plain")
+        self.assertEqual(loss("plain", "--compact"), "")  # the log's policy would delete everything
+        self.create_topic("aged", retention_ms=30 * DAY_MS)
+        self.create_topic("table", cleanup=wire.COMPACT)
+        self.create_topic("whole", cleanup=wire.DELETE, retention_ms=DAY_MS)
+        self.assertRegex(loss("*", "--compact"), r"1 topic .*: aged \(keeps only the newest record of each key\)$")
+        self.assertIn("table (tombstones from 1 d to 1 h)", loss("table", "--compact", "--tombstone-age", "1h"))
+        self.rule("*", "--age", "7d")
+        self.assertRegex(self.run_("topic", "list").stdout, r"table +1  forever, compacted after 7 d \(tombstones 1 d")
+        self.assertIn("cleanup.policy=delete retention.ms=86400000", self.run_("topic", "describe", "whole").stdout)
+        self.assertEqual(self.document("topic", "describe", "aged")["policy"]["age_ms"], 30 * DAY_MS)
+        self.assertEqual(self.document("retention", "show")["self_kept_topics"], 2)
+        self.assertRegex(loss("*", "--remove"), r"3 topics .*: plain \(from 7 d to the log's policy\), "
+                                                r"table \(superseded records from 7 d.*, whole \(from 7 d to 1 d\)$")
+        self.assertIn("plain (keeps only", self.rule("plain", "--compact", check=2).stderr)
+
+    @long_tier
+    def test_trim_and_restore_account_for_the_settings_of_topics(self):
+        self.create_topic("t", cleanup=wire.COMPACT)
+        self.append("--key", "k", *["x" * 1000] * 100)
+        self.run_("cursor", "set", "c", 1, "--topic", "t")
+        preview = self.document("trim", "--before", "end", "--dry-run")
+        self.assertEqual(preview["overtaken_cursors"], [])
+        self.assertRegex(preview["loss"], r"the settings of 1 topic keep [\d.]+ KiB$")
+        self.run_("stop")
+        recovered = self.document("recover", "--force-new-cluster", "n1/data", "--into", "../recovered", "--yes")
+        self.assertEqual(recovered["resume_rules"], "raftctl retention set --resume")
+        self.run_("start")
+        self.compact()
+        until(lambda: self.document("retention", "show")["self_kept_bytes"] < 5000, "the size after compaction")
+        self.run_("snapshot", "save", "../backup.tar")
+        self.run_("stop")
+        self.assertEqual(self.document("snapshot", "restore", "../backup.tar", "../new")["resume_rules"],
+                         recovered["resume_rules"])
+        self.cluster.dir = self.cluster.work / "new"
+        self.run_("start")
+        self.assertEqual(self.tail("--with-position"), "100\t" + "x" * 1000 + "\n")
+        self.assertIn("t (forever, compacted", self.run_("retention", "set", "--resume", check=2).stderr)
+
+
+@long_tier
+class Updates(unittest.TestCase):
+    def test_disk_use_stays_flat_and_the_table_survives_kills(self):
+        key_updates.run(updates=100_000, keys=1000, value_bytes=512)
+
+
+if __name__ == "__main__":
+    main()
