@@ -22,6 +22,7 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         actors/topic_operator.cpp
         actors/topic_reader.cpp
         checks/client_oracle.cpp
+        checks/compaction_checker.cpp
         checks/config_checker.cpp
         checks/coverage.cpp
         checks/describe_frame.cpp

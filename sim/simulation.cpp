@@ -66,6 +66,7 @@ private:
     void trim_topics(uint64_t divisor);
     void check_kept_files(const std::set<uint32_t>& all);
     void check_erasure(const std::set<uint32_t>& all);
+    void check_compaction(const std::set<uint32_t>& all);
     template <class Done>
     void wait_for(Duration timeout, const std::string& description, Done&& done);
     Duration recovery_timeout() const { return knobs_.cluster.election_timeout * kRecoveryTimeouts; }
@@ -155,7 +156,7 @@ void Simulation::set_up_rules() {
     RetentionChecker& model = *cluster_->checker().retention;
     if (source_) source_->replay(model);
     coverage_.hit(CoveragePoint::kept_restored, !model.files(model.committed()).empty());
-    rule_operator_.emplace(context_, *cluster_, 194, knobs_.load.topics);
+    rule_operator_.emplace(context_, *cluster_, 194, knobs_.load.topics, knobs_.load.has_keys);
     file_checker_.emplace(context_, *cluster_);
     pattern_reader_.emplace(context_, *cluster_, *oracle_, 179, knobs_.load.expects_corruption);
     if (!knobs_.loses_kept_files) return;
@@ -186,7 +187,7 @@ void Simulation::set_retention() {
 void Simulation::restore_from_source() {
     source_ = std::make_unique<SourceCluster>(context_, knobs_.cluster, knobs_.source_members, knobs_.cluster.members,
                                               knobs_.load.topics, knobs_.rules);
-    if (knobs_.rules) source_->keep_topics(!knobs_.has_restore_point);
+    if (knobs_.rules) source_->keep_topics(!knobs_.has_restore_point, knobs_.load.has_keys);
     source_->set_policy(knobs_.has_restore_point);
     if (!source_->run_until_backup(knobs_.one_uses_other_backup))
         fail_liveness("the source cluster did not take a snapshot");
@@ -455,6 +456,25 @@ void Simulation::check_erasure(const std::set<uint32_t>& all) {
     coverage_.hit(CoveragePoint::erasure_checked, cluster_->checker().retention->is_erasable(Lsn{1}, at));
 }
 
+/// Requires that a round of erasure removes the superseded records from every disk, and that tombstones expire.
+void Simulation::check_compaction(const std::set<uint32_t>& all) {
+    const RetentionChecker& model = *cluster_->checker().retention;
+    const bool expires = !knobs_.time && all.size() == cluster_->checker().configs.committed_config().infos.size();
+    std::set<Lsn> due;
+    model.find_live_unless(model.first_lsn(model.committed()), model.committed(), [&](Lsn lsn) {
+        if (model.is_overwritten(lsn, !knobs_.time) ||
+            (expires && model.is_expiring(lsn, RuleOperator::kShortWaitMaxMs)))
+            due.insert(lsn);
+        return true;
+    });
+    if (due.empty()) return;
+    pb::Request request;
+    request.mutable_erase();
+    call(request, "cannot request an erasure");
+    const auto is_due = [&](Lsn lsn) { return due.contains(lsn) && model.is_live(lsn, model.committed()); };
+    wait_for_each(all, [&](uint32_t i) { return file_checker_->find_record(i, *oracle_, is_due); });
+}
+
 /// Requires that a following reader leaves a member that is paused or cut off within three election timeouts. Among the
 /// other faults, a long pause of a reader's member rarely coincides with a majority that ProgressChecker calls stable.
 void Simulation::check_reader_failover(const std::set<uint32_t>& all) {
@@ -558,6 +578,7 @@ void Simulation::run() {
     if (knobs_.rules) {
         check_kept_files(all);
         check_erasure(all);
+        if (knobs_.load.has_keys) check_compaction(all);
         check_kept_files(all);
         check_full_reads(all);
     }

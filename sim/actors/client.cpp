@@ -137,9 +137,10 @@ bool SimClient::submit(bool is_probe) {
         views[i] = record;
     }
     const std::span<const ByteView> records(views.data(), count);
+    const bool has_keys = load_.has_keys && !is_probe && random_.chance(0.9);
     client::EncodedBatch batch =
-        load_.topics != 0 && !is_probe ? make_topic_batch(records) : client::EncodedBatch::encode(records);
-    if (load_.topics != 0) oracle_.on_submitted(first, batch);
+        load_.topics != 0 && !is_probe ? make_topic_batch(records, has_keys) : client::EncodedBatch::encode(records);
+    if (load_.topics != 0) oracle_.on_submitted(first, batch, has_keys);
     if (batch.topic_id != kNoTopic) batch.topic.clear();
     if (session_->submit(std::move(batch)) == 0) return false;
     seq_ += count;
@@ -152,9 +153,13 @@ bool SimClient::submit(bool is_probe) {
 
 /// Consecutive batches usually have the same topic, or none, so that they can be combined. A condition expects the
 /// topic's committed end, and therefore races with every append in flight.
-client::EncodedBatch SimClient::make_topic_batch(std::span<const ByteView> records) {
+client::EncodedBatch SimClient::make_topic_batch(std::span<const ByteView> records, bool has_keys) {
+    std::vector<std::string> keys;
+    while (has_keys && keys.size() < records.size())
+        keys.push_back(ClientOracle::encode_key({number_, seq_ + 1 + keys.size()}));
     std::vector<ByteView> metadata;
-    if (random_.chance(0.1))
+    for (const std::string& item : keys) metadata.push_back(as_bytes(item));
+    if (!has_keys && random_.chance(0.1))
         for (ByteView record : records) metadata.push_back(record.first(ClientOracle::kRecordBytesMin));
     client::EncodedBatch batch = client::EncodedBatch::encode(records, metadata);
     if (random_.chance(0.3)) topic_ = random_.chance(0.2) ? "" : random_topic_name(random_, load_.topics);
@@ -361,6 +366,7 @@ bool SimClient::open_topic_read(Instant now) {
     const bool is_due = now >= next_topic_read_;
     if (is_due) {
         client::TailRequest options = topic_reader_->random_options(random_, random_topic_name(random_, load_.topics));
+        if (load_.has_keys && random_.chance(0.7)) options = topic_reader_->continuation(random_).value_or(options);
         if (random_.chance(0.6)) options.member = random_member_name();
         topic_reader_->open(options);
         next_topic_read_ = now + (options.follow ? random_below(random_, seconds(4)) : seconds(3));

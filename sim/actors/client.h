@@ -31,7 +31,8 @@ struct ClientLoad {
     bool restarts_often = false;
     bool expects_corruption = false;  // if true, a tail may fail with Errc::damaged
     bool is_incompressible = false;
-    uint32_t topics = 0;  // the number of topic names to use; requires InvariantChecker::topics unless 0
+    uint32_t topics = 0;    // the number of topic names to use; requires InvariantChecker::topics unless 0
+    bool has_keys = false;  // most batches have records with keys; requires `topics`
 };
 
 /// A client process that appends records, tails the log and makes linearizable reads. It reports every result
@@ -102,7 +103,7 @@ private:
         bool is_probe;
     };
     bool submit(bool is_probe);
-    client::EncodedBatch make_topic_batch(std::span<const ByteView> records);
+    client::EncodedBatch make_topic_batch(std::span<const ByteView> records, bool has_keys);
     void collect_outcomes();
     /// Records the outcome of the oldest pending append in the run's history.
     void record_outcome(History::Outcome outcome, Lsn first = {});

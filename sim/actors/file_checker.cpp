@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <charconv>
 
+#include "base/compacted_batch.h"
 #include "sim/world/files.h"
 
 namespace raftd::sim {
@@ -35,14 +36,18 @@ Result<std::string> decompress(ByteView archive) {
 
 void add_lsns(const std::string& entries, std::vector<Lsn>& lsns) {
     for (EntryCursor cursor(as_bytes(entries)); const EntryHeader* header = cursor.next();)
-        for (uint32_t i = 0; header->kind == EntryKind::batch && i < header->record_count; ++i)
-            lsns.push_back(Lsn{header->lsn_first + i});
+        if (header->kind == EntryKind::batch)
+            for (BatchReader batch(*header, cursor.body()); const std::optional<BatchRecord> record = batch.next();)
+                lsns.push_back(Lsn{header->lsn_first + record->offset});
 }
 
 /// Returns a record that is live as of `at`, precedes `archived_from` and is not among the sorted LSNs `kept`, or 0.
+/// Ignores the records that compaction may have removed.
 Lsn find_lost(const RetentionChecker& model, Index at, Lsn archived_from, const std::vector<Lsn>& kept) {
     if (model.first_lsn(at) < archived_from) return model.first_lsn(at);
-    return model.find_live_unless(archived_from, at, [&](Lsn lsn) { return std::ranges::binary_search(kept, lsn); });
+    return model.find_live_unless(archived_from, at, [&](Lsn lsn) {
+        return std::ranges::binary_search(kept, lsn) || model.compaction().at(lsn).may_be_missing();
+    });
 }
 
 /// Returns the number at the start of `text`.
@@ -130,9 +135,10 @@ void FileChecker::count_coverage(uint32_t member, std::string_view from, std::st
     }
 }
 
-void FileChecker::check_disk(uint32_t member, std::string_view occasion) {
+/// Returns std::nullopt if the member has no snapshot, or if a fault has made its files unreliable.
+std::optional<FileChecker::Holdings> FileChecker::read_holdings(uint32_t member) {
     const auto& manifest = snapshots_[member].manifest;
-    if (!manifest || cluster_.is_stale(member)) return;
+    if (!manifest || cluster_.is_stale(member)) return std::nullopt;
     const SimStorage& storage = cluster_.storage(member);
     const std::vector<std::string> durable = storage.durable_paths();
     const auto is_present = [&](const ArchiveInfo& file) {
@@ -148,18 +154,55 @@ void FileChecker::check_disk(uint32_t member, std::string_view occasion) {
         std::vector<Lsn>& lsns = contents_[file.name()];
         if (lsns.empty()) {
             const Result<std::string> content = decompress(storage.durable_bytes(snapshot_path(file.name())));
-            if (!content && cluster_.is_corrupt_or_stale(member)) return;
+            if (!content && cluster_.is_corrupt_or_stale(member)) return std::nullopt;
             if (!content)
                 fail_run("n{} lists the unreadable file {}: {}", member, file.name(), content.error().message);
             add_lsns(*content, lsns);
         }
         kept.insert(kept.end(), lsns.begin(), lsns.end());
     }
-    if (const Lsn lost = find_lost(model_, model_.committed(), archived_from, kept); lost != Lsn{})
+    return Holdings{std::move(kept), archived_from, manifest->at.lsn_next};
+}
+
+void FileChecker::check_disk(uint32_t member, std::string_view occasion) {
+    const std::optional<Holdings> holdings = read_holdings(member);
+    if (!holdings) return;
+    if (const Lsn lost = find_lost(model_, model_.committed(), holdings->archived_from, holdings->kept); lost != Lsn{})
         fail_run("{}, n{} has no durable copy of the live record at LSN {}", occasion, member, lost);
+    check_tombstones(member, *holdings);
+}
+
+/// Requires that no member, even one that is down, has a value whose tombstone `member` no longer has.
+void FileChecker::check_tombstones(uint32_t member, const Holdings& holdings) {
+    const CompactionChecker& records = model_.compaction();
+    std::vector<Lsn> removed;
+    model_.find_live_unless(holdings.archived_from, model_.committed(), [&](Lsn lsn) {
+        if (records.at(lsn).is_final_tombstone() && !holdings.contains(lsn)) removed.push_back(lsn);
+        return true;
+    });
+    if (removed.empty()) return;
+    coverage_.hit(CoveragePoint::tombstone_removed);
+    const Configuration& membership = cluster_.checker().configs.committed_config().membership;
+    for (auto& [other, known] : snapshots_) {
+        if (!ConfigChecker::is_member(membership, NodeId{other})) continue;
+        const DurableSnapshot checked = known;
+        refresh(other);
+        const std::optional<Holdings> theirs = read_holdings(other);
+        known = checked;  // on_name_changed() still has to notice a new snapshot
+        for (const Lsn tombstone : removed)
+            for (Lsn lsn = tombstone; theirs && (lsn = records.at(lsn).previous) != Lsn{};)
+                if (theirs->contains(lsn) && !records.at(lsn).is_tombstone && model_.is_live(lsn, model_.committed()))
+                    fail_run("n{} has removed the tombstone at LSN {}, but n{} has the value at LSN {}", member,
+                             tombstone, other, lsn);
+    }
 }
 
 std::string FileChecker::find_erasable(uint32_t member, const ClientOracle& oracle, Index at) const {
+    return find_record(member, oracle, [&](Lsn lsn) { return model_.is_erasable(lsn, at); });
+}
+
+std::string FileChecker::find_record(uint32_t member, const ClientOracle& oracle,
+                                     const std::function<bool(Lsn)>& is_due) const {
     const SimStorage& storage = cluster_.storage(member);
     for (const std::string& path : storage.paths()) {
         const std::vector<std::byte> bytes = storage.visible_bytes(path);
@@ -170,7 +213,7 @@ std::string FileChecker::find_erasable(uint32_t member, const ClientOracle& orac
             std::ranges::copy(oracle.find_records(as_bytes(*content)), std::back_inserter(lsns));
         }
         for (const Lsn lsn : lsns)
-            if (model_.is_erasable(lsn, at)) return fmt::format("has not erased LSN {} from {}", lsn, path);
+            if (is_due(lsn)) return fmt::format("has not erased LSN {} from {}", lsn, path);
     }
     return {};
 }

@@ -2,9 +2,11 @@
 // - Whenever a member deletes an archive or a kept file, and at each start, the files that a power loss would leave
 //   contain every live record up to its snapshot. Cluster::check_recovery() checks the log after the snapshot.
 // - A backup contains every record that is live in the backup's own state.
+// - Compaction omits only the records that the model allows, and a tombstone only if no member has its key's values.
 // - After an erasure, no file contains an erased record.
 #pragma once
 
+#include <algorithm>
 #include <set>
 
 #include "sim/actors/cluster.h"
@@ -25,6 +27,8 @@ public:
     /// Describes a record on the member's disk that is erasable as of the entry `at`, or returns an empty string if
     /// no such record exists. Searches all files, and the decompressed content of archives and kept files.
     std::string find_erasable(uint32_t member, const ClientOracle& oracle, Index at) const;
+    /// Like find_erasable(), but for the records that satisfy `is_due`.
+    std::string find_record(uint32_t member, const ClientOracle& oracle, const std::function<bool(Lsn)>& is_due) const;
     /// Describes a source that the running member should have replaced or deleted, or returns an empty string.
     std::string find_obsolete(uint32_t member) const;
     /// Throws the Violation that was found during a disk call.
@@ -36,10 +40,20 @@ private:
         std::vector<std::byte> current;                      // the content of CURRENT
         std::optional<snapshot::SnapshotManifest> manifest;  // empty before the first snapshot, or if it is corrupt
     };
+    /// The records in the durable files of a snapshot.
+    struct Holdings {
+        std::vector<Lsn> kept;  // sorted
+        Lsn archived_from, end;
+        bool contains(Lsn lsn) const {
+            return lsn >= archived_from ? lsn < end : std::ranges::binary_search(kept, lsn);
+        }
+    };
     bool refresh(uint32_t member);
     void on_name_changed(uint32_t member, std::string_view from, std::string_view to);
     void count_coverage(uint32_t member, std::string_view from, std::string_view to);
+    std::optional<Holdings> read_holdings(uint32_t member);
     void check_disk(uint32_t member, std::string_view occasion);
+    void check_tombstones(uint32_t member, const Holdings& holdings);
 
     Cluster& cluster_;
     const RetentionChecker& model_;

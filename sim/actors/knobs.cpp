@@ -200,6 +200,9 @@ void randomize_rules(Knobs& knobs, Profile profile, uint64_t seed) {
     limits.erase_delay_ms = random.between(2'000, 40'000);
     limits.snapshot_delay_ms = random.between(0, 5'000);
     if (random.chance(0.2)) limits.files_max = random.between(2, 10);
+    Random keys(seed ^ 0xc0a9ac7);
+    knobs.load.has_keys = keys.chance(0.7);  // such runs compact topics
+    if (keys.chance(0.4)) limits.compacted_keys_max = keys.between(1, 40);
     if (profile != Profile::kept) return;
     // Merges need many small files, and therefore small archives and frequent trims.
     const bool is_steady = random.chance(0.4);
@@ -305,6 +308,7 @@ void describe_topics_and_gateways(const Knobs& knobs, const auto& number) {
         number("[rules] every_s", static_cast<double>(knobs.rule_operator_every.ns) / 1e9);
         number("erase_delay_ms", static_cast<double>(limits.erase_delay_ms));
         number("files_max", static_cast<double>(limits.files_max));
+        if (knobs.load.has_keys) number("compacted_keys_max", static_cast<double>(limits.compacted_keys_max));
         number("loses_kept_files", knobs.loses_kept_files);
     }
     if (knobs.gateways) number("[gateways] every_s", static_cast<double>(knobs.gateway_every.ns) / 1e9);

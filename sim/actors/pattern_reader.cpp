@@ -101,6 +101,7 @@ void PatternReader::on_cursor_loaded(const pb::Response& response) {
 void PatternReader::open(client::TailRequest options) {
     options_ = std::move(options);
     opened_at_ = oracle_.commit_mark();
+    opened_ms_ = oracle_.committed_time_ms();
     visible_ = options_.linearizable ? opened_at_ : CommitMark{};
     next_ = options_.from == From::end() ? Lsn{} : as_lsn(options_.from.number().value_or(Position{1}));
     tail_ = client_.session().open_tail(options_);
@@ -142,6 +143,7 @@ void PatternReader::check_record(const client::TailStream& tail, const client::S
     require(model_.is_live(record.lsn, visible_.index), fmt::format("returned the dead record at LSN {}", record.lsn));
     coverage_.hit(CoveragePoint::pattern_read_kept, record.lsn < visible_.first_lsn);
     pass(tail, record.lsn);
+    table_.apply(model_.compaction(), record.lsn, opened_ms_);
     next_ = record.lsn + 1;
 }
 
@@ -157,7 +159,13 @@ void PatternReader::pass(const client::TailStream& tail, Lsn end) {
         const TopicChecker::Topic& topic = oracle_.topics().at(id);
         if (!matches(topic.name) || topic.deleted_at != Index{}) continue;
         if (topic.times_ms[position - Position{1}] < options_.from.time_ms().value_or(0)) continue;
-        require(!model_.is_live(next_, model_.committed()), "skipped a live record");
+        const bool is_live = model_.is_live(next_, model_.committed());
+        if (is_live ? table_.skip(model_.compaction(), next_, oracle_.committed_time_ms())
+                    : model_.compaction().at(next_).may_be_missing()) {
+            coverage_.hit(CoveragePoint::gap_read, is_live);
+            continue;
+        }
+        require(!is_live, "skipped a live record");
         require(next_ < accepted_loss, "did not report the loss of a record");
     }
 }

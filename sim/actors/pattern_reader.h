@@ -50,7 +50,9 @@ private:
     client::TailId tail_{};
     client::TailRequest options_;
     CommitMark opened_at_, visible_;  // the tail must reflect at least `visible_`
-    Lsn next_{};                      // the records before this LSN are checked or not requested; 0 if unknown
+    uint64_t opened_ms_ = 0;
+    ReplayedTable table_;
+    Lsn next_{};  // the records before this LSN are checked or not requested; 0 if unknown
 };
 
 }  // namespace raftd::sim

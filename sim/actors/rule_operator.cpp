@@ -10,7 +10,9 @@ void RuleOperator::start_operation(Schedule::Event& event) {
     Random random(event.seed);
     request_.Clear();
     const uint64_t choice = patterns_.empty() ? 0 : random.below(20);
-    if (choice < 10) {
+    if (compacts_ && random.chance(0.25)) {
+        event.description = change_settings(random);
+    } else if (choice < 10) {
         event.description = change_rule(random);
     } else if (choice < 17) {
         event.description = trim_topic(random);
@@ -39,7 +41,28 @@ std::string RuleOperator::change_rule(Random& random) {
     }
     patterns_.push_back(change.pattern());
     if (random.chance(0.5)) change.set_age_ms(random.chance(0.2) ? 3'600'000 : random.between(1, kShortAgeMaxMs));
-    return fmt::format("set {} {}", change.pattern(), change.age_ms());
+    if (compacts_ && random.chance(0.75)) change.set_tombstone_ms(random.between(1, kShortWaitMaxMs));
+    return fmt::format("set {} {} {}", change.pattern(), change.age_ms(), change.tombstone_ms());
+}
+
+/// Changes some settings of a topic, or creates the topic with them.
+std::string RuleOperator::change_settings(Random& random) {
+    constexpr uint64_t kAgeStepMs = 512;  // members do not round such short ages
+    pb::TopicSettings settings;
+    if (random.chance(0.7)) settings.set_cleanup(static_cast<pb::TopicSettings::Cleanup>(random.below(4)));
+    if (random.chance(0.4)) settings.set_retention_ms(random.below(kShortAgeMaxMs / kAgeStepMs) * kAgeStepMs);
+    if (random.chance(0.2)) settings.set_retention_ms(random.chance(0.5) ? 0 : UINT64_MAX);
+    if (random.chance(0.6)) settings.set_tombstone_ms(random.below(kShortWaitMaxMs));
+    if (random.chance(0.4)) settings.set_compaction_lag_ms(random.chance(0.5) ? 0 : random.below(kShortWaitMaxMs));
+    const std::string name = topic_name(random.between(1, name_count_));
+    if (const TopicId id = cluster_.checker().topics->find(name); id != kNoTopic) {
+        request_.mutable_change_settings()->set_topic(raw(id));
+        *request_.mutable_change_settings()->mutable_settings() = settings;
+    } else {
+        request_.mutable_create_topics()->add_names(name);
+        *request_.mutable_create_topics()->mutable_settings() = settings;
+    }
+    return fmt::format("settings {} {}", name, settings.ShortDebugString());
 }
 
 /// Usually trims only a few records, so that kept files become partly dead. Some trims are beyond the end.
@@ -59,7 +82,8 @@ void RuleOperator::check_response(const pb::Response& response) const {
     const RetentionChecker& model = *cluster_.checker().retention;
     const Errc code = static_cast<Errc>(response.error().code());
     if (!request_.has_trim_topic()) {
-        if (code == Errc::bad_input) fail_run("a valid request was refused: {}", response.error().message());
+        if (code == Errc::bad_input && !request_.has_create_topics())  // which may exceed the limit on topics
+            fail_run("a valid request was refused: {}", response.error().message());
         return;
     }
     const TopicId id{request_.trim_topic().topic()};

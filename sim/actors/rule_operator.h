@@ -7,16 +7,21 @@
 
 namespace raftd::sim {
 
-/// Sets and removes overlapping rules, trims topics and requests erasure, one request at a time. Throws Violation if a
-/// response contradicts the committed log.
+/// Sets and removes overlapping rules, trims topics and requests erasure, one request at a time. In a run with
+/// compaction, also gives topics settings. Throws Violation if a response contradicts the committed log.
 class RuleOperator {
 public:
     /// No age limit that can be reached during a run is higher than this.
     static constexpr uint64_t kShortAgeMaxMs = 30'000;
+    /// The same for tombstone times and lags.
+    static constexpr uint64_t kShortWaitMaxMs = 4000;
 
     /// The operator uses `name_count` topic names. Requires a cluster with a RetentionChecker.
-    RuleOperator(SimContext& context, Cluster& cluster, uint32_t host, uint32_t name_count)
-        : cluster_(cluster), client_(context.kernel, context.network, host), name_count_(name_count) {}
+    RuleOperator(SimContext& context, Cluster& cluster, uint32_t host, uint32_t name_count, bool compacts)
+        : cluster_(cluster),
+          client_(context.kernel, context.network, host),
+          name_count_(name_count),
+          compacts_(compacts) {}
 
     /// Checks the response to the previous request, or abandons that request. Then sends a request chosen by the
     /// event's seed and describes it in `event.description`.
@@ -24,12 +29,14 @@ public:
 
 private:
     std::string change_rule(Random& random);
+    std::string change_settings(Random& random);
     std::string trim_topic(Random& random);
     void check_response(const pb::Response& response) const;
 
     Cluster& cluster_;
     ControlClient client_;
     uint32_t name_count_;
+    bool compacts_;
     pb::Request request_;
     std::optional<CommitMark> sent_at_;
     std::vector<std::string> patterns_;  // identifies the rules that probably exist

@@ -47,6 +47,7 @@ SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options,
         ClientLoad load;
         load.appends_per_second = 20;
         load.topics = topics;
+        load.has_keys = has_rules;
         load.tail_lifetime = seconds(600);  // keep the same tail open
         load.producer_chance = 1;           // always resend unanswered appends
         clients_.push_back(std::make_unique<SimClient>(context, *oracle_, kFirstClient + i, names, load));
@@ -77,7 +78,7 @@ void SourceCluster::end_archive() {
     call(request);
 }
 
-void SourceCluster::keep_topics(bool expires) {
+void SourceCluster::keep_topics(bool expires, bool compacts) {
     for (int i = 0; i < 3; ++i) end_archive();
     // Only a backup from before the trim has all entries.
     if (!run_until_backup(false)) throw Violation(FailureKind::liveness, "the source cluster did not take a snapshot");
@@ -86,6 +87,7 @@ void SourceCluster::keep_topics(bool expires) {
     pb::Request rule, topic_trim, trim;
     rule.mutable_change_rule()->set_pattern(topic_name(1));
     if (expires) rule.mutable_change_rule()->set_age_ms(static_cast<uint64_t>(kSourceLifetime.ns / 1'000'000));
+    if (compacts) rule.mutable_change_rule()->set_tombstone_ms(3'600'000);
     call(rule);
     topic_trim.mutable_trim_topic()->set_topic(raw(oracle_->topics().find(topic_name(1))));
     topic_trim.mutable_trim_topic()->set_before(2);

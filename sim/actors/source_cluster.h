@@ -23,8 +23,9 @@ public:
                   uint32_t topics = 0, bool has_rules = false);
 
     /// Sets a rule and trims a topic and the log, so that the backup has kept files. If `expires` is true, the rule's
-    /// age limit passes during the downtime of set_policy(). Requires `has_rules`.
-    void keep_topics(bool expires);
+    /// age limit passes during the downtime of set_policy(). If `compacts` is true, the rule compacts the
+    /// topic. Requires `has_rules`.
+    void keep_topics(bool expires, bool compacts);
     /// Sets a retention policy that deletes nothing from this cluster, but would delete records from the restored
     /// cluster. If `with_hold` is true, the records are protected only by a hold, which a restore to a point drops.
     /// Otherwise they expire during a downtime, which shut_down() then adds.

@@ -50,11 +50,21 @@ client::TailRequest TopicReader::random_options(Random& random, const std::strin
     return options;
 }
 
+std::optional<client::TailRequest> TopicReader::continuation(Random& random) const {
+    if (tail_ || next_ == Position{} || !options_.to || *options_.to + 1 >= topic().next_position())
+        return std::nullopt;
+    client::TailRequest options{.from = *options_.to + 1, .linearizable = false, .scope = {options_.scope.name(), id_}};
+    options.to = *options_.to + 1 + random.below(60);
+    options.wait_for_topic = false;
+    return options;
+}
+
 void TopicReader::open(const client::TailRequest& options) {
     if (tail_) session_.close_tail(*tail_);
     tail_ = session_.open_tail(options);
     options_ = options;
     opened_at_ = oracle_.commit_mark();
+    opened_ms_ = oracle_.committed_time_ms();
     visible_ = options.linearizable ? opened_at_ : CommitMark{};
     id_ = options.scope.id() != kNoTopic ? options.scope.id() : session_.topics().find_cached(options.scope.name());
     next_ = {};
@@ -74,6 +84,17 @@ Position TopicReader::start_at(const CommitMark& mark) const {
     if (const auto count = options_.from.count()) return std::max(first, end - std::min(raw(end), *count));
     if (const auto time_ms = options_.from.time_ms()) return std::max(first, topic().position_at_time(*time_ms));
     return options_.from == From::end() ? end : first;
+}
+
+/// Returns true if no position in [from, end) needs to have a record.
+bool TopicReader::can_skip(Position from, Position end) const {
+    for (; from < end; ++from) {
+        if (oracle_.compaction() == nullptr || from >= topic().next_position() ||
+            !table_.skip(*oracle_.compaction(), topic().lsns[from - Position{1}], oracle_.committed_time_ms()))
+            return false;
+        coverage_.hit(CoveragePoint::gap_read);
+    }
+    return true;
 }
 
 bool TopicReader::poll() {
@@ -98,14 +119,15 @@ void TopicReader::check_record(const client::StreamRecord& record) {
         require(record.position >= oracle_.first_position(id_, visible_), "returned a trimmed record");
         coverage_.hit(CoveragePoint::kept_read, record.lsn < visible_.first_lsn);
         require(record.position >= start_at(visible_), "started too early");
-        require(record.position <= start_at(oracle_.commit_mark()), "started too late");
+        require(can_skip(start_at(oracle_.commit_mark()), record.position), "started too late");
         coverage_.hit(CoveragePoint::topic_start_trimmed,
                       options_.from == From::first() && record.position > Position{1});
         next_ = record.position;
     }
-    require(record.position == next_, "has a gap");
+    require(record.position >= next_ && can_skip(next_, record.position), "has a gap");
     require(!options_.to || record.position <= *options_.to, "passed its end");
-    ++next_;
+    if (oracle_.compaction() != nullptr) table_.apply(*oracle_.compaction(), record.lsn, opened_ms_);
+    next_ = record.position + 1;
 }
 
 void TopicReader::check_end(const client::TailStream& tail) {
@@ -116,13 +138,14 @@ void TopicReader::check_end(const client::TailStream& tail) {
     if (!failure) {
         const Position end = options_.follow ? Position{UINT64_MAX} : topic().position_at(visible_.lsn_end);
         const Position stop = options_.to ? std::min(end, *options_.to + 1) : end;
-        require((next_ != Position{} ? next_ : start_at(now)) >= stop, "ended too early");
+        require(can_skip(next_ != Position{} ? next_ : start_at(now), stop), "ended too early");
     } else if (failure->reason == Reason::no_topic) {
         oracle_.topics().check_missing(options_.scope.name(), tail.topic_id(), opened_at_);
         coverage_.hit(CoveragePoint::topic_read_deleted, next_ != Position{});
     } else if (failure->reason == Reason::trimmed) {
         require(tail.next_position() != Position{} && tail.next_position() < nearest &&
-                    nearest >= oracle_.first_position(id_, visible_) && nearest <= oracle_.first_position(id_, now),
+                    can_skip(nearest, oracle_.first_position(id_, visible_)) &&
+                    nearest <= oracle_.first_position(id_, now),
                 fmt::format("wrongly reported that the records before position {} were trimmed", nearest));
         coverage_.hit(CoveragePoint::topic_read_trimmed);
     } else if (failure->code == Errc::not_found && failure->reason != Reason::unknown_member) {

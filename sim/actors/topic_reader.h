@@ -20,6 +20,8 @@ public:
 
     /// Returns options for reading the topic `name` from a random start, with a random end and consistency.
     client::TailRequest random_options(Random& random, const std::string& name) const;
+    /// Returns options for reading a few records after the last tail, if that tail has reached its bounded end.
+    std::optional<client::TailRequest> continuation(Random& random) const;
     /// Opens a tail, and closes the previous one if it is still open.
     void open(const client::TailRequest& options);
     /// Checks the records that have arrived. If the tail has ended, checks the reason and closes the tail. Returns
@@ -34,6 +36,7 @@ public:
 
 private:
     Position start_at(const CommitMark& mark) const;
+    bool can_skip(Position from, Position end) const;
     void check_record(const client::StreamRecord& record);
     void check_end(const client::TailStream& tail);
     void require(bool holds, std::string_view problem) const;
@@ -46,8 +49,10 @@ private:
     std::optional<client::TailId> tail_;
     client::TailRequest options_;
     CommitMark opened_at_, visible_;  // the tail must reflect at least `visible_`
-    TopicId id_ = kNoTopic;           // may be outdated until the tail has confirmed an ID
-    Position next_{};                 // the position of the next record; 0 before the first one
+    uint64_t opened_ms_ = 0;
+    ReplayedTable table_;
+    TopicId id_ = kNoTopic;  // may be outdated until the tail has confirmed an ID
+    Position next_{};        // the position of the next record; 0 before the first one
 };
 
 }  // namespace raftd::sim

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/record_metadata.h"
 
 namespace raftd::sim {
 namespace {
@@ -42,6 +43,16 @@ void ClientOracle::encode(RecordId id, MutableBytes into, bool is_incompressible
     std::memcpy(into.data() + 8, &id.seq, 8);
     std::memcpy(into.data() + kRecordBytesMin, (is_incompressible ? random_bytes : ramp_bytes)(id.seq, into.size()),
                 into.size() - kRecordBytesMin);
+}
+
+std::string ClientOracle::encode_key(RecordId id) {
+    Random random(id.seq << 8 | id.client);
+    const std::string key(random.below(1 + random.below(60)), 'k');  // includes the empty key
+    RecordMetadata metadata{static_cast<int64_t>(id.seq), random.chance(0.25)};
+    if (random.chance(0.95)) metadata.key = key;
+    std::string item;
+    metadata.encode(item);
+    return item;
 }
 
 bool ClientOracle::decode(ByteView record, RecordId& id) {
@@ -100,10 +111,11 @@ void ClientOracle::check_location(RecordId id, const RecordState& state) const {
         fail_run("{} is at position {}, but its batch expected {}", describe(id), position, sent.expected_position);
 }
 
-void ClientOracle::on_submitted(RecordId first, const client::EncodedBatch& batch) {
+void ClientOracle::on_submitted(RecordId first, const client::EncodedBatch& batch, bool has_keys) {
     for (uint32_t i = 0; i < batch.count; ++i)
         state_of({first.client, first.seq + i}).submission = static_cast<uint32_t>(submissions_.size());
-    submissions_.push_back({batch.topic, first.seq, batch.expected_position, batch.has_metadata, commit_mark()});
+    submissions_.push_back(
+        {batch.topic, first.seq, batch.expected_position, batch.has_metadata, has_keys, commit_mark()});
 }
 
 void ClientOracle::check_topic_result(RecordId first, const client::AppendReceipt& result) {
@@ -207,9 +219,12 @@ void ClientOracle::on_delivered(const client::StreamRecord& record) {
     if (record.topic_name.empty() ? !may_lack_name : topic == nullptr || record.topic_name != topic->name)
         fail_run("LSN {} was delivered with the wrong topic name `{}`", record.lsn, record.topic_name);
     const RecordId id = records_by_lsn_[raw(record.lsn)];
-    const bool has_metadata = id.client < first_source_client_ ? submissions_[state_of(id).submission].has_metadata
-                                                               : !record.metadata.empty();
-    if (as_text(record.metadata) != as_text(record.data.first(has_metadata ? kRecordBytesMin : 0)))
+    const Submission& sent = submissions_[state_of(id).submission];
+    const bool is_restored = id.client >= first_source_client_;
+    const bool has_keys = is_restored ? as_text(record.metadata) == encode_key(id) : sent.has_keys;
+    const bool has_metadata = is_restored ? !record.metadata.empty() : sent.has_metadata;
+    const std::string_view prefix = as_text(record.data.first(has_metadata ? kRecordBytesMin : 0));
+    if (has_keys ? as_text(record.metadata) != encode_key(id) : as_text(record.metadata) != prefix)
         fail_run("{} was delivered with the wrong metadata", describe(id));
 }
 

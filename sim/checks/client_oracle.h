@@ -39,6 +39,9 @@ public:
     /// Fills `into`, which must have at least kRecordBytesMin bytes, with `id` and a payload derived from
     /// `id`.
     static void encode(RecordId id, MutableBytes into, bool is_incompressible = false);
+    /// Returns the metadata of the record `id` in a batch with keys. Some keys are frequent, some records are
+    /// tombstones, and a few have no key. Unlike a real tombstone, the record keeps its bytes, which identify it.
+    static std::string encode_key(RecordId id);
     /// Extracts the ID from a record. Returns false if `record` is not an intact result of encode().
     static bool decode(ByteView record, RecordId& id);
 
@@ -61,13 +64,15 @@ public:
     void on_delivered(Lsn lsn, ByteView record);
     /// Like on_delivered() for the record's LSN and data, but also checks its topic, position, topic name and metadata.
     void on_delivered(const client::StreamRecord& record);
-    /// Records the topic, the condition and the metadata flag of a batch. A record's metadata must be its first
-    /// kRecordBytesMin bytes. Requires a run with topics.
-    void on_submitted(RecordId first, const client::EncodedBatch& batch);
+    /// Records the topic, the condition and the metadata flag of a batch. A record's metadata must be from
+    /// encode_key() if `has_keys` is true, and otherwise its first kRecordBytesMin bytes. Requires a run with topics.
+    void on_submitted(RecordId first, const client::EncodedBatch& batch, bool has_keys);
     /// Checks the position or the refusal in the result of an append that was passed to on_submitted().
     void check_topic_result(RecordId first, const client::AppendReceipt& result);
     const TopicChecker& topics() const { return *checker_.topics; }
     bool has_rules() const { return checker_.retention.has_value(); }
+    /// Returns the model of compaction, or nullptr in a run without rules.
+    const CompactionChecker* compaction() const { return has_rules() ? &checker_.retention->compaction() : nullptr; }
     /// Returns the first position of the topic that is available in a log with the extent `mark`.
     Position first_position(TopicId id, const CommitMark& mark) const {
         return checker_.retention ? checker_.retention->first_position(id, mark.index)
@@ -97,7 +102,7 @@ private:
         std::string topic;
         uint64_t first_seq = 0;
         Position expected_position{};
-        bool has_metadata = false;
+        bool has_metadata = false, has_keys = false;
         CommitMark sent_at;
     };
     void check_location(RecordId id, const RecordState& state) const;

@@ -175,6 +175,11 @@ constexpr PointInfo kPoints[] = {
     {"pattern_read_kept", kKept},
     {"pattern_trimmed", kKept},
     {"pattern_resumed", kKept},
+    {"settings_changed", kKept},
+    {"compacted", kKept},
+    {"compaction_undone", kKept},
+    {"gap_read", kKept},
+    {"tombstone_removed", kKept},
 };
 static_assert(std::size(kPoints) == kCoveragePointCount);
 

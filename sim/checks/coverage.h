@@ -174,6 +174,11 @@ enum class CoveragePoint : uint8_t {
     pattern_read_kept,      // a tail of a pattern returned a record before the log's trim point
     pattern_trimmed,        // a tail of a pattern failed because records were lost
     pattern_resumed,        // a tail of a pattern continued at a cursor
+    settings_changed,       // the settings of a topic were changed
+    compacted,              // a leader committed a compacted file
+    compaction_undone,      // a leader wrote a file from its sources while topics were compacted
+    gap_read,               // a tail passed a record that compaction had removed
+    tombstone_removed,      // a member's files lacked a tombstone that no later record supersedes
     count_,
 };
 inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);

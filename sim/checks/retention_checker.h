@@ -3,14 +3,18 @@
 // TopicReader, PatternReader and FileChecker compare what they observe with this model.
 #pragma once
 
+#include <set>
+
 #include "daemon/state/state.h"
+#include "proto/control.pb.h"
+#include "sim/checks/compaction_checker.h"
 #include "sim/checks/coverage.h"
-#include "sim/checks/topic_checker.h"
 
 namespace raftd::sim {
 
-/// Tracks the rules and the history of every topic's first position. Throws Violation if a committed command expires
-/// a record before the age that its rule demands.
+/// Tracks the rules, the settings of topics and the history of every topic's first position. Throws Violation if a
+/// committed command expires a record before the age that its rule or its settings demand. Ages in settings must be
+/// values that members do not round.
 class RetentionChecker {
 public:
     /// `initial` is the state at the start of the log. `topics` must see each entry before this checker does.
@@ -28,6 +32,7 @@ public:
     void restore(ByteView entries);
 
     const TopicChecker& topics() const { return topics_; }
+    const CompactionChecker& compaction() const { return compaction_; }
     /// Returns the index of the last committed entry.
     Index committed() const { return log_.applied(); }
     /// Returns the log's trim point as of the entry `at`.
@@ -38,6 +43,12 @@ public:
     bool is_live(Lsn lsn, Index at) const;
     /// Returns true if, as of the entry `at`, the trim point has passed the record's archive and its batch is dead.
     bool is_erasable(Lsn lsn, Index at) const;
+    /// Returns true if a round of erasure that is requested after the last committed entry must remove the record,
+    /// because it is superseded. If `trusts_time` is true, also considers topics with a lag.
+    bool is_overwritten(Lsn lsn, bool trusts_time) const;
+    /// Returns true if the record is a tombstone that must be removed once a tombstone time of at most `tombstone_ms`
+    /// has passed, provided that all members run.
+    bool is_expiring(Lsn lsn, uint64_t tombstone_ms) const;
     /// Returns the first record before `end` that is live as of `at` and fails `predicate`. Otherwise returns 0.
     Lsn find_live_unless(Lsn end, Index at, const std::function<bool(Lsn)>& predicate) const;
     /// Returns a live record before the log's trim point whose rule has an age limit of at most `age_ms`. Returns 0 if
@@ -55,7 +66,12 @@ private:
         Lsn first{1}, archive_first{1};  // the trim point, and the start of the oldest archive that the log needs
         bool operator==(const Trim&) const = default;
     };
-    std::optional<uint64_t> age_limit_of(const std::string& name) const;
+    const pb::RuleChange* rule_of(const std::string& name) const;
+    Demands demands_of(TopicId id) const;
+    std::optional<Demands> demands_before_trim(Lsn lsn) const;
+    bool has_own_retention() const;
+    void apply_settings(Index at, const pb::Request& request);
+    void allow_compaction(Index first, Index last);
     bool raise(TopicId id, Position first, Index at);
     void apply_command(const EntryHeader& header, const pb::Request& request);
     void expire(const EntryHeader& header, uint64_t age_ms, Lsn before);
@@ -66,7 +82,10 @@ private:
     Coverage& coverage_;
     daemon::State log_;  // supplies the log's trim point and the list of kept files, but nothing about liveness
     std::map<uint64_t, std::pair<EntryHeader, std::string>> uncommitted_;  // by chain value, with the body
-    std::map<std::string, uint64_t> rules_;                                // age limits by pattern; 0 means forever
+    std::map<std::string, pb::RuleChange> rules_;                          // by pattern
+    std::map<TopicId, pb::TopicSettings> settings_;                        // of the existing topics
+    std::set<TopicId> had_lag_;
+    CompactionChecker compaction_;
     bool is_paused_ = false;
     // The histories are keyed by the entry that changed the value.
     std::map<Index, Trim> trims_{{Index{}, {}}};

@@ -1,0 +1,62 @@
+#include "sim/checks/compaction_checker.h"
+
+#include "base/record_metadata.h"
+#include "sim/checks/invariant_checker.h"
+
+namespace raftd::sim {
+
+void CompactionChecker::on_batch(const EntryHeader& header, ByteView body) {
+    records_.resize(header.lsn_first + header.record_count,
+                    {.index = Index{header.index}, .time_ms = header.timestamp_ms});
+    std::optional<MetadataReader> items = MetadataReader::open(header, body);
+    for (uint32_t i = 0; items && i < header.record_count; ++i) {
+        const std::optional<RecordMetadata> metadata = RecordMetadata::decode(*items->next());
+        if (!metadata || !metadata->key) continue;
+        const Lsn lsn{header.lsn_first + i};
+        Record& record = records_[raw(lsn)];
+        record.is_tombstone = metadata->is_null;
+        record.previous = std::exchange(newest_[{header.topic, std::string(*metadata->key)}], lsn);
+        record.key = record.previous == Lsn{} ? static_cast<uint32_t>(newest_.size()) : at(record.previous).key;
+        if (record.previous != Lsn{}) records_[raw(record.previous)].next = lsn;
+    }
+}
+
+void CompactionChecker::on_trim(Lsn first, uint64_t time_ms) {
+    for (; first_ < first; ++first_) records_.at(raw(first_)).trimmed_ms = time_ms;
+}
+
+void CompactionChecker::allow_removal(const TopicChecker::Topic& topic, const Demands& demands, Index first, Index last,
+                                      uint64_t now_ms) {
+    if (demands.tombstone_ms == 0) return;
+    const auto is_settled = [&](Lsn lsn) { return lsn < first_ && now_ms - at(lsn).time_ms >= demands.lag_ms; };
+    for (const Lsn lsn : topic.lsns) {
+        if (!is_settled(lsn) || lsn == topic.lsns.back()) break;
+        Record& record = records_[raw(lsn)];
+        if (record.index < first || record.index > last) continue;
+        record.is_superseded |= record.next != Lsn{} && is_settled(record.next);
+        if (record.is_tombstone && now_ms - record.trimmed_ms >= demands.tombstone_ms &&
+            (record.expired_after_ms == 0 || demands.tombstone_ms < record.expired_after_ms))
+            record.expired_after_ms = demands.tombstone_ms;
+    }
+}
+
+void ReplayedTable::apply(const CompactionChecker& model, Lsn lsn, uint64_t opened_ms) {
+    const CompactionChecker::Record& record = model.at(lsn);
+    if (record.is_tombstone)
+        values_.erase(record.key);
+    else if (record.key != 0)
+        values_[record.key] = {lsn, opened_ms};
+}
+
+// A superseded record needs no check, because the reader later applies or skips the record that supersedes it.
+bool ReplayedTable::skip(const CompactionChecker& model, Lsn lsn, uint64_t now_ms) const {
+    const CompactionChecker::Record& record = model.at(lsn);
+    const auto value = values_.find(record.key);
+    if (record.is_final_tombstone() && value != values_.end() && value->second.lsn < lsn &&
+        now_ms - value->second.opened_ms < record.expired_after_ms)
+        fail_run("a reader got the value at LSN {}, but {} ms later not its tombstone at LSN {}, which stays for {} ms",
+                 value->second.lsn, now_ms - value->second.opened_ms, lsn, record.expired_after_ms);
+    return record.may_be_missing();
+}
+
+}  // namespace raftd::sim

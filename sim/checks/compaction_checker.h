@@ -1,0 +1,69 @@
+// An independent model of which records compaction by key may remove (P15). The model knows the key of every committed
+// record and nothing about passes, clean points or horizons. RetentionChecker supplies the policies, and TopicReader,
+// PatternReader and FileChecker compare what they observe with this model.
+#pragma once
+
+#include <optional>
+
+#include "sim/checks/topic_checker.h"
+
+namespace raftd::sim {
+
+/// What a topic's rule and settings demand together.
+struct Demands {
+    std::optional<uint64_t> age_ms{};  // absent if the topic follows the log; 0 means forever
+    uint64_t tombstone_ms = 0;         // 0 unless the topic may be compacted
+    uint64_t lag_ms = 0;
+};
+
+/// Links the records of each key, and marks those that a committed file may omit.
+class CompactionChecker {
+public:
+    struct Record {
+        uint32_t key = 0;  // distinct across topics; 0 if the record has no key
+        bool is_tombstone = false;
+        Index index{};
+        uint64_t time_ms = 0, trimmed_ms = 0;  // the log times of the append and of the trim that passed the record
+        Lsn previous{}, next{};                // the adjacent records with the same key
+        bool is_superseded = false;            // the record may be missing because of `next`
+        uint64_t expired_after_ms = 0;         // if nonzero, the tombstone time under which the record may be missing
+
+        bool may_be_missing() const { return is_superseded || expired_after_ms != 0; }
+        /// Returns true if no later record makes up for the loss of this tombstone.
+        bool is_final_tombstone() const { return expired_after_ms != 0 && !is_superseded; }
+    };
+
+    /// Adds a committed batch. `body` may be empty unless the batch has metadata.
+    void on_batch(const EntryHeader& header, ByteView body);
+    /// Records that the log starts at `first` from the log time `time_ms` on.
+    void on_trim(Lsn first, uint64_t time_ms);
+    /// Marks the records of `topic` in the entries from `first` to `last` that may be removed at the log time `now_ms`.
+    void allow_removal(const TopicChecker::Topic& topic, const Demands& demands, Index first, Index last,
+                       uint64_t now_ms);
+    /// Returns the record `lsn`, which must be committed.
+    const Record& at(Lsn lsn) const { return records_.at(raw(lsn)); }
+
+private:
+    std::vector<Record> records_;                            // by LSN
+    std::map<std::pair<TopicId, std::string>, Lsn> newest_;  // by key
+    Lsn first_{1};
+};
+
+/// The table that one reader builds from all its tails, whichever members serve them.
+class ReplayedTable {
+public:
+    /// Applies the record `lsn` from a tail that was opened at the log time `opened_ms`.
+    void apply(const CompactionChecker& model, Lsn lsn, uint64_t opened_ms);
+    /// Returns true if a tail may omit the record `lsn` at the log time `now_ms`. Throws Violation if the table would
+    /// keep a deleted key although the tombstone time has not passed since the reader asked for the value.
+    bool skip(const CompactionChecker& model, Lsn lsn, uint64_t now_ms) const;
+
+private:
+    struct Value {
+        Lsn lsn;
+        uint64_t opened_ms;
+    };
+    std::map<uint32_t, Value> values_;  // by key
+};
+
+}  // namespace raftd::sim
