@@ -354,7 +354,7 @@ KeepResult TopicRetention::advance_compaction(const EntryHeader& header, const p
         progress.horizon = std::min(Lsn{update.horizon()}, progress.clean);
         progress.horizon_ms = std::max<uint64_t>(header.timestamp_ms, 1);
     }
-    return {};
+    return {.work = 4 * static_cast<uint64_t>(step.progress().topics_size())};
 }
 
 /// Replaces the files in a range of entries with at most one file. Rejects a step that is invalid or outdated.

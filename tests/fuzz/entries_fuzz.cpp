@@ -1,12 +1,28 @@
 // Fuzzes the parsing of concatenated entries, as they arrive from a peer, a file or a tail stream.
-#include "base/record_metadata.h"
+#include "base/checksum.h"
+#include "base/compacted_batch.h"
 
 using namespace raftd;
+
+/// Corrects the checksum of a compacted batch, so that its structure is examined.
+static void read_compacted(EntryHeader header, ByteView body) {
+    header.body_checksum = header.chain = 0;
+    header.body_checksum = checksum(body, checksum(std::as_bytes(std::span(&header, 1))));
+    if (check_compacted_batch(header, body) != EntryError::none) return;
+    uint32_t count = 0, offset_min = 0;
+    for (BatchReader batch(header, body); const auto record = batch.next(); ++count) {
+        if (record->offset < offset_min || record->offset >= header.record_count) __builtin_trap();
+        offset_min = record->offset + 1;
+        RecordMetadata::decode(record->metadata);
+    }
+    if (count != count_present(header) || first_covered(header) == Position{}) __builtin_trap();
+}
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     EntryCursor cursor(ByteView(reinterpret_cast<const std::byte*>(data), size));
     LogPoint at;
     while (const EntryHeader* header = cursor.next()) {
+        if (is_compacted(*header)) read_compacted(*header, cursor.body());
         if (check_header_format(*header) != EntryError::none) return 0;
         if (check_body(*header, cursor.body()) == EntryError::none && header->kind == EntryKind::batch) {
             RecordReader records(*header, cursor.body());

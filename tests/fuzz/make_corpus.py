@@ -33,6 +33,14 @@ def with_topic(entry_bytes, topic, position):
     return bytes(head)
 
 
+def compacted():
+    """Returns a compacted batch that has the second and the fourth of five records, and absorbs three positions."""
+    runs = bytes([1, 1, 1, 1])
+    head = bytearray(with_topic(numbered(entry(1, runs + batch(b"a", b"b")[0], 5, 1), len(runs), 2, 3), 1024, 7))
+    struct.pack_into("<H", head, 6, 2)
+    return bytes(head)
+
+
 def with_metadata():
     """Returns a batch of one record with a metadata block. The body checksum is valid, so that the block is read."""
     head = bytearray(entry(1, batch(b"hi")[0] + batch(message(f1=b"key"))[0], 1, 1))
@@ -253,6 +261,7 @@ def main():
         "entries/one_batch": entry(1, body, count, 1),
         "entries/noop_and_batch": entry(2, b"", 0, 1) + entry(1, body, count, 2),
         "entries/metadata": with_metadata(),
+        "entries/compacted": compacted(),
         "archive/topics": b"\x01" + golden("archive_topics.hex"),
         "archive/as_it_is": b"\x00" + golden("archive.hex"),
         "archive/checksums_put_right": b"\x01" + golden("archive.hex"),

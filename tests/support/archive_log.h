@@ -21,8 +21,10 @@ struct ArchiveLog {
 
     explicit ArchiveLog(const LogPoint& start = {}) : before(start), end(start) {}
 
-    void add(EntryKind kind, uint32_t record_count, ByteView body, Term term = Term{1}, uint64_t ms = 0) {
+    void add(EntryKind kind, uint32_t record_count, ByteView body, Term term = Term{1}, uint64_t ms = 0,
+             uint16_t flags = 0) {
         EntryHeader header = make_batch_header(record_count, body);
+        header.flags = flags;
         header.kind = kind;
         if (kind == EntryKind::batch && topic != kNoTopic) {
             header.topic = topic;

@@ -32,6 +32,7 @@ public:
                 {"token changes", &FullState::propose_token_changes},
                 {"trims", &FullState::propose_trims},
                 {"rule changes", &FullState::propose_rule_changes},
+                {"compaction progress", &FullState::propose_progress},
                 {"checkpoint chunks", &FullState::propose_chunks},
                 {"membership changes", &FullState::propose_membership_changes},
                 {"archive boundaries", &FullState::propose_boundaries},
@@ -210,6 +211,15 @@ private:
             rule.mutable_change_rule()->set_pattern("*"), rule.mutable_change_rule()->set_age_ms(age_ms);
             expiry.mutable_keep()->mutable_expire()->set_age_ms(age_ms);
             emit_(log_.add_request(rule)), emit_(log_.add_request(expiry));
+        }
+    }
+    void propose_progress() {
+        for (int i = 0; i < 50; ++i) {
+            pb::Request request;
+            pb::KeepStep::Progress& step = *request.mutable_keep()->mutable_progress();
+            step.set_as_of(last_index());
+            while (step.topics_size() < 1024) step.add_topics()->set_id(raw(topics_[random_.below(topics_.size())].id));
+            emit_(log_.add_request(request));
         }
     }
     void propose_chunks() {

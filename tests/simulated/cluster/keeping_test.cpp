@@ -33,7 +33,7 @@ struct SimKeeping : SimFixture, testing::Test {
         pb::Request request;
         request.mutable_change_rule()->set_pattern("t*");
         call(request);
-        start_writer({.appends_per_second = 100, .reads_per_second = 0, .topics = 2});
+        start_writer({.appends_per_second = 100, .reads_per_second = 0, .topics = 2, .has_keys = true});
         run_for(seconds(3));
         writer->set_appending(false);
         run_for(seconds(1));
@@ -238,6 +238,56 @@ TEST_F(SimKeepingCatchUp, MemberCatchesUpFromAnotherLogAfterDeletingItsArchives)
     cluster.start(source);
     expect_caught_up();
     EXPECT_EQ(coverage[CoveragePoint::snapshot_installed], 0u);
+}
+
+struct SimCompaction : SimKeeping {
+    void compact() {
+        pb::Request request;
+        request.mutable_change_rule()->set_pattern("t*");
+        request.mutable_change_rule()->set_tombstone_ms(1000);
+        call(request);
+    }
+    bool has_superseded(uint32_t member) {
+        const auto is_due = [&](Lsn lsn) { return model().is_overwritten(lsn, true); };
+        return !files->find_record(member, oracle, is_due).empty();
+    }
+    /// Runs until the members have erased the superseded records.
+    void await_compaction(const std::vector<uint32_t>& members) {
+        pb::Request request;
+        request.mutable_erase();
+        call(request);
+        run_for(seconds(15));
+        for (uint32_t member : members) EXPECT_FALSE(has_superseded(member)) << member;
+    }
+};
+
+// The stopped member could later serve a value, and its reader could then move to a member without the tombstone.
+TEST_F(SimCompaction, TombstonesWaitForAMemberThatIsDown) {
+    trim_log();
+    await_replacement({1, 2, 3});
+    const uint32_t down = follower();
+    cluster.auto_restart = false;
+    cluster.kill(down);
+    compact();
+    await_compaction({leader()});
+    EXPECT_TRUE(has_superseded(down));
+    EXPECT_EQ(coverage[CoveragePoint::tombstone_removed], 0u);
+    cluster.start(down);
+    run_until([&] { return coverage[CoveragePoint::tombstone_removed] != 0; });
+    expect_full_reads();
+}
+
+// The state says that the file is clean, but the file that replaces it is not.
+TEST_F(SimCompaction, FileThatIsRebuiltFromItsSourcesIsCompactedAgain) {
+    trim_log();
+    await_replacement({1, 2, 3});
+    const uint32_t author = leader();
+    compact();
+    run_until(
+        [&] { return cluster.node(author)->state().topics().describe(topic("t1"))->details.progress.clean != Lsn{}; });
+    cluster.retire(author);
+    run_until([&] { return coverage[CoveragePoint::compaction_undone] != 0; });
+    await_compaction(cluster.machines());
 }
 
 }  // namespace

@@ -4,6 +4,7 @@ raftd_add_unit_tests(topics LONG
         keeper_test.cpp
         kept_file_test.cpp
         kept_restore_test.cpp
+        key_compactor_test.cpp
         rule_state_test.cpp
         kept_tail_test.cpp
         topic_archive_test.cpp

@@ -54,6 +54,29 @@ TEST_F(Keeping, CopiesTrimmedArchivesAndMergesTheFiles) {
     EXPECT_EQ(read(debug, {}), through(81, 80));
 }
 
+// Such a client would report the compacted batches as corruption.
+TEST_F(Keeping, RefusesCompactedTopicToClientThatExpectsConsecutivePositions) {
+    add(audit);
+    EXPECT_EQ(read(audit, {}), through(1, 1));
+    ASSERT_TRUE(rpc("change_rule { pattern: 'audit' tombstone_ms: 1 }").has_retained());
+    EXPECT_EQ(read(audit, {}).code, proto::TailCode::bad_request);
+    ASSERT_TRUE(rpc("change_rule { pattern: 'audit' }").has_retained());
+    EXPECT_EQ(read(audit, {}).code, proto::TailCode::bad_request) << "the gaps would remain";
+    EXPECT_EQ(read(debug, {}).code, proto::TailCode::end);
+}
+
+TEST_F(Keeping, ChangesOnlyValidSettingsOfExistingTopics) {
+    const auto change = [&](TopicId topic, const char* settings) {
+        return rpc(fmt::format("change_settings {{ topic: {} settings {{ {} }} }}", topic, settings)).error().code();
+    };
+    EXPECT_EQ(change(debug, "cleanup: 9"), static_cast<uint32_t>(Errc::bad_input));
+    EXPECT_EQ(change(debug + 1, "retention_ms: 5"), static_cast<uint32_t>(Errc::not_found));
+    EXPECT_EQ(change(debug, "cleanup: COMPACT"), 0u);
+    EXPECT_EQ(change(debug, "tombstone_ms: 5"), 0u);
+    const pb::TopicPolicy policy = rpc("get_topics { names: 'debug' }").topics().topics(0).policy();
+    EXPECT_EQ(std::pair(policy.age_ms(), policy.tombstone_ms()), std::pair(snapshot::kForeverMs, uint64_t{5}));
+}
+
 // Kafka Streams trims its topics twice a minute.
 TEST_F(Keeping, RewritesAFileOnlyWhenHalfIsDeadOrErasureIsRequested) {
     add_and_trim();

@@ -17,6 +17,7 @@ struct KeptLog : BackupSource {
     };
     fakes::FaultyFiles files;
     std::optional<BackupReader> backup;
+    bool has_settings = false;  // step() also changes the settings of topics
 
     KeptLog() : BackupSource(0) {
         files.create_dir("/member");
@@ -44,6 +45,7 @@ struct KeptLog : BackupSource {
         info.set_id(raw(floor.topic)), info.set_name(name);
         info.set_next_position(raw(topic(name).record.next_position));
         if (state.feature_level() < kTopicRetentionFeatureLevel) return command;
+        encode_settings(topic(name).details.settings, *info.mutable_settings());
         info.set_position_floor(raw(floor.position)), info.set_lsn_floor(raw(floor.lsn));
         command.set_floors_index(raw(state.applied()));
         return command;
@@ -64,6 +66,15 @@ struct KeptLog : BackupSource {
         const auto& rules = state.keeping().rules();
         if (const auto old = rules.find(Pattern::parse(pattern).value()); old != rules.end())
             change.set_previous_age_ms(old->second.age_ms);
+        record_rule_floors(state.topics(), state.keeping(), state.applied(), command);
+        return command;
+    }
+    pb::Command retention_setting(const std::string& name, uint64_t retention_ms) const {
+        pb::Command command;
+        pb::ChangeSettings& change = *command.mutable_request()->mutable_change_settings();
+        change.set_topic(raw(topic(name).record.id)), change.set_name(name);
+        change.mutable_settings()->set_retention_ms(retention_ms);
+        encode_settings(topic(name).details.settings, *change.mutable_previous());
         record_rule_floors(state.topics(), state.keeping(), state.applied(), command);
         return command;
     }
@@ -116,7 +127,7 @@ struct KeptLog : BackupSource {
                         {}};
         EXPECT_EQ(manifest.kept, result.state.keeping().files());
         const Index needed = result.state.first_needed_index();
-        EXPECT_TRUE(result.state.keeping().rules().empty() || manifest.log_start().index < needed);
+        EXPECT_TRUE(!result.state.keeping().is_active() || manifest.log_start().index < needed);
         for (size_t i = 0; i < manifest.file_count(); ++i) {
             ArchiveReader reader = ArchiveReader::open(files, dir, manifest.file(i)).value();
             for (EntryCursor cursor(reader.read_frame(0).value()); const EntryHeader* header = cursor.next();)
@@ -160,6 +171,8 @@ struct KeptLog : BackupSource {
             const pb::Command second = choice == 19 ? deletion(name) : any_rule();
             run(choice == 19 && random.chance(0.5) ? any_trim() : any_expiry());
             run(second);
+        } else if (choice < 24 && has_settings && random.chance(0.6)) {
+            run(retention_setting(name, random.below(3)));
         } else if (choice < 24) {
             run(any_rule());
         } else if (choice < 26) {
@@ -204,7 +217,8 @@ struct KeptRestore : testing::Test, KeptLog {
         save();
         const Restored restored = restore(before_accident);
         EXPECT_EQ(select(restored.state, audit), expected);
-        EXPECT_EQ(restored.state.keeping().rule_of(restored.state.topics().describe(audit).value())->second, 9000u);
+        EXPECT_EQ(restored.state.keeping().rule_of(restored.state.topics().describe(audit).value())->second.age_ms,
+                  9000u);
         EXPECT_TRUE(restored.incomplete.empty());
     }
 };
@@ -282,9 +296,10 @@ void expect_same_topic(const KeptLog& log, const daemon::State& then, const Kept
     const NamedTopic topic = restored.state.topics().describe(id).value();
     EXPECT_EQ(topic.record.next_position, original.record.next_position);
     EXPECT_EQ(topic.details.rule, original.details.rule);
+    EXPECT_EQ(topic.details.settings, original.details.settings);
     const KeptLog::Lsns live = log.select(restored.state, id), dead = log.select(restored.state, id, false);
     KeptLog::Lsns expected = log.select(then, id);
-    if (topic.details.rule == 0) expected.erase(expected.begin(), expected.lower_bound(restored.state.first_lsn()));
+    if (!topic.details.is_kept()) expected.erase(expected.begin(), expected.lower_bound(restored.state.first_lsn()));
     EXPECT_TRUE(std::ranges::includes(expected, live)) << "a dead record is live again";
     EXPECT_TRUE(std::ranges::includes(restored.stored, live)) << "no file has a live record";
     EXPECT_TRUE(live == expected || std::ranges::count(restored.incomplete, topic.name) == 1) << "a loss is not named";
@@ -295,8 +310,9 @@ void expect_same_topic(const KeptLog& log, const daemon::State& then, const Kept
 TEST_F(KeptRestore, MatchesTheStateAtEachPoint) {
     uint64_t complete = 0, incomplete = 0;
     // Seed 94 deletes a topic with outdated floors. In seed 97, an archive has batches that its kept file omits.
-    for (const uint64_t seed : {1u, 2u, 3u, 4u, 5u, 6u, 7u, 10u, 94u, 97u}) {
+    for (const uint64_t seed : {1u, 2u, 3u, 4u, 5u, 6u, 7u, 10u, 94u, 97u, 100u, 101u, 102u, 103u}) {
         KeptLog model;
+        model.has_settings = seed >= 100;
         Random random(seed);
         std::map<uint64_t, daemon::State> states;  // by time
         model.on_applied = [&] { states.emplace(model.log.end.timestamp_ms, model.clone()); };

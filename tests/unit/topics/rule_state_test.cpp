@@ -22,6 +22,28 @@ TEST(Pattern, ExactNameCoversOnlyItsPartitions) {
     for (const char* name : {"ab", "a:", "a:0", "a:01", "a:1x", "a:1:2", "b"}) EXPECT_FALSE(exact.covers(name)) << name;
 }
 
+TEST(TopicPolicy, KeepsWhateverTheRuleOrTheSettingsKeep) {
+    using enum TopicSettings::Cleanup;
+    const Rule aged{100}, forever{}, table{0, 7};
+    const auto expect = [](const Rule* rule, const TopicSettings& settings, const TopicPolicy& expected) {
+        const TopicPolicy policy = combine_policies(rule, settings);
+        EXPECT_EQ(std::tie(policy.age_ms, policy.tombstone_ms, policy.lag_ms),
+                  std::tie(expected.age_ms, expected.tombstone_ms, expected.lag_ms));
+    };
+    expect(nullptr, {}, {});
+    expect(nullptr, {.cleanup = compact_and_delete}, {});
+    expect(nullptr, {.retention_ms = 5, .cleanup = compact}, {kForeverMs, kDefaultTombstoneMs});
+    expect(nullptr, {50, 3, 4, compact_and_delete}, {50, 3, 4});
+    expect(&aged, {.retention_ms = 5}, {100});
+    expect(&aged, {.retention_ms = 500}, {500});
+    expect(&aged, {0, 3, 4, compact}, {kForeverMs, 3, 100});
+    expect(&aged, {50, 3, 4, compact_and_delete}, {100});
+    expect(&forever, {.cleanup = compact}, {kForeverMs});
+    expect(&table, {5, 3, 4}, {kForeverMs, 7, 4});
+    expect(&table, {.tombstone_ms = 9}, {kForeverMs, 9});
+    expect(&table, {.retention_ms = 5, .cleanup = delete_only}, {kForeverMs});
+}
+
 struct RuleState : testing::Test {
     daemon::StateLimits limits{.keep = {.rules_max = 6}};
     daemon::State state{limits, {}, kTopicRetentionFeatureLevel};
@@ -76,6 +98,75 @@ struct RuleState : testing::Test {
         return apply(request);
     }
 };
+
+struct SettingsState : RuleState {
+    bool change(const std::string& name, const std::string& settings) {
+        return apply(fmt::format("change_settings {{ topic: {} settings {{ {} }} }}", topic(name).record.id, settings));
+    }
+    bool advance(const std::string& fields, Index as_of) {
+        return apply(fmt::format("keep {{ progress {{ as_of: {} topics {{ id: {} {} }} }} }}", as_of,
+                                 topic("t").record.id, fields));
+    }
+};
+
+TEST_F(SettingsState, SettingsCoverPartitionsAndEndWithTheirTopic) {
+    apply("create_topics { names: ['t', 't:x'] settings { cleanup: COMPACT tombstone_ms: 5 } }");
+    EXPECT_TRUE(state.keeping().is_active());
+    EXPECT_EQ(topic("t:1").details.settings, topic("t").details.settings);
+    EXPECT_FALSE(topic("t1").details.is_kept());
+    EXPECT_TRUE(change("t", "cleanup: DELETE retention_ms: 1001"));
+    for (const char* name : {"t", "t:1", "t:2"}) {
+        const TopicDetails details = topic(name).details;
+        EXPECT_EQ(details.settings, (TopicSettings{1001, 5, 0, TopicSettings::Cleanup::delete_only})) << name;
+        EXPECT_EQ(std::pair(details.age_ms, details.is_compacted), std::pair(uint64_t{1008}, uint16_t{0})) << name;
+    }
+    EXPECT_TRUE(topic("t").details.has_gaps && !topic("t:2").details.has_gaps && topic("t:x").details.is_compacted);
+    EXPECT_FALSE(apply("change_settings { topic: 1 settings { retention_ms: 5 } }"));
+    for (const char* name : {"t", "t:1", "t:2", "t:x"})
+        apply(fmt::format("delete_topics {{ topics {{ id: {} }} }}", topic(name).record.id));
+    EXPECT_FALSE(state.keeping().is_active());
+    EXPECT_EQ(topic("t").details, TopicDetails{});
+}
+
+TEST_F(SettingsState, SettingsNeitherShortenARuleNorReviveRecords) {
+    for (int i = 0; i < 3; ++i) append("t");
+    trim(11);
+    change("t", "retention_ms: 10");
+    set("t", 1001);
+    trim(21);
+    apply("keep { expire { age_ms: 1000 before: 21 } }");
+    EXPECT_EQ(lsn_floor("t"), 11u);
+    remove("t");
+    EXPECT_EQ(lsn_floor("t"), 11u);
+    apply("keep { expire { age_ms: 10 before: 15 } }");
+    EXPECT_EQ(lsn_floor("t"), 15u);
+    change("t", "retention_ms: 0");
+    EXPECT_EQ(lsn_floor("t"), 21u);
+}
+
+TEST_F(SettingsState, ChangeOfPolicyOrRebuiltFileOutdatesAPass) {
+    change("t", "cleanup: COMPACT");
+    for (int i = 0; i < 4; ++i) append("t");
+    trim(31);
+    const auto replace = [&](const std::function<void(pb::KeepStep::Copy&)>& edit) {
+        pb::Request request;
+        pb::KeepStep::Copy& step = *request.mutable_keep()->mutable_copy();
+        step.set_first(1), step.set_last(6), step.set_files_changed(raw(state.keeping().record().files_changed));
+        step.set_file(encode_kept_file({{.index = Index{4}, .lsn_next = Lsn{11}}, {Index{6}}}));
+        edit(step);
+        return apply(request);
+    };
+    Index as_of = state.applied();
+    const auto compacted = [&](auto& step) { step.set_compacted_as_of(raw(as_of)); };
+    EXPECT_TRUE(replace(compacted) && advance("clean: 1000 horizon: 21", as_of));
+    EXPECT_EQ(topic("t").details.progress, (CompactionProgress{Lsn{31}, Lsn{21}, log.end.timestamp_ms}));
+    change("t", "compaction_lag_ms: 5");
+    EXPECT_FALSE(replace(compacted) || advance("is_swept: true", as_of));
+    as_of = state.applied();
+    EXPECT_TRUE(advance("is_swept: true", as_of) && replace([](auto& step) { step.set_is_from_sources(true); }));
+    EXPECT_FALSE(replace(compacted) || advance("clean: 31", as_of));
+    EXPECT_EQ(topic("t").details.progress, (CompactionProgress{Lsn{11}, Lsn{11}}));
+}
 
 TEST_F(RuleState, MostSpecificRuleAppliesInAnyOrderOfChanges) {
     const std::vector<std::string> patterns{"*", "a*", "a", "a:*", "a:1*", "a:1"};  // least specific first
