@@ -11,8 +11,9 @@
 namespace raftd::snapshot {
 
 /// Sorts `rows` and passes the encoded index of the archive `info` to `write`, in pieces. `frames` must not be empty.
-/// Returns the first error of `write`.
+/// `has_times` applies only to an archive of the log. Returns the first error of `write`.
 Result<void> write_archive_index(const ArchiveInfo& info, std::span<const FrameRecord> frames,
-                                 std::deque<TopicRow>& rows, const std::function<Result<void>(ByteView)>& write);
+                                 std::deque<TimedRow>& rows, bool has_times,
+                                 const std::function<Result<void>(ByteView)>& write);
 
 }  // namespace raftd::snapshot

@@ -83,7 +83,7 @@ public:
     /// Reads the entire archive and verifies every frame, the content hash and the topic rows. Errors: damaged, io.
     Result<void> verify();
     /// Writes the archive's frames to the file `path`, followed by a new index and new topic rows, and syncs the file.
-    /// Errors: damaged, io.
+    /// The rows of a log's archive get times only if the original size shows that they had them. Errors: damaged, io.
     Result<void> copy_with_new_index(io::Files& files, const std::string& path);
 
 private:
@@ -96,7 +96,7 @@ private:
     Result<void> read_index();
     Result<std::vector<std::byte>> read_index_bytes(ArchiveFooter footer);
     Result<ArchiveFooter> read_footer();
-    Result<std::vector<TopicRow>> read_topic_block(size_t block);
+    Result<std::vector<TimedRow>> read_topic_block(size_t block);
     Result<void> check_frames(const ArchiveHeader& header);
     Result<void> read_at(uint64_t offset, MutableBytes into, std::string_view description);
     Result<LogPoint> decode_frame(size_t frame);
@@ -110,6 +110,8 @@ private:
     std::vector<FrameRecord> frames_;
     std::vector<TopicBlockRecord> topic_blocks_;
     uint64_t frames_bytes_ = 0, topic_row_count_ = 0;
+    uint64_t intact_file_bytes_ = 0;  // the size of the file with its original index
+    bool has_row_times_ = false;
     std::vector<std::byte> compressed_, content_;
 };
 
@@ -124,7 +126,7 @@ public:
 
 private:
     Sha256Hasher hasher_;
-    uint64_t topic_rows_sum_ = 0;
+    std::array<uint64_t, 2> topic_rows_sums_{};  // without and with the times
 };
 
 /// Verifies the archive `name` in `dir`, including that the name matches the content, and returns its

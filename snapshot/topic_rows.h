@@ -35,11 +35,20 @@ struct TopicRow {
 };
 static_assert(sizeof(TopicRow) == 32);
 
+/// A row with the greatest record time among its records (see find_record_time_max()).
+struct TimedRow : TopicRow {
+    uint64_t time_max_ms = UINT64_MAX;  // UINT64_MAX if unknown
+};
+static_assert(sizeof(TimedRow) == 40);
+/// Returns how many leading bytes of a TimedRow an archive stores.
+constexpr size_t stored_row_bytes(bool has_times) { return has_times ? sizeof(TimedRow) : sizeof(TopicRow); }
+
 /// Selects the records of `topic` that are at or after both `position` and the entry `from`.
 struct TopicQuery {
     TopicId topic = kNoTopic;
     Position position{};
     Index from{};
+    uint64_t time_min_ms = 0;  // a search may omit the rows that have only earlier record times
 
     /// Returns true if the query starts after `row`, in sort order.
     bool is_after(const TopicRow& row) const {
@@ -51,6 +60,6 @@ struct TopicQuery {
 };
 
 /// Returns one row for each topic in the encoded `entries`, in sort order.
-std::vector<TopicRow> make_topic_rows(ByteView entries);
+std::vector<TimedRow> make_topic_rows(ByteView entries);
 
 }  // namespace raftd::snapshot

@@ -330,6 +330,7 @@ void Compaction::submit_archive_job(std::vector<Slice> entries, uint64_t log_byt
     const ArchiveLimits& limits = context_.options.state_limits.archive;
     if (!progress_.builder) progress_.builder = std::make_unique<ArchiveBuilder>(dir(), limits, archived_upto());
     progress_.builder->level = static_cast<int>(context_.options.settings.snapshot.compression);
+    progress_.builder->has_row_times = applier_.state().feature_level() >= kRecordTimesFeatureLevel;
     job->builder = std::move(progress_.builder);
     job->entries = std::move(entries);
     if (sweep_due_) job->superseded = take_superseded();

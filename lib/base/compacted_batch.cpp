@@ -56,6 +56,16 @@ std::optional<BatchRecord> BatchReader::next() {
     return BatchRecord{static_cast<uint32_t>(offset_++), *data, metadata_ ? *metadata_->next() : ByteView()};
 }
 
+uint64_t find_record_time_max(const EntryHeader& batch, ByteView body) {
+    int64_t greatest = 0;
+    if ((batch.flags & kEntryHasMetadata) == 0 && !is_compacted(batch)) return batch.timestamp_ms;
+    BatchReader reader(batch, body);
+    while (const std::optional<BatchRecord> record = reader.next())
+        greatest = std::max(greatest, record_time_ms(RecordMetadata::decode(record->metadata), reader.base_time_ms(),
+                                                     batch.timestamp_ms));
+    return static_cast<uint64_t>(greatest);
+}
+
 std::string encode_compacted_batch(const EntryHeader& batch, Position covered_from,
                                    std::span<const BatchRecord> records, int64_t base_time_ms) {
     CHECK(covered_from <= batch.position && batch.position - covered_from <= kAbsorbedPositionsMax);

@@ -51,6 +51,9 @@ private:
     std::optional<MetadataReader> metadata_;
 };
 
+/// Returns the greatest record_time_ms() in an ordinary or compacted batch, or 0 if no record has a positive one.
+uint64_t find_record_time_max(const EntryHeader& batch, ByteView body);
+
 /// Returns the encoding of `batch` with only `records`, which come from its BatchReader in order. The result also
 /// stands for the positions from `covered_from` on, which may be at most kAbsorbedPositionsMax before the batch.
 std::string encode_compacted_batch(const EntryHeader& batch, Position covered_from,

@@ -28,6 +28,14 @@ inline constexpr uint32_t kProducerPropertiesFeatureLevel = 3;
 inline constexpr uint32_t kTopicRetentionFeatureLevel = 3;
 /// From this level on, a producer can have an owner, which limited clients need (docs/decisions/0047-grants.md).
 inline constexpr uint32_t kGrantsFeatureLevel = 3;
+/// From this level on, the offsets of Kafka groups have their own limit and can have metadata.
+inline constexpr uint32_t kCommittedOffsetsFeatureLevel = 3;
+/// From this level on, the name of a topic may start with `__`.
+inline constexpr uint32_t kUnderscoreNamesFeatureLevel = 3;
+/// From this level on, the default of the setting raft.batch_bytes_max is 4 MiB instead of 1 MiB.
+inline constexpr uint32_t kLargeBatchesFeatureLevel = 3;
+/// From this level on, the topic index of a new archive has the greatest record time of each row.
+inline constexpr uint32_t kRecordTimesFeatureLevel = 3;
 
 /// Returns the highest feature level that this build supports. Tests simulate other versions by compiling
 /// features.cpp with a different RAFTD_FEATURE_LEVEL.

@@ -64,6 +64,15 @@ struct RecordMetadata {
 /// recognized by its checksum.
 inline constexpr int64_t kNoProducerTime = -1;
 
+/// Returns the *record time*, which is the timestamp that the producer supplied, or else `append_ms`. The result may be
+/// negative, and need not increase along a topic.
+inline int64_t record_time_ms(const std::optional<RecordMetadata>& metadata, int64_t base_time_ms, uint64_t append_ms) {
+    if (!metadata || (base_time_ms == kNoProducerTime && metadata->time_delta_ms == 0))
+        return static_cast<int64_t>(append_ms);
+    // Timestamps come from clients, so their sum may overflow.
+    return static_cast<int64_t>(static_cast<uint64_t>(base_time_ms) + static_cast<uint64_t>(metadata->time_delta_ms));
+}
+
 /// Returns a metadata block with one of `items` for each record. Times are Unix milliseconds.
 std::string encode_metadata_block(int64_t base_time_ms, std::span<const ByteView> items);
 

@@ -8,7 +8,7 @@ namespace {
 
 constexpr uint64_t kCurrentBytesMax = 256;
 // Allows for the index and for the slight expansion of incompressible content.
-constexpr uint64_t kArchiveFileBytesMax = kArchiveContentBytesMax + kArchiveEntriesMax * sizeof(TopicRow) + (8u << 20);
+constexpr uint64_t kArchiveFileBytesMax = kArchiveContentBytesMax + kArchiveEntriesMax * sizeof(TimedRow) + (8u << 20);
 constexpr size_t kNameBytesMax = 100;
 
 }  // namespace

@@ -235,7 +235,7 @@ TEST_F(Archive, ReportsNewerFormat) {
     const std::string name = write(small_log()).name(), original = files.content("/s/" + name);
     ArchiveFooter footer;
     std::memcpy(&footer, original.data() + original.size() - sizeof footer, sizeof footer);
-    footer.magic_version = kKeptArchiveMagic + (1ull << 56);
+    footer.magic_version = kTimedArchiveMagic + (1ull << 56);
     std::string newer = original;
     std::memcpy(newer.data() + newer.size() - sizeof footer, &footer, sizeof footer);
     const ByteView index = as_bytes(newer).last(footer.index_bytes);

@@ -21,11 +21,12 @@ inline ArchiveHeader archive_header_of(const std::string& file) {
 inline std::string forge_topic_rows(std::string file, const std::function<void(std::span<TopicRow>)>& change) {
     const ArchiveHeader header = archive_header_of(file);
     std::vector<TopicRow> rows(header.topic_row_count);
-    const size_t rows_at = header.frames_bytes + kSkippableHeaderBytes, rows_bytes = rows.size() * sizeof(TopicRow);
-    std::memcpy(rows.data(), file.data() + rows_at, rows_bytes);
+    const size_t row_bytes = stored_row_bytes(has_row_times(header.magic_version));
+    const size_t rows_at = header.frames_bytes + kSkippableHeaderBytes, rows_bytes = rows.size() * row_bytes;
+    for (size_t i = 0; i < rows.size(); ++i) std::memcpy(&rows[i], &file[rows_at + i * row_bytes], sizeof(TopicRow));
     change(rows);
-    std::memcpy(file.data() + rows_at, rows.data(), rows_bytes);
-    const TopicBlockRecord block{rows.back(), checksum(std::as_bytes(std::span(rows)))};
+    for (size_t i = 0; i < rows.size(); ++i) std::memcpy(&file[rows_at + i * row_bytes], &rows[i], sizeof(TopicRow));
+    const TopicBlockRecord block{rows.back(), checksum(as_bytes(file).subspan(rows_at, rows_bytes))};
     std::memcpy(file.data() + file.size() - sizeof(ArchiveFooter) - sizeof block, &block, sizeof block);
     const ByteView index = as_bytes(file).subspan(rows_at + rows_bytes + kSkippableHeaderBytes);
     const uint64_t sum = checksum(index.first(index.size() - sizeof sum));

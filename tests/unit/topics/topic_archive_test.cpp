@@ -131,6 +131,34 @@ TEST_F(TopicArchive, DetectsEveryBitFlipInRowsAndIndex) {
     }
 }
 
+// A rebuilt index must keep its format, because version 0.2.0 cannot read the times.
+TEST_F(TopicArchive, RowTimesLetASearchSkipFrames) {
+    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+    Random random(5);
+    log.topic = TopicId{1};
+    log.add_random(random, 300, 4000);
+    std::vector<EntryHeader> batches;
+    for (EntryCursor cursor(log.view()); const EntryHeader* header = cursor.next();)
+        if (header->topic != kNoTopic) batches.push_back(*header);
+    const TopicQuery latest{TopicId{1}, Position{1}, {}, batches.back().timestamp_ms};
+    for (const bool has_times : {false, true}) {
+        ArchiveWriter writer("/s", log.before, 1);
+        if (has_times) writer.enable_row_times();
+        ASSERT_TRUE(writer.add(files, log.view()));
+        const ArchiveInfo info = writer.finish(files).value();
+        const std::string original = files.content(path(info));
+        EXPECT_EQ(archive_header_of(original).magic_version, has_times ? kTimedArchiveMagic : kTopicArchiveMagic);
+        ArchiveReader reader = ArchiveReader::open(files, path(info)).value();
+        EXPECT_TRUE(reader.verify());
+        ASSERT_GT(reader.frames().size(), 1u);
+        const std::vector<TopicRow> rows = reader.find_topic_rows(latest).value();
+        EXPECT_EQ(rows.at(0).position > Position{1}, has_times);
+        EXPECT_EQ(rows.back().last(), Index{batches.back().index});
+        ASSERT_TRUE(ArchiveReader::open_without_index(files, path(info), info)->copy_with_new_index(files, "/s/new"));
+        EXPECT_TRUE(files.content("/s/new") == original);
+    }
+}
+
 // Everything after the frames is derived from them, so its corruption must lose nothing.
 TEST_F(TopicArchive, RebuildsRowsAndIndexFromTheFrames) {
     const ArchiveInfo info = write(mixed_log(300));
