@@ -15,7 +15,7 @@ BatchInfo decode_batch_info(const pb::SequenceInfo& batch) {
 }
 
 /// Larger requests upload checkpoints or change the membership, and are safe to repeat.
-constexpr size_t kInspectedBytesMax = 4096;
+constexpr size_t kInspectedBytesMax = 8192;
 
 /// Returns true if only the leader sends a response of this kind.
 bool is_from_leader(const pb::Response& response) {

@@ -245,10 +245,14 @@ Result<std::vector<Cursor>> Client::cursors(const Scope& topic) {
     TRY(scope, resolve_scope(*this, topic));
     pb::Request request;
     request.mutable_cursors()->set_topic(raw(scope.id()));
-    TRY(state, impl_->call_retention(request));
+    request.mutable_cursors()->set_page("");
     std::vector<Cursor> cursors;
-    for (const pb::CursorInfo& info : state->cursors())
-        if (!scope.is_pattern() || info.topic_name() == scope.name()) cursors.push_back(decode_cursor(info));
+    do {
+        TRY(state, impl_->call_retention(request));
+        for (const pb::CursorInfo& info : state->cursors())
+            if (!scope.is_pattern() || info.topic_name() == scope.name()) cursors.push_back(decode_cursor(info));
+        request.mutable_cursors()->set_page(state->next_page());
+    } while (!request.cursors().page().empty());
     return cursors;
 }
 

@@ -192,8 +192,9 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
         selection.put_bytes(as_bytes(scope().name()));
     }
     params.size = static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + selection.view().size());
-    const uint64_t extras =
-        proto::kTailCanWait | proto::kTailCompacted | (tail_options_.with_topic_names ? proto::kTailTopicNames : 0);
+    const uint64_t extras = proto::kTailCanWait | proto::kTailCompacted |
+                            (tail_options_.with_topic_names ? proto::kTailTopicNames : 0) |
+                            (tail_options_.by_record_time ? proto::kTailRecordTime : 0);
     request.put(proto::TailOpenWithOptions{params, extras});
     request.put_bytes(selection.view());
     Slice frame = proto::make_frame(proto::FrameType::tail_open, stream_.id, request.view());

@@ -110,13 +110,18 @@ void TopicResolver::on_response(const LeaderResponse& response) {
     }
     const pb::Topics& found = response.message->topics();
     std::map<std::string_view, TopicId> ids;
-    for (const pb::TopicInfo& topic : found.topics()) ids[topic.name()] = TopicId{topic.id()};
+    std::set<TopicId> compacted;
+    for (const pb::TopicInfo& topic : found.topics()) {
+        ids[topic.name()] = TopicId{topic.id()};
+        if (topic.policy().tombstone_ms() != 0) compacted.insert(TopicId{topic.id()});
+    }
     std::string_view first_missing;  // in request order, which is the name that `closest` refers to
     for (const auto& lookup : sent)
         if (ids[lookup->name] == kNoTopic && (first_missing.empty() || lookup->name < first_missing))
             first_missing = lookup->name;
     for (const auto& lookup : sent) {
         lookup->id = ids[lookup->name];
+        lookup->is_compacted = compacted.contains(lookup->id);
         if (lookup->id != kNoTopic) {
             remember(lookup->name, lookup->id);
             continue;

@@ -23,6 +23,7 @@ struct TopicLookup {
     TopicId id = kNoTopic;               // set on success
     std::shared_ptr<const Error> error;  // set on failure
     std::optional<Principal> caller = {};
+    bool is_compacted = false;  // set on success
     bool is_done() const { return id != kNoTopic || error; }
 };
 

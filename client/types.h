@@ -74,6 +74,9 @@ struct SessionOptions {
 struct Limits {
     uint64_t record_bytes_max = 1u << 20;
     uint64_t batch_bytes_max = 1u << 20;  // applies to the encoded body; a single record may exceed it
+
+    /// Returns the size up to which a program should put records into one batch, if it is free to choose.
+    uint64_t combined_bytes_max() const { return std::min<uint64_t>(batch_bytes_max, 1u << 20); }
 };
 
 /// The reason why an append was not committed, for programs that handle some reasons specially.
@@ -188,6 +191,7 @@ struct TailRequest {
     Scope scope = {};                  // the name of a topic is looked up only if the scope has no ID
     bool with_topic_names = false;     // set StreamRecord::topic_name in a tail of the entire log
     bool with_deletions = false;       // collect the deletions for TailStream::take_deleted_topics()
+    bool by_record_time = false;       // see proto::kTailRecordTime
     /// If true, trimmed_before() also works for a tail of one topic that starts at a time. That costs one more read.
     bool with_trim_check = false;
     /// With `follow`, whether to wait until a missing topic is created; see Location::in_new_topic(). A tail never

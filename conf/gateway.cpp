@@ -214,6 +214,10 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
         for (std::string* file : {&settings.certificate, &settings.key, &settings.signing_secret_file})
             if (!file->empty()) *file = resolve_relative_to_file(path, *file);
         settings.kafka_partitions = reader.read_number("kafka_partitions", 1, kTopicsPerCommandMax, 1);
+        if (const toml::node* flag = root->get("kafka_auto_create_topics")) {
+            if (!flag->is_boolean()) reader.report_error("kafka_auto_create_topics", "expected true or false");
+            settings.kafka_auto_create_topics = flag->value_or(true);
+        }
         settings.broker_id = reader.read_number("broker_id", kStandaloneBrokerIdMin, INT32_MAX, 0);
         if (const toml::node* listeners = root->get("kafka")) read_listeners(*listeners, report, settings);
         read_limits(*root, reader, settings);

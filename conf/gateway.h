@@ -37,8 +37,9 @@ struct GatewaySettings {
     uint64_t caller_streams_max = 1024;
     uint64_t caller_buffer_bytes_max = 32u << 20;  // for uploads and for downloads, separately
     Duration body_timeout = seconds(30);
-    uint64_t kafka_partitions = 1;  // of a topic that a Kafka client creates without giving a number
-    uint64_t broker_id = 0;         // of a standalone gateway, or 0
+    uint64_t kafka_partitions = 1;         // of a topic that a Kafka client creates without giving a number
+    bool kafka_auto_create_topics = true;  // a Metadata request may create topics
+    uint64_t broker_id = 0;                // of a standalone gateway, or 0
     std::vector<KafkaListenerSettings> kafka = {};
 
     // The file does not set the remaining fields.

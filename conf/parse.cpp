@@ -194,7 +194,7 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
                         "could depose a healthy leader; use at least \"{}\", preferably \"{}\"",
                         format_duration(raft.election_timeout), format_duration(raft.heartbeat_interval),
                         format_duration(raft.heartbeat_interval * 3), format_duration(raft.heartbeat_interval * 10)));
-    if (raft.in_flight_bytes_max < raft.batch_bytes_max)
+    if (raft.in_flight_bytes_max < raft.message_bytes())
         report_conflict("raft", "in_flight_bytes_max", "batch_bytes_max", "is less than raft.batch_bytes_max");
     if (settings.log.disk_free_min < settings.log.disk_free_reserve)
         report_conflict("log", "disk_free_min", "disk_free_reserve", "is less than log.disk_free_reserve");
@@ -370,6 +370,7 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
         if (explicit_keys != nullptr) explicit_keys->push_back(setting_path(setting));
         std::visit(SettingReader(setting, *node, settings, report), setting.field);
     }
+    settings.raft.has_batch_bytes_max = static_cast<bool>((*root)["raft"]["batch_bytes_max"]);
     if (problems.empty()) check_consistency(*root, settings, report);
     for (std::string* dir : {&settings.data_dir, &settings.tls.dir})
         if (!dir->empty()) *dir = resolve_relative_to_file(path, *dir);

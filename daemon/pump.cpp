@@ -201,7 +201,7 @@ void Pump::defer_until_read(NodeId to, msg::AppendEntries append) {
 
 void Pump::read_unsent(NodeId to, const msg::AppendEntries& append) {
     ++context_.counters.delayed_sends;
-    const uint64_t bytes_max = std::min<uint64_t>(kChunkBytes, context_.options.settings.raft.batch_bytes_max);
+    const uint64_t bytes_max = std::min<uint64_t>(kChunkBytes, context_.options.settings.raft.message_bytes());
     reader_.read_from_files({wal::ReadRequest::By::index, raw(append.prev.index + 1), bytes_max, append.last},
                             ReadFrom::segments,
                             [this, to, append](const wal::ReadResult& result) { send_from_disk(to, append, result); });

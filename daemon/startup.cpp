@@ -18,7 +18,7 @@ raft::Options core_options(const conf::NodeSettings& settings, const snapshot::G
     options.heartbeat = settings.raft.heartbeat_interval;
     options.election_timeout = settings.raft.election_timeout;
     options.disk_stall_max = settings.raft.election_timeout;
-    options.batch_bytes_max = settings.raft.batch_bytes_max;
+    options.batch_bytes_max = settings.raft.message_bytes();
     options.in_flight_bytes_max = settings.raft.in_flight_bytes_max;
     options.min_members = manifest.min_members;  // MemberRequests enforces max_members, which counts names
     return options;

@@ -25,13 +25,14 @@ constexpr const char* kTailsHint = "stop unneeded readers, or raise [limits] tai
 constexpr const char* kTopicsHint = "find unused topics with raftctl topic list, and run raftctl topic delete NAME";
 constexpr const char* kGatewayHint =
     "spread the clients over more gateways, or raise connections_max and memory_bytes_max in gateway.toml";
+constexpr const char* kOffsetsHint =
+    "delete unused groups with a Kafka admin client, or run raftctl cursor delete kafka/GROUP --topic TOPIC";
 constexpr const char* kGroupsHint = "stop unneeded Kafka consumers";
 
 constexpr LimitInfo kLimitInfos[] = {
-    {"cursors", "cursors",
-     "find unused cursors with raftctl cursor list, and run raftctl cursor delete NAME; a Kafka group has a cursor for "
-     "each partition",
-     true},
+    {"cursors", "cursors", "find unused cursors with raftctl cursor list, and run raftctl cursor delete NAME", true},
+    {"kafka_offsets", "committed offsets of Kafka groups", kOffsetsHint, true},
+    {"kafka_offset_metadata_bytes", "bytes of metadata of committed offsets", kOffsetsHint, true},
     {"topics", "topics", kTopicsHint, true},
     {"topic_name_bytes", "bytes of topic names", kTopicsHint, true},
     {"retention_rules", "retention rules",

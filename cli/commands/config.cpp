@@ -32,7 +32,7 @@ bool is_gateway_file(const std::string& path, const std::string& text) {
     if (name == "gateway.toml") return true;
     const auto has_line = [&](const char* start) { return ("\n" + text).find(std::string("\n") + start) != text.npos; };
     const auto keys = {"hosts",   "origins",      "certificate", "memory_bytes_max", "connections_max",
-                       "caller_", "body_timeout", "broker_id",   "kafka_partitions", "signing_secret_file"};
+                       "caller_", "body_timeout", "broker_id",   "kafka_",           "signing_secret_file"};
     return name != "raftd.toml" && (has_line("[kafka") || (!has_line("[") && std::ranges::any_of(keys, has_line)));
 }
 

@@ -196,7 +196,7 @@ Result<void> add_token_puts(const Context& context, const LocatedCluster& cluste
         TRY(opened, client::open_client({.endpoints = cluster.endpoints, .tls_dir = cluster.tls_dir}));
         client::Admin admin(opened);
         TRY_VOID(admin.connect(context.timeout));
-        bytes_max = admin.cluster().limits.batch_bytes_max;
+        bytes_max = admin.cluster().limits.combined_bytes_max();
     }
     for (const auto& [name, token] : tokens) {
         // The leader explains the limit if even one token exceeds it.

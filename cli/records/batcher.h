@@ -18,7 +18,7 @@ public:
     Batcher(ClusterConnection& connection, Options options)
         : connection_(connection),
           options_(std::move(options)),
-          bytes_max_(connection.admin.cluster().limits.batch_bytes_max) {}
+          bytes_max_(connection.admin.cluster().limits.combined_bytes_max()) {}
 
     /// Sends all later batches to `topic`. They are refused if that topic is deleted.
     void set_topic(const Scope& topic) { options_.append.topic = topic; }

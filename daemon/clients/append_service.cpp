@@ -59,11 +59,11 @@ std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest
         (!sequenced && (draft.producer_epoch != 0 || draft.sequence != 0)))
         return AppendCode::bad_batch;
     // A batch is at most batch_bytes_max, or one record of at most record_bytes_max.
-    uint64_t limit = std::max(settings.raft.batch_bytes_max, settings.log.record_bytes_max + 4);
+    const uint64_t batch_bytes_max = settings.raft.batch_bytes_at(topics_.feature_level());
+    uint64_t limit = std::max(batch_bytes_max, settings.log.record_bytes_max + 4);
     // A batch larger than the append queue would be refused as `busy` forever.
     limit = std::min(limit, settings.limits.append_queue_bytes_max);
-    if (body_bytes > limit || (draft.record_count > 1 && body_bytes > settings.raft.batch_bytes_max))
-        return AppendCode::too_large;
+    if (body_bytes > limit || (draft.record_count > 1 && body_bytes > batch_bytes_max)) return AppendCode::too_large;
     return std::nullopt;
 }
 
@@ -224,7 +224,7 @@ uint64_t AppendService::quorum_write_budget() const {
         if ((flags & proto::kTrailerArchiveLag) == 0) return kCapacityUnknown;
         any_behind = true;
         // Allow only one batch, so that the follower's next response arrives before the budget is overrun.
-        return (flags & proto::kTrailerPauseAppends) != 0 ? 0 : context_.options.settings.raft.batch_bytes_max;
+        return (flags & proto::kTrailerPauseAppends) != 0 ? 0 : context_.options.settings.raft.message_bytes();
     });
     return any_behind ? budget : kCapacityUnknown;
 }

@@ -40,7 +40,8 @@ void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {
     }
     conn.handshake_done = true;
     conn.protocol_version = std::min(remote->version_max, proto::kClientProtocolVersion);
-    clients_.send(conn.id, encode_hello_accept(context_, replica_.core().leader(), false, conn.protocol_version));
+    clients_.send(conn.id, encode_hello_accept(context_, replica_.core().leader(), false, conn.protocol_version,
+                                               state_.feature_level()));
 }
 
 /// If the client lacks the permission for `frame`, sends a denial and returns true.

@@ -8,7 +8,7 @@ namespace raftd::daemon {
 namespace {
 
 constexpr size_t kSlowestCursorsMax = 100, kQueuedLagReadsMax = 256;
-constexpr Duration kLagReadInterval = seconds(1);
+constexpr Duration kLagReadInterval = seconds(1), kSlowestSearchInterval = seconds(5);
 /// How long a sample remains in use after its cursor has advanced. Longer than common scrape intervals.
 constexpr Duration kLagSampleLifetime = seconds(120);
 constexpr uint64_t kTopicLagReadBytes = 256u << 10;
@@ -85,6 +85,7 @@ void CursorLag::refresh(const CursorId& id, const Cursor& cursor) {
     if (!cursor.pattern.empty() && as_lsn(cursor.position) < state_.first_lsn()) refresh_loss(cursor.pattern);
     if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax || !needs_sample(id.topic, cursor)) return;
     const RetentionState& retention = state_.retention();
+    if (samples_.size() > 2 * state_.limits().retention.cursors_max) samples_.clear();
     if (samples_.size() > 2 * retention.cursor_count())
         std::erase_if(samples_,
                       [&](const auto& item) { return !retention.find_cursor(item.first.topic, item.first.name); });
@@ -180,24 +181,37 @@ bool CursorLag::sample_batch(const CursorId& id, Position at, ByteView entries) 
     return false;
 }
 
-void CursorLag::add_slowest(pb::Status& status) {
+/// Examines all cursors, and returns those with the most lag in order of lag.
+std::vector<CursorId> CursorLag::find_slowest() const {
     struct Candidate {
         uint64_t lag;
         TopicId topic;
-        const CursorMap::value_type* cursor;
+        const std::string* name;
     };
     std::vector<Candidate> candidates;
+    candidates.reserve(state_.retention().cursor_count());
     for (const auto& [topic, cursors] : state_.retention().all_cursors())
-        for (const auto& item : cursors) candidates.push_back({lag_of(topic, item.second), topic, &item});
+        for (const auto& [name, cursor] : cursors) candidates.push_back({lag_of(topic, cursor), topic, &name});
     const size_t count = std::min(candidates.size(), kSlowestCursorsMax);
     std::ranges::partial_sort(candidates, candidates.begin() + static_cast<ptrdiff_t>(count), [](auto& a, auto& b) {
-        return std::tie(b.lag, a.cursor->first, a.topic) < std::tie(a.lag, b.cursor->first, b.topic);
+        return std::tie(b.lag, *a.name, a.topic) < std::tie(a.lag, *b.name, b.topic);
     });
-    for (const Candidate& slow : std::span(candidates).first(count)) {
-        const CursorId id{slow.topic, slow.cursor->first};
-        refresh(id, slow.cursor->second);
-        describe(id, slow.cursor->second, *status.add_slowest_cursors());
+    std::vector<CursorId> ids;
+    for (const Candidate& slow : std::span(candidates).first(count)) ids.push_back({slow.topic, *slow.name});
+    return ids;
+}
+
+void CursorLag::add_slowest(pb::Status& status) {
+    const bool is_cheap = state_.retention().cursor_count() <= state_.limits().retention.cursors_max;
+    if (is_cheap || context_.now >= slowest_found_at_ + kSlowestSearchInterval) {
+        slowest_ = find_slowest();
+        slowest_found_at_ = is_cheap ? kDistantPast : context_.now;
     }
+    for (const CursorId& id : slowest_)
+        if (const Cursor* cursor = state_.retention().find_cursor(id.topic, id.name)) {
+            refresh(id, *cursor);
+            describe(id, *cursor, *status.add_slowest_cursors());
+        }
 }
 
 }  // namespace raftd::daemon

@@ -36,7 +36,8 @@ public:
     /// Looks up the record that describe() needs for the cursor, or schedules a read. Does nothing if the record is
     /// known, if it was requested within the last second, or if too many lookups are pending.
     void refresh(const CursorId& id, const Cursor& cursor);
-    /// Refreshes and describes the 100 cursors with the most lag, and adds them to `status` in order of lag.
+    /// Refreshes and describes the 100 cursors with the most lag, and adds them to `status` in order of lag. If
+    /// there are more cursors than RetentionLimits::cursors_max, the choice and the order may be five seconds old.
     void add_slowest(pb::Status& status);
 
 private:
@@ -58,6 +59,7 @@ private:
     const Sample* find_sample(const CursorId& id, Position at) const;
     bool needs_sample(TopicId topic, const Cursor& cursor) const;
     void refresh_loss(const std::string& pattern);
+    std::vector<CursorId> find_slowest() const;
     void read_next();
     void search_topic(const CursorId& id, snapshot::TopicQuery query);
     void read_range(const CursorId& id, const snapshot::TopicQuery& query, IndexRange range);
@@ -72,6 +74,8 @@ private:
     std::map<CursorId, Sample> samples_;
     std::map<std::string, Loss> losses_;
     std::deque<CursorId> queue_;  // cursors that are waiting for a read
+    std::vector<CursorId> slowest_;
+    Instant slowest_found_at_ = kDistantPast;
     bool is_reading_ = false;
     bool is_draining_ = false;  // read_next() is running
     uint64_t lookup_turn_ = 0;  // the latest turn in which refresh() started a lookup

@@ -6,6 +6,8 @@
 namespace raftd::daemon {
 namespace {
 
+using Rejection = RetentionResult::Rejection;
+
 constexpr Duration kCursorRefusalMemory = seconds(60), kProducerCountInterval = seconds(1);
 
 }  // namespace
@@ -13,9 +15,7 @@ constexpr Duration kCursorRefusalMemory = seconds(60), kProducerCountInterval = 
 std::vector<LimitUsage> LimitMonitor::limits() const {
     const StateLimits& tables = state_.limits();
     const auto& slots = context_.options.settings.limits;
-    const uint64_t cursors = state_.retention().cursor_count(), name_bytes = state_.topics().name_bytes();
-    const bool is_refusing_cursors =
-        context_.now < cursors_refused_at_ + kCursorRefusalMemory && cursors >= cursors_at_refusal_;
+    const uint64_t name_bytes = state_.topics().name_bytes();
     const ClientUsage largest = clients_.largest_usage();
     const Quota connections{largest.connections, clients_.count(), slots.connections_max};
     const Quota tails{largest.tails, clients_.tail_count(), slots.tails_max};
@@ -24,7 +24,9 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
         return row.is_standalone() && row.state() == pb::GatewayInfo::LIVE;  // the other rows make way for new ones
     });
     std::vector<LimitUsage> all{
-        {"cursors", cursors, tables.retention.consumer_cursors_max(), is_refusing_cursors},
+        describe("cursors", Rejection::full, tables.retention.consumer_cursors_max()),
+        describe("kafka_offsets", Rejection::offsets_full, tables.retention.offsets_max),
+        describe("kafka_offset_metadata_bytes", Rejection::metadata_full, tables.retention.metadata_bytes_max),
         {"topics", state_.topics().size(), tables.topics.topics_max},
         {"topic_name_bytes", name_bytes, tables.topics.name_bytes_max,
          name_bytes + kTopicNameBytesMax > tables.topics.name_bytes_max},
@@ -58,15 +60,34 @@ uint64_t LimitMonitor::count_active_producers() const {
     return active_producers_;
 }
 
+/// Returns the use of the limit that causes the rejection `limit`, or std::nullopt if no limit causes it.
+std::optional<uint64_t> LimitMonitor::usage_of(Rejection limit) const {
+    const RetentionState& retention = state_.retention();
+    switch (limit) {
+        case Rejection::full: return retention.cursor_count() - retention.offset_count();
+        case Rejection::offsets_full: return retention.offset_count();
+        case Rejection::metadata_full: return retention.metadata_bytes();
+        default: return std::nullopt;
+    }
+}
+
+LimitUsage LimitMonitor::describe(std::string_view name, Rejection limit, uint64_t max) const {
+    const uint64_t used = usage_of(limit).value();
+    const auto last = refusals_.find(limit);
+    return {
+        name, used, max,
+        last != refusals_.end() && context_.now < last->second.at + kCursorRefusalMemory && used >= last->second.used};
+}
+
 /// A consumer group creates the cursors of all its partitions at once, so it can be refused long before the last slot
 /// is in use.
 void LimitMonitor::on_applied(const EntryHeader& header, const ApplyResult& effects) {
-    if (!effects.retention || effects.retention->rejection != RetentionResult::Rejection::full) return;
+    const std::optional<uint64_t> used = effects.retention ? usage_of(effects.retention->rejection) : std::nullopt;
+    if (!used) return;
     // A member that restarts or catches up also applies refusals from long ago.
     const int64_t age_ms = context_.world.clock.wall_ms() - static_cast<int64_t>(header.timestamp_ms);
     if (age_ms > kCursorRefusalMemory.ns / 1'000'000) return;
-    cursors_refused_at_ = context_.now;
-    cursors_at_refusal_ = state_.retention().cursor_count();
+    refusals_[effects.retention->rejection] = {context_.now, *used};
 }
 
 }  // namespace raftd::daemon

@@ -21,12 +21,18 @@ public:
 
 private:
     uint64_t count_active_producers() const;
+    std::optional<uint64_t> usage_of(RetentionResult::Rejection limit) const;
+    LimitUsage describe(std::string_view name, RetentionResult::Rejection limit, uint64_t max) const;
 
     const Replica& replica_;
     const State& state_;
     const Clients& clients_;
-    Instant cursors_refused_at_ = kDistantPast;
-    uint64_t cursors_at_refusal_ = 0;
+    /// The latest command that a limit on cursors has refused.
+    struct Refusal {
+        Instant at;
+        uint64_t used;
+    };
+    std::map<RetentionResult::Rejection, Refusal> refusals_;
     mutable Instant producers_counted_at_ = kDistantPast;
     mutable uint64_t active_producers_ = 0;
 };

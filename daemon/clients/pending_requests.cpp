@@ -30,8 +30,9 @@ std::optional<Error> PendingRequests::check_capacity(const Requester& from, cons
     const pb::Request& request = command.request();
     const uint64_t bytes = command.ByteSizeLong();
     const proto::RequestProperties properties = proto::properties_of(request);
-    const uint64_t bytes_max =
-        properties.may_be_large ? context_.options.settings.raft.batch_bytes_max : kSmallChangeBytes;
+    const uint64_t bytes_max = properties.may_be_large
+                                   ? context_.options.settings.raft.batch_bytes_at(state_.feature_level())
+                                   : kSmallChangeBytes;
     if (bytes > bytes_max) return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", bytes_max));
     // Below feature level 3, the coordinator of consumer groups opens a producer before it can commit offsets.
     const bool is_essential = properties.is_essential || (request.open_producer().name() == kCoordinatorProducer &&

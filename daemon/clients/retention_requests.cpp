@@ -1,6 +1,7 @@
 #include "daemon/clients/retention_requests.h"
 
 #include <algorithm>
+#include <ranges>
 
 #include "base/format.h"
 #include "daemon/clients/authorization.h"
@@ -12,6 +13,13 @@ namespace raftd::daemon {
 namespace {
 
 using Rejection = RetentionResult::Rejection;
+
+/// Has room for one offset with the longest metadata, and limits the work for applying a commit.
+constexpr size_t kCommitBytesMax = kCommitMetadataBytesMax + 512;
+/// A page of committed offsets ends once it has this much metadata.
+constexpr uint64_t kPageMetadataBytes = 256u << 10;
+/// A list that has examined this many cursors leaves other queries for the next turn.
+constexpr uint64_t kLongListCursors = 1000;
 
 /// Returns the encoded size of all records below `lsn`. The result is exact at archive boundaries and
 /// interpolated between them.
@@ -103,8 +111,18 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
         case Rejection::full:
             return error(Errc::unavailable, Reason::cursor_limit,
                          fmt::format("all cursor slots are in use: the cluster has {} cursors",
-                                     state_.retention().cursor_count()),
+                                     state_.retention().cursor_count() - state_.retention().offset_count()),
                          "raftctl cursor delete NAME");
+        case Rejection::offsets_full:
+            return error(Errc::conflict, Reason::cursor_limit,
+                         fmt::format("Kafka groups have {} committed offsets, and the limit is {}",
+                                     state_.retention().offset_count(), state_.limits().retention.offsets_max),
+                         "raftctl cursor delete kafka/GROUP --topic TOPIC");
+        case Rejection::metadata_full:
+            return error(Errc::conflict, Reason::too_large,
+                         fmt::format("the committed offsets have {} bytes of metadata, and the limit is {}",
+                                     state_.retention().metadata_bytes(), state_.limits().retention.metadata_bytes_max),
+                         "raftctl cursor delete kafka/GROUP --topic TOPIC");
         case Rejection::held:
             return error(Errc::denied, "cursor " + cursor.name + " has a hold, so only an admin may change it");
         case Rejection::other_pattern:
@@ -209,13 +227,14 @@ void RetentionRequests::handle_list_cursors(const Requester& from, const pb::Req
     const CursorId selection{TopicId{request.cursors().topic()}, request.cursors().name()};
     if (!selection.name.empty() && !check_permission(clients_, from, Permission::cursor, selection.name)) return;
     if (selection.topic != kNoTopic && !check_topic_permission(from, Permission::read, selection.topic)) return;
-    pending_.read(from, [this, selection, in_all_topics = request.cursors().in_all_topics()](const Requester& to,
-                                                                                             Index) {
-        if (in_all_topics) return send_cursors_named(to, selection.name);
-        if (selection.topic != kNoTopic && state_.topics().find(selection.topic) == nullptr)
+    if (!request.cursors().page().empty() && !snapshot::parse_cursor_key(request.cursors().page()))
+        return send_error(clients_, from, error(Errc::bad_input, "the page is not from an earlier list of cursors"));
+    pending_.read(from, [this, selection, query = request.cursors()](const Requester& to, Index) {
+        if (!query.in_all_topics() && selection.topic != kNoTopic && state_.topics().find(selection.topic) == nullptr)
             return send_error(clients_, to, error_of(Rejection::no_topic));
-        for_each_cursor(to, selection, [this](const CursorId& id, const Cursor& cursor) { lag_.refresh(id, cursor); });
-        send_cursors(to, selection);
+        if (query.in_all_topics() || selection.name.empty()) return send_cursor_page(to, query);
+        if (const Cursor* cursor = find_visible(to, selection)) lag_.refresh(selection, *cursor);
+        send_cursor(to, selection);
     });
 }
 
@@ -279,7 +298,7 @@ void RetentionRequests::send_mismatch(const Requester& to, const pb::Request& re
     const Position expected{params.expected_lsn()};
     if (cursor.position == expected)
         return send_error(clients_, to, error(Errc::unavailable, "the cursor changed during the comparison"));
-    if (is_result_of(params, cursor) && has_made_last_change(request)) return send_cursors(to, id_of_cursor(params));
+    if (is_result_of(params, cursor) && has_made_last_change(request)) return send_cursor(to, id_of_cursor(params));
     if (scope.is_topic() && state_.topics().find(scope.id()) == nullptr)
         return send_error(clients_, to, error_of(Rejection::no_topic));
     const std::string actual =
@@ -296,7 +315,9 @@ void RetentionRequests::send_mismatch(const Requester& to, const pb::Request& re
 Result<void> RetentionRequests::check_cursor_name(const std::string& name) const {
     const Result<void> valid = check_new_name("cursor", name);
     if (valid) return {};
-    for (const auto& [topic, cursors] : state_.retention().all_cursors())
+    // Only earlier versions created such names, so the oldest topics have them.
+    const auto oldest_count = static_cast<ptrdiff_t>(state_.limits().retention.cursors_max);
+    for (const auto& [topic, cursors] : state_.retention().all_cursors() | std::views::take(oldest_count))
         if (cursors.contains(name)) return {};
     if (replica_.core().term_at(state_.applied()) == replica_.core().term()) return valid;
     return error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet");
@@ -371,14 +392,15 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
         return send_error(clients_, from, valid.error());
     const bool remove = params.op() == pb::CursorChange::REMOVE;
     // Reserve some cursors for admins, so that consumers cannot use them all.
-    const uint64_t count = state_.retention().cursor_count();
+    const uint64_t count = state_.retention().cursor_count() - state_.retention().offset_count();
     // A gateway of version 0.2.0 forwards every reader's advance of that reader's own cursor without the reader's
     // permissions, so such a request does not inherit the gateway's admin permission.
     const bool is_callers_advance = conn.principal && conn.principal->is_gateway && !request.has_caller_permissions() &&
                                     params.op() == pb::CursorChange::ADVANCE && params.name() == request.caller();
     const bool is_new = !remove && !is_deleted(state_, TopicId{params.topic()}) &&
                         state_.retention().find_cursor(TopicId{params.topic()}, params.name()) == nullptr;
-    if (is_new && (!is_admin || is_callers_advance)) {
+    if (is_new && (!is_admin || is_callers_advance) &&
+        !state_.retention().counts_as_offset(TopicId{params.topic()}, params.name())) {
         const uint64_t limit = state_.limits().retention.consumer_cursors_max();
         if (count >= limit) return send_error(clients_, from, error_of(Rejection::full));
         if (count + pending_.change_count() >= limit)  // pending changes may create cursors
@@ -396,7 +418,7 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
         unmark_if_applied(id);
         if (effects.retention->rejection != Rejection::none)
             return send_error(clients_, to, error_of(effects.retention->rejection, id));
-        send_cursors(to, id);
+        send_cursor(to, id);
     };
     const auto entry = pending_.propose(from, identified_command_of(state_, request), on_applied);
     if (entry && params.hold()) last_hold_ = {Term{entry->term}, Index{entry->index}};
@@ -419,7 +441,8 @@ bool RetentionRequests::is_unchanged(const pb::CommitOffsets& commit) const {
     return state_.can_commit(commit) && std::ranges::all_of(commit.cursors(), [&](const auto& change) {
                const Cursor* cursor = state_.retention().find_cursor(TopicId{change.topic()}, commit.name());
                return (cursor == nullptr ? 0 : raw(cursor->position)) == change.lsn() &&
-                      (cursor == nullptr || cursor->negative_offset == change.negative_offset()) &&
+                      (cursor == nullptr || (cursor->negative_offset == change.negative_offset() &&
+                                             cursor->metadata == change.metadata())) &&
                       has_applied_all_changes({TopicId{change.topic()}, commit.name()});
            });
 }
@@ -429,6 +452,9 @@ void RetentionRequests::handle_commit_offsets(const Requester& from, const pb::R
     if (auto supported = check_topics_supported(state_.feature_level()); !supported)
         return send_error(clients_, from, error(Errc::unavailable, supported.error().message));
     if (auto valid = check_cursor_name(commit.name()); !valid) return send_error(clients_, from, valid.error());
+    if (commit.ByteSizeLong() > kCommitBytesMax)
+        return send_error(clients_, from,
+                          error(Errc::bad_input, fmt::format("the request is longer than {} bytes", kCommitBytesMax)));
     if (!pending_.check_precondition(from, request, "offsets " + commit.name())) return;
     if (is_unchanged(commit))
         return pending_.read(from, [this, commit](const Requester& to, Index) {
@@ -467,38 +493,59 @@ bool RetentionRequests::is_visible(const Requester& to, const CursorId& id, cons
                                                                              : std::string_view(cursor.pattern)));
 }
 
-/// Visits the cursor `selection`. If `selection` has no name, visits all cursors of its topic, or all cursors if it has
-/// no topic either. Omits the cursors that are not visible to the requester.
-void RetentionRequests::for_each_cursor(const Requester& to, const CursorId& selection,
-                                        const std::function<void(const CursorId&, const Cursor&)>& visit) const {
-    const auto visit_if_visible = [&](const CursorId& id, const Cursor& cursor) {
-        if (is_visible(to, id, cursor)) visit(id, cursor);
+/// Returns the cursor, or nullptr if it does not exist or is not visible to the requester.
+const Cursor* RetentionRequests::find_visible(const Requester& to, const CursorId& id) const {
+    const Cursor* cursor = state_.retention().find_cursor(id.topic, id.name);
+    return cursor != nullptr && is_visible(to, id, *cursor) ? cursor : nullptr;
+}
+
+void RetentionRequests::send_cursor(const Requester& to, const CursorId& id) const {
+    pb::Response response = make_response();
+    if (const Cursor* cursor = find_visible(to, id))
+        lag_.describe(id, *cursor, *response.mutable_retained()->add_cursors());
+    send_response(clients_, to, response);
+}
+
+/// Adds a page of the visible cursors that `query` selects to `page`, and returns the number of cursors examined. One
+/// page holds all cursors that can exist below feature level 3. The next page starts at a topic or at a visible cursor,
+/// because the requester must not learn the names of the other cursors.
+uint64_t RetentionRequests::add_cursor_page(const Requester& to, const pb::CursorRequest& query,
+                                            pb::RetentionInfo& page) {
+    const auto& all = state_.retention().all_cursors();
+    const TopicId only{query.in_all_topics() ? 0 : query.topic()};
+    const snapshot::CursorKey first = snapshot::parse_cursor_key(query.page()).value_or(snapshot::CursorKey{});
+    uint64_t examined = 0, metadata_bytes = 0;
+    const auto ends_before = [&](TopicId topic, std::string_view name) {
+        if (examined >= state_.limits().retention.cursors_max || metadata_bytes >= kPageMetadataBytes)
+            page.set_next_page(snapshot::cursor_key(name, topic));
+        return !page.next_page().empty();
     };
-    if (!selection.name.empty()) {
-        if (const Cursor* cursor = state_.retention().find_cursor(selection.topic, selection.name))
-            visit_if_visible(selection, *cursor);
-        return;
+    for (const auto& [topic, named] : std::ranges::subrange(all.lower_bound(std::max(only, first.topic)), all.end())) {
+        if ((only != kNoTopic && topic != only) || ends_before(topic, {})) break;
+        auto range = std::pair(topic == first.topic ? named.lower_bound(first.name) : named.begin(), named.end());
+        if (query.in_all_topics()) range = named.equal_range(query.name());
+        examined += range.first == range.second;
+        for (auto at = range.first; at != range.second; ++at, ++examined) {
+            const CursorId id{topic, at->first};
+            if (!is_visible(to, id, at->second)) continue;
+            if (ends_before(topic, id.name)) return examined;
+            if (!query.in_all_topics()) lag_.refresh(id, at->second);
+            pb::CursorInfo& info = *page.add_cursors();
+            lag_.describe(id, at->second, info);
+            if (query.in_all_topics()) info.set_metadata(at->second.metadata);
+            metadata_bytes += info.metadata().size();
+        }
     }
-    for (const auto& [topic, cursors] : state_.retention().all_cursors())
-        if (selection.topic == kNoTopic || selection.topic == topic)
-            for (const auto& [name, cursor] : cursors) visit_if_visible({topic, name}, cursor);
+    return examined;
 }
 
-void RetentionRequests::send_cursors(const Requester& to, const CursorId& selection) const {
+void RetentionRequests::send_cursor_page(const Requester& to, const pb::CursorRequest& query) {
     pb::Response response = make_response();
-    for_each_cursor(to, selection, [&](const CursorId& id, const Cursor& cursor) {
-        lag_.describe(id, cursor, *response.mutable_retained()->add_cursors());
-    });
-    send_response(clients_, to, response);
-}
-
-void RetentionRequests::send_cursors_named(const Requester& to, const std::string& name) const {
-    pb::Response response = make_response();
-    for (const auto& [topic, cursors] : state_.retention().all_cursors())
-        if (const auto found = cursors.find(name);
-            found != cursors.end() && is_visible(to, {topic, name}, found->second))
-            lag_.describe({topic, name}, found->second, *response.mutable_retained()->add_cursors());
-    send_response(clients_, to, response);
+    if (add_cursor_page(to, query, *response.mutable_retained()) >= kLongListCursors) pending_.defer_other_queries();
+    if (query.has_page() || response.retained().next_page().empty()) return send_response(clients_, to, response);
+    send_error(clients_, to,
+               error(Errc::conflict, "the cursors do not fit in one response, and this client cannot read pages",
+                     "upgrade the client, or list the cursors of one topic"));
 }
 
 void RetentionRequests::handle_list_checkpoints(const Requester& from, const pb::Request&) {
@@ -508,7 +555,7 @@ void RetentionRequests::handle_list_checkpoints(const Requester& from, const pb:
 void RetentionRequests::handle_put_checkpoint(const Requester& from, const pb::Request& request) {
     const pb::CheckpointChunk& chunk = request.put_checkpoint();
     const pb::Command command = command_of(request);
-    const uint64_t limit = context_.options.settings.raft.batch_bytes_max;
+    const uint64_t limit = context_.options.settings.raft.batch_bytes_at(state_.feature_level());
     if (chunk.upto() == 0 || chunk.sha256().size() != sizeof(Checkpoint::sha256))
         return send_error(clients_, from, error(Errc::bad_input, "a checkpoint requires an LSN and a SHA-256 hash"));
     if (command.ByteSizeLong() > limit)

@@ -9,6 +9,7 @@
 #include "daemon/clients/pending_requests.h"
 
 namespace raftd::pb {
+class CursorRequest;
 class RetentionInfo;
 class RetentionRequest;
 }  // namespace raftd::pb
@@ -40,9 +41,9 @@ public:
     void handle_change_settings(const Requester& from, const pb::Request& request);
     /// Requests a round of erasure, and responds without waiting for the round.
     void handle_erase(const Requester& from, const pb::Request& request);
-    /// Responds with the requested cursor, or with all cursors of the cluster or of a topic if the request has no
-    /// name. An unknown name yields an empty list, not an error. A limited client gets only the cursors that it may
-    /// use.
+    /// Responds with the requested cursor, or with a page of the cursors of the cluster or of a topic if the request
+    /// has no name. An unknown name yields an empty list, not an error. A limited client gets only the cursors that it
+    /// may use.
     void handle_list_cursors(const Requester& from, const pb::Request& request);
     /// Creates, moves or deletes a cursor. Changes that involve a hold may require the admin permission.
     ///
@@ -50,7 +51,8 @@ public:
     /// leader compares before it proposes the change, so the log entry is valid at every feature level.
     void handle_change_cursor(const Requester& from, const pb::Request& request);
     /// Sets or removes the cursors of a Kafka consumer group. Responds with Reason::fenced if the coordinator has been
-    /// replaced, with Reason::cursor_limit if the cursors do not fit, and with Errc::denied if one has a hold.
+    /// replaced, with Reason::cursor_limit if the cursors do not fit, with Reason::too_large if their metadata does
+    /// not fit, and with Errc::denied if one has a hold.
     void handle_commit_offsets(const Requester& from, const pb::Request& request);
     /// Responds with all checkpoints, including incomplete uploads.
     void handle_list_checkpoints(const Requester& from, const pb::Request& request);
@@ -81,10 +83,10 @@ private:
     void send_mismatch(const Requester& to, const pb::Request& request) const;
     void send_policy(const Requester& to, const pb::RetentionRequest& query) const;
     bool is_visible(const Requester& to, const CursorId& id, const Cursor& cursor) const;
-    void for_each_cursor(const Requester& to, const CursorId& selection,
-                         const std::function<void(const CursorId&, const Cursor&)>& visit) const;
-    void send_cursors(const Requester& to, const CursorId& selection) const;
-    void send_cursors_named(const Requester& to, const std::string& name) const;
+    const Cursor* find_visible(const Requester& to, const CursorId& id) const;
+    void send_cursor(const Requester& to, const CursorId& id) const;
+    uint64_t add_cursor_page(const Requester& to, const pb::CursorRequest& query, pb::RetentionInfo& page);
+    void send_cursor_page(const Requester& to, const pb::CursorRequest& query);
     void send_checkpoints(const Requester& to, uint64_t id) const;  // all checkpoints if `id` is 0
     pb::Response make_response() const;
     Error error_of(RetentionResult::Rejection rejection, const CursorId& cursor = {}) const;

@@ -104,6 +104,7 @@ bool TailService::read_selection(ByteView request, uint32_t flags, Tail& tail) {
     if (proto::TopicTailOpen open; (flags & proto::kTailTopic) != 0) {
         if (!proto::read_fixed(request, open)) return false;
         tail.topic->id = open.topic;
+        tail.topic->by_record_time = (open.request.options & proto::kTailRecordTime) != 0;
         return true;
     }
     proto::PatternTailOpen open;
@@ -474,6 +475,9 @@ bool TailService::add_topic_names(Tail& tail, const std::vector<Slice>& entries,
             if (header->topic != kNoTopic && (topics.empty() || topics.back() != header->topic))
                 topics.push_back(header->topic);
     if (!topics.empty()) tail.awaited_creation = creation_index(std::ranges::max(topics));
+    // A client of version 0.2.0 would reject the frame because of such a name.
+    if (!tail.accepts_gaps)
+        std::erase_if(topics, [this](TopicId topic) { return state_.topics().name_of(topic).starts_with("__"); });
     put_topic_names(std::move(topics), out);
     return tail.awaited_creation <= state_.applied();
 }

@@ -81,15 +81,16 @@ private:
     /// The part of a tail's state that concerns its topic or pattern. The positions of a pattern are LSNs.
     struct TopicTail {
         TopicId id = kNoTopic;
-        Position to{};               // the last requested position, or 0 for no limit
-        Position position{};         // position of the next record to send
-        Position stop{UINT64_MAX};   // the position after the last record to send
-        bool is_start_open = false;  // the tail starts at the first suitable record at or after `position`
-        uint64_t time_ms = 0;        // while is_start_open, records before this time are not suitable
-        Lsn lsn_min{1};              // the record at `position` has at least this LSN; 0 if unknown
-        Index index_min{};           // and is in this entry or a later one
-        bool uses_index = true;      // false once the index has proven wrong
-        uint64_t kept_version = 0;   // LogReader::kept_version() when the search last started over
+        Position to{};                // the last requested position, or 0 for no limit
+        Position position{};          // position of the next record to send
+        Position stop{UINT64_MAX};    // the position after the last record to send
+        bool is_start_open = false;   // the tail starts at the first suitable record at or after `position`
+        uint64_t time_ms = 0;         // while is_start_open, records before this time are not suitable
+        bool by_record_time = false;  // `time_ms` refers to record times, which may be in any order
+        Lsn lsn_min{1};               // the record at `position` has at least this LSN; 0 if unknown
+        Index index_min{};            // and is in this entry or a later one
+        bool uses_index = true;       // false once the index has proven wrong
+        uint64_t kept_version = 0;    // LogReader::kept_version() when the search last started over
         TopicRanges found{};
         snapshot::TopicFloor floor{};  // updated by find_topic()
         Index after_empty_read{};      // where the tail continues if the pending read finds no entries

@@ -309,6 +309,7 @@ void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
 pb::Response TopicService::make_response(const Requester& to) const {
     pb::Response response;
     if (!to.permissions().is_limited()) response.mutable_topics()->set_total(state_.topics().size());
+    response.mutable_topics()->set_policies_changed(raw(state_.keeping().record().compaction_outdated));
     response.mutable_topics()->set_first_lsn(raw(state_.first_lsn()));
     response.mutable_topics()->set_last_lsn(raw(state_.point().lsn_next) - 1);
     return response;

@@ -79,7 +79,7 @@ bool TailService::serve_topic(Tail& tail, uint64_t& budget) {
         const std::optional<snapshot::NamedTopic> topic = find_topic(tail);
         if (!topic) return false;
         const snapshot::TopicRecord& record = topic->record;
-        tail.next = topic_index_.skip_files(tail.next, read.floor.lsn, read.time_ms);
+        tail.next = topic_index_.skip_files(tail.next, read.floor.lsn, read.by_record_time ? 0 : read.time_ms);
         if (read.position >= std::min(read.stop, record.next_position)) {
             wait_or_end_topic(tail, record);
             return false;
@@ -125,7 +125,8 @@ void TailService::find_topic_ranges(Tail& tail) {
         return;
     }
     tail.phase = Phase::reading;
-    topic_index_.find({read.id, std::max(read.position, read.floor.position), tail.next},
+    const uint64_t time_min_ms = read.by_record_time ? read.time_ms : 0;
+    topic_index_.find({read.id, std::max(read.position, read.floor.position), tail.next, time_min_ms},
                       [this, key = tail.key, generation = tail.generation](TopicRanges found) {
                           Tail* waiting = find(key, generation);
                           if (waiting == nullptr) return;
@@ -205,8 +206,10 @@ bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_
     TopicTail& read = *tail.topic;
     const Position end_position = header.position + header.record_count;
     const uint64_t trimmed = read.floor.count_dead(header);
-    if (end_position <= read.position || trimmed >= header.record_count || header.timestamp_ms < read.time_ms)
-        return true;
+    if (end_position <= read.position || trimmed >= header.record_count) return true;
+    const bool needs_record_time = read.by_record_time && read.time_ms != 0;
+    const ByteView body = entry.subspan(sizeof header, header.body_bytes);
+    if ((needs_record_time ? find_record_time_max(header, body) : header.timestamp_ms) < read.time_ms) return true;
     const Position available =
         trimmed != 0 ? header.position + trimmed : std::max(first_covered(header), read.floor.position);
     if (available > read.position && (!frame.batches.empty() || !skip_topic_gap(tail, available))) return false;

@@ -9,7 +9,8 @@ namespace {
 
 /// The in-memory state is hashed only up to this size. A larger state would block the event loop.
 constexpr uint64_t kStateBytesMax = 4u << 20;
-/// A producer counts as this much larger than it is, because creating its keys takes longer than copying its bytes.
+/// A producer or a committed offset counts as this much larger than it is, because creating its keys takes longer than
+/// copying its bytes.
 constexpr uint64_t kProducerKeyBytes = 640;
 
 /// Returns true if the requested entry comes after `point`.
@@ -177,7 +178,9 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
     verified.set_state_index(raw(report.state_index));
     verified.set_state_digest(report.state_digest);
     const State& state = applier_.state();
-    if (report.done && state.memory_bytes() + state.producer_count() * kProducerKeyBytes <= kStateBytesMax) {
+    if (report.done &&
+        state.memory_bytes() + (state.producer_count() + state.retention().offset_count()) * kProducerKeyBytes <=
+            kStateBytesMax) {
         verified.set_applied_index(raw(state.applied()));
         verified.set_applied_digest(state.digest());
     }

@@ -99,7 +99,8 @@ Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose)
     return proto::encode_frame(proto::FrameType::hello, hello);
 }
 
-Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member, uint32_t version) {
+Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member, uint32_t version,
+                          uint32_t feature_level) {
     pb::HelloAccept hello;
     hello.set_version(version);
     encode_identity(context, to_member, hello);
@@ -119,7 +120,7 @@ Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member,
         info->set_priority(member.priority);
     }
     hello.set_record_bytes_max(context.options.settings.log.record_bytes_max);
-    hello.set_batch_bytes_max(std::min(context.options.settings.raft.batch_bytes_max,
+    hello.set_batch_bytes_max(std::min(context.options.settings.raft.batch_bytes_at(feature_level),
                                        context.options.settings.limits.append_queue_bytes_max));
     return proto::encode_frame(proto::FrameType::hello_accept, hello);
 }

@@ -65,8 +65,10 @@ std::optional<HandshakeError> decode_hello_reject(ByteView payload);
 /// Returns the Hello frame that opens a connection to member `expected`.
 Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose);
 /// Returns the HelloAccept frame that completes a handshake. `leader` is the known leader, or 0. The boot
-/// nonces are included only if `to_member` is true. `version` is the negotiated protocol version.
-Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member, uint32_t version = kProtocolVersion);
+/// nonces are included only if `to_member` is true. `version` is the negotiated protocol version. The size
+/// limits, which only clients use, are those of `feature_level`.
+Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member, uint32_t version = kProtocolVersion,
+                          uint32_t feature_level = 1);
 /// Returns the HelloReject frame that reports `refusal` to the remote side.
 Slice encode_hello_reject(const Context& context, const HandshakeError& refusal);
 /// Returns the plaintext HelloReject frame that is sent before closing a connection on which only one side

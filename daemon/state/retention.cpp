@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <ranges>
 
 #include "base/codec.h"
 #include "base/pattern.h"
@@ -200,25 +201,41 @@ ChangeId RetentionState::cursor_changed_by(TopicId topic, std::string_view name)
     return cursor != nullptr ? cursor->changed_by : cursor_removed_by_;
 }
 
-/// Returns the cursor, and creates it if it does not exist.
-Cursor& RetentionState::add_cursor(TopicId topic, std::string_view name) {
-    const auto [cursor, is_new] = cursors_[topic].try_emplace(std::string(name));
-    cursor_count_ += is_new;
-    name_bytes_ += is_new ? name.size() : 0;
-    return cursor->second;
+/// Checks that the given numbers of new cursors and new committed offsets fit.
+Rejection RetentionState::check_room(uint64_t cursors, uint64_t offsets, uint64_t cursors_max) const {
+    if (cursors != 0 && cursor_count_ - offset_count() + cursors > cursors_max) return Rejection::full;
+    return offsets != 0 && offset_count_ + offsets > limits_.offsets_max ? Rejection::offsets_full : Rejection::none;
+}
+
+/// Creates or replaces a cursor.
+void RetentionState::put_cursor(TopicId topic, std::string_view name, Cursor cursor) {
+    const auto [stored, is_new] = cursors_[topic].try_emplace(std::string(name));
+    if (!is_new) count_removal(topic, name, stored->second);
+    ++cursor_count_;
+    offset_count_ += is_committed_offset(topic, name);
+    name_bytes_ += name.size();
+    metadata_bytes_ += cursor.metadata.size();
+    stored->second = std::move(cursor);
+    stored->second.metadata.shrink_to_fit();  // the assignment may have kept a larger buffer
+}
+
+void RetentionState::count_removal(TopicId topic, std::string_view name, const Cursor& cursor) {
+    --cursor_count_;
+    offset_count_ -= is_committed_offset(topic, name);
+    name_bytes_ -= name.size();
+    metadata_bytes_ -= cursor.metadata.size();
 }
 
 void RetentionState::remove_cursor(TopicId topic, const std::string& name, ChangeId id) {
     cursor_removed_by_ = std::max(cursor_removed_by_, id);
-    --cursor_count_;
-    name_bytes_ -= name.size();
     CursorMap& owner = cursors_.at(topic);
-    owner.erase(owner.find(name));
+    count_removal(topic, name, owner.extract(name).mapped());
     if (owner.empty()) cursors_.erase(topic);
 }
 
 void RetentionState::remove_cursors_of(TopicId topic) {
-    while (cursors_.contains(topic)) remove_cursor(topic, cursors(topic).begin()->first, {});
+    for (const auto& [name, cursor] : cursors(topic)) count_removal(topic, name, cursor);
+    cursors_.erase(topic);
 }
 
 /// The state does not know which positions of a topic were trimmed, so a topic's cursor may be set to any of them.
@@ -250,19 +267,22 @@ Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, c
     if (!is_set && existing != nullptr && position < first && position <= existing->position) return Rejection::none;
     if (position < first) return Rejection::trimmed;
     if (position > end) return Rejection::beyond_end;
-    if (existing == nullptr && cursor_count_ >= limits_.cursors_max) return Rejection::full;
-    Cursor& cursor = add_cursor(scope.id(), name);
-    if (is_set) {
-        cursor = {position, change.hold(), change.hold() ? change.hold_bytes_max() : 0, header.timestamp_ms};
-    } else {
-        cursor.position = std::max(cursor.position, position);
-        cursor.updated_ms = header.timestamp_ms;
-        cursor.negative_offset = 0;
-    }
+    const bool is_offset = counts_as_offset(scope.id(), name);
+    if (const Rejection room = check_room(!is_offset, is_offset, limits_.cursors_max);
+        existing == nullptr && room != Rejection::none)
+        return room;
+    Cursor cursor{position, is_set && change.hold(), is_set && change.hold() ? change.hold_bytes_max() : 0};
+    if (!is_set && existing != nullptr)
+        cursor = {.position = std::max(existing->position, position),
+                  .hold = existing->hold,
+                  .hold_bytes_max = existing->hold_bytes_max,
+                  .accepted_loss = existing->accepted_loss};
+    cursor.updated_ms = header.timestamp_ms;
     cursor.changed_by = id;
     cursor.pattern = pattern;
     if (!pattern.empty())
         cursor.accepted_loss = std::max(cursor.accepted_loss, Lsn{std::min(change.accepted_loss(), raw(end))});
+    put_cursor(scope.id(), name, std::move(cursor));
     return Rejection::none;
 }
 
@@ -275,18 +295,27 @@ Rejection RetentionState::apply_commit(const EntryHeader& header, ChangeId id, c
     std::map<TopicId, Cursor> changes;
     for (const pb::CommitOffsets::Cursor& change : commit.cursors())
         if (const TopicId topic{change.topic()}; topic == kNoTopic || topics.find(topic) != nullptr)
-            changes[topic] = {Position{change.lsn()}, false, 0,
-                              header.timestamp_ms,    id,    has_negative_offsets ? change.negative_offset() : 0};
-    uint64_t added = 0;
+            changes[topic] = {.position = Position{change.lsn()},
+                              .updated_ms = header.timestamp_ms,
+                              .changed_by = id,
+                              .negative_offset = has_negative_offsets ? change.negative_offset() : 0,
+                              .metadata = has_offset_table() && change.lsn() != 0 ? change.metadata() : ""};
+    uint64_t new_cursors = 0, new_offsets = 0, metadata_bytes = metadata_bytes_;
     for (const auto& [topic, cursor] : changes) {
         const Cursor* existing = find_cursor(topic, name);
         if (existing != nullptr && existing->hold) return Rejection::held;
-        added += existing == nullptr && cursor.position != Position{};
+        if (cursor.metadata.size() > kCommitMetadataBytesMax) return Rejection::malformed;
+        (counts_as_offset(topic, name) ? new_offsets : new_cursors) +=
+            existing == nullptr && cursor.position != Position{};
+        metadata_bytes += cursor.metadata.size() - (existing != nullptr ? existing->metadata.size() : 0);
     }
-    if (added != 0 && cursor_count_ + added > limits_.consumer_cursors_max()) return Rejection::full;
-    for (const auto& [topic, cursor] : changes) {
+    if (const Rejection room = check_room(new_cursors, new_offsets, limits_.consumer_cursors_max());
+        room != Rejection::none)
+        return room;
+    if (metadata_bytes > limits_.metadata_bytes_max) return Rejection::metadata_full;
+    for (auto& [topic, cursor] : changes) {
         if (cursor.position != Position{})
-            add_cursor(topic, name) = cursor;
+            put_cursor(topic, name, std::move(cursor));
         else if (find_cursor(topic, name) != nullptr)
             remove_cursor(topic, name, id);
     }
@@ -382,14 +411,15 @@ uint64_t RetentionState::memory_bytes() const {
     uint64_t pattern_bytes = 0;
     for (const auto& [name, cursor] : cursors()) pattern_bytes += cursor.pattern.size();
     return cursor_count_ * (sizeof(Cursor) + kNodeBytes) + cursors_.size() * kNodeBytes + name_bytes_ + pattern_bytes +
-           checkpoints_.size() * (sizeof(Checkpoint) + kNodeBytes);
+           metadata_bytes_ + checkpoints_.size() * (sizeof(Checkpoint) + kNodeBytes);
 }
 
 uint64_t RetentionState::memory_bytes_max(const RetentionLimits& limits) {
     // A cursor of a topic may need a node for that topic, and only the other cursors can have a pattern.
     constexpr uint64_t kCursor =
         sizeof(Cursor) + kNodeBytes + kCursorNameBytesMax + std::max<uint64_t>(kNodeBytes, kTopicNameBytesMax);
-    return limits.cursors_max * kCursor +
+    constexpr uint64_t kOffset = sizeof(Cursor) + 2 * kNodeBytes + kCursorNameBytesMax;
+    return limits.cursors_max * kCursor + limits.offsets_max * kOffset + limits.metadata_bytes_max +
            (limits.checkpoints_max + limits.uploads_max) * (sizeof(Checkpoint) + kNodeBytes) + (64u << 10);
 }
 
@@ -399,15 +429,22 @@ uint64_t RetentionState::memory_bytes_max(const RetentionLimits& limits) {
 void RetentionState::encode_into(StoreBatch& content) const {
     content.keys[std::string(kRetentionKey)] = encode_retention_record(
         {raw(first_lsn_), policy_.bytes, policy_.age_ms, policy_.records, policy_changed_by_, cursor_removed_by_});
-    for (const auto& [topic, named] : cursors_)
-        for (const auto& [name, cursor] : named) {
-            content.keys[cursor_key(name, topic)] = encode_cursor_record(record_of(cursor));
+    for (const auto& [id, checkpoint] : checkpoints_)
+        content.keys[state_key(kCheckpointKeys, id)] = encode_checkpoint_record(record_of(checkpoint));
+}
+
+std::string RetentionState::encode_cursors(StoreBatch& content, std::string_view from, uint64_t count) const {
+    const CursorKey first = parse_cursor_key(from).value_or(CursorKey{});
+    for (const auto& [topic, named] : std::ranges::subrange(cursors_.lower_bound(first.topic), cursors_.end()))
+        for (auto at = topic == first.topic ? named.lower_bound(first.name) : named.begin(); at != named.end(); ++at) {
+            const auto& [name, cursor] = *at;
+            if (count-- == 0) return cursor_key(name, topic);
+            content.keys[cursor_key(name, topic)] = encode_cursor_record(record_of(cursor), cursor.metadata);
             if (cursor.pattern.empty()) continue;
             const std::string_view loss = as_text(std::as_bytes(std::span(&cursor.accepted_loss, 1)));
             content.keys[std::string(kCursorPatternPrefix) + name] = std::string(loss) + cursor.pattern;
         }
-    for (const auto& [id, checkpoint] : checkpoints_)
-        content.keys[state_key(kCheckpointKeys, id)] = encode_checkpoint_record(record_of(checkpoint));
+    return {};
 }
 
 bool RetentionState::owns_key(std::string_view key) {
@@ -418,7 +455,7 @@ bool RetentionState::owns_key(std::string_view key) {
 /// Relies on the key of a cursor sorting before the key of its pattern.
 bool RetentionState::decode_pattern(std::string_view name, std::string_view value) {
     if (find_cursor(kNoTopic, name) == nullptr) return false;
-    Cursor& cursor = add_cursor(kNoTopic, name);
+    Cursor& cursor = cursors_.at(kNoTopic).find(name)->second;
     ByteReader reader(as_bytes(value));
     cursor.accepted_loss = reader.get<Lsn>();
     cursor.pattern = as_text(reader.remaining());
@@ -441,8 +478,16 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
         const auto [name, topic] = *parsed;
         if (!record || name.empty() || name.size() > kCursorNameBytesMax || find_cursor(topic, name) != nullptr)
             return false;
-        add_cursor(topic, name) = {Position{record->lsn}, record->hold != 0,  record->hold_bytes_max,
-                                   record->updated_ms,    record->changed_by, record->negative_offset};
+        put_cursor(topic, name,
+                   {Position{record->lsn},
+                    record->hold != 0,
+                    record->hold_bytes_max,
+                    record->updated_ms,
+                    record->changed_by,
+                    record->negative_offset,
+                    {},
+                    {},
+                    std::string(cursor_metadata_of(value))});
         return topic == kNoTopic || record->hold == 0;
     }
     if (auto id = parse_state_key(key, kCheckpointKeys)) {
@@ -458,7 +503,8 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
 
 bool RetentionState::is_consistent(const LogPoint& applied, uint64_t bytes_total, const TopicTable& topics) const {
     if (first_lsn_ == Lsn{} || first_lsn_ > applied.lsn_next) return false;
-    if (cursor_count_ > limits_.cursors_max || uploads_ > limits_.uploads_max ||
+    if (cursor_count_ - offset_count() > limits_.cursors_max || offset_count() > limits_.offsets_max ||
+        metadata_bytes_ > (has_offset_table() ? limits_.metadata_bytes_max : 0) || uploads_ > limits_.uploads_max ||
         checkpoints_.size() - uploads_ > limits_.checkpoints_max)
         return false;
     for (const auto& [id, named] : cursors_) {

@@ -7,6 +7,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/features.h"
 #include "daemon/state/archive_bounds.h"
 #include "snapshot/state/topic_table.h"
 
@@ -24,6 +25,11 @@ namespace raftd::daemon {
 using snapshot::ChangeId;
 
 inline constexpr size_t kCursorNameBytesMax = 128;
+
+/// Returns true if a cursor is a *committed offset*, which means that it belongs to a Kafka group and to a topic.
+inline bool is_committed_offset(TopicId topic, std::string_view name) {
+    return topic != kNoTopic && name.starts_with(kGroupCursorPrefix);
+}
 
 /// The cause of a trim: an explicit request (`asked`) or a limit of the retention policy. The values match
 /// those in pb::Command.
@@ -53,6 +59,9 @@ struct RetentionLimits {
     uint64_t uploads_max = 4;       // above this, the upload that has been idle longest is dropped
     /// An incomplete upload is dropped when the log has grown by this many bytes since its last chunk.
     uint64_t upload_idle_bytes_max = 1u << 30;
+    // The state file does not store the following limits, which apply from kCommittedOffsetsFeatureLevel on.
+    uint64_t offsets_max = 100'000;          // committed offsets, which then do not count toward `cursors_max`
+    uint64_t metadata_bytes_max = 4u << 20;  // for the metadata of all cursors together
     /// Returns how many cursors may exist before only admins can create more.
     uint64_t consumer_cursors_max() const { return cursors_max - cursors_max / 100; }
     bool operator==(const RetentionLimits&) const = default;
@@ -68,7 +77,8 @@ struct Cursor {
     int64_t negative_offset = 0;  // if nonzero, a consumer group committed this value instead of a position
     /// If not empty, the cursor belongs to a reader of this pattern. `position` is then an LSN that may be trimmed.
     std::string pattern{};
-    Lsn accepted_loss{};  // the reader of `pattern` accepts that records before this LSN are lost
+    Lsn accepted_loss{};     // the reader of `pattern` accepts that records before this LSN are lost
+    std::string metadata{};  // what a consumer group committed with the position
     /// Returns the first LSN that the hold protects. Requires `hold`, which only a cursor of the entire log can have.
     Lsn held_from() const { return as_lsn(position); }
     bool operator==(const Cursor&) const = default;
@@ -109,6 +119,8 @@ struct RetentionResult {
         not_found,         // the cursor or upload does not exist
         no_topic,          // the cursor's topic does not exist
         full,              // the limit on the number of cursors has been reached
+        offsets_full,      // the limit on the number of committed offsets has been reached
+        metadata_full,     // the limit on the total size of the metadata has been reached
         held,              // a consumer group cannot change a cursor that has a hold
         other_pattern,     // the cursor to advance belongs to another pattern, or to the entire log
         trimmed,           // below the first LSN
@@ -161,6 +173,13 @@ public:
     /// Returns all cursors by topic. No CursorMap in the result is empty.
     const std::map<TopicId, CursorMap>& all_cursors() const { return cursors_; }
     uint64_t cursor_count() const { return cursor_count_; }
+    /// Returns the number of cursors that count toward RetentionLimits::offsets_max instead of `cursors_max`.
+    uint64_t offset_count() const { return has_offset_table() ? offset_count_ : 0; }
+    /// Returns true if the cursor `name` of `topic` counts toward offset_count().
+    bool counts_as_offset(TopicId topic, std::string_view name) const {
+        return has_offset_table() && is_committed_offset(topic, name);
+    }
+    uint64_t metadata_bytes() const { return metadata_bytes_; }  // of all cursors
     /// Returns all checkpoints, including incomplete uploads, keyed by ID.
     const std::map<uint64_t, Checkpoint>& checkpoints() const { return checkpoints_; }
     /// Returns the ID of the checkpoint or upload whose size, LSN and hash match `chunk`, or 0 if there is
@@ -191,8 +210,11 @@ public:
     /// Returns an upper bound on memory_bytes() under `limits`.
     static uint64_t memory_bytes_max(const RetentionLimits& limits);
 
-    /// Adds the retention state to `content` as keys and values for the state store.
+    /// Adds the retention state, except for the cursors, to `content` as keys and values for the state store.
     void encode_into(snapshot::StoreBatch& content) const;
+    /// Adds up to `count` cursors to `content`, starting with the store key `from`, or with the first cursor if `from`
+    /// is empty. Returns the key of the next cursor, or an empty string if none remains.
+    std::string encode_cursors(snapshot::StoreBatch& content, std::string_view from, uint64_t count) const;
     /// Returns true if `key` is a state store key that decode_entry() handles.
     static bool owns_key(std::string_view key);
     /// Loads one key and value from the state store. Returns false if either is invalid.
@@ -212,7 +234,10 @@ private:
     RetentionResult::Rejection apply_commit(const EntryHeader& header, ChangeId id, const pb::CommitOffsets& commit,
                                             const snapshot::TopicTable& topics);
     bool decode_pattern(std::string_view name, std::string_view value);
-    Cursor& add_cursor(TopicId topic, std::string_view name);
+    bool has_offset_table() const { return feature_level_ >= kCommittedOffsetsFeatureLevel; }
+    RetentionResult::Rejection check_room(uint64_t cursors, uint64_t offsets, uint64_t cursors_max) const;
+    void put_cursor(TopicId topic, std::string_view name, Cursor cursor);
+    void count_removal(TopicId topic, std::string_view name, const Cursor& cursor);
     void remove_cursor(TopicId topic, const std::string& name, ChangeId id);
     RetentionResult put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk, uint64_t bytes_total);
     void begin_upload(uint64_t id, const pb::CheckpointChunk& chunk, std::vector<uint64_t>& dropped);
@@ -227,7 +252,7 @@ private:
     ChangeId policy_changed_by_, cursor_removed_by_;
     std::map<TopicId, CursorMap> cursors_;
     std::map<uint64_t, Checkpoint> checkpoints_;
-    uint64_t uploads_ = 0, cursor_count_ = 0, name_bytes_ = 0;
+    uint64_t uploads_ = 0, cursor_count_ = 0, offset_count_ = 0, name_bytes_ = 0, metadata_bytes_ = 0;
 };
 
 }  // namespace raftd::daemon

@@ -25,6 +25,7 @@ constexpr uint64_t kEntryWork = 6, kTopicBatchWork = 4, kProducerBatchWork = 2, 
 constexpr uint64_t kCommandWork = 100;  // includes a response and a log line
 constexpr uint64_t kProducerWork = 2, kCursorWork = 6, kResultsPerWork = 4;
 constexpr uint64_t kKeyWork = 4, kEncodedBytesPerWork = 48;
+constexpr uint64_t kCursorsPerStep = 2000;  // of State::encode_step()
 
 /// Returns the cost of decoding a command and processing the items that it lists. Only the data of a checkpoint or long
 /// names make a command larger than 16 KiB, and those bytes are merely copied.
@@ -404,6 +405,11 @@ Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopic
     uint64_t name_bytes = topics_.name_bytes();
     for (const std::string& name : params.names()) {
         TRY_VOID(check_topic_name(name));
+        if (name.starts_with("__") && feature_level_ < kUnderscoreNamesFeatureLevel)
+            return error(Errc::conflict, Reason::feature_level,
+                         fmt::format("cannot create topic {}: the prefix `__` is reserved below feature level {}", name,
+                                     kUnderscoreNamesFeatureLevel),
+                         "raftctl feature raise");
         const bool exists = topics_.find(name) != nullptr;
         if (exists && params.is_exclusive())
             return error(Errc::conflict, Reason::topic_exists, fmt::format("topic {} already exists", name));
@@ -633,8 +639,12 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
         case Part::retention:
             retention_.encode_into(content);
             keeping_.encode(store);
-            encoding.next_part = Part::evicted;
-            return retention_.cursor_count() * 2 * kKeyWork + keeping_.memory_bytes() / kEncodedBytesPerWork;
+            encoding.next_part = Part::cursors;
+            return (keeping_.memory_bytes() + retention_.metadata_bytes()) / kEncodedBytesPerWork;
+        case Part::cursors:
+            encoding.next_cursor = retention_.encode_cursors(content, encoding.next_cursor, kCursorsPerStep);
+            if (encoding.next_cursor.empty()) encoding.next_part = Part::evicted;
+            return std::min(retention_.cursor_count(), kCursorsPerStep) * 2 * kKeyWork;
         case Part::evicted:
             evicted_.encode_into(content);
             encoding.next_part = Part::topics;
@@ -651,6 +661,12 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
         case Part::proxied:
         case Part::none: break;
     }
+    return encode_producer_step(encoding);
+}
+
+uint64_t State::encode_producer_step(StateEncoding& encoding) const {
+    using Part = StateEncoding::Part;
+    StoreBatch& content = encoding.content;
     const bool is_proxied = encoding.next_part != Part::producers;
     const auto next = producers_[is_proxied].lower_bound(encoding.next_producer);
     uint64_t work = 0;

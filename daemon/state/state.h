@@ -141,9 +141,10 @@ struct ApplyResult {
 
 /// A partly encoded state. See State::encode_step().
 struct StateEncoding {
-    enum class Part : uint8_t { header, retention, evicted, topics, topic_details, producers, proxied, none };
+    enum class Part : uint8_t { header, retention, cursors, evicted, topics, topic_details, producers, proxied, none };
     snapshot::StoreBatch content;
     Part next_part = Part::header;
+    std::string next_cursor;     // see RetentionState::encode_cursors()
     uint64_t next_producer = 0;  // the lowest ID that may remain to be encoded
     bool is_complete() const { return next_part == Part::none; }
 };
@@ -266,6 +267,7 @@ private:
     uint64_t limit_result_slots();
     void limit_marks();
     snapshot::StateHeader header() const;
+    uint64_t encode_producer_step(StateEncoding& encoding) const;
 
     LogPoint point_;
     StateLimits limits_;

@@ -167,8 +167,10 @@ const ObjectSchema kCursorSchema{
      {"lag_seconds", kNumber, "1.5", "The age of the oldest unprocessed record; null if unknown.", kNullable},
      {"trimmed", kBoolean, "false", "True if the record at the cursor was trimmed."}}};
 
-const ObjectSchema kCursorListSchema{"CursorList",
-                                     {{"cursors", kObjects, "", "All cursors.", kAlways, &kCursorSchema}}};
+const ObjectSchema kCursorListSchema{
+    "CursorList",
+    {{"next_page", kString, "", "Present if more cursors may follow. Pass it, percent-encoded, as `page`.", kOptional},
+     {"cursors", kObjects, "", "Up to 10,000 cursors.", kAlways, &kCursorSchema}}};
 
 const ObjectSchema kCheckpointSchema{
     "Checkpoint",

@@ -28,14 +28,15 @@ struct BudgetRow {
     uint64_t minimum_mib, default_mib;
 };
 
-/// Lists all uses of memory except connections, for records and batches of up to 1 MiB. docs/guides/gateway.md
-/// summarizes the table.
+/// Lists all uses of memory except connections, for records of up to 1 MiB. Readers and Kafka producers reserve memory
+/// for the largest batch. The margin covers the rest of a batch of 4 MiB in the fixed uses and in overdrafts.
+/// docs/guides/gateway.md summarizes the table.
 constexpr BudgetRow kBudgetRows[] = {
     // The code, the connections to the members, the cluster's status and events, and the dashboard's history.
     {&MemoryBudget::fixed_bytes, 16, 16},
     // The one response that is being encoded, and its copy.
     {&MemoryBudget::fixed_bytes, 20, 20},
-    // The list that the leader has sent. The largest has 10,000 cursors with escaped names and the longest topic names.
+    // The list that the leader has sent. The largest is a page of 10,000 cursors with the longest names, escaped.
     // It is freed before its 12 MiB of JSON are copied, so the copy may use this memory too.
     {&MemoryBudget::fixed_bytes, 6 * kListsMax, 6 * kListsMax},
     // The step that takes an upload over the limit, the conditional batches, and an entry beyond the broadcast's

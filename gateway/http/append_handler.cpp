@@ -310,7 +310,7 @@ private:
             return now >= start_deadline_;
         }
         record_bytes_max_ = limits->record_bytes_max;
-        batch_bytes_max_ = limits->batch_bytes_max;
+        batch_bytes_max_ = is_atomic_ ? limits->batch_bytes_max : limits->combined_bytes_max();
         // A line has room for the largest record and the largest headers in Base64.
         splitter_.emplace(framing_, is_json_ ? record_bytes_max_ / 3 * 4 + (96u << 10) : record_bytes_max_);
         if (batch_id_) error_ = context_.append_queue.signer()->check_key(batch_id_->producer, key_);

@@ -138,8 +138,10 @@ uint32_t parse_epoch(const ParsedRequest& parsed) {
     return static_cast<uint32_t>(std::min<uint64_t>(parsed.number("epoch"), UINT32_MAX));
 }
 
-std::string cursors_request(const std::string& name, TopicId topic) {
+/// The leader refuses `page` if it is not from an earlier response.
+std::string cursors_request(const std::string& name, TopicId topic, const std::string& page = {}) {
     pb::Request request;
+    request.mutable_cursors()->set_page(view::decode_base64(page).value_or("?"));
     request.mutable_cursors()->set_name(name);
     request.mutable_cursors()->set_topic(raw(topic));
     return request.SerializeAsString();
@@ -324,7 +326,7 @@ private:
             case Operation::get_topic:
             case Operation::create_topic:
             case Operation::delete_topic: send(topics_request(request_, topic_.id())); break;
-            case Operation::list_cursors: send(cursors_request({}, topic_.id())); break;
+            case Operation::list_cursors: send(cursors_request({}, topic_.id(), request_.text("page"))); break;
             case Operation::get_cursor: send(cursors_request(request_.path_param, topic_.id())); break;
             case Operation::get_retention: send(retention_request()); break;
             case Operation::list_rules: send(retention_request(true)); break;
@@ -563,7 +565,10 @@ private:
     /// Builds the body in one string, because the list can take 12 MiB and nesting view::Json values copies them.
     bool respond_cursors(LeaderResponse response) {
         constexpr std::string_view kEnd = "]}\n";
-        std::string body = view::Json::object().add("cursors", view::Json::array()).to_line();
+        view::Json head = view::Json::object();
+        if (response.retention && !response.retention->next_page().empty())
+            head.add("next_page", view::encode_base64(as_bytes(response.retention->next_page())));
+        std::string body = head.add("cursors", view::Json::array()).to_line();
         body.resize(body.size() - kEnd.size());
         if (response.retention)
             for (const pb::CursorInfo& cursor : response.retention->cursors())

@@ -55,7 +55,7 @@ size_t Coordinator::count_members() const {
 }
 
 size_t Coordinator::group_size_max() const {
-    return (backend_.session.pool().lowest_limits().batch_bytes_max - kStoreOverheadBytes) / kStoredMemberBytes;
+    return (backend_.session.pool().lowest_limits().combined_bytes_max() - kStoreOverheadBytes) / kStoredMemberBytes;
 }
 
 void Coordinator::add_limits(std::vector<LimitUsage>& limits) const {

@@ -12,8 +12,9 @@ namespace {
 constexpr size_t kKafkaNameBytesMax = 249;
 /// Members accept a request of 4 KiB from any client. Protobuf adds up to kLookupBytesPerName to each name.
 constexpr size_t kLookupBytesMax = 4000, kLookupBytesPerName = 3;
-/// Covers a tail's window, one entry beyond that window, and a fetch response.
-constexpr uint64_t kDownloadReservationBytes = 3u << 20;
+/// Covers a tail's window and a fetch response. A reader also reserves room for one entry beyond that window.
+constexpr uint64_t kDownloadReservationBytes = 2u << 20, kReservedEntryBytesMin = 1u << 20;
+constexpr size_t kCachedPoliciesMax = 32'768;  // about 1.5 MiB
 /// The estimated memory of a ProducerState or a PartitionReader with its key and its share of a channel.
 constexpr uint64_t kPartitionStateBytes = 512;
 /// A TopicListing counts against the quota once it has more than kFreeListedPartitions.
@@ -44,6 +45,25 @@ const TopicListing::Partition* TopicListing::find(const std::string& topic, int3
     return &found->second[static_cast<size_t>(index)];
 }
 
+std::optional<bool> CompactionCache::find(TopicId topic, const pb::GatewayLease& lease) {
+    advance(lease.policies_changed());
+    const auto found = is_compacted_.find(topic);
+    return found != is_compacted_.end() ? std::optional(found->second) : std::nullopt;
+}
+
+void CompactionCache::remember(const pb::Topics& found) {
+    advance(found.policies_changed());
+    if (found.policies_changed() < policies_changed_) return;
+    if (is_compacted_.size() >= kCachedPoliciesMax) clear();
+    for (const pb::TopicInfo& info : found.topics())
+        is_compacted_[TopicId{info.id()}] = info.policy().tombstone_ms() != 0;
+}
+
+void CompactionCache::advance(uint64_t policies_changed) {
+    if (policies_changed > policies_changed_) clear();
+    policies_changed_ = std::max(policies_changed_, policies_changed);
+}
+
 const client::StreamRecord* Lookahead::peek() {
     if (next_ == count_) {
         next_ = 0;
@@ -53,7 +73,9 @@ const client::StreamRecord* Lookahead::peek() {
 }
 
 bool Client::reserve_download() {
-    return has_download || (has_download = usage.acquire(Resource::download_bytes, kDownloadReservationBytes));
+    const uint64_t bytes =
+        kDownloadReservationBytes + std::max({kReservedEntryBytesMin, limits.record_bytes_max, limits.batch_bytes_max});
+    return has_download || (has_download = usage.acquire(Resource::download_bytes, bytes));
 }
 
 void Client::release_download() {
@@ -157,6 +179,7 @@ void Exchange::query(const pb::Request& message, std::function<void(const QueryR
         if (usage_.held(Resource::lists) != 0) pending->skip_queue();  // other callers may be waiting to list
         const std::optional<QueryResult> result = pending->poll(now);
         wake_at(pending->deadline());
+        if (result && message.has_change_settings()) services.compaction.clear();  // the lease may lag by a second
         if (result) then(*result);
         return result.has_value();
     });
@@ -186,6 +209,7 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
         if (!result) return then(result.error());
         const pb::Topics& found = (*result)->topics();
         const Lsn log_last{found.last_lsn()};
+        services.compaction.remember(found);
         if (names.erase(std::string(kAllTopic)) != 0)
             listing.topics[std::string(kAllTopic)] = {
                 {kNoTopic, as_position(log_last) + 1, log_last, Position{found.first_lsn()}}};
@@ -195,13 +219,13 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
             listing.topics[topic].push_back({TopicId{info.id()}, Position{info.next_position()}, log_last,
                                              Position{info.position_floor()}, Lsn{info.lsn_floor()},
                                              info.has_rule() && age_ms == 0 ? UINT64_MAX : age_ms});
+            listing.topics[topic].back().is_compacted = info.policy().tombstone_ms() != 0;
             backend.session.topics().remember(info.name(), TopicId{info.id()});
             if (found.more()) last = topic;
         }
         listing.partition_count += static_cast<uint64_t>(found.topics_size());
         if (listing.partition_count > kFreeListedPartitions &&
-            !usage_.try_add(Resource::kafka_state_bytes,
-                            static_cast<uint64_t>(found.topics_size()) * kListedPartitionBytes))
+            !charge_listing(static_cast<uint64_t>(found.topics_size()) * kListedPartitionBytes))
             return then(error(Errc::unavailable,
                               "too many partitions are being looked up; raise memory_bytes_max in gateway.toml"));
         names.erase(names.begin(), names.upper_bound(last));

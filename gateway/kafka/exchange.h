@@ -14,9 +14,6 @@
 
 namespace raftd::gateway::kafka {
 
-/// The Kafka topic that stands for the entire log.
-inline constexpr std::string_view kAllTopic = "__all";
-
 /// Returns true if both Kafka and raftd allow `name` for a topic, or if `name` is kAllTopic.
 bool is_valid_topic_name(std::string_view name);
 /// Splits the name of a raftd topic into a Kafka topic and a partition. Returns std::nullopt if Kafka cannot express
@@ -33,12 +30,29 @@ struct TopicListing {
         Position position_floor{};
         Lsn lsn_floor{};
         uint64_t rule_age_ms = 0;  // how long a retention rule keeps records: 0 without a rule, UINT64_MAX for forever
+        bool is_compacted = false;
     };
     std::map<std::string, std::vector<Partition>> topics;  // only those that exist
     uint64_t partition_count = 0;
 
     /// Returns the partition, or nullptr if it does not exist.
     const Partition* find(const std::string& topic, int32_t index) const;
+};
+
+/// Remembers which topics are compacted, so that a Produce request needs no lookup. Lookups and the gateway's lease
+/// report the last log entry that changed any topic's policy, and a newer entry empties the cache.
+class CompactionCache {
+public:
+    /// Returns whether `topic` is compacted, or std::nullopt if that is unknown.
+    std::optional<bool> find(TopicId topic, const pb::GatewayLease& lease);
+    void remember(const pb::Topics& found);
+    void clear() { is_compacted_.clear(); }
+
+private:
+    void advance(uint64_t policies_changed);
+
+    std::map<TopicId, bool> is_compacted_;
+    uint64_t policies_changed_ = 0;
 };
 
 /// A tail that a connection reads one record at a time.
@@ -92,7 +106,8 @@ struct PartitionReader {
 
 /// The client at the other end of a connection.
 struct Client {
-    Client(const Backend& backend, std::string name) : usage(backend.quotas, name), output(backend.quotas, name) {}
+    Client(const Backend& backend, std::string name)
+        : usage(backend.quotas, name), output(backend.quotas, name), limits(backend.session.pool().limits()) {}
 
     /// Returns true if the client holds the memory for a tail and a large response. Otherwise queues for that memory.
     bool reserve_download();
@@ -103,6 +118,7 @@ struct Client {
 
     Quotas::Usage usage;
     UnreadOutput output;
+    const client::Limits& limits;
     Permissions permissions{};
     uint64_t token_id = 0;  // conf::Token::id() of the token with which the client has authenticated, if any
 
@@ -133,6 +149,7 @@ struct Services {
     const Backend backend;
     Coordinator coordinator{backend};
     Random random{backend.session.options().seed};
+    CompactionCache compaction{};
 };
 
 /// Where and when a connection was opened.
@@ -211,6 +228,9 @@ public:
     /// that the client must not know of, count as missing. kAllTopic is always found.
     /// A large result is charged as Resource::kafka_state_bytes, and the lookup fails if it does not fit.
     void look_up(std::set<std::string> names, std::function<void(const Result<TopicListing>&)> then);
+    /// Charges `bytes` more for a list that the handler collects, like a result of look_up(). Returns false if they do
+    /// not fit.
+    bool charge_listing(uint64_t bytes) { return usage_.try_add(Resource::kafka_state_bytes, bytes); }
     /// Releases the charge for the results of look_up(), which the handler must not keep.
     void release_listings() { usage_.set(Resource::kafka_state_bytes, 0); }
     /// Calls `then` once no other request in the gateway is listing all topics or cursors.

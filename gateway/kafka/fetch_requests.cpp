@@ -3,6 +3,9 @@
 // A partition near its end is served from the gateway's shared tail. Other partitions take turns with the connection's
 // own tail. An offset or a topic is reported as missing only after a linearizable read, because such an error makes a
 // consumer reset its position.
+//
+// A compacted partition has offsets without records. If it ends with such offsets, the last batch of a response spans
+// them, even if that batch has no records, so that a consumer reaches the end offset.
 #include "base/check.h"
 #include "base/checksum.h"
 #include "gateway/kafka/exchange.h"
@@ -51,7 +54,7 @@ uint64_t to_unsigned(int32_t value) { return static_cast<uint64_t>(std::max(valu
 ///   failed     The reader starts over in the next fetch. This state is final.
 ///
 /// Invariants, which check_invariants() verifies before and after the partitions are read:
-/// - `bytes_` is the total size of the batches, and a reader has advanced exactly if its item has records.
+/// - `bytes_` is the total size of the batches, and a reader has advanced exactly if its item has a batch.
 /// - A lookup runs only while the response has no records, so that it never delays any.
 /// - Only a failed item without records reports an error.
 /// - A `full` item implies `is_full_`, and a `failed` item implies `has_error_`. Either ends the wait for new records.
@@ -259,7 +262,7 @@ private:
             Position next = item.reader.next;
             ByteReader records(as_bytes(channel.read(next, io::kSmallWriteBytes)));
             if (bytes_ + records.remaining().size() > io::kSmallWriteBytes && !client_.reserve_download()) return false;
-            while (!records.is_at_end() && add(item, RecordFormat::decode_binary(records))) continue;
+            while (!records.is_at_end() && add(item, RecordFormat::decode_binary(records), item.reader.next)) continue;
         }
         return true;
     }
@@ -276,30 +279,45 @@ private:
             client_.tail_opened_in = client_.fetch_count;
         }
         Lookahead& tail = *client_.tail;
-        for (const client::StreamRecord* record; (record = tail.peek()) != nullptr && add(item, *record);) tail.pop();
+        for (const client::StreamRecord* record;
+             (record = tail.peek()) != nullptr && add(item, *record, record->position_in(tail.stream().scope()));)
+            tail.pop();
         item.reader.end = std::max({item.reader.end, item.reader.next, tail.stream().last_position() + 1});
         if (!item.is_open()) return true;
         if (!tail.stream().has_ended()) return false;
         const std::optional<Error> failure = tail.stream().failure();
+        if (tail.stream().next_position() > item.reader.next) skip_to(item, tail.stream().next_position());
         client_.tail.reset();
         if (failure) fail(item, read_error(*failure));
         if (item.is_behind() && !item.is_shared()) mark_full(item);  // the partition has grown
         return true;
     }
 
-    /// Adds the item's next record if it fits. The first record of a response always fits.
-    bool add(Item& item, const client::StreamRecord& record) {
+    /// Returns the limit on the size of the item's batch. The first record of a response always fits.
+    uint64_t batch_bytes_max(const Item& item) const {
         const uint64_t other_bytes = bytes_ - item.batch.size();
-        const uint64_t limit =
-            bytes_ == 0 ? UINT64_MAX : std::min(item.bytes_max, bytes_max_ - std::min(bytes_max_, other_bytes));
-        if (!item.batch.try_add(record, to_offset(item.reader.next), limit)) {
+        return bytes_ == 0 ? UINT64_MAX : std::min(item.bytes_max, bytes_max_ - std::min(bytes_max_, other_bytes));
+    }
+
+    /// Adds the item's next record, which is at `position`, if it fits.
+    bool add(Item& item, const client::StreamRecord& record, Position position) {
+        const uint64_t other_bytes = bytes_ - item.batch.size();
+        if (!item.batch.try_add(record, to_offset(position), batch_bytes_max(item))) {
             mark_full(item);
             return false;
         }
         bytes_ = other_bytes + item.batch.size();
         item.reader.served_in = client_.fetch_count;
-        ++item.reader.next;
+        item.reader.next = position + 1;
         return true;
+    }
+
+    /// Advances the reader toward `end` over positions without records, as far as the item's batch can span them.
+    void skip_to(Item& item, Position end) {
+        const uint64_t other_bytes = bytes_ - item.batch.size();
+        item.reader.next =
+            to_position(item.batch.skip(to_offset(item.reader.next), to_offset(end), batch_bytes_max(item)));
+        bytes_ = other_bytes + item.batch.size();
     }
 
     void respond() {
@@ -366,12 +384,24 @@ bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, i
             exchange.backend.session,
             client::TailRequest{.from = is_earliest ? From::first() : From::unix_ms(static_cast<uint64_t>(timestamp)),
                                 .window_bytes = 1,
-                                .scope = Scope(partition.id)});
+                                .scope = Scope(partition.id),
+                                .by_record_time = true});
     client.tail_partition.clear();
     const client::TailStream& stream = client.tail->stream();
-    if (const client::StreamRecord* record = client.tail->peek()) {
+    // A member finds the batch. The entire log has no index of record times, so it is searched by the time of the
+    // append.
+    const auto time_of = [&](const client::StreamRecord& record) {
+        if (partition.id == kNoTopic) return static_cast<int64_t>(record.timestamp_ms);
+        return record_time_ms(RecordMetadata::decode(record.metadata), record.base_time_ms, record.timestamp_ms);
+    };
+    for (; !is_earliest && client.tail->peek() != nullptr && time_of(*client.tail->peek()) < timestamp;
+         client.tail->pop())
+        if (!exchange.has_time()) return false;
+    if (is_earliest && stream.next_position() != Position{}) {
+        result.offset = to_offset(stream.next_position());  // compaction may have removed the record
+    } else if (const client::StreamRecord* record = client.tail->peek()) {
         result.offset = to_offset(record->position_in(Scope(partition.id)));
-        if (!is_earliest) result.timestamp = static_cast<int64_t>(record->timestamp_ms);
+        result.timestamp = time_of(*record);
     } else if (!stream.has_ended()) {
         return false;
     } else if (stream.failure()) {

@@ -11,10 +11,20 @@ namespace {
 constexpr int32_t kSessionTimeoutMaxMs = 3'600'000;
 constexpr size_t kGroupProtocolsMax = 16, kClientIdBytesMax = 100;
 constexpr uint64_t kGroupMemberBytes = 512;  // estimated, without the contents of the member's request
-constexpr size_t kCursorsPerCommit = 128;    // keeps a command below the limit of 4 KiB
+/// A command stays below 4 KiB, unless it has only one cursor. The overhead covers everything but the metadata.
+constexpr size_t kCursorsPerCommit = 128, kCommitCursorBytesMax = 3800, kCommitOverheadBytes = 256;
+/// The offsets or groups that a request collects count against the quota once they exceed kFreeListingBytes.
+constexpr uint64_t kListedItemBytes = 96, kFreeListingBytes = 64u << 10;
 
-/// The new offsets of cursors, by topic. kNoOffset removes the cursor.
-using CursorChanges = std::map<TopicId, int64_t>;
+/// What a group has committed for one partition.
+struct Commit {
+    int64_t offset = kNoOffset;
+    std::string metadata = {};
+};
+/// The new contents of cursors, by topic. kNoOffset removes the cursor.
+using CursorChanges = std::map<TopicId, Commit>;
+/// The commits of a group, by topic and partition.
+using Commits = std::map<std::string, std::map<int32_t, Commit>>;
 
 std::string cursor_name(const std::string& group) { return std::string(kGroupCursorPrefix) + group; }
 
@@ -89,11 +99,12 @@ std::unique_ptr<Quotas::Usage> charge_request(Exchange& exchange) {
 
 ErrorCode commit_error(Exchange& exchange, const Error& cause) {
     if (cause.reason == Reason::fenced) return ErrorCode::not_coordinator;
-    const bool is_full = cause.reason == Reason::cursor_limit;
+    const bool is_full = cause.reason == Reason::cursor_limit || cause.reason == Reason::too_large;
     exchange.log_rejection("kafka_commit",
                            cause.message + (is_full ? "; delete unused groups with a Kafka admin client, or with "
                                                       "raftctl cursor delete kafka/GROUP --topic TOPIC"
                                                     : ""));
+    if (cause.reason == Reason::too_large) return ErrorCode::offset_metadata_too_large;
     if (is_full) return ErrorCode::invalid_commit_offset_size;
     if (cause.code == Errc::bad_input) return ErrorCode::invalid_group_id;
     return cause.code == Errc::denied ? ErrorCode::group_authorization_failed : ErrorCode::coordinator_not_available;
@@ -114,6 +125,16 @@ void await_turn(Exchange& exchange, const std::string& group, const Coordinator:
     });
 }
 
+pb::CommitOffsets::Cursor to_cursor(TopicId topic, const Commit& commit) {
+    pb::CommitOffsets::Cursor cursor;
+    cursor.set_topic(raw(topic));
+    // A negative offset makes the consumer choose a new position, so all records count as unread.
+    cursor.set_lsn(raw(to_position(commit.offset < kNoOffset ? 0 : commit.offset)));
+    cursor.set_negative_offset(commit.offset < kNoOffset ? commit.offset : 0);
+    cursor.set_metadata(commit.metadata);
+    return cursor;
+}
+
 /// Applies `changes` after the group's earlier commits, and then calls `then` with the first error.
 void commit_cursors(Exchange& exchange, const std::string& group, const Coordinator::CommitTicket& ticket,
                     CursorChanges changes, std::function<void(ErrorCode)> then) {
@@ -123,26 +144,49 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
         pb::CommitOffsets& commit = *request.mutable_commit_offsets();
         commit.set_name(cursor_name(group));
         commit.set_coordinator_epoch(*ticket);
-        for (size_t count = 0; count < kCursorsPerCommit && !changes.empty(); ++count, changes.erase(changes.begin())) {
-            pb::CommitOffsets::Cursor& cursor = *commit.add_cursors();
-            const auto [topic, offset] = *changes.begin();
-            cursor.set_topic(raw(topic));
-            // A negative offset makes the consumer choose a new position, so all records count as unread.
-            cursor.set_lsn(raw(to_position(offset < kNoOffset ? 0 : offset)));
-            cursor.set_negative_offset(offset < kNoOffset ? offset : 0);
+        for (size_t bytes = 0; !changes.empty(); changes.erase(changes.begin())) {
+            pb::CommitOffsets::Cursor cursor = to_cursor(changes.begin()->first, changes.begin()->second);
+            bytes += cursor.ByteSizeLong() + 3;  // with its tag and length
+            if (commit.cursors_size() == kCursorsPerCommit ||
+                (bytes > kCommitCursorBytesMax && !commit.cursors().empty()))
+                break;
+            *commit.add_cursors() = std::move(cursor);
         }
-        exchange.query(request, [=, &exchange](const QueryResult& result) {
-            result ? commit_cursors(exchange, group, ticket, changes, then)
+        exchange.query(request, [=, &exchange, changes = std::move(changes)](const QueryResult& result) mutable {
+            result ? commit_cursors(exchange, group, ticket, std::move(changes), then)
                    : then(commit_error(exchange, result.error()));
         });
     });
 }
 
-void query_cursors(Exchange& exchange, const std::string& group, std::function<void(const QueryResult&)> then) {
+/// Returns the request for the cursors of `group`, or for all cursors if `group` is empty.
+pb::Request cursors_request(const std::string& group, const std::string& page = {}) {
     pb::Request request;
-    request.mutable_cursors()->set_name(cursor_name(group));
-    request.mutable_cursors()->set_in_all_topics(true);
-    exchange.query(request, std::move(then));
+    request.mutable_cursors()->set_page(page);
+    if (!group.empty()) request.mutable_cursors()->set_name(cursor_name(group));
+    request.mutable_cursors()->set_in_all_topics(!group.empty());
+    return request;
+}
+
+/// Passes each cursor of cursors_request() to `visit`, which returns the memory that it has used. Then calls `then`
+/// with true, or with false if a query fails or the memory is exhausted.
+void visit_cursors(Exchange& exchange, const std::string& group, std::function<uint64_t(const pb::CursorInfo&)> visit,
+                   std::function<void(bool)> then, const std::string& page = {}, uint64_t total_bytes = 0) {
+    exchange.query(cursors_request(group, page),
+                   [=, &exchange, then = std::move(then)](const QueryResult& result) mutable {
+                       if (!result) return then(false);
+                       const pb::RetentionInfo& found = (*result)->retained();
+                       uint64_t bytes = 0;
+                       for (const pb::CursorInfo& cursor : found.cursors()) bytes += visit(cursor);
+                       if (total_bytes + bytes > kFreeListingBytes && !exchange.charge_listing(bytes)) {
+                           exchange.log_rejection(
+                               "kafka_memory",
+                               "a list of offsets or groups needs more memory; raise memory_bytes_max in gateway.toml");
+                           return then(false);
+                       }
+                       if (found.next_page().empty()) return then(true);
+                       visit_cursors(exchange, group, visit, std::move(then), found.next_page(), total_bytes + bytes);
+                   });
 }
 
 /// Responds to OffsetCommit with `error` for every partition that has no error of its own.
@@ -157,44 +201,61 @@ void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, cons
                     const Result<TopicListing>& listing) {
     OffsetCommitResponse response{mirror_topics<OffsetCommitResponse>(request.topics)};
     if (!listing) return respond_to_commit(exchange, response, commit_error(exchange, listing.error()));
+    const uint64_t metadata_bytes_max =
+        std::min(kCommitMetadataBytesMax,
+                 exchange.backend.session.pool().lowest_limits().batch_bytes_max - kCommitOverheadBytes);
     CursorChanges changes;
     for (size_t t = 0; t < request.topics.size(); ++t)
         for (size_t p = 0; p < request.topics[t].partitions.size(); ++p) {
-            const auto [index, offset] = request.topics[t].partitions[p];
+            const auto& [index, offset, metadata] = request.topics[t].partitions[p];
+            const TopicListing::Partition* found = listing->find(request.topics[t].name, index);
             if (!exchange.may(Permission::read, request.topics[t].name))
                 response.topics[t].partitions[p].error = ErrorCode::topic_authorization_failed;
-            else if (const TopicListing::Partition* found = listing->find(request.topics[t].name, index))
-                changes[found->id] = offset;
-            else
+            else if (found == nullptr)
                 response.topics[t].partitions[p].error = ErrorCode::unknown_topic_or_partition;
+            else if (metadata && metadata->size() > metadata_bytes_max)
+                response.topics[t].partitions[p].error = ErrorCode::offset_metadata_too_large;
+            else
+                changes[found->id] = {offset, metadata.value_or("")};
         }
     commit_cursors(exchange, request.sender.group, ticket, std::move(changes),
                    [&exchange, response](ErrorCode error) { respond_to_commit(exchange, response, error); });
 }
 
-void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request, const pb::RetentionInfo& cursors,
-                          ErrorCode error) {
-    std::map<std::string, std::map<int32_t, int64_t>> offsets;
-    for (const pb::CursorInfo& cursor : cursors.cursors())
-        if (const auto partition = split_partition_name(cursor.topic() == 0 ? kAllTopic : cursor.topic_name());
-            partition && exchange.may(Permission::read, partition->first))
-            offsets[partition->first][partition->second] =
-                cursor.negative_offset() != 0 ? cursor.negative_offset() : to_offset(Position{cursor.lsn()});
+/// Adds `cursor` to `commits`, and returns the memory that this takes. Unless `adds_partitions` is true, fills in only
+/// the partitions that `commits` has already.
+uint64_t add_commit(const Exchange& exchange, const pb::CursorInfo& cursor, bool adds_partitions, Commits& commits) {
+    const auto partition = split_partition_name(cursor.topic() == 0 ? kAllTopic : cursor.topic_name());
+    if (!partition || !exchange.may(Permission::read, partition->first)) return 0;
+    const auto& [name, index] = *partition;
+    const auto topic = commits.find(name);
+    if (!adds_partitions && (topic == commits.end() || !topic->second.contains(index))) return 0;
+    const uint64_t topic_bytes = topic == commits.end() ? kListedItemBytes + name.size() : 0;
+    commits[name][index] = {
+        cursor.negative_offset() != 0 ? cursor.negative_offset() : to_offset(Position{cursor.lsn()}),
+        cursor.metadata()};
+    return topic_bytes + (adds_partitions ? kListedItemBytes : 0) + cursor.metadata().size();
+}
+
+void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request, Commits commits, ErrorCode error) {
     OffsetFetchResponse response{.error = error};
+    // A partition that is requested again gets no metadata, which could otherwise make the response huge.
+    const auto add = [&](int32_t index, Commit& commit, ErrorCode code) {
+        response.topics.back().partitions.push_back({index, commit.offset, code, std::exchange(commit.metadata, {})});
+    };
     if (!request.topics) {
-        for (const auto& [name, partitions] : offsets) {
+        for (auto& [name, partitions] : commits) {
             response.topics.push_back({name});
-            for (const auto& [index, offset] : partitions) response.topics.back().partitions.push_back({index, offset});
+            for (auto& [index, commit] : partitions) add(index, commit, ErrorCode::none);
         }
         return exchange.respond(std::move(response));
     }
     for (const PerTopic<int32_t>& topic : *request.topics) {
         response.topics.push_back({topic.name});
-        std::map<int32_t, int64_t>& of_topic = offsets[topic.name];
+        std::map<int32_t, Commit>& of_topic = commits[topic.name];
         const bool is_denied = error == ErrorCode::none && !exchange.may(Permission::read, topic.name);
         for (const int32_t index : topic.partitions)
-            response.topics.back().partitions.push_back({index, of_topic.try_emplace(index, -1).first->second,
-                                                         is_denied ? ErrorCode::topic_authorization_failed : error});
+            add(index, of_topic[index], is_denied ? ErrorCode::topic_authorization_failed : error);
     }
     exchange.respond(std::move(response));
 }
@@ -223,16 +284,36 @@ void describe_next_group(Exchange& exchange, bool wants_operations, std::set<std
                 describe_next_group(exchange, wants_operations, std::move(names), std::move(response));
                 return true;
             });
-    query_cursors(exchange, name,
-                  [&exchange, wants_operations, names = std::move(names),
-                   response = std::move(response)](const QueryResult& result) mutable {
-                      const bool exists = result && !(*result)->retained().cursors().empty();
+    const auto exists = std::make_shared<bool>(false);
+    const auto note = [exists](const pb::CursorInfo&) {
+        *exists = true;
+        return uint64_t{0};
+    };
+    visit_cursors(exchange, name, note,
+                  [&exchange, wants_operations, exists, names = std::move(names),
+                   response = std::move(response)](bool is_complete) mutable {
                       DescribeGroupsResponse::Item& item = response.groups.back();
-                      item.error = result ? ErrorCode::none : ErrorCode::coordinator_not_available;
-                      item.state = exists ? "Empty" : "Dead";
-                      item.protocol_type = exists ? "consumer" : "";
+                      item.error = is_complete ? ErrorCode::none : ErrorCode::coordinator_not_available;
+                      item.state = *exists ? "Empty" : "Dead";
+                      item.protocol_type = *exists ? "consumer" : "";
                       describe_next_group(exchange, wants_operations, std::move(names), std::move(response));
                   });
+}
+
+/// Removes the group's cursors from `page` on. `result` is the outcome if there are none.
+void remove_cursors(Exchange& exchange, const std::string& name, const Coordinator::CommitTicket& ticket,
+                    const std::string& page, ErrorCode result, const std::function<void(ErrorCode)>& then) {
+    exchange.query(cursors_request(name, page), [=, &exchange](const QueryResult& found) {
+        if (!found) return then(ErrorCode::coordinator_not_available);
+        CursorChanges removals;
+        for (const pb::CursorInfo& cursor : (*found)->retained().cursors()) removals[TopicId{cursor.topic()}] = {};
+        const ErrorCode so_far = removals.empty() ? result : ErrorCode::none;
+        commit_cursors(exchange, name, ticket, std::move(removals),
+                       [=, &exchange, next = (*found)->retained().next_page()](ErrorCode error) {
+                           if (error != ErrorCode::none) return then(error);
+                           next.empty() ? then(so_far) : remove_cursors(exchange, name, ticket, next, so_far, then);
+                       });
+    });
 }
 
 void delete_group(Exchange& exchange, const std::string& name, const std::function<void(ErrorCode)>& then) {
@@ -240,15 +321,9 @@ void delete_group(Exchange& exchange, const std::string& name, const std::functi
     if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none) return then(error);
     if (coordinator.find(name) != nullptr) return then(ErrorCode::non_empty_group);
     const Coordinator::CommitTicket ticket = coordinator.queue_commit(name);
-    const auto remove_all = [=, &exchange](const QueryResult& result) {
-        if (!result) return then(ErrorCode::coordinator_not_available);
-        CursorChanges removals;
-        for (const pb::CursorInfo& cursor : (*result)->retained().cursors())
-            removals[TopicId{cursor.topic()}] = kNoOffset;
-        removals.empty() ? then(ErrorCode::group_id_not_found) : commit_cursors(exchange, name, ticket, removals, then);
-    };
     // Only one request per group holds a list of its cursors.
-    await_turn(exchange, name, ticket, then, [=, &exchange] { query_cursors(exchange, name, remove_all); });
+    await_turn(exchange, name, ticket, then,
+               [=, &exchange] { remove_cursors(exchange, name, ticket, {}, ErrorCode::group_id_not_found, then); });
 }
 
 /// Deletes the group at index `next` of `response`, and continues with the following groups.
@@ -272,14 +347,16 @@ bool matches_state(const std::vector<std::string>& states, std::string_view stat
 }
 
 void list_groups(Exchange& exchange, const std::vector<std::string>& states) {
-    pb::Request request;
-    request.mutable_cursors();
-    exchange.query(request, [&exchange, states](const QueryResult& result) {
-        if (!result) return exchange.respond(ListGroupsResponse{ErrorCode::coordinator_not_available});
-        std::map<std::string, std::string> types;
-        for (const pb::CursorInfo& cursor : (*result)->retained().cursors())
-            if (cursor.name().starts_with(kGroupCursorPrefix))
-                types[cursor.name().substr(kGroupCursorPrefix.size())] = "consumer";
+    const auto found = std::make_shared<std::map<std::string, std::string>>();  // the protocol type by group
+    const auto add = [&exchange, found](const pb::CursorInfo& cursor) -> uint64_t {
+        const std::string& name = cursor.name();
+        if (!name.starts_with(kGroupCursorPrefix) || !exchange.may(Permission::cursor, name)) return 0;
+        const bool is_new = found->try_emplace(name.substr(kGroupCursorPrefix.size()), "consumer").second;
+        return is_new ? kListedItemBytes + name.size() : 0;
+    };
+    visit_cursors(exchange, {}, add, [&exchange, states, found](bool is_complete) {
+        if (!is_complete) return exchange.respond(ListGroupsResponse{ErrorCode::coordinator_not_available});
+        std::map<std::string, std::string> types = std::move(*found);
         for (const auto& [name, group] : exchange.services.coordinator.groups())
             if (group.member_count() != 0)
                 types[name] = group.protocol_type().empty() ? "consumer" : group.protocol_type();
@@ -416,8 +493,17 @@ void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request) {
 void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
     if (const ErrorCode error = check_group(exchange, request.group); error != ErrorCode::none)
         return respond_with_offsets(exchange, request, {}, error);
-    query_cursors(exchange, request.group, [&exchange, request](const QueryResult& result) {
-        if (result) return respond_with_offsets(exchange, request, (*result)->retained(), ErrorCode::none);
+    const auto commits = std::make_shared<Commits>();
+    if (request.topics)
+        for (const PerTopic<int32_t>& topic : *request.topics) {
+            std::map<int32_t, Commit>& partitions = (*commits)[topic.name];
+            for (const int32_t index : topic.partitions) partitions[index] = {};
+        }
+    const auto add = [&exchange, commits, wants_all = !request.topics](const pb::CursorInfo& cursor) {
+        return add_commit(exchange, cursor, wants_all, *commits);
+    };
+    visit_cursors(exchange, request.group, add, [&exchange, request, commits](bool is_complete) {
+        if (is_complete) return respond_with_offsets(exchange, request, std::move(*commits), ErrorCode::none);
         respond_with_offsets(exchange, request, {}, ErrorCode::not_coordinator);
     });
 }

@@ -474,10 +474,11 @@ struct OffsetCommitRequest {
     struct Partition {
         int32_t index = 0;
         int64_t offset = 0;
+        std::optional<std::string> metadata = {};
         void describe(Codec& codec) {
             codec(index, offset);
-            codec.constant(6, int32_t{-1});                   // leader epoch
-            codec.constant(0, std::optional<std::string>());  // metadata
+            codec.constant(6, int32_t{-1});  // leader epoch
+            codec(metadata);
         }
     };
     MemberIdentity sender = {};
@@ -514,11 +515,11 @@ struct OffsetFetchResponse {
         int32_t index = 0;
         int64_t offset = -1;
         ErrorCode error = ErrorCode::none;
+        std::string metadata = {};
         void describe(Codec& codec) {
             codec(index, offset);
-            codec.constant(5, int32_t{-1});    // leader epoch
-            codec.constant(0, std::string());  // metadata
-            codec(error);
+            codec.constant(5, int32_t{-1});  // leader epoch
+            codec(metadata, error);
         }
     };
     std::vector<PerTopic<Partition>> topics = {};

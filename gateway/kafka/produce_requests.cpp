@@ -6,8 +6,8 @@
 // connections, so the returned count is final. If an outcome is unknown, the connection closes, and the client's retry
 // opens the producer. A batch counts as a retry only if its contents match those of a stored batch (P3).
 //
-// Topic IDs and producers come from caches, and a stale ID must not cause an error. The batches that it has stopped are
-// submitted again, in order, after a lookup.
+// Topic IDs, policies and producers come from caches, and a stale entry must not cause an error. The batches that a
+// stale ID has stopped are submitted again, in order, after a lookup.
 #include "base/checksum.h"
 #include "base/format.h"
 #include "gateway/kafka/exchange.h"
@@ -81,7 +81,10 @@ public:
                 item.fail(check_request(request, item));
                 if (item.topic_name == kAllTopic || item.has_failed()) continue;
                 item.topic = exchange.backend.session.topics().find_cached(item.partition());
-                if (item.topic == kNoTopic) missing_.insert(item.topic_name);
+                const std::optional<bool> is_compacted =
+                    exchange.services.compaction.find(item.topic, exchange.backend.registration.lease());
+                item.is_compacted = is_compacted.value_or(false);
+                if (!is_compacted) missing_.insert(item.topic_name);
             }
     }
     ~Produce() {
@@ -109,6 +112,7 @@ private:
         std::string producer = {};  // the key in Client::producers; empty without idempotence
         uint64_t ticket = 0, bytes = 0;
         bool is_confirmed = false;                               // `topic` does not come from the cache
+        bool is_compacted = false, lacks_key = false;            // of the topic, and of some record in the batch
         std::shared_ptr<const client::TopicLookup> lookup = {};  // confirms `topic`
         client::EncodedBatch batch = {};  // kept while a batch without idempotence may have to be submitted again
         std::unique_ptr<const DecodedBatch> decoded = {};  // likewise for an idempotent batch
@@ -120,6 +124,11 @@ private:
         bool blocks_later_batches() const {
             return place.sequence >= 0 &&
                    (result.error == ErrorCode::not_enough_replicas || result.error == ErrorCode::request_timed_out);
+        }
+        /// Fails the item if compaction could not handle its records. Requires `is_confirmed`.
+        void check_keys() {
+            if (is_compacted && lacks_key)
+                fail({ErrorCode::invalid_record, "a compacted topic requires a key in every record"});
         }
         void fail(Failure failure) {
             // An idempotent batch must be retried, or all later batches are out of order. aiokafka does not retry after
@@ -152,12 +161,14 @@ private:
             const TopicListing::Partition* partition =
                 listing ? listing->find(item.topic_name, item.result.index) : nullptr;
             item.is_confirmed = partition != nullptr || item.topic_name == kAllTopic;
-            if (partition != nullptr)
+            if (partition != nullptr) {
                 item.topic = partition->id;
-            else if (!listing)
+                item.is_compacted = partition->is_compacted;
+            } else if (!listing) {
                 item.fail(query_failure(listing.error()));
-            else if (item.topic == kNoTopic && item.topic_name != kAllTopic)
+            } else if (item.topic == kNoTopic && item.topic_name != kAllTopic) {
                 item.fail({ErrorCode::unknown_topic_or_partition});
+            }
         }
     }
 
@@ -205,6 +216,8 @@ private:
         const auto lookup = std::exchange(item.lookup, nullptr);
         item.topic = lookup->id;
         item.is_confirmed = true;
+        item.is_compacted = lookup->is_compacted;
+        item.check_keys();
         item.producer.clear();  // the name contains the topic's ID
         if (lookup->error && lookup->error->reason == Reason::no_topic)
             item.fail({ErrorCode::unknown_topic_or_partition, lookup->error->message});
@@ -252,7 +265,14 @@ private:
     /// Returns true once the item has been submitted or has its result, and false if it has to wait.
     bool submit(Item& item, Instant now) {
         if (!decoded_ && !decode(item)) return item.has_failed();
-        if (decoded_->header.producer_id < 0) {
+        if (item.is_compacted && item.lacks_key) {  // only a lookup may establish an error
+            if (!item.is_confirmed && !item.lookup) start_lookup(item, now);
+            if (!complete_lookup(item, now)) return false;
+            item.check_keys();
+        }
+        if (item.has_failed()) {
+            item.decoded = nullptr;
+        } else if (decoded_->header.producer_id < 0) {
             if (client_.series->has_failed) {
                 if (!exchange_.is_oldest() || !in_flight_.empty()) return false;  // earlier batches may be resubmitted
                 client_.series = std::make_shared<client::BatchSeries>();
@@ -279,6 +299,7 @@ private:
             return false;
         DecodedBatch decoded = decode_batch(item.records, limits);
         item.fail(std::move(decoded.failure));
+        item.lacks_key = decoded.lacks_key;
         if (!item.has_failed()) decoded_ = std::move(decoded);
         update_usage();
         return !item.has_failed();

@@ -14,6 +14,9 @@ namespace raftd::gateway::kafka {
 namespace {
 
 constexpr int32_t kEncodedRecordBytesMin = 7;
+/// Converting a batch takes 32 bytes per record, which must fit in the gateway's memory for one step.
+constexpr int32_t kBatchRecordsMax = 1 << 18;
+constexpr int64_t kOffsetDeltaMax = INT32_MAX - 1;  // clients add 1 in 32 bits
 
 uint32_t batch_crc(std::string_view batch) {
     const std::string_view covered = batch.substr(BatchHeader::kCrcEnd);
@@ -45,14 +48,17 @@ Failure check_header(std::string_view encoded, const BatchHeader& header) {
         return {ErrorCode::transactional_id_authorization_failed, "transactions are not supported"};
     if (header.record_count <= 0 || header.last_offset_delta != header.record_count - 1)
         return {ErrorCode::invalid_record, "the record count does not match the last offset"};
+    if (header.record_count > kBatchRecordsMax)
+        return {ErrorCode::message_too_large, fmt::format("a batch may have at most {} records", kBatchRecordsMax)};
     if (header.producer_id >= 0 && (header.producer_epoch < 0 || header.base_sequence < 0))
         return {ErrorCode::invalid_record, "the batch has a producer ID, but no epoch or sequence number"};
     return {};
 }
 
-/// Removes the record with `offset_delta` from `input`, appends its metadata to `items`, and returns its value. Returns
-/// std::nullopt if the record is malformed.
-std::optional<std::string_view> take_record(std::string_view& input, int32_t offset_delta, std::string& items) {
+/// Removes the record with `offset_delta` from `input`, appends its metadata to `items`, and returns its value. Sets
+/// `lacks_key` if the record has no key. Returns std::nullopt if the record is malformed.
+std::optional<std::string_view> take_record(std::string_view& input, int32_t offset_delta, std::string& items,
+                                            bool& lacks_key) {
     std::optional<std::string_view> record, value;
     if (!take_nullable(input, record) || !record || record->empty()) return std::nullopt;
     std::string_view rest = record->substr(1);  // skips the unused attributes
@@ -67,6 +73,7 @@ std::optional<std::string_view> take_record(std::string_view& input, int32_t off
     if (header_count != to_zigzag(metadata.header_count)) return std::nullopt;
     metadata.time_delta_ms = from_zigzag(*time);
     metadata.is_null = !value;
+    lacks_key |= !metadata.key;
     metadata.encode(items);
     return value.value_or("");
 }
@@ -87,25 +94,25 @@ uint32_t hash_contents(const client::EncodedBatch& batch, std::span<const ByteVi
     return static_cast<uint32_t>(hash);
 }
 
-std::optional<client::EncodedBatch> convert_records(const BatchHeader& header, std::string_view input,
-                                                    uint32_t& content_tag) {
+std::optional<DecodedBatch> convert_records(const BatchHeader& header, std::string_view input) {
     if (header.record_count > std::ssize(input) / kEncodedRecordBytesMin) return std::nullopt;
     std::vector<ByteView> values, metadata;
     values.reserve(static_cast<size_t>(header.record_count));
     metadata.reserve(values.capacity());
+    DecodedBatch decoded{.header = header};
     std::string items;
     items.reserve(input.size());  // an item is smaller than its record, so the views stay valid
     for (int32_t i = 0; i < header.record_count; ++i) {
         const size_t start = items.size();
-        const std::optional<std::string_view> value = take_record(input, i, items);
+        const std::optional<std::string_view> value = take_record(input, i, items, decoded.lacks_key);
         if (!value) return std::nullopt;
         values.push_back(as_bytes(*value));
         metadata.push_back(as_bytes(std::string_view(items).substr(start)));
     }
     if (!input.empty()) return std::nullopt;
-    client::EncodedBatch batch = client::EncodedBatch::encode(values, metadata, header.base_time_ms);
-    if (header.producer_id >= 0) content_tag = hash_contents(batch, values, metadata);
-    return batch;
+    decoded.batch = client::EncodedBatch::encode(values, metadata, header.base_time_ms);
+    if (header.producer_id >= 0) decoded.content_tag = hash_contents(decoded.batch, values, metadata);
+    return decoded;
 }
 
 uint64_t zigzag_bytes(int64_t value) { return (static_cast<uint64_t>(std::bit_width(to_zigzag(value) | 1)) + 6) / 7; }
@@ -139,14 +146,14 @@ DecodedBatch decode_batch(std::string_view encoded, const client::Limits& limits
         records = {output.data(), output.size()};
     }
     if (records.size() > body_bytes_max(limits)) return {too_large_failure(limits)};
-    uint32_t content_tag = 0;
-    std::optional<client::EncodedBatch> batch = convert_records(header, records, content_tag);
-    if (!batch)
+    std::optional<DecodedBatch> decoded = convert_records(header, records);
+    if (!decoded)
         return {{ErrorCode::invalid_record, "a record is malformed, or the counts or offsets are inconsistent"}};
-    if (batch->record_bytes_max > limits.record_bytes_max ||
-        batch->body_bytes() > (batch->count == 1 ? body_bytes_max(limits) : limits.batch_bytes_max))
+    const client::EncodedBatch& batch = decoded->batch;
+    if (batch.record_bytes_max > limits.record_bytes_max ||
+        batch.body_bytes() > (batch.count == 1 ? body_bytes_max(limits) : limits.batch_bytes_max))
         return {too_large_failure(limits)};
-    return {{}, header, std::move(*batch), content_tag};
+    return std::move(*decoded);
 }
 
 void seal_batch(BatchHeader header, std::string& batch) {
@@ -160,16 +167,16 @@ void seal_batch(BatchHeader header, std::string& batch) {
 bool RecordBatchWriter::try_add(const client::StreamRecord& record, int64_t offset, uint64_t bytes_max) {
     const std::optional<RecordMetadata> decoded = RecordMetadata::decode(record.metadata);
     const RecordMetadata metadata = decoded.value_or(RecordMetadata());
-    const bool has_time = decoded && (record.base_time_ms != kNoProducerTime || metadata.time_delta_ms != 0);
-    const int64_t time_ms = has_time ? wrapping_add(record.base_time_ms, static_cast<uint64_t>(metadata.time_delta_ms))
-                                     : static_cast<int64_t>(record.timestamp_ms);
+    const int64_t time_ms = record_time_ms(decoded, record.base_time_ms, record.timestamp_ms);
     if (bytes_.empty()) header_ = {.base_offset = offset, .base_time_ms = time_ms};
+    const int64_t offset_delta = offset - header_.base_offset;
+    if (offset_delta > kOffsetDeltaMax) return false;
     const int64_t time_delta = wrapping_add(time_ms, 0 - static_cast<uint64_t>(header_.base_time_ms));
     const std::string_view key = metadata.key.value_or(""), value = as_text(record.data);
     const int64_t key_length = metadata.key ? std::ssize(key) : -1;
     const int64_t value_length = metadata.is_null && value.empty() ? -1 : std::ssize(value);
-    const uint64_t length = 1 + zigzag_bytes(time_delta) + zigzag_bytes(header_.record_count) +
-                            zigzag_bytes(key_length) + key.size() + zigzag_bytes(value_length) + value.size() +
+    const uint64_t length = 1 + zigzag_bytes(time_delta) + zigzag_bytes(offset_delta) + zigzag_bytes(key_length) +
+                            key.size() + zigzag_bytes(value_length) + value.size() +
                             zigzag_bytes(metadata.header_count) + metadata.headers.size();
     const uint64_t start = std::max(bytes_.size(), BatchHeader::kBytes);
     if (start + zigzag_bytes(static_cast<int64_t>(length)) + length > bytes_max) return false;
@@ -178,16 +185,27 @@ bool RecordBatchWriter::try_add(const client::StreamRecord& record, int64_t offs
     put(static_cast<int64_t>(length));
     put(0);  // attributes
     put(time_delta);
-    put(header_.record_count);
+    put(offset_delta);
     put(key_length);
     bytes_ += key;
     put(value_length);
     bytes_ += value;
     put(metadata.header_count);
     bytes_ += metadata.headers;
-    header_.last_offset_delta = header_.record_count++;
+    header_.last_offset_delta = static_cast<int32_t>(offset_delta);
+    ++header_.record_count;
     header_.max_time_ms = std::max(header_.max_time_ms, time_ms);
     return true;
+}
+
+int64_t RecordBatchWriter::skip(int64_t begin, int64_t end, uint64_t bytes_max) {
+    if (bytes_.empty()) {
+        if (BatchHeader::kBytes > bytes_max) return begin;
+        header_ = {.base_offset = begin, .base_time_ms = -1, .max_time_ms = -1};
+        bytes_.resize(BatchHeader::kBytes);
+    }
+    header_.last_offset_delta = static_cast<int32_t>(std::min(end - 1 - header_.base_offset, kOffsetDeltaMax));
+    return header_.base_offset + header_.last_offset_delta + 1;
 }
 
 std::string RecordBatchWriter::finish() {

@@ -39,6 +39,7 @@ struct DecodedBatch {
     BatchHeader header = {};
     client::EncodedBatch batch = {};
     uint32_t content_tag = 0;  // for an idempotent producer: a hash of the records without their timestamps
+    bool lacks_key = false;    // some record has no key
 };
 
 /// Returns an upper bound on the size of the batch that decode_batch() returns for `encoded`.
@@ -49,14 +50,18 @@ DecodedBatch decode_batch(std::string_view encoded, const client::Limits& limits
 /// `batch` must already contain the records.
 void seal_batch(BatchHeader header, std::string& batch);
 
-/// Encodes consecutive records as one uncompressed record batch.
+/// Encodes records as one uncompressed record batch. Their offsets must increase, and may have gaps.
 class RecordBatchWriter {
 public:
-    /// Adds `record` at `offset` and returns true, unless the batch would then be larger than `bytes_max`.
+    /// Adds `record` at `offset` and returns true, unless the batch would then be larger than `bytes_max` or span
+    /// too many offsets.
     bool try_add(const client::StreamRecord& record, int64_t offset, uint64_t bytes_max);
-    /// Returns the size of the batch, which is 0 without records.
+    /// Extends the batch, even if it has no records, over the offsets in [begin, end), which have no records. A
+    /// consumer continues after the last offset of a batch. Returns the end that was reached within the limits.
+    int64_t skip(int64_t begin, int64_t end, uint64_t bytes_max);
+    /// Returns the size of the batch, which is 0 if it spans no offset.
     uint64_t size() const { return bytes_.size(); }
-    /// Returns the encoded batch, or an empty string if no record was added. The writer must not be used afterward.
+    /// Returns the encoded batch, or an empty string if size() is 0. The writer must not be used afterward.
     std::string finish();
 
 private:

@@ -114,7 +114,8 @@ void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries
             if (topic.error != ErrorCode::none) continue;
             if (const auto found = listing->topics.find(name); found != listing->topics.end())
                 topic.partitions = found->second.size();
-            else if (!may_create || !exchange.may(Permission::append, name))
+            else if (!may_create || !exchange.backend.settings.kafka_auto_create_topics ||
+                     !exchange.may(Permission::append, name))
                 topic.error = ErrorCode::unknown_topic_or_partition;
             else if (static_cast<uint64_t>(creation.create_topics().names_size()) + count <= kTopicsPerCommandMax)
                 add_partition_names(creation, name, count);
@@ -266,7 +267,7 @@ std::vector<DescribeConfigsResponse::Config> list_configs(const Exchange& exchan
                    {"max.message.bytes", batch_bytes}, {"message.timestamp.type", "CreateTime"},
                    {"retention.bytes", bytes},         {"retention.ms", age}};
     else
-        configs = {{"auto.create.topics.enable", "true"},
+        configs = {{"auto.create.topics.enable", exchange.backend.settings.kafka_auto_create_topics ? "true" : "false"},
                    {"log.cleanup.policy", "delete"},
                    {"log.retention.bytes", bytes},
                    {"log.retention.ms", age},

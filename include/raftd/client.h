@@ -511,7 +511,7 @@ public:
     /// a longer list is not an atomic snapshot.
     [[nodiscard]] Result<std::vector<TopicInfo>> topics(std::string_view prefix = {});
     /// Atomically creates those of up to 1,024 topics that do not exist, and returns all of them in the order of
-    /// `names`. A name has 1 to 255 letters, digits and characters from `._-:/`, and must not start with `__` or have
+    /// `names`. A name has 1 to 255 letters, digits and characters from `._-:/`, and must not be `__all` or have
     /// only dots. Fails with `conflict` and Reason::topic_limit if the cluster cannot hold that many topics.
     [[nodiscard]] Result<std::vector<TopicInfo>> create_topics(const std::vector<std::string>& names);
     /// Atomically deletes up to 1,024 topics and their cursors, and ends their tails. The records stay in the log until

@@ -29,7 +29,7 @@ Result<void> check_topic_name(std::string_view name) {
         return invalid_topic_name(std::string(shown) + " is not allowed", "use only letters, digits and . _ - : /");
     }
     if (name.find_first_not_of('.') == std::string_view::npos) return invalid_topic_name("the name has only dots");
-    if (name.starts_with("__")) return invalid_topic_name("the prefix `__` is reserved");
+    if (base_name_of(name) == kAllTopic) return invalid_topic_name("`__all` is reserved for the entire log");
     return {};
 }
 

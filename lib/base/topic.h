@@ -28,6 +28,10 @@ inline std::string_view base_name_of(std::string_view topic) {
 
 /// The prefix of the cursors that store the offsets of Kafka consumer groups.
 inline constexpr std::string_view kGroupCursorPrefix = "kafka/";
+/// The most metadata that a group can commit with one offset. This is Kafka's default of offset.metadata.max.bytes.
+inline constexpr size_t kCommitMetadataBytesMax = 4096;
+/// The Kafka topic that stands for the entire log. It and its partitions are the only reserved names.
+inline constexpr std::string_view kAllTopic = "__all";
 /// Below feature level 3, the producer with which a Kafka coordinator fences its predecessor. It is never evicted.
 inline constexpr std::string_view kCoordinatorProducer = "kafka-groups";
 /// The prefix of the producers that represent Kafka clients. Only at feature level 2 does it affect their eviction.

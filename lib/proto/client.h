@@ -123,6 +123,9 @@ inline constexpr uint64_t kTailTopicNames = 2;
 /// Option: the client understands compacted batches (base/compacted_batch.h). Without this option, the tail of a topic
 /// that has ever been compacted ends with TailCode::bad_request.
 inline constexpr uint64_t kTailCompacted = 4;
+/// Option: for a tail of one topic, TailFrom::time_ms refers to record times (base/record_metadata.h). The tail starts
+/// at the first batch that has a record with at least that time.
+inline constexpr uint64_t kTailRecordTime = 8;
 /// The request for a tail with kTailTopic.
 struct TopicTailOpen {
     TailOpenWithOptions request;  // `size` includes the topic

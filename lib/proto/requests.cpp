@@ -41,8 +41,8 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kTrimTopic:
         case Kind::kErase: return of_topic_retention({.is_command = true, .is_essential = true});
         case Kind::kKeep: return {.is_command = true, .is_essential = true};
-        case Kind::kChangeRetention:
-        case Kind::kCommitOffsets: return kOverwrite;
+        case Kind::kChangeRetention: return kOverwrite;
+        case Kind::kCommitOffsets: return large(kOverwrite);  // the metadata of one offset can take 4 KiB
         case Kind::kChangeCursor: {
             const bool is_advance = request.change_cursor().op() == pb::CursorChange::ADVANCE;
             return {.is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = !is_advance};

@@ -39,7 +39,8 @@ using Values = std::vector<std::string>;
 /// Returns the encoded records of a batch, without its header.
 inline std::string encode_records(const Values& values) {
     RecordBatchWriter writer;
-    for (const std::string& value : values) writer.try_add({.data = as_bytes(value)}, 0, UINT64_MAX);
+    for (int64_t offset = 0; const std::string& value : values)
+        writer.try_add({.data = as_bytes(value)}, offset++, UINT64_MAX);
     return writer.finish().substr(BatchHeader::kBytes);
 }
 inline std::string seal(const BatchHeader& header, const std::string& records) {

@@ -94,11 +94,18 @@ std::optional<RetentionRecord> decode_retention_record(std::string_view value) {
     return record;
 }
 
-std::string encode_cursor_record(const CursorRecord& record) {
+std::string encode_cursor_record(const CursorRecord& record, std::string_view metadata) {
+    if (!metadata.empty()) return encode_struct(record).append(metadata);
     return encode_with_change_ids(record, offsetof(CursorRecord, negative_offset));
 }
 
+std::string_view cursor_metadata_of(std::string_view value) {
+    return value.substr(std::min(value.size(), sizeof(CursorRecord)));
+}
+
 std::optional<CursorRecord> decode_cursor_record(std::string_view value) {
+    if (cursor_metadata_of(value).size() > kCommitMetadataBytesMax) return std::nullopt;
+    value = value.substr(0, sizeof(CursorRecord));
     const auto record = decode_with_change_ids<CursorRecord>(value, offsetof(CursorRecord, negative_offset));
     if (!record || record->lsn == 0 || record->hold > 1 || record->reserved != 0 ||
         (record->hold == 0 && record->hold_bytes_max != 0))

@@ -13,12 +13,12 @@
 //   v            retention rules and the progress of erasure (see snapshot/state/topic_retention.h)
 //   y/<n>        block number n of the kept files
 //   x/<name>     if the cursor n/<name> has a pattern: its accepted loss as a u64, followed by the pattern
-//   q/<id><name> cursor of topic <id>: CursorRecord
+//   q/<id><name> cursor of topic <id>: CursorRecord, followed by any metadata
 //   u/<id>       member ID that has been used; the value is empty
 //   c/<index>    body of a configuration entry
 //   m/<index>    start of an archive: ArchiveMarkRecord
 //   t            first LSN and retention policy: RetentionRecord
-//   n/<name>     cursor: CursorRecord
+//   n/<name>     cursor: CursorRecord, followed by any metadata
 //   k/<index>    checkpoint or upload, keyed by the entry that started it: CheckpointRecord
 #pragma once
 
@@ -148,7 +148,9 @@ std::optional<ArchiveMarkRecord> decode_archive_mark(std::string_view value);
 
 std::string encode_retention_record(const RetentionRecord& record);
 std::optional<RetentionRecord> decode_retention_record(std::string_view value);
-std::string encode_cursor_record(const CursorRecord& record);
+std::string encode_cursor_record(const CursorRecord& record, std::string_view metadata = {});
+/// Returns the metadata of a committed offset, which follows the complete CursorRecord in `value`.
+std::string_view cursor_metadata_of(std::string_view value);
 std::optional<CursorRecord> decode_cursor_record(std::string_view value);
 std::string encode_checkpoint_record(const CheckpointRecord& record);
 std::optional<CheckpointRecord> decode_checkpoint_record(std::string_view value);

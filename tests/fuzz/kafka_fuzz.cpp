@@ -34,10 +34,11 @@ std::string encode_for_consumer(const client::EncodedBatch& batch) {
     RecordReader records(header, body);
     MetadataReader metadata = MetadataReader::open(header, body).value();
     RecordBatchWriter writer;
-    while (const auto record = records.next()) {
+    for (int64_t offset = 0; const auto record = records.next(); ++offset) {
         const ByteView item = metadata.next().value();
         require(RecordMetadata::decode(item).has_value());
-        writer.try_add({.data = *record, .metadata = item, .base_time_ms = metadata.base_time_ms()}, 0, UINT64_MAX);
+        writer.try_add({.data = *record, .metadata = item, .base_time_ms = metadata.base_time_ms()}, offset,
+                       UINT64_MAX);
     }
     return writer.finish();
 }

@@ -62,7 +62,7 @@ public:
 private:
     static constexpr StateLimits kLimits{};
     static constexpr uint64_t kGroupCursors = 250;  // as many as a request of 4 KiB can list
-    static constexpr uint64_t kHolds = kLimits.retention.cursors_max - kGroupCursors;
+    static constexpr uint64_t kHolds = kLimits.retention.cursors_max;
 
     /// Returns a distinct name for each number. Comparisons are slow, because the names differ only at the end.
     static std::string name_of(uint64_t number, size_t bytes) {
@@ -91,7 +91,8 @@ private:
         for (uint64_t i = 0; i < proto::kStandaloneGatewaysMax; ++i) change_gateway(i);
         store_groups(proto::kGroupsMax);
         change_tokens(proto::kTokensMax);
-        commit_offsets(1);
+        for (uint64_t group = 0; group < kLimits.retention.offsets_max / kGroupCursors; ++group)
+            commit_offsets(1, group);
         // Every trim has to examine all of these holds, because each exceeds its limit.
         for (uint64_t i = 0; i < kHolds; ++i)
             emit_(log_.set_cursor(name_of(i, kCursorNameBytesMax), 100 + random_.below(10'000), true, 1));
@@ -149,14 +150,14 @@ private:
         }
         emit_(log_.add_gateway_request(request));
     }
-    void commit_offsets(uint64_t position) {
+    void commit_offsets(uint64_t position, uint64_t group = 0) {
         pb::Request request;
         pb::CommitOffsets& commit = *request.mutable_commit_offsets();
-        commit.set_name("kafka/group");
+        commit.set_name("kafka/" + name_of(group, proto::kGroupNameBytesMax));
         commit.set_coordinator_epoch(coordinator_epoch_);
         for (uint64_t i = 0; i < kGroupCursors; ++i) {
             pb::CommitOffsets::Cursor& cursor = *commit.add_cursors();
-            cursor.set_topic(raw(topics_[i * (topics_.size() / kGroupCursors)].id));
+            cursor.set_topic(raw(topics_[i * (topics_.size() / kGroupCursors) + group].id));
             cursor.set_lsn(position);
         }
         emit_(log_.add_request(request));

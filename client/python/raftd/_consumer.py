@@ -87,7 +87,7 @@ class Consumer:
         """Returns where the consumer starts if its cursor does not exist."""
         if self._topic is not None:
             return 1
-        for cursor in self._retry(lambda: self._log._get("/v1/cursors"))["cursors"]:
+        for cursor in self._retry(lambda: self._log._list_cursors({})):
             if cursor["name"] == self._name and cursor.get("topic"):
                 raise Refused("conflict", f"cannot create cursor {self._name} for the entire log: topic "
                               f"{cursor['topic']} has a cursor with that name",

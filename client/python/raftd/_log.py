@@ -643,8 +643,17 @@ class Log(RetentionMethods):
         In the name of a cursor, a byte that is not UTF-8 is a surrogate, as with the error handler `surrogateescape`.
         """
         query = topic_query(topic)
-        return {_cursor_name(cursor): cursor[key_of(topic)] for cursor in self._get("/v1/cursors", query)["cursors"]
+        return {_cursor_name(cursor): cursor[key_of(topic)] for cursor in self._list_cursors(query)
                 if cursor.get("topic") == query.get("topic")}
+
+    def _list_cursors(self, query):
+        """Returns the cursors of all pages."""
+        page = self._get("/v1/cursors", query)
+        cursors = page["cursors"]
+        while "next_page" in page:
+            page = self._get("/v1/cursors", {**query, "page": page["next_page"]})
+            cursors += page["cursors"]
+        return cursors
 
     def cursor(self, name: str, *, topic: str | Topic | None = None) -> int | None:
         """Returns the LSN or position of the consumer's next record, or None if there is no such cursor."""

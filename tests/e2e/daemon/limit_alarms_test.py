@@ -133,15 +133,17 @@ class Tables(LimitCase):
 
     def test_cursors_of_kafka_groups(self):
         self.create_topic("t", 1000)
-        self.assertEqual([self.commit(f"g{number}") for number in range(9)], [0] * 9)
-        self.expect("limit_near cursors", "the cluster is near its limit on cursors (9000 of 9900)")
-        self.assertNotEqual(self.commit("g9"), 0)
-        # The gateway sends a large commit in parts, and the first part that does not fit is refused.
-        count = int(re.search(r'^raftd_cursors\S+ (\d+)', self.cluster.run("debug", "metrics").stdout, re.M)[1])
-        self.assertLess(count, 9900)
-        self.expect("limit_reached cursors", f"the cluster has reached its limit on cursors ({count} of 9900)")
+        self.assertEqual([self.commit(f"g{number}") for number in range(100)], [0] * 100)
+        self.assertEqual(len(self.cluster.run("cursor", "list", "-o", "jsonl").stdout.splitlines()), 100_000)
         self.cluster.run("cursor", "delete", "kafka/g0", "--topic", "t", "--yes")
-        self.expect("limit_near cursors", f"the cluster is near its limit on cursors ({count - 1} of 9900)")
+        near = "the cluster is near its limit on committed offsets of Kafka groups"
+        self.expect("limit_near kafka_offsets", f"{near} (99999 of 100000)")
+        # The gateway sends a large commit in parts, and the first part that does not fit is refused.
+        self.assertNotEqual(self.commit("g100"), 0)
+        self.expect("limit_reached kafka_offsets",
+                    "the cluster has reached its limit on committed offsets of Kafka groups (99999 of 100000)")
+        self.cluster.run("cursor", "delete", "kafka/g1", "--topic", "t", "--yes")
+        self.expect("limit_near kafka_offsets", f"{near} (99998 of 100000)")
 
     def test_topics(self):
         for number in range(100):

@@ -302,7 +302,7 @@ class Topics(unittest.TestCase):
         with Cluster(1) as cluster:
             append(cluster, "orders", "a")
             for name, message in (("", "empty"), ("x" * 256, "256 bytes"), ("a b", "` ` is not allowed"),
-                                  ("é", "byte 0xc3"), ("..", "only dots"), ("__x", "reserved")):
+                                  ("é", "byte 0xc3"), ("..", "only dots"), ("__all", "reserved")):
                 for words in (["append", "x", "--topic"], ["tail", "--topic"], ["get", 1, "--topic"],
                               ["cursor", "list", "--topic"], ["topic", "create", "valid"], ["topic", "delete"]):
                     self.assertIn(message, cluster.run(*words, name, check=2).stderr, words)

@@ -39,17 +39,20 @@ public:
     static constexpr uint32_t kFirstHost = 180;
     static constexpr int32_t kFirstBrokerId = kStandaloneBrokerIdMin;
 
-    KafkaGateway(sim::SimFixture& world, int32_t number, uint64_t seed, Duration timeout, uint32_t host_offset = 0)
+    KafkaGateway(sim::SimFixture& world, int32_t number, uint64_t seed, Duration timeout, uint32_t host_offset = 0,
+                 conf::GatewaySettings settings = {})
         : GatewayProcess(world, kFirstHost + host_offset + static_cast<uint32_t>(number),
-                         make_options(world, number, seed, timeout)) {}
+                         make_options(world, number, seed, timeout, std::move(settings))) {}
     ~KafkaGateway() { EXPECT_FALSE(machine.exit_status()) << machine.exit_status()->message; }
 
     std::string peer = "127.0.0.1";  // the address of later clients
     const bool& is_accepting = streams.is_accepting;
 
 private:
-    static GatewayOptions make_options(sim::SimFixture& world, int32_t number, uint64_t seed, Duration timeout) {
-        GatewayOptions options{.session = {}, .settings = {.kafka = {{"internal"}, {"external"}}}};
+    static GatewayOptions make_options(sim::SimFixture& world, int32_t number, uint64_t seed, Duration timeout,
+                                       conf::GatewaySettings settings) {
+        settings.kafka = {{"internal"}, {"external"}};
+        GatewayOptions options{.session = {}, .settings = std::move(settings)};
         for (const std::string& name : world.cluster.names()) options.session.endpoints.push_back(name + ":7002");
         options.session.timeout = timeout;
         options.session.seed = seed;

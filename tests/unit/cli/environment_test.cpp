@@ -50,6 +50,7 @@ TEST(RunEnvironment, MemberTakesItsNameFromTheHost) {
                                             {"KAFKA_EXTERNAL", "a=x:1,b=y:2"},
                                             {"GATEWAY_HOSTS", "p,q"},
                                             {"GATEWAY_KAFKA_PARTITIONS", "3"},
+                                            {"GATEWAY_KAFKA_AUTO_CREATE_TOPICS", "false"},
                                             {"DEBUG_FAULTS", "true"},
                                             {"RECOVER", "a:" + to_hex(ClusterId{1, 2})}})
                                .value();
@@ -60,6 +61,7 @@ TEST(RunEnvironment, MemberTakesItsNameFromTheHost) {
     EXPECT_EQ(settings.gateway.listener("external").advertised.host, "y");
     EXPECT_EQ(settings.gateway.hosts, (std::vector<std::string>{"p", "q"}));
     EXPECT_EQ(settings.gateway.kafka_partitions, 3u);
+    EXPECT_FALSE(settings.gateway.kafka_auto_create_topics);
     EXPECT_TRUE(settings.node.debug.faults);
     EXPECT_FALSE(settings.recover_from);
 }

@@ -77,6 +77,17 @@ struct TopicState : testing::Test {
     }
 };
 
+// Members of version 0.2.0 refuse these names, so their states would diverge.
+TEST_F(TopicState, UnderscoresAreReservedBelowLevelThree) {
+    pb::Request request;
+    request.mutable_create_topics()->add_names("__heartbeat");
+    cluster.apply_entry(log.add_request(request));
+    EXPECT_EQ(state.topics().size(), 0u);
+    cluster.apply_entry(log.raise_feature(kUnderscoreNamesFeatureLevel));
+    cluster.apply_entry(log.add_request(request));
+    EXPECT_EQ(daemon::State::load(cluster.limits, save()).value().topics().size(), 1u);
+}
+
 // Members of version 0.1.0 reject unknown keys and results of another size.
 TEST_F(TopicState, UsesNoNewKeysWithoutTopics) {
     const uint64_t producer = open_producer();

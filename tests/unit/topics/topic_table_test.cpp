@@ -27,7 +27,8 @@ TEST(TopicNames, ErrorNamesViolatedRule) {
                                                            {"a\x1b", "byte 0x1b"},
                                                            {".", "only dots"},
                                                            {"...", "only dots"},
-                                                           {"__a", "reserved"}};
+                                                           {"__all", "reserved"},
+                                                           {"__all:1", "reserved"}};
     for (const auto& [name, rule] : invalid) {
         const Result<void> checked = check_topic_name(name);
         ASSERT_FALSE(checked) << name;

@@ -1,0 +1,207 @@
+// Tests what Kafka clients see of offsets and of the limits around them: gaps after compaction, searches by time,
+// committed offsets and their metadata, and the names and keys that a topic accepts.
+#include "tests/simulated/cluster/kafka_fixture.h"
+#include "tests/support/memory_store.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+using enum ErrorCode;
+using Offsets = std::vector<int64_t>;
+
+struct TestRecord {
+    std::optional<std::string_view> key = {};
+    int64_t time_ms = 0;
+    bool is_tombstone = false;
+};
+
+std::string batch_of(const std::vector<TestRecord>& records, const std::string& value = "") {
+    RecordBatchWriter writer;
+    int64_t offset = 0;
+    for (const TestRecord& record : records) {
+        std::string item;
+        RecordMetadata{record.time_ms, record.is_tombstone, record.key}.encode(item);
+        writer.try_add({.data = as_bytes(value), .metadata = as_bytes(item)}, offset++, UINT64_MAX);
+    }
+    return writer.finish();
+}
+
+/// Returns the offsets of the records in `batch`, followed by the offset at which a consumer continues.
+Offsets offsets_of(std::string_view batch) {
+    if (batch.empty()) return {};
+    BatchHeader header;
+    Codec::decoder(batch)(header);
+    Offsets offsets;
+    std::optional<std::string_view> record;
+    for (batch.remove_prefix(BatchHeader::kBytes); take_nullable(batch, record);) {
+        record->remove_prefix(1);
+        take_varint(*record);  // the timestamp
+        offsets.push_back(header.base_offset + from_zigzag(take_varint(*record).value()));
+    }
+    EXPECT_EQ(std::ssize(offsets), header.record_count);
+    offsets.push_back(header.base_offset + header.last_offset_delta + 1);
+    return offsets;
+}
+
+sim::ClusterOptions small_limits() {
+    sim::ClusterOptions options;
+    options.state.retention = {.cursors_max = 3, .offsets_max = 20, .metadata_bytes_max = 10'000};
+    return options;
+}
+
+struct SimKafkaOffsets : testing::Test, KafkaWorld {
+    SimKafkaOffsets() : KafkaWorld(1, small_limits()) { wait_for_coordinator(0); }
+
+    void set_rule(pb::RuleChange::Op op, uint64_t tombstone_ms = 0) {
+        pb::Request request;
+        pb::RuleChange& rule = *request.mutable_change_rule();
+        rule.set_op(op), rule.set_pattern("t"), rule.set_tombstone_ms(tombstone_ms);
+        administer(request);
+    }
+    /// Trims the entire log, and has the kept records compacted.
+    void trim_and_erase() {
+        pb::Request request;
+        request.mutable_trim()->set_before(raw(state(leader()).point().lsn_next));
+        administer(request);
+        request.mutable_erase();
+        administer(request);
+        run_for(seconds(5));
+    }
+    Offsets fetch_offsets(int64_t from) { return offsets_of(connect(1).fetch("t", from).records.data); }
+    std::pair<int64_t, int64_t> search(int64_t time_ms) {
+        const ListOffsetsResponse::Partition result = client.list_offset("t", time_ms);
+        EXPECT_EQ(result.error, none);
+        return {result.offset, result.timestamp};
+    }
+    std::vector<ErrorCode> commit(const std::string& group, const std::string& topic, const Values& metadata) {
+        OffsetCommitRequest request{.sender = {group}, .topics = {{topic, {}}}};
+        for (int32_t i = 0; const std::string& text : metadata) request.topics[0].partitions.push_back({i++, 7, text});
+        const OffsetCommitResponse response = client.call(kOffsetCommit, request);
+        std::vector<ErrorCode> errors;
+        for (const auto& partition : response.topics.at(0).partitions) errors.push_back(partition.error);
+        return errors;
+    }
+
+    TestClient client = connect();
+};
+
+// A consumer that stops short of the end offset waits forever, as Kafka Connect does at its start.
+TEST_F(SimKafkaOffsets, ConsumerReachesTheEndOfACompactedTopic) {
+    set_rule(pb::RuleChange::SET, 1000);
+    client.produce("t", batch_of({{"a"}, {"a", 10}, {"b", 90}, {"c", 30}, {"b", 20}}));
+    client.produce("t", batch_of({{"d"}, {"d", 0, true}}));
+    for (int round = 0; round < 20 && fetch_offsets(5) != Offsets{7}; ++round) trim_and_erase();
+    EXPECT_EQ(fetch_offsets(0), (Offsets{1, 3, 4, 7}));
+    EXPECT_EQ(fetch_offsets(2), (Offsets{3, 4, 7}));
+    EXPECT_EQ(fetch_offsets(5), Offsets{7});
+    EXPECT_EQ(fetch_offsets(6), Offsets{7});
+    EXPECT_EQ(client.list_offset("t", ListOffsetsRequest::kEarliest).offset, 0);
+    EXPECT_EQ(search(15), std::pair(3L, 30L));
+    EXPECT_EQ(search(31).first, -1);
+    client.produce("t", batch_of({{"e"}}));
+    EXPECT_EQ(fetch_offsets(5), (Offsets{7, 8}));
+
+    pb::Request trim;
+    trim.mutable_trim_topic()->set_topic(raw(state(leader()).topics().find("t")->id));
+    trim.mutable_trim_topic()->set_before(3);
+    administer(trim);
+    EXPECT_EQ(client.list_offset("t", ListOffsetsRequest::kEarliest).offset, 2);
+}
+
+TEST(RecordBatchWriter, SpansAtMost31BitsOfOffsets) {
+    constexpr int64_t kFar = int64_t{1} << 40;
+    RecordBatchWriter writer;
+    EXPECT_EQ(writer.skip(5, 9, BatchHeader::kBytes - 1), 5);
+    EXPECT_TRUE(writer.try_add({}, 5, UINT64_MAX));
+    EXPECT_FALSE(writer.try_add({}, kFar, UINT64_MAX));
+    EXPECT_EQ(writer.skip(6, kFar, UINT64_MAX), int64_t{5} + INT32_MAX);
+    EXPECT_EQ(offsets_of(writer.finish()), (Offsets{5, int64_t{5} + INT32_MAX}));
+}
+
+// The gateway caches the policy, and the rule is changed without it.
+TEST_F(SimKafkaOffsets, OnlyACompactedTopicRequiresKeys) {
+    const std::string keyless = batch_of({{"a"}, {}});
+    set_rule(pb::RuleChange::SET);
+    EXPECT_EQ(outcome(client.produce("t", keyless)), Appended(none, 0));
+    set_rule(pb::RuleChange::SET, 1000);
+    run_for(seconds(2));
+    EXPECT_EQ(client.produce("t", keyless).error, invalid_record);
+    EXPECT_EQ(client.produce("t", make_batch({"idempotent"}, 0)).error, invalid_record);
+    EXPECT_EQ(outcome(client.produce("t", batch_of({{""}}))), Appended(none, 2));
+    set_rule(pb::RuleChange::REMOVE);
+    EXPECT_EQ(outcome(client.produce("t", keyless)), Appended(none, 3));
+}
+
+TEST_F(SimKafkaOffsets, SearchFindsTheFirstRecordWithTheTimeOrALaterOne) {
+    const std::string value(20'000, 'v');  // two batches fill an archive
+    for (int64_t time = 100; time <= 800; time += 100)
+        client.produce("t", batch_of({{.time_ms = time - 150}, {.time_ms = time}}, value));
+    client.produce("t", batch_of({{.time_ms = 900}}));
+    for (const bool is_archived : {false, true}) {
+        if (is_archived) run_for(seconds(10));
+        EXPECT_EQ(search(0), std::pair(1L, 100L));
+        EXPECT_EQ(search(450), std::pair(9L, 500L));
+        EXPECT_EQ(search(500), std::pair(9L, 500L));
+        EXPECT_EQ(search(801), std::pair(16L, 900L));
+        EXPECT_EQ(search(901).first, -1);
+    }
+}
+
+TEST_F(SimKafkaOffsets, MetadataIsStoredWithinItsLimits) {
+    using Errors = std::vector<ErrorCode>;
+    const std::string longest(kCommitMetadataBytesMax, 'm');
+    EXPECT_EQ(commit("g", "t", {"first", longest + "m"}), (Errors{none, offset_metadata_too_large}));
+    EXPECT_EQ(connect(1).committed("g", "t").metadata, "first");
+    EXPECT_EQ(commit("g", "t", {longest, longest}), (Errors{none, none}));  // changes only the metadata of partition 0
+    EXPECT_EQ(client.committed("g", "t").metadata, longest);
+    const daemon::State& stored = state(leader());
+    snapshot::MemoryStore store;
+    store.write(stored.encode()).value();
+    EXPECT_EQ(daemon::State::load(stored.limits(), store).value().retention().all_cursors(),
+              stored.retention().all_cursors());
+
+    EXPECT_EQ(commit("h", "t", {longest}), Errors{offset_metadata_too_large});
+    EXPECT_EQ(client.committed("h", "t").offset, -1);
+    EXPECT_EQ(client.commit({"g"}, "t", 7), none);  // without metadata
+    EXPECT_EQ(client.committed("g", "t").metadata, "");
+    EXPECT_EQ(commit("h", "t", {longest}), Errors{none});
+    EXPECT_EQ(client.call(kDeleteTopics, {{"t"}}).results.at(0).error, none);
+    EXPECT_EQ(state(leader()).retention().metadata_bytes(), 0u);
+}
+
+// A page has three cursors here, and pages end both within a topic and between topics.
+TEST_F(SimKafkaOffsets, OffsetsHaveTheirOwnLimitAndAreListedInPages) {
+    ASSERT_EQ(client.create({"wide", 10}), none);
+    EXPECT_EQ(commit("g", "wide", Values(10, "m")).at(9), none);
+    for (int i = 0; i < 10; ++i) EXPECT_EQ(client.commit({fmt::format("h{}", i)}, "wide", i, 9), none);
+    EXPECT_EQ(client.commit({"last"}, "t", 1), invalid_commit_offset_size);
+    pb::Request request;
+    request.mutable_change_cursor()->set_name("reader"), request.mutable_change_cursor()->set_lsn(1);
+    administer(request);
+    request.mutable_cursors();
+    EXPECT_TRUE(call_leader(request).error) << "a client that cannot read pages must not get a part of the list";
+
+    EXPECT_EQ(client.call(kListGroups, {}).groups.size(), 11u);
+    EXPECT_EQ(client.call(kOffsetFetch, {"g"}).topics.at(0).partitions.size(), 10u);
+    EXPECT_EQ(client.call(kDescribeGroups, {{"h9"}}).groups.at(0).state, "Empty");
+    for (const char* group : {"g", "h9"}) EXPECT_EQ(client.call(kDeleteGroups, {{group}}).results.at(0).error, none);
+    EXPECT_EQ(client.call(kDeleteGroups, {{"g"}}).results.at(0).error, group_id_not_found);
+    EXPECT_EQ(state(leader()).retention().offset_count(), 9u);
+}
+
+TEST_F(SimKafkaOffsets, TopicMayStartWithUnderscores) {
+    EXPECT_EQ(client.describe("__debezium-heartbeat.shop", true).error, none);
+    EXPECT_EQ(outcome(client.produce("__debezium-heartbeat.shop", make_batch({"beat"}))), Appended(none, 0));
+    EXPECT_EQ(client.read("__debezium-heartbeat.shop"), Values{"beat"});
+}
+
+TEST_F(SimKafkaOffsets, AutomaticCreationCanBeTurnedOff) {
+    gateways[1].reset();
+    gateways[1].emplace(*this, 1, ++starts, timeout, 0, conf::GatewaySettings{.kafka_auto_create_topics = false});
+    run_until([&] { return gateways[1]->is_accepting; });
+    EXPECT_EQ(connect(1).describe("new", true).error, unknown_topic_or_partition);
+    EXPECT_EQ(connect(1).create({"new"}), none);
+}
+
+}  // namespace
+}  // namespace raftd::gateway::kafka
