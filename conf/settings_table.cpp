@@ -206,7 +206,7 @@ std::vector<std::string> find_warnings(const NodeSettings& settings) {
                   "accepted appends can use up the space reserved by log.disk_free_reserve unless there is "
                   "space for one more segment (log.segment_bytes)");
     warn_if_below(settings.limits.append_queue_bytes_max, "limits.append_queue_bytes_max",
-                  std::max(settings.raft.batch_bytes_max, settings.log.record_bytes_max) + kKiB,
+                  std::max(settings.raft.message_bytes(), settings.log.record_bytes_max) + kKiB,
                   "the largest allowed records and batches would be rejected as too large");
     return warnings;
 }

@@ -4,7 +4,6 @@ import json
 import re
 import subprocess
 import sys
-import time
 import unittest
 
 from tests.harness.cluster import ROOT, TIMEOUT, main, until
@@ -110,17 +109,20 @@ class ConfluentKafka(unittest.TestCase):
         self.assertEqual([error and error.name() for error, _ in results], [None, None, "MSG_SIZE_TOO_LARGE", None])
         self.assertEqual([len(message.value()) for message in self.read("large", 3)], [1, 1_048_000, 2])
 
-    def test_offsets_by_time_use_the_timestamps_of_the_log(self):
-        self.produce("timed", [{"value": "early", "timestamp": 5000}])
-        early = json.loads(self.cluster.run("get", "--topic", "timed", 1, "-o", "json").stdout)["timestamp_ms"]
-        until(lambda: time.time() * 1000 > early + 2, "the clock advances")
-        self.produce("timed", [{"value": "late", "timestamp": 1000}])
-        late = json.loads(self.cluster.run("get", "--topic", "timed", 2, "-o", "json").stdout)["timestamp_ms"]
+    def test_a_compressed_batch_may_expand_beyond_one_mebibyte(self):
+        settings = {"compression.type": "gzip", "message.max.bytes": 4 << 20, "batch.size": 4 << 20,
+                    "batch.num.messages": 32, "linger.ms": 10_000}
+        results = self.produce("expanding", [{"value": b"x" * 100_000}] * 32, settings)
+        self.assertEqual([error for error, _ in results], [None] * 32)
+        self.assertEqual(len(self.read("expanding", 32)), 32)
+
+    def test_offsets_by_time_use_the_timestamps_of_the_records(self):
+        self.produce("timed", [{"value": "v", "timestamp": time_ms} for time_ms in (3000, 1000, 5000, 4000)])
         consumer = self.consumer("unused")
         found = [consumer.offsets_for_times([confluent.TopicPartition("timed", 0, time_ms)], TIMEOUT)[0].offset
-                 for time_ms in (0, early, early + 1, late, late + 1)]
-        self.assertEqual(found, [0, 0, 1, 1, confluent.OFFSET_END])
-        self.assertEqual(consumer.get_watermark_offsets(confluent.TopicPartition("timed", 0), TIMEOUT), (0, 2))
+                 for time_ms in (0, 3000, 3001, 5000, 5001)]
+        self.assertEqual(found, [0, 0, 2, 2, confluent.OFFSET_END])
+        self.assertEqual(consumer.get_watermark_offsets(confluent.TopicPartition("timed", 0), TIMEOUT), (0, 4))
 
     def test_create_describe_and_delete_a_topic(self):
         self.create("managed", 3, validate_only=True)

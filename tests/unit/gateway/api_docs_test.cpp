@@ -72,7 +72,7 @@ $ curl 'URL/v1/records?topic=orders&from=1'
 $ curl -X PUT 'URL/v1/cursors/billing?topic=orders&position=2'
 ```
 
-- A name has 1 to 255 letters, digits or characters from `._-:/`. It must not start with `__` or have only dots.
+- A name has 1 to 255 letters, digits or characters from `._-:/`. It must not be `__all` or have only dots.
 - With `topic`, the numbers in `from`, `to` and `/v1/records/LSN` are positions. A read without `topic` returns the
   records of all topics, and `"topic":null` marks the records of a deleted topic.
 - `expect_position` is not affected by appends to other topics. The value 1 requires the topic to be empty or missing.
@@ -243,7 +243,7 @@ refer to other records and topics.
 ## Large bodies and partial results
 
 A body sent with `format` is committed atomically if you pass `atomic` or `sequence`. It must then fit in one batch of
-`batch_bytes_max` bytes (1 MiB by default), in which **each record takes its length plus 4 bytes**. Without these
+`batch_bytes_max` bytes (4 MiB by default), in which **each record takes its length plus 4 bytes**. Without these
 parameters, a body that is larger or has no `Content-Length` is split into batches. The response then includes
 `batches`, as well as `interleaved` if other records were committed between the batches. If the gateway or cluster is
 busy, the upload slows down, but it fails only after five minutes without progress.
