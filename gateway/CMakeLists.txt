@@ -23,6 +23,7 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         http/request_handler.cpp
         http/status_handler.cpp
         http/topic_selector.cpp
+        kafka/admin_requests.cpp
         kafka/brokers.cpp
         kafka/codec.cpp
         kafka/compression.cpp
@@ -36,6 +37,7 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         kafka/messages.cpp
         kafka/produce_requests.cpp
         kafka/record_batch.cpp
+        kafka/topic_config.cpp
         kafka/topic_requests.cpp
         member_files.cpp
     LINK raftd_client raftd_view raftd_conf fmt::fmt raftd_sha256 PkgConfig::KAFKA_CODECS)

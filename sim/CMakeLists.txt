@@ -37,6 +37,7 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         gateways/client.cpp
         gateways/fleet.cpp
         gateways/http_clients.cpp
+        gateways/kafka_admin.cpp
         gateways/kafka_client.cpp
         gateways/kafka_consumer.cpp
         gateways/kafka_producer.cpp

@@ -13,9 +13,10 @@ constexpr int32_t kKafkaRequestBytesMax = 16 << 20, kUnauthenticatedRequestBytes
 constexpr size_t kPrefixBytes = 14;  // the size, and a header with an empty client ID
 constexpr size_t kLargeReadBytes = 64u << 10, kPipelinedRequestsMax = 64;
 /// The estimated memory for an array element and its part of the response. A partition in a Produce request also has
-/// the state of its batch and possibly an error message.
+/// the state of its batch and possibly an error message, and a new topic has its settings.
 template <class Request>
-constexpr uint64_t kDecodedElementBytes = std::is_same_v<Request, ProduceRequest> ? 512 : 256;
+constexpr uint64_t kDecodedElementBytes =
+    std::is_same_v<Request, ProduceRequest> || std::is_same_v<Request, CreateTopicsRequest> ? 512 : 256;
 constexpr uint64_t kExchangeBytes = 4u << 10;  // the fixed memory of a request and its handler
 constexpr uint64_t kStringCopies = 4;          // of a name, in the decoded request, a lookup and the response
 constexpr Duration kAuthenticationTimeout = seconds(10), kKafkaIdleTimeout = seconds(600);
@@ -119,12 +120,20 @@ std::span<const Connection::Api> Connection::apis() {
         {{16, 0, 4}, with_request(handle_list_groups), kChecksGrants},
         {{kSaslHandshakeKey, 0, 1}, with_request(&Connection::handle_sasl_handshake), kChecksGrants},
         {{kApiVersionsKey, 0, 3}, &Connection::handle_api_versions, kChecksGrants},
-        {{19, 2, 4}, with_request(handle_create_topics), kChecksGrants},
+        {{19, 2, 5}, with_request(handle_create_topics), kChecksGrants},
         {{20, 1, 4}, with_request(handle_delete_topics), kChecksGrants},
+        {{21, 0, 2}, with_request(handle_delete_records), kChecksGrants},
         {{22, 0, 2}, with_request(handle_init_producer_id), kChecksGrants},
-        {{32, 1, 2}, with_request(handle_describe_configs), kChecksGrants},
+        {{29, 0, 2}, with_request(handle_describe_acls), kChecksGrants},
+        {{32, 1, 4}, with_request(handle_describe_configs), kChecksGrants},
+        {{33, 0, 2}, with_request(handle_alter_configs), kChecksGrants},
+        {{35, 0, 2}, with_request(handle_describe_log_dirs), kChecksGrants},
         {{kSaslAuthenticateKey, 0, 2}, with_request(&Connection::handle_sasl_authenticate), kChecksGrants},
+        {{37, 0, 2}, with_request(handle_create_partitions), kChecksGrants},
         {{42, 0, 2}, with_request(handle_delete_groups), kChecksGrants},
+        {{44, 0, 1}, with_request(handle_incremental_alter_configs), kChecksGrants},
+        {{47, 0, 0}, with_request(handle_offset_delete), kChecksGrants},
+        {{60, 0, 0}, with_request(handle_describe_cluster), kChecksGrants},
     };
     return kApis;
 }

@@ -45,6 +45,11 @@ const TopicListing::Partition* TopicListing::find(const std::string& topic, int3
     return &found->second[static_cast<size_t>(index)];
 }
 
+TopicConfig TopicListing::config_of(const std::string& topic) const {
+    const auto found = configs.find(topic);
+    return found != configs.end() ? found->second : TopicConfig();
+}
+
 std::optional<bool> CompactionCache::find(TopicId topic, const pb::GatewayLease& lease) {
     advance(lease.policies_changed());
     const auto found = is_compacted_.find(topic);
@@ -101,9 +106,10 @@ bool Exchange::may(Permission permission, Subject subject) const {
 
 int32_t Exchange::authorized(int32_t operations, Subject subject) const {
     const auto bits_if = [&](Permission permission, int32_t bits) { return may(permission, subject) ? bits : 0; };
-    return operations & (bits_if(Permission::describe, kMayDescribe) | bits_if(Permission::admin, kMayDelete) |
-                         bits_if(Permission::read, kMayRead | kMayDescribeConfigs) |
-                         bits_if(Permission::append, kMayWrite | kMayWriteIdempotently | kMayCreate));
+    return operations &
+           (bits_if(Permission::describe, kMayDescribe) | bits_if(Permission::admin, kMayDelete | kMayAlterConfigs) |
+            bits_if(Permission::read, kMayRead | kMayDescribeConfigs) |
+            bits_if(Permission::append, kMayWrite | kMayWriteIdempotently | kMayCreate | kMayAlter));
 }
 
 pb::Request Exchange::on_behalf(pb::Request request) const {
@@ -129,6 +135,15 @@ bool Exchange::start() {
 void Exchange::await(Step step) {
     CHECK(state_ == State::running && !step_);
     step_ = std::move(step);
+}
+
+void Exchange::for_each(size_t count, std::function<void(size_t, Continuation)> handle, Continuation then,
+                        size_t first) {
+    if (first == count) return then();
+    await([=, this](Instant) {
+        handle(first, [=, this] { for_each(count, handle, then, first + 1); });
+        return true;
+    });
 }
 
 void Exchange::run(Instant now) {
@@ -215,10 +230,12 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
                 {kNoTopic, as_position(log_last) + 1, log_last, Position{found.first_lsn()}}};
         for (const pb::TopicInfo& info : found.topics()) {
             const std::string topic = info.name().substr(0, info.name().find(':'));
-            const uint64_t age_ms = info.rule().age_ms();
+            if (topic == info.name() && (info.has_settings() || info.has_rule()))
+                listing.configs[topic] = TopicConfig::of(info);
+            else if (info.has_settings() || listing.configs.contains(topic))
+                listing.configs[topic].add_partition(info);
             listing.topics[topic].push_back({TopicId{info.id()}, Position{info.next_position()}, log_last,
-                                             Position{info.position_floor()}, Lsn{info.lsn_floor()},
-                                             info.has_rule() && age_ms == 0 ? UINT64_MAX : age_ms});
+                                             Position{info.position_floor()}, Lsn{info.lsn_floor()}, info.bytes()});
             listing.topics[topic].back().is_compacted = info.policy().tombstone_ms() != 0;
             backend.session.topics().remember(info.name(), TopicId{info.id()});
             if (found.more()) last = topic;

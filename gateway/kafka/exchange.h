@@ -8,9 +8,9 @@
 #include <span>
 
 #include "base/random.h"
-#include "gateway/kafka/admin_messages.h"
 #include "gateway/kafka/coordinator.h"
 #include "gateway/kafka/offset.h"
+#include "gateway/kafka/topic_config.h"
 
 namespace raftd::gateway::kafka {
 
@@ -29,14 +29,16 @@ struct TopicListing {
         /// No available record has a lower position or LSN. The first available record may have higher ones.
         Position position_floor{};
         Lsn lsn_floor{};
-        uint64_t rule_age_ms = 0;  // how long a retention rule keeps records: 0 without a rule, UINT64_MAX for forever
+        uint64_t bytes = 0;  // the approximate size of the available records
         bool is_compacted = false;
     };
     std::map<std::string, std::vector<Partition>> topics;  // only those that exist
+    std::map<std::string, TopicConfig> configs;            // only of the topics that have settings or a rule
     uint64_t partition_count = 0;
 
     /// Returns the partition, or nullptr if it does not exist.
     const Partition* find(const std::string& topic, int32_t index) const;
+    TopicConfig config_of(const std::string& topic) const;
 };
 
 /// Remembers which topics are compacted, so that a Produce request needs no lookup. Lookups and the gateway's lease
@@ -181,6 +183,7 @@ public:
     enum class State : uint8_t { receiving, received, running, finished };
     /// Polled in each turn until it returns true. May call await() again before it returns true.
     using Step = std::function<bool(Instant now)>;
+    using Continuation = std::function<void()>;
 
     Exchange(Services& services_in, Client& client_in, const std::string& peer_in, const Origin& origin_in)
         : services(services_in),
@@ -209,6 +212,10 @@ public:
     bool is_finished() const { return state_ == State::finished; }
     /// Makes `step` the next step. Requires that the exchange is running and has no next step yet.
     void await(Step step);
+    /// Calls `handle` for each index from `first` up to but excluding `count`, and then calls `then`. Each call is a
+    /// step of its own, and follows once `handle` has called its continuation, which keeps a copy of `handle` alive.
+    void for_each(size_t count, std::function<void(size_t index, Continuation)> handle, Continuation then,
+                  size_t first = 0);
     /// Makes sure that the current step is polled again by `when`.
     void wake_at(Instant when) { wait_.deadline = std::min(wait_.deadline, when); }
     /// Declares that the current step may wait for a long time, and has no effect if the client is gone. Like
@@ -357,6 +364,11 @@ std::vector<PerTopic<typename Response::Partition>> mirror_topics(const std::vec
     return topics;
 }
 
+/// Translates the error of a request that looks up or changes topics.
+Failure admin_failure(const Error& cause);
+/// Adds the partitions of `topic` in the half-open range from `first` to `end` to a request that creates topics.
+void add_partition_names(pb::Request& request, const std::string& topic, int64_t first, int64_t end);
+
 // The request handlers, by source file. Connection handles ApiVersions and SASL itself.
 
 // produce_requests.cpp
@@ -367,9 +379,17 @@ void handle_fetch(Exchange& exchange, FetchRequest request);
 void handle_list_offsets(Exchange& exchange, ListOffsetsRequest request);
 // topic_requests.cpp
 void handle_metadata(Exchange& exchange, MetadataRequest request);
+void handle_describe_cluster(Exchange& exchange, DescribeClusterRequest request);
+void handle_describe_log_dirs(Exchange& exchange, DescribeLogDirsRequest request);
+void handle_describe_acls(Exchange& exchange, DescribeAclsRequest request);
+// admin_requests.cpp
 void handle_create_topics(Exchange& exchange, CreateTopicsRequest request);
+void handle_create_partitions(Exchange& exchange, CreatePartitionsRequest decoded);
 void handle_delete_topics(Exchange& exchange, DeleteTopicsRequest request);
+void handle_delete_records(Exchange& exchange, DeleteRecordsRequest decoded);
 void handle_describe_configs(Exchange& exchange, DescribeConfigsRequest request);
+void handle_alter_configs(Exchange& exchange, AlterConfigsRequest request);
+void handle_incremental_alter_configs(Exchange& exchange, IncrementalAlterConfigsRequest request);
 // group_requests.cpp
 void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request);
 void handle_join_group(Exchange& exchange, JoinGroupRequest request);
@@ -378,6 +398,7 @@ void handle_heartbeat(Exchange& exchange, HeartbeatRequest request);
 void handle_leave_group(Exchange& exchange, LeaveGroupRequest request);
 void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request);
 void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request);
+void handle_offset_delete(Exchange& exchange, OffsetDeleteRequest request);
 void handle_list_groups(Exchange& exchange, ListGroupsRequest request);
 void handle_describe_groups(Exchange& exchange, GroupsRequest request);
 void handle_delete_groups(Exchange& exchange, GroupsRequest request);

@@ -352,6 +352,20 @@ void Group::remove_revoked(const std::function<bool(uint64_t token_id)>& is_revo
     remove_members([&](const Member& member) { return is_revoked(member.token_id); }, now);
 }
 
+std::set<std::string> Group::find_subscribed(const std::set<std::string>& topics) const {
+    constexpr size_t kExaminedBytesMax = 1u << 20;  // bounds the time of a call
+    std::set<std::string> found;
+    size_t bytes = 0;
+    for (const Member& member : members_) {
+        if (member.is_pending()) continue;
+        if (!member.has_joined() || (bytes += member.protocols.front().bytes.data.size()) > kExaminedBytesMax)
+            return topics;
+        for (const std::string& topic : subscribed_topics(member.protocols.front().bytes))
+            if (topics.contains(topic)) found.insert(topic);
+    }
+    return found;
+}
+
 std::string_view Group::state_name() const {
     constexpr const char* kPhaseNames[] = {"Empty", "PreparingRebalance", "PreparingRebalance", "CompletingRebalance",
                                            "Stable"};

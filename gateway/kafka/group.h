@@ -8,6 +8,7 @@
 #include <functional>
 #include <list>
 #include <memory>
+#include <set>
 
 #include "gateway/backend/quotas.h"
 #include "gateway/kafka/messages.h"
@@ -84,6 +85,9 @@ public:
 
     size_t member_count() const { return members_.size(); }
     const std::string& protocol_type() const { return protocol_type_; }
+    /// Returns those of `topics` to which a member of a group of consumers may be subscribed. Returns all of them if
+    /// the subscriptions are unknown or very long.
+    std::set<std::string> find_subscribed(const std::set<std::string>& topics) const;
     /// Returns Kafka's name for the group's phase.
     std::string_view state_name() const;
     /// Fills in everything except the name and the error.

@@ -326,15 +326,32 @@ void delete_group(Exchange& exchange, const std::string& name, const std::functi
                [=, &exchange] { remove_cursors(exchange, name, ticket, {}, ErrorCode::group_id_not_found, then); });
 }
 
-/// Deletes the group at index `next` of `response`, and continues with the following groups.
-void delete_next_group(Exchange& exchange, const std::shared_ptr<DeleteResponse>& response, size_t next) {
-    if (next == response->results.size()) return exchange.respond(std::move(*response));
-    exchange.await([=, &exchange](Instant) {  // keeps the stack flat
-        delete_group(exchange, response->results[next].name, [=, &exchange](ErrorCode error) {
-            response->results[next].error = error;
-            delete_next_group(exchange, response, next + 1);
-        });
-        return true;
+/// Removes the offsets of the partitions in `request` that no member of the group is subscribed to, and responds.
+void delete_offsets(Exchange& exchange, const OffsetDeleteRequest& request, const Coordinator::CommitTicket& ticket,
+                    const Result<TopicListing>& listing) {
+    if (!listing) return exchange.respond(OffsetDeleteResponse{ErrorCode::coordinator_not_available});
+    const Group* group = exchange.services.coordinator.find(request.group);
+    if (group != nullptr && !group->protocol_type().empty() && group->protocol_type() != "consumer")
+        return exchange.respond(OffsetDeleteResponse{ErrorCode::non_empty_group});
+    const auto subscribed =
+        group != nullptr ? group->find_subscribed(topic_names(request.topics)) : std::set<std::string>();
+    const auto response = std::make_shared<OffsetDeleteResponse>();
+    response->topics = mirror_topics<OffsetDeleteResponse>(request.topics);
+    CursorChanges removals;
+    for (auto& [name, partitions] : response->topics)
+        for (auto& [index, error] : partitions) {
+            const TopicListing::Partition* found = listing->find(name, index);
+            if (!exchange.may(Permission::read, name))
+                error = ErrorCode::topic_authorization_failed;
+            else if (found == nullptr)
+                error = ErrorCode::unknown_topic_or_partition;
+            else if (subscribed.contains(name))
+                error = ErrorCode::group_subscribed_to_topic;
+            else
+                removals[found->id] = {kNoOffset};
+        }
+    commit_cursors(exchange, request.group, ticket, std::move(removals), [&exchange, response](ErrorCode error) {
+        exchange.respond(error == ErrorCode::none ? std::move(*response) : OffsetDeleteResponse{error});
     });
 }
 
@@ -508,6 +525,22 @@ void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
     });
 }
 
+void handle_offset_delete(Exchange& exchange, OffsetDeleteRequest request) {
+    if (const ErrorCode error = check_change(exchange, request.group); error != ErrorCode::none)
+        return exchange.respond(OffsetDeleteResponse{error});
+    const pb::Request cursors = cursors_request(request.group);
+    const Coordinator::CommitTicket ticket = exchange.services.coordinator.queue_commit(request.group);
+    exchange.query(cursors, [&exchange, request = std::move(request), ticket](const QueryResult& result) {
+        if (!result) return exchange.respond(OffsetDeleteResponse{ErrorCode::coordinator_not_available});
+        if ((*result)->retained().cursors().empty() && exchange.services.coordinator.find(request.group) == nullptr)
+            return exchange.respond(OffsetDeleteResponse{ErrorCode::group_id_not_found});
+        exchange.look_up(topic_names(request.topics),
+                         [&exchange, request, ticket](const Result<TopicListing>& listing) {
+                             delete_offsets(exchange, request, ticket, listing);
+                         });
+    });
+}
+
 // Clients send this request to every broker and merge the responses, so only the coordinator lists any groups.
 void handle_list_groups(Exchange& exchange, ListGroupsRequest request) {
     if (!exchange.may(Permission::cursor, Subject::some())) return exchange.respond(ListGroupsResponse{});
@@ -525,7 +558,13 @@ void handle_describe_groups(Exchange& exchange, GroupsRequest request) {
 void handle_delete_groups(Exchange& exchange, GroupsRequest request) {
     const auto response = std::make_shared<DeleteResponse>();
     for (std::string& name : request.groups) response->results.push_back({std::move(name)});
-    delete_next_group(exchange, response, 0);
+    const auto remove = [=, &exchange](size_t index, Exchange::Continuation next) {
+        delete_group(exchange, response->results[index].name, [=](ErrorCode error) {
+            response->results[index].error = error;
+            next();
+        });
+    };
+    exchange.for_each(response->results.size(), remove, [=, &exchange] { exchange.respond(std::move(*response)); });
 }
 
 }  // namespace raftd::gateway::kafka

@@ -6,10 +6,10 @@ namespace raftd::sim {
 namespace {
 
 constexpr std::string_view kGatewayCheckNames[] = {
-    "lost_record",    "duplicate_record", "record_order",    "refused_record",     "wrong_record",
-    "skipped_record", "recreated_topic",  "lost_commit",     "commit_after_close", "commit_epoch",
-    "commit_order",   "shared_partition", "revoked_token",   "valid_token",        "protocol",
-    "progress",       "election",         "rolling_restart", "leaked_memory",      "idle_write"};
+    "lost_record",      "duplicate_record", "record_order", "refused_record",     "wrong_record", "skipped_record",
+    "recreated_topic",  "lost_commit",      "lost_change",  "commit_after_close", "commit_epoch", "commit_order",
+    "shared_partition", "revoked_token",    "valid_token",  "protocol",           "progress",     "election",
+    "rolling_restart",  "leaked_memory",    "idle_write"};
 static_assert(std::size(kGatewayCheckNames) == static_cast<size_t>(GatewayCheck::idle_write) + 1);
 
 }  // namespace

@@ -21,6 +21,7 @@ enum class GatewayCheck : uint8_t {
     skipped_record,      // a reader or a group skips only trimmed records
     recreated_topic,     // a connection never continues in a newer topic with the same name
     lost_commit,         // an acknowledged commit is in the log
+    lost_change,         // later responses reflect an acknowledged change by an admin client
     commit_after_close,  // a gateway does not forward a commit once it can see that the client has gone
     commit_epoch,        // a commit is applied only under an epoch that is current and began before the commit was read
     commit_order,        // the commits of a group are applied in the order in which they were forwarded

@@ -103,6 +103,8 @@ std::unique_ptr<GatewayClient> make_kafka_producer(ClientContext& context, uint3
 std::unique_ptr<GatewayClient> make_kafka_consumer(ClientContext& context, uint32_t number, bool is_static);
 /// Returns a client that pipelines commits without being a member of their group.
 std::unique_ptr<GatewayClient> make_kafka_committer(ClientContext& context, uint32_t number);
+/// Returns a client that sends the requests of admin tools for a topic and a group of its own.
+std::unique_ptr<GatewayClient> make_kafka_admin(ClientContext& context, uint32_t number);
 /// Returns a client that appends to `topic`. If `is_sequenced`, it opens a producer and retries its batches.
 std::unique_ptr<GatewayClient> make_http_appender(ClientContext& context, uint32_t number, std::string topic,
                                                   bool is_sequenced);

@@ -72,7 +72,7 @@ void GatewayFleet::start(uint32_t gateway, Slot& slot) {
     options.session.seed = random_.next();
     if (const auto member = network_.certificates.find(gateway); member != network_.certificates.end())
         options.principal = network_.certificates[host_of(gateway)] = {.cluster = member->second.cluster,
-                                                                       .permissions = {.read = true, .append = true},
+                                                                       .permissions = Permissions::all(),
                                                                        .name = cluster_.member_name(gateway),
                                                                        .is_gateway = true};
     options.kafka.emplace();

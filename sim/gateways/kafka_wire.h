@@ -27,12 +27,20 @@ constexpr Api<GroupsRequest, DescribeGroupsResponse> kDescribeGroups{15, 5};
 constexpr Api<ListGroupsRequest, ListGroupsResponse> kListGroups{16, 4};
 constexpr Api<SaslHandshakeRequest, SaslHandshakeResponse> kSaslHandshake{17, 1};
 constexpr Api<ApiVersionsRequest, ApiVersionsResponse> kApiVersions{18, 3};
-constexpr Api<CreateTopicsRequest, CreateTopicsResponse> kCreateTopics{19, 4};
+constexpr Api<CreateTopicsRequest, CreateTopicsResponse> kCreateTopics{19, 5};
 constexpr Api<DeleteTopicsRequest, DeleteResponse> kDeleteTopics{20, 4};
 constexpr Api<InitProducerIdRequest, InitProducerIdResponse> kInitProducerId{22, 2};
-constexpr Api<DescribeConfigsRequest, DescribeConfigsResponse> kDescribeConfigs{32, 2};
+constexpr Api<DescribeConfigsRequest, DescribeConfigsResponse> kDescribeConfigs{32, 4};
 constexpr Api<SaslAuthenticateRequest, SaslAuthenticateResponse> kSaslAuthenticate{36, 2};
 constexpr Api<GroupsRequest, DeleteResponse> kDeleteGroups{42, 2};
+constexpr Api<DeleteRecordsRequest, DeleteRecordsResponse> kDeleteRecords{21, 2};
+constexpr Api<DescribeAclsRequest, DescribeAclsResponse> kDescribeAcls{29, 2};
+constexpr Api<AlterConfigsRequest, AlterConfigsResponse> kAlterConfigs{33, 2};
+constexpr Api<DescribeLogDirsRequest, DescribeLogDirsResponse> kDescribeLogDirs{35, 2};
+constexpr Api<CreatePartitionsRequest, CreateTopicsResponse> kCreatePartitions{37, 2};
+constexpr Api<IncrementalAlterConfigsRequest, AlterConfigsResponse> kIncrementalAlterConfigs{44, 1};
+constexpr Api<OffsetDeleteRequest, OffsetDeleteResponse> kOffsetDelete{47, 0};
+constexpr Api<DescribeClusterRequest, DescribeClusterResponse> kDescribeCluster{60, 0};
 
 using Values = std::vector<std::string>;
 

@@ -81,6 +81,7 @@ GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& 
     add(make_http_appender, kKeptHttpTopic, is_first_sequenced);
     add(make_http_appender, kRecreatedHttpTopic, !is_first_sequenced);
     add(make_http_reader, random_.chance(0.5) ? kKeptHttpTopic : kRecreatedHttpTopic);
+    add(make_kafka_admin);  // the last client gets the admin permission
     if (!knobs.cluster.use_tls) return;
     for (uint32_t client = 1; client <= clients_.size(); ++client)
         shared_.secrets[client] = fmt::format("first-{}", client);
@@ -220,7 +221,7 @@ void GatewayWorkload::Impl::send_token_changes() {
         }
         pb::TokenInfo& token = *request.mutable_change_tokens()->add_put();
         token.set_name(name);
-        token.set_permissions("append+read");
+        token.set_permissions(client == clients_.size() ? "admin" : "append+read");
         token.set_hash(conf::hash_token(secret));
     }
     // A request that waits for a slow member is repeated by a new process.

@@ -1,9 +1,9 @@
 // Fuzzes the decoders of Kafka requests, record batches and compressed records, and the state of a consumer group. The
 // input is a sequence of requests, as a client sends them.
 #include "base/record_metadata.h"
-#include "gateway/kafka/admin_messages.h"
 #include "gateway/kafka/group.h"
 #include "gateway/kafka/record_batch.h"
+#include "gateway/kafka/topic_config.h"
 #include "tests/fuzz/require.h"
 
 namespace raftd::gateway::kafka {
@@ -58,6 +58,22 @@ void check_batch(std::string encoded) {
     require(copy.failure.code == ErrorCode::none && encode_for_consumer(copy.batch) == fetched);
 }
 
+/// Applies the edits of each resource to the same topic.
+void check_edits(const IncrementalAlterConfigsRequest& request) {
+    TopicConfig config;
+    for (const auto& resource : request.resources) {
+        pb::TopicSettings change;
+        if (apply_edits(resource.configs, config, {}, change).code != ErrorCode::none) continue;
+        config.own.MergeFrom(change);
+        // What DescribeConfigs reports as set must be accepted, and must change nothing.
+        std::vector<ConfigEdit> reported;
+        for (const ConfigEntry& entry : describe_retention(config, {}))
+            if (entry.source == ConfigSource::topic) reported.push_back({entry.name, entry.value});
+        change.Clear();
+        require(apply_edits(reported, config, {}, change).code == ErrorCode::none && config.contains(change));
+    }
+}
+
 std::unique_ptr<Quotas::Usage> make_usage(Quotas& quotas) { return std::make_unique<Quotas::Usage>(quotas, "caller"); }
 
 void run_request(const RequestHeader& header, std::string_view body, Group& group, Quotas& quotas, Instant now) {
@@ -88,9 +104,20 @@ void run_request(const RequestHeader& header, std::string_view body, Group& grou
         case 17: decode_checked<SaslHandshakeRequest>(body, version); break;
         case 19: decode_checked<CreateTopicsRequest>(body, version); break;
         case 20: decode_checked<DeleteTopicsRequest>(body, version); break;
+        case 21: decode_checked<DeleteRecordsRequest>(body, version); break;
         case 22: decode_checked<InitProducerIdRequest>(body, version); break;
+        case 29: decode_checked<DescribeAclsRequest>(body, version); break;
         case 32: decode_checked<DescribeConfigsRequest>(body, version); break;
+        case 33: decode_checked<AlterConfigsRequest>(body, version); break;
+        case 35: decode_checked<DescribeLogDirsRequest>(body, version); break;
         case 36: decode_checked<SaslAuthenticateRequest>(body, version); break;
+        case 37: decode_checked<CreatePartitionsRequest>(body, version); break;
+        case 44: check_edits(decode_checked<IncrementalAlterConfigsRequest>(body, version)); break;
+        case 47:
+            for (const auto& topic : decode_checked<OffsetDeleteRequest>(body, version).topics)
+                require(group.find_subscribed({topic.name}).size() <= 1);
+            break;
+        case 60: decode_checked<DescribeClusterRequest>(body, version); break;
         default: break;
     }
 }

@@ -243,14 +243,28 @@ def kafka_inputs():
                        + kafka_request(8, 7, "SiShiSiiqiS", b"g", 1, b"a", -1, 1, b"t", 1, 0, 5, -1, b"")
                        + kafka_request(13, 3, "SiSh", b"g", 1, b"a", -1)
                        + kafka_request(12, 3, "SiSS", b"g", 1, b"b", b"i", delay_ms=600),
-        "kafka/requests": kafka_request(1, 11, "iiiibiiiSiiiqqi", -1, 50, 1, 99, 0, 0, -1, 1, b"t", 1, 0, -1, 5, 0, 9)
+        "kafka/requests": kafka_request(1, 11, "iiiibiiiSiiiqqiiS", -1, 50, 1, 99, 0, 0, -1, 1, b"t", 1, 0, -1, 5, 0, 9,
+                                        0, b"")
                           + kafka_request(2, 5, "ibiSiiiq", -1, 0, 1, b"t", 1, 0, -1, -2)
-                          + kafka_request(3, 8, "iSb", 1, b"t", 1) + kafka_request(9, 5, "SiSii", b"g", 1, b"t", 1, 0)
-                          + kafka_request(10, 2, "Sb", b"g", 0) + kafka_request(15, 4, "iS", 1, b"g")
+                          + kafka_request(3, 8, "iSbbb", 1, b"t", 1, 0, 0)
+                          + kafka_request(9, 5, "SiSii", b"g", 1, b"t", 1, 0)
+                          + kafka_request(10, 2, "Sb", b"g", 0) + kafka_request(15, 4, "iSb", 1, b"g", 0)
                           + kafka_request(17, 1, "S", b"PLAIN") + kafka_request(36, 1, "Y", b"\0user\0token")
                           + kafka_request(19, 4, "iSihiiiiiSSib", 1, b"t", -1, -1, 1, 0, 1, 1, 1, b"k", b"v", 1000, 0)
                           + kafka_request(20, 3, "iSi", 1, b"t", 1000) + kafka_request(22, 1, "hi", -1, 0)
                           + kafka_request(32, 2, "ibSiSb", 1, 2, b"t", 1, b"k", 0),
+        "kafka/admin": kafka_request(21, 1, "iSiiqi", 1, b"t", 1, 0, -1, 1000)
+                       + kafka_request(29, 1, "bhbhhbb", 1, -1, 1, -1, -1, 1, 1)
+                       + kafka_request(33, 1, "ibSiSSb", 1, 2, b"t", 1, b"retention.ms", b"-1", 0)
+                       + kafka_request(35, 1, "iSii", 1, b"t", 1, 0)
+                       + kafka_request(37, 1, "iSiiiiib", 1, b"t", 3, 1, 1, 1, 1000, 0)
+                       + kafka_request(44, 0, "ibSiSbSSbSb", 1, 2, b"t", 2, b"cleanup.policy", 2, b"compact",
+                                       b"delete.retention.ms", 0, b"10", 0)
+                       + kafka_request(47, 0, "SiSii", b"g", 1, b"t", 1, 0),
+        # Each body starts with the tagged fields of the header. Metadata and DescribeCluster have unknown tags.
+        "kafka/flexible": kafka_request(3, 9, ["17s"], b"\0\2\2t\1\7\2xy\1\0\0\1\x80\1\1z")
+                          + kafka_request(60, 0, ["6s"], b"\1\5\1x\1\0")
+                          + kafka_request(16, 4, ["9s"], b"\0\2\6Empty\0"),
     }
 
 

@@ -152,8 +152,21 @@ class ConfluentKafka(unittest.TestCase):
         self.create("managed", 3)
         self.assertEqual(self.produce("managed", [{"value": "new", "partition": 0}]), [(None, 0)])
 
+    def test_settings_and_partitions_can_be_changed(self):
+        def describe():
+            (future,) = self.admin.describe_configs([confluent.admin.ConfigResource("topic", "table")]).values()
+            return {name: entry.value for name, entry in future.result(TIMEOUT).items() if not entry.is_default}
+
+        self.create("table", config={"cleanup.policy": "compact", "segment.bytes": "52428800"})
+        self.assertEqual(describe(), {"cleanup.policy": "compact"})
+        change = confluent.admin.ConfigResource("topic", "table", set_config={"retention.ms": "60000"})
+        self.admin.alter_configs([change])[change].result(TIMEOUT)
+        self.assertEqual(describe(), {"retention.ms": "60000"})
+        self.admin.create_partitions([confluent.admin.NewPartitions("table", 3)])["table"].result(TIMEOUT)
+        self.assertEqual(len(self.admin.list_topics("table", TIMEOUT).topics["table"].partitions), 3)
+
     def test_unsupported_features_fail_with_an_error(self):
-        self.assert_error("INVALID_CONFIG", lambda: self.create("compacted", config={"cleanup.policy": "compact"}))
+        self.assert_error("INVALID_CONFIG", lambda: self.create("unknown", config={"no.such.setting": "1"}))
         self.assert_error("TOPIC_EXCEPTION", lambda: self.create("a:1"))
         self.assert_error("INVALID_PARTITIONS", lambda: self.create("wide", 1025))
         producer = confluent.Producer({**self.settings, "transactional.id": "job", "log.queue": True})

@@ -64,6 +64,8 @@ async function main() {
     const [committed] = await admin.fetchOffsets({groupId, topics: [topic], resolveOffsets});
     assert.deepEqual(offsets(committed.partitions), partitions.map(() => expected));
   }
+  await admin.deleteTopicRecords({topic, partitions: [{partition: 1, offset: "3"}]});
+  assert.deepEqual(byPartition(await admin.fetchTopicOffsets(topic)).map((item) => Number(item.low)), [0, 3, 0, 0]);
 
   // Unlike librdkafka, kafkajs cannot start a new epoch if the cluster has forgotten its producer.
   const survivor = kafka.producer({idempotent: true, createPartitioner: Partitioners.DefaultPartitioner});

@@ -125,7 +125,7 @@ public:
     // Requests for a single topic, partition or group
 
     ErrorCode create(const CreateTopicsRequest::Topic& topic) {
-        return call(kCreateTopics, {{topic}}).topics.at(0).error;
+        return call(kCreateTopics, {{topic}}).results.at(0).error;
     }
     MetadataResponse::Topic describe(const std::string& topic, bool allows_creation = false) {
         return call(kMetadata, {Values{topic}, allows_creation}).topics.at(0);

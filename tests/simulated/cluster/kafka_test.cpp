@@ -308,40 +308,6 @@ TEST_F(SimKafka, CommitStoresAnyOffsetAndWritesOnlyChanges) {
     EXPECT_EQ(client.committed("g", "t").offset, -1);
 }
 
-TEST_F(SimKafka, TopicSettingsNeverPromiseMoreThanThePolicyKeeps) {
-    const auto set_policy = [&](uint64_t records, uint64_t bytes) {
-        pb::Request request;
-        request.mutable_change_retention()->set_records(records);
-        request.mutable_change_retention()->set_bytes(bytes);
-        administer(request);
-        std::string described;
-        const DescribeConfigsResponse response =
-            client.call(kDescribeConfigs, {{{DescribeConfigsRequest::kTopic, "t"}}});
-        for (const auto& config : response.results.at(0).configs)
-            if (config.name.find("retention") != std::string::npos) described += config.name + "=" + config.value + " ";
-        return described;
-    };
-    int count = 0;
-    const auto create = [&](const char* name, const char* value) {
-        return client.create({.name = fmt::format("u{}", ++count), .configs = {{name, value}}});
-    };
-    EXPECT_EQ(set_policy(100, 0), "raftd.retention.records=100 ");
-    for (const char* name : {"retention.ms", "retention.bytes"})
-        for (const char* value : {"-1", "1000"}) EXPECT_EQ(create(name, value), policy_violation) << name << value;
-    EXPECT_EQ(set_policy(0, 1u << 30), "retention.bytes=1073741824 ");
-    EXPECT_EQ(create("retention.ms", "-1"), policy_violation);
-    EXPECT_EQ(create("retention.bytes", "1000"), none);
-    EXPECT_EQ(set_policy(0, 0), "retention.bytes=-1 retention.ms=-1 ");
-    EXPECT_EQ(create("retention.ms", "-1"), none);
-    set_rule("t", 5000);
-    EXPECT_EQ(set_policy(0, 0), "retention.bytes=-1 retention.ms=-1 ");
-    EXPECT_EQ(set_policy(100, 0), "retention.bytes=-1 retention.ms=5000 ");
-    set_rule("t", 0);
-    EXPECT_EQ(set_policy(100, 0), "retention.bytes=-1 retention.ms=-1 ");
-    set_rule("t:1", 7000);
-    EXPECT_EQ(set_policy(100, 0), "retention.bytes=-1 retention.ms=7000 ");
-}
-
 // Another consumer keeps the records in the buffer of the shared tail.
 TEST_F(SimKafka, EachTopicHasItsOwnFirstOffset) {
     set_rule("t", 0);
@@ -464,9 +430,8 @@ TEST_F(SimKafka, InvalidRequestsGetTheirErrorCodes) {
     const std::pair<CreateTopicsRequest::Topic, ErrorCode> kTopics[] = {
         {{"t"}, topic_already_exists},
         {{"u", 1025}, invalid_partitions},
-        {{.name = "u", .configs = {{"cleanup.policy", "compact"}}}, invalid_config},
-        {{.name = "u", .configs = {{"retention.ms", "60001"}}}, policy_violation},
-        {{.name = "u", .configs = {{"retention.ms", "60000"}}}, none}};
+        {{.name = "u", .configs = {{"cleanup.policy", "shred"}}}, invalid_config},
+        {{.name = "u", .configs = {{"retention.ms", "60001"}}}, none}};
     for (const auto& [topic, expected] : kTopics) EXPECT_EQ(client.create(topic), expected);
     EXPECT_EQ(client.call(kJoinGroup, join_request(long_name)).error, invalid_group_id);
     EXPECT_EQ(client.commit({long_name}, "t", 0), invalid_group_id);
@@ -476,7 +441,7 @@ TEST_F(SimKafka, InvalidRequestsGetTheirErrorCodes) {
     client.send(decltype(kApiVersions){18, 4}, {});
     const ApiVersionsResponse versions = client.receive(decltype(kApiVersions){18, 0});
     EXPECT_EQ(versions.error, unsupported_version);
-    EXPECT_EQ(versions.apis.size(), 21u);
+    EXPECT_EQ(versions.apis.size(), 29u);
 }
 
 TEST_F(SimKafka, MalformedRequestsCloseTheConnectionAndAreLogged) {
@@ -579,7 +544,20 @@ TEST_F(SimKafka, EachRequestNeedsItsPermission) {
         {read, kGroup, [](TestClient& c) { return c.commit({"g"}, "t", 0); }},
         {read, kGroup, [](TestClient& c) { return c.committed("g", "t").error; }},
         {read, kGroup, [](TestClient& c) { return c.call(kDescribeGroups, {{"g"}}).groups.at(0).error; }},
+        {read, kGroup, [](TestClient& c) { return c.call(kOffsetDelete, {"g"}).error; }},
+        {append, kTopic,
+         [](TestClient& c) {
+             return c.call(kCreatePartitions, {{{"t", 2}}}).results.at(0).error;
+         }},
+        {admin, kTopic,
+         [](TestClient& c) {
+             return TestClient::only(c.call(kDeleteRecords, {{{"t", {{0, 0}}}}})).error;
+         }},
+        {admin, kTopic, [](TestClient& c) { return c.call(kAlterConfigs, {{{.name = "t"}}}).results.at(0).error; }},
+        {admin, kTopic,
+         [](TestClient& c) { return c.call(kIncrementalAlterConfigs, {{{.name = "t"}}}).results.at(0).error; }},
         // The following requests omit their results instead of failing.
+        {read, kTopic, [](TestClient& c) { return c.call(kDescribeLogDirs, {}).results.empty() ? kTopic : none; }},
         {read, kGroup, [](TestClient& c) { return c.call(kListGroups, {}).groups.empty() ? kGroup : none; }},
         {read, kTopic, [](TestClient& c) { return c.call(kMetadata, {}).topics.empty() ? kTopic : none; }},
         {append, unknown_topic_or_partition,
@@ -680,7 +658,7 @@ TEST_F(SimKafka, QuotasAreReleasedWhenConnectionsClose) {
 TEST_F(SimKafka, CorruptRequestsAndDisconnectsLeaveNothingBehind) {
     Values requests{TestClient::encode(kProduce, {.topics = {{"t", {{0, {make_batch({"a"}, 0)}}}}}}),
                     TestClient::encode(kDeleteGroups, {{"g"}}), TestClient::encode(kListGroups, {})};
-    for (const char* name : {"group", "requests"}) {
+    for (const char* name : {"admin", "flexible", "group", "requests"}) {
         std::ifstream file(std::string(RAFTD_SOURCE_DIR "/tests/fuzz/corpus/kafka/") + name);
         const std::string stream(std::istreambuf_iterator<char>(file), {});
         ASSERT_FALSE(stream.empty());

@@ -1,0 +1,208 @@
+// Tests the requests of Kafka's admin tools against simulated members. Without these tests, a tool could be told that
+// a topic is kept or compacted when it is not, or a change could reach only some partitions.
+#include "tests/simulated/cluster/kafka_fixture.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+using enum ErrorCode;
+using Operation = ConfigEdit::Operation;
+
+struct SimKafkaAdmin : testing::Test, KafkaWorld {
+    void set_policy(uint64_t records, uint64_t bytes) {
+        pb::Request request;
+        request.mutable_change_retention()->set_records(records);
+        request.mutable_change_retention()->set_bytes(bytes);
+        administer(request);
+    }
+    void add_rule(const std::string& pattern, uint64_t age_ms, uint64_t tombstone_ms = 0) {
+        pb::Request request;
+        request.mutable_change_rule()->set_pattern(pattern);
+        request.mutable_change_rule()->set_age_ms(age_ms);
+        request.mutable_change_rule()->set_tombstone_ms(tombstone_ms);
+        administer(request);
+    }
+    /// Returns the settings of `topic` whose names start with `prefix`. A `*` marks those that are set for the topic.
+    std::string describe(const std::string& topic, std::string_view prefix) {
+        std::string text;
+        const DescribeConfigsResponse response = client.call(kDescribeConfigs, {{{.name = topic}}});
+        for (const ConfigEntry& entry : response.results.at(0).configs)
+            if (entry.name.starts_with(prefix))
+                text += fmt::format("{}{}={}{}", text.empty() ? "" : " ", entry.name, entry.value,
+                                    entry.source == ConfigSource::topic ? "*" : "");
+        return text;
+    }
+    ErrorCode alter(const std::string& topic, const std::vector<ConfigEdit>& edits, bool only_validates = false) {
+        const AlteredConfigs result =
+            client.call(kIncrementalAlterConfigs, {{{ResourceType::topic, topic, edits}}, only_validates})
+                .results.at(0);
+        EXPECT_EQ(result.error_message.has_value(), result.error != none);
+        return result.error;
+    }
+    ErrorCode grow(const CreatePartitionsRequest::Topic& topic, bool only_validates = false) {
+        return client.call(kCreatePartitions, {{topic}, only_validates}).results.at(0).error;
+    }
+    DeleteRecordsResponse::Partition trim(const std::string& topic, int64_t offset, int32_t index = 0) {
+        return TestClient::only(client.call(kDeleteRecords, {{{topic, {{index, offset}}}}}));
+    }
+    snapshot::TopicSettings stored(const std::string& name) {
+        const snapshot::TopicTable& topics = state(leader()).topics();
+        return topics.describe(topics.find(name)->id)->details.settings;
+    }
+    TestClient client = connect();
+};
+
+TEST_F(SimKafkaAdmin, SettingsAreStoredForAllPartitionsAndDeletedWithTheTopic) {
+    const std::vector<ConfigValue> configs{
+        {"cleanup.policy", "delete, compact"}, {"retention.ms", "86400001"},  {"delete.retention.ms", "7"},
+        {"min.compaction.lag.ms", "9"},        {"segment.bytes", "52428800"}, {"message.timestamp.type", "CreateTime"}};
+    for (const bool only_validates : {true, false}) {
+        const CreatedTopic created =
+            client.call(kCreateTopics, {{{"u", 2, {}, configs}}, only_validates}).results.at(0);
+        EXPECT_EQ(std::tuple(created.error, created.partition_count, created.replication_factor),
+                  std::tuple(none, 2, 3));
+        EXPECT_EQ(created.configs.at(0).entry.value, "compact,delete");
+    }
+    EXPECT_EQ(describe("u", "retention.ms"), "retention.ms=86400001*");
+    EXPECT_EQ(describe("u", "min."), "min.compaction.lag.ms=9* min.insync.replicas=2");
+    EXPECT_EQ(grow({"u", 3}), none);
+    using Cleanup = snapshot::TopicSettings::Cleanup;
+    EXPECT_EQ(stored("u:2"), (snapshot::TopicSettings{86'400'001, 7, 9, Cleanup::compact_and_delete}));
+    // AlterConfigs resets the settings that it does not name.
+    EXPECT_EQ(client.call(kAlterConfigs, {{{.name = "u", .configs = {{"retention.ms", "-1"}}}}}).results.at(0).error,
+              none);
+    EXPECT_EQ(stored("u:2"), snapshot::TopicSettings{UINT64_MAX});
+    EXPECT_EQ(describe("u", "retention.ms"), "retention.ms=-1*");
+    EXPECT_EQ(client.call(kDeleteTopics, {{"u"}}).results.at(0).error, none);
+    EXPECT_EQ(client.create({"u"}), none);
+    EXPECT_EQ(stored("u"), snapshot::TopicSettings{});
+}
+
+TEST_F(SimKafkaAdmin, IncrementalChangesAreAtomicAndWriteOnlyWhatIsNew) {
+    EXPECT_EQ(alter("t", {{"cleanup.policy", "compact", Operation::append}, {"retention.ms", "5"}}), none);
+    EXPECT_EQ(describe("t", "cleanup"), "cleanup.policy=compact,delete*");
+    EXPECT_EQ(alter("t", {{"cleanup.policy", "delete", Operation::subtract}}), none);
+    EXPECT_EQ(describe("t", "cleanup"), "cleanup.policy=compact*");
+    const Index applied = state(leader()).applied();
+    const std::pair<ConfigEdit, ErrorCode> kRefused[] = {
+        {{"cleanup.policy", "compact", Operation::subtract}, invalid_config},
+        {{"cleanup.policy", "shred"}, invalid_config},
+        {{"retention.ms", "1", Operation::append}, invalid_config},
+        {{"retention.ms", "-2"}, invalid_config},
+        {{"delete.retention.ms", "-1"}, invalid_config},
+        {{"segment.bytes", "1G"}, invalid_config},
+        {{"message.timestamp.type", "LogAppendTime"}, invalid_config},
+        {{"no.such.setting", {}, Operation::remove}, invalid_config},
+        {{"retention.ms"}, invalid_request},
+        {{"retention.ms", "1", Operation{4}}, invalid_request}};
+    for (const auto& [edit, error] : kRefused) EXPECT_EQ(alter("t", {{"retention.ms", "6"}, edit}), error) << edit.name;
+    EXPECT_EQ(alter("t", {{"retention.ms", "6"}}, true), none);
+    EXPECT_EQ(alter("t", {{"retention.ms", "5"}, {"flush.ms", {}, Operation::remove}}), none);
+    EXPECT_EQ(alter("missing", {}), unknown_topic_or_partition);
+    EXPECT_EQ(alter("__all", {}), invalid_topic);
+    EXPECT_EQ(client.call(kAlterConfigs, {{{ResourceType::broker, "1"}}}).results.at(0).error, invalid_request);
+    EXPECT_EQ(state(leader()).applied(), applied);
+    EXPECT_EQ(alter("t", {{"cleanup.policy", {}, Operation::remove}}), none);
+    EXPECT_EQ(stored("t:1"), snapshot::TopicSettings{5});
+}
+
+TEST_F(SimKafkaAdmin, TopicSettingsNeverPromiseMoreThanIsKept) {
+    set_policy(100, 0);
+    EXPECT_EQ(describe("t", "r"), "raftd.retention.records=100");
+    for (const char* value : {"-1", "1000"}) EXPECT_EQ(alter("t", {{"retention.bytes", value}}), policy_violation);
+    set_policy(0, 1u << 30);
+    EXPECT_EQ(describe("t", "r"), "retention.bytes=1073741824");
+    EXPECT_EQ(client.create({.name = "u", .configs = {{"retention.bytes", "1073741825"}}}), policy_violation);
+    EXPECT_EQ(alter("t", {{"retention.bytes", "1073741824"}}), none);
+    EXPECT_EQ(client.create({.name = "u", .configs = {{"retention.bytes", "-1"}, {"retention.ms", "1000"}}}), none);
+    add_rule("*", 5000);
+    EXPECT_EQ(describe("t", "r"), "retention.bytes=-1 retention.ms=5000");
+    EXPECT_EQ(describe("u", "r"), "retention.bytes=-1 retention.ms=5000*");
+    add_rule("t", 0, 3000);
+    EXPECT_EQ(describe("t", "cleanup") + describe("t", "delete"), "cleanup.policy=compactdelete.retention.ms=3000");
+    EXPECT_EQ(describe("t", "r"), "retention.bytes=-1 retention.ms=-1");
+    add_rule("t:1", 7000);
+    EXPECT_EQ(describe("t", "r"), "retention.bytes=-1 retention.ms=7000");
+    set_policy(0, 0);
+    EXPECT_EQ(describe("t", "r"), "retention.bytes=-1 retention.ms=-1");
+}
+
+TEST_F(SimKafkaAdmin, PartitionsCanOnlyBeAdded) {
+    for (const int32_t count : {-1, 2, 1025}) EXPECT_EQ(grow({"t", count}), invalid_partitions);
+    EXPECT_EQ(grow({"t", 4, std::vector<CreatePartitionsRequest::Assignment>(1)}), invalid_replica_assignment);
+    EXPECT_EQ(grow({"missing", 2}), unknown_topic_or_partition);
+    EXPECT_EQ(grow({"__all", 2}), invalid_topic);
+    EXPECT_EQ(grow({"t", 5}, true), none);
+    EXPECT_EQ(grow({"t", 4, std::vector<CreatePartitionsRequest::Assignment>(2)}), none);
+    EXPECT_EQ(client.describe("t").partitions.size(), 4u);
+}
+
+TEST_F(SimKafkaAdmin, DeleteRecordsTrimsOnePartition) {
+    for (const int32_t index : {0, 1}) EXPECT_EQ(client.produce("t", make_batch({"a", "b", "c"}), index).error, none);
+    EXPECT_EQ(trim("t", 2).low_watermark, 2);
+    EXPECT_EQ(client.fetch("t", 1).error, offset_out_of_range);
+    EXPECT_EQ(client.read("t", 2), Values{"c"});
+    const Index applied = state(leader()).applied();
+    for (const int64_t offset : {0, 2}) EXPECT_EQ(trim("t", offset).low_watermark, 2);
+    for (const int64_t offset : {-2, 4}) EXPECT_EQ(trim("t", offset).error, offset_out_of_range);
+    EXPECT_EQ(trim("t", 0, 2).error, unknown_topic_or_partition);
+    EXPECT_EQ(trim("__all", 1).error, invalid_topic);
+    EXPECT_EQ(state(leader()).applied(), applied);
+    EXPECT_EQ(alter("t", {{"cleanup.policy", "compact"}}), none);
+    EXPECT_EQ(trim("t", 3).error, policy_violation);
+    EXPECT_EQ(alter("t", {{"cleanup.policy", "compact,delete"}}), none);
+    EXPECT_EQ(trim("t", DeleteRecordsRequest::kEnd).low_watermark, 3);
+    EXPECT_EQ(client.read("t", 0, 1).size(), 3u);
+
+    const LogDir all = client.call(kDescribeLogDirs, {}).results.at(0);
+    EXPECT_GT(all.topics.at(0).partitions.at(1).bytes, all.topics.at(0).partitions.at(0).bytes);
+    const LogDir named = client.call(kDescribeLogDirs, {{{{"t", {1, 7}}, {"missing", {0}}}}}).results.at(0);
+    ASSERT_EQ(std::pair(named.topics.size(), named.topics.at(0).partitions.size()), (std::pair<size_t, size_t>(1, 1)));
+    EXPECT_EQ(named.topics[0].partitions[0].bytes, all.topics[0].partitions[1].bytes);
+}
+
+TEST_F(SimKafkaAdmin, OffsetsOfSubscribedTopicsCannotBeDeleted) {
+    const auto remove = [&](const std::string& topic) {
+        return TestClient::only(client.call(kOffsetDelete, {"g", {{topic, {{0}}}}})).error;
+    };
+    EXPECT_EQ(client.call(kOffsetDelete, {"g"}).error, group_id_not_found);
+    EXPECT_EQ(client.create({"u"}), none);
+    for (const char* topic : {"t", "u"}) EXPECT_EQ(client.commit({"g"}, topic, 5), none);
+    EXPECT_EQ(client.commit({"idle"}, "t", 5), none);
+    JoinGroupRequest join = join_request("g");
+    join.protocols[0].bytes.data = std::string("\0\0\0\0\0\1\0\1t", 9);  // subscribes to t
+    EXPECT_EQ(client.call(kJoinGroup, join).error, none);
+    EXPECT_EQ(std::tuple(remove("t"), remove("u"), remove("v")),
+              std::tuple(group_subscribed_to_topic, none, unknown_topic_or_partition));
+    EXPECT_EQ(std::pair(client.committed("g", "t").offset, client.committed("g", "u").offset), std::pair(5L, -1L));
+
+    const ListGroupsResponse listed = client.call(kListGroups, {{"stable", "EMPTY"}});
+    ASSERT_EQ(listed.groups.size(), 1u);
+    EXPECT_EQ(listed.groups[0].name + " " + listed.groups[0].state, "idle Empty");
+    join.group = "workers";
+    join.protocol_type = "connect";
+    EXPECT_EQ(client.call(kJoinGroup, join).error, none);
+    EXPECT_EQ(client.call(kOffsetDelete, {"workers"}).error, non_empty_group);
+}
+
+// The other tests use the same codec on both sides, so they would not notice a mistake that it makes in both.
+TEST(KafkaCodec, FlexibleEncodingMatchesKnownBytes) {
+    using namespace std::string_literals;
+    const std::string name(200, 'n');
+    EXPECT_EQ(encode_request(kMetadata, {Values{name}}, 7).substr(4),
+              "\0\3\0\x09\0\0\0\7\0\6tester\0\2\xc9\1"s + name + "\0\1\0\0\0"s);
+    const auto decode = [](const std::string& bytes) {
+        MetadataRequest request;
+        Codec codec = Codec::decoder(bytes, {9, true});
+        codec(request);
+        return codec.is_valid() && codec.remaining().empty() ? request.topics.value_or(Values{"null"}) : Values();
+    };
+    EXPECT_EQ(decode("\3\2a\2\7\2xy\x80\1\0\2b\0\1\0\0\0"s), (Values{"a", "b"}));  // with two unknown tags
+    EXPECT_EQ(decode("\0\1\0\0\0"s), Values{"null"});
+    for (const std::string& bytes : {"\0\1\0\0"s, "\0\1\0\0\1\0\2x"s, "\x80\x80\x80\x80\x80\0\1\0\0\0"s,
+                                     "\xff\xff\xff\xff\x0f\1\0\0\0"s, "\0\1\0\0\xff\xff\xff\xff\x0f"s})
+        EXPECT_EQ(decode(bytes), Values());
+}
+
+}  // namespace
+}  // namespace raftd::gateway::kafka
