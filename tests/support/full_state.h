@@ -144,7 +144,8 @@ private:
         pb::Request request;
         for (uint64_t i = 0; i < count; ++i) {
             pb::TokenInfo& token = *request.mutable_change_tokens()->add_put();
-            token.set_name(name_of(i, 64)), token.set_permissions("read"), token.set_hash(name_of(i, 64));
+            token.set_name(name_of(i, 64)), token.set_hash(name_of(i, 64));
+            token.set_permissions(name_of(i, proto::kTokenPermissionBytesMax / proto::kTokensMax));
         }
         emit_(log_.add_gateway_request(request));
     }

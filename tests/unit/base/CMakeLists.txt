@@ -4,5 +4,6 @@ raftd_add_unit_tests(base
         checksum_test.cpp
         entry_test.cpp
         histogram_test.cpp
+        principal_test.cpp
         types_test.cpp
     LINK raftd_base)

@@ -47,6 +47,14 @@ TEST(AccessList, OnlyNamesListedAsMembersIdentifyAMember) {
     EXPECT_FALSE(is_issued_for(*member, "one.corp.example"));
 }
 
+TEST(AccessList, OnlyClientsMayHaveGrants) {
+    AccessList list;
+    ASSERT_TRUE(list.add(Role::client, "shop.example = read:order/*+cursor:shop, ops.example=read"));
+    EXPECT_EQ(text_of(list.identify({"shop.example"}, false).value().permissions), "read:order/*+cursor:shop");
+    EXPECT_FALSE(list.add(Role::client, "a=read+read:order/*"));
+    EXPECT_FALSE(list.add(Role::gateway, "a=read:order/*"));
+}
+
 TEST(AccessList, RejectsInvalidEntries) {
     for (const char* text : {"*", "*.", "a.*.b", "a,,b", "a b", "a:7101", "a=admin"})
         EXPECT_FALSE(AccessList().add(Role::member, text)) << text;

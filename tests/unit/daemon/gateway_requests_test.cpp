@@ -124,6 +124,22 @@ TEST_F(GatewayState, ContentsBelongToOneClusterAndSurviveTheStore) {
     EXPECT_EQ(state.gateways().contents(restored).groups_size(), 0);
 }
 
+TEST_F(GatewayState, PermissionsOfAllTokensAreBounded) {
+    const auto put = [&](const char* name, uint64_t bytes, const char* more = "") {
+        apply(fmt::format("change_tokens {{ {} put {{ name: '{}' permissions: '{}' }} }}", more, name,
+                          std::string(bytes, 'x')));
+        return contents().tokens().version() == raw(state.applied());
+    };
+    constexpr uint64_t kHalf = proto::kTokenPermissionBytesMax / 2;
+    EXPECT_TRUE(put("a", kHalf));
+    EXPECT_FALSE(put("b", kHalf + 1));
+    EXPECT_TRUE(put("b", kHalf));
+    EXPECT_GT(state.gateways().memory_bytes(), proto::kTokenPermissionBytesMax);
+    EXPECT_TRUE(put("b", kHalf)) << "a replaced token no longer counts";
+    EXPECT_FALSE(put("c", 1));
+    EXPECT_TRUE(put("c", 1, "revoke: 'a'"));
+}
+
 struct GatewayRequests : testing::Test {
     NodeHarness harness;
 
