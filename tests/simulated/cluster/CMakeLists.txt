@@ -31,3 +31,4 @@ raftd_add_unit_tests(kafka LONG
     LINK raftd_sim raftd_gateway)
 raftd_add_unit_tests(eraser LONG SOURCES eraser_test.cpp LINK raftd_sim)
 raftd_add_unit_tests(keeping LONG SOURCES keeping_test.cpp LINK raftd_sim)
+raftd_add_unit_tests(grants LONG SOURCES grants_matrix_test.cpp grants_test.cpp LINK raftd_sim raftd_gateway)
