@@ -220,7 +220,7 @@ void GatewayWorkload::Impl::send_token_changes() {
         }
         pb::TokenInfo& token = *request.mutable_change_tokens()->add_put();
         token.set_name(name);
-        token.set_permissions("append+read");
+        token.set_permissions(client % 2 == 0 ? "append+read" : "append:*+read:*+cursor:*");
         token.set_hash(conf::hash_token(secret));
     }
     // A request that waits for a slow member is repeated by a new process.
