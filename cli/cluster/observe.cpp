@@ -214,6 +214,7 @@ Result<std::string> find_client_address(const Context& context, const LocatedClu
     if (cluster.spec)
         if (const conf::MemberSpec* member = conf::find_member(*cluster.spec, node)) return member->client;
     ClusterView view = observe(cluster, context.timeout);
+    TRY_VOID(check_status_allowed());
     if (const MemberView* member = view.find(node)) return member->client;
     return unknown_member_error(view, node);
 }

@@ -21,7 +21,8 @@ namespace {
 constexpr Duration kLeaderWaitBeforeCheck = milliseconds(500), kHungTimeout = milliseconds(250);
 constexpr Duration kFirstConnectTimeout = seconds(1), kHungExpiry = seconds(10);
 
-std::optional<Error> last_denial;  // the most recent `denied` error in this process
+std::optional<Error> last_denial;    // the most recent `denied` error in this process
+std::optional<Error> status_denial;  // the most recent one in response to a status request
 /// An endpoint whose request timed out. Later requests use kHungTimeout, so that a command with many requests
 /// waits for the full timeout only once. The entry expires because a distant member may need longer than
 /// kHungTimeout.
@@ -45,9 +46,10 @@ client::Admin open_admin(const std::vector<std::string>& endpoints, std::optiona
     return client::Admin(client::make_client(std::move(runner), std::move(options)));
 }
 
+bool is_denial(const pb::Response& response) { return static_cast<Errc>(response.error().code()) == Errc::denied; }
+
 void remember_denial(const pb::Response& response) {
-    const pb::Error& reported = response.error();
-    if (static_cast<Errc>(reported.code()) == Errc::denied) last_denial = raftd::decode_error(reported);
+    if (is_denial(response)) last_denial = raftd::decode_error(response.error());
 }
 
 /// Describes a request that timed out. Names the lookup as the cause if the endpoint was never resolved.
@@ -89,6 +91,8 @@ MemberResponse record_reply(const std::string& endpoint, client::Reply reply, Du
 
 Error denial_or(Error fallback) { return last_denial ? *last_denial : std::move(fallback); }
 
+Result<void> check_status_allowed() { return status_denial ? *status_denial : Result<void>(); }
+
 std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints, const pb::Request& request,
                                        Duration timeout, std::optional<ClusterId> cluster_id) {
     std::vector<MemberResponse> results(endpoints.size());
@@ -104,6 +108,9 @@ std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints
         for (size_t i = 0; i < indexes.size(); ++i)
             results[indexes[i]] = record_reply(subset[i], std::move(replies[i]), attempt_timeout);
     }
+    for (const MemberResponse& result : results)
+        if (request.has_status() && result.response && is_denial(*result.response))
+            status_denial = raftd::decode_error(result.response->error());
     return results;
 }
 

@@ -25,6 +25,9 @@ inline constexpr Duration kChangeQueryTimeout = seconds(3);
 /// Returns the most recent `denied` error that this process received from a member, or `fallback` if there
 /// was none.
 Error denial_or(Error fallback);
+/// Fails with `denied` if a member has refused this process a status request, as it does if the certificate is limited
+/// to patterns. A ClusterView then shows running members as unreachable, and must not be reported.
+Result<void> check_status_allowed();
 
 /// Sends `request` to all `endpoints` in parallel and returns the responses or failures in the same order. If
 /// `cluster_id` is set, a member of another cluster counts as a failure. Endpoints that timed out within the

@@ -180,6 +180,7 @@ Result<ExitCode> debug_bundle(const Context& context, const DebugBundleOptions& 
     Bundle bundle;
     collect_bundle(quiet, cluster, bundle);
     if (is_interrupted()) return ExitCode::interrupted;
+    TRY_VOID(check_status_allowed());
     auto sink = [&file](ByteView bytes) -> Result<void> {
         if (file) return file->append(bytes);
         if (write_stdout(as_text(bytes))) return {};

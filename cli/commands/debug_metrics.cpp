@@ -24,6 +24,7 @@ Result<ExitCode> debug_metrics(const Context& context, const DebugMetricsOptions
     TRY(cluster, find_cluster(context));
     const ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kMetricsQueryTimeout));
     if (is_interrupted()) return ExitCode::interrupted;
+    TRY_VOID(check_status_allowed());
     if (view.members.empty())
         return fail(context,
                     error(Errc::unreachable, "no endpoint responded, and there is no cluster.toml to list the members",

@@ -313,6 +313,7 @@ Result<ExitCode> run_doctor(const Context& context) {
         examine_gateway(cluster, member, findings);
     }
     examine_cluster(cluster, findings);
+    TRY_VOID(check_status_allowed());
     if (is_interrupted()) return ExitCode::interrupted;
     print_doctor_findings(context, findings);
     const bool has_bad = std::ranges::count(findings, Verdict::bad, &DoctorFinding::verdict) != 0;

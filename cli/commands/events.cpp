@@ -182,6 +182,7 @@ Result<ExitCode> write_events_page(const Context& context, const EventsOptions& 
     TRY_VOID(check_page_replaceable(options.html));
     EventReader reader(cluster, options);
     auto read = reader.read();
+    TRY_VOID(check_status_allowed());
     TRY_VOID(reader.check_names());
     const std::vector<EventEntry> reported = read ? std::move(*read) : std::vector<EventEntry>();
     const std::map<std::string, MemberHistory> histories = read_member_histories(cluster, reported);

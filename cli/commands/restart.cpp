@@ -75,6 +75,7 @@ Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluste
 /// single document for all members.
 ExitCode restart_member(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
     const ClusterView before = observe(cluster, kHealthCheckTimeout);
+    if (const Result<void> allowed = check_status_allowed(); !allowed) return fail(context, allowed.error());
     if (!before.is_intact) {
         const NextStep step = choose_next_step(before, cluster);
         const std::string hint = step.is_start_command ? step.hint + " && raftctl wait healthy" : step.hint;

@@ -275,6 +275,7 @@ Result<ClusterView> wait_until_started(const Context& context, const StartPlan& 
     while (true) {
         if (auto exit_error = find_early_exits(launched)) return *exit_error;
         ClusterView view = observe(plan.cluster, kStartQueryTimeout);
+        TRY_VOID(check_status_allowed());
         if (is_start_complete(view, launched, needs_leader)) return view;
         const auto cause = find_permanent_failure(plan, view, launched);
         if (cause && !settling) settling.emplace(kSettleTime);

@@ -95,6 +95,7 @@ void print_alarm_warnings(Context context, const ClusterView& view) {
 ExitCode print_status(const Context& context, const LocatedCluster& cluster, const StatusOptions& options) {
     ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kStatusQueryTimeout));
     if (is_interrupted()) return ExitCode::interrupted;
+    if (const Result<void> allowed = check_status_allowed(); !allowed) return fail(context, allowed.error());
     if (view.members.empty())
         return fail(context,
                     denial_or(error(Errc::unreachable,
@@ -125,7 +126,7 @@ Result<ExitCode> run_status(const Context& context, const StatusOptions& options
         return context.raftctl->run(context, {"top"});
     TRY(cluster, find_cluster(context));
     ExitCode exit = print_status(context, cluster, options);
-    while (options.watch && exit != ExitCode::interrupted && write_stdout("")) {
+    while (options.watch && exit != ExitCode::interrupted && check_status_allowed() && write_stdout("")) {
         if (!sleep_while_following(kWatchInterval))
             return finish_output(is_interrupted() ? ExitCode::interrupted : ExitCode::success);
         exit = print_status(context, cluster, options);

@@ -26,6 +26,7 @@ Result<ExitCode> run_top(const Context& context) {
         auto timer = std::make_unique<Deadline>(kTopTimerMax);
         do {
             ClusterView view = observe_with_gateways(cluster, kTopQueryTimeout);
+            TRY_VOID(check_status_allowed());
             rates.sample(view, timer->elapsed());
             timer = std::make_unique<Deadline>(kTopTimerMax);
             if (!is_interrupted()) write_stdout("\x1b[H\x1b[J" + format_top(view, rates, terminal_columns(), color));

@@ -68,8 +68,9 @@ std::string describe_topic_retention(Client& client, const std::optional<Retenti
     if (!rule) return "the log's policy";
     const std::string text = fmt::format("{} (rule {})", format_rule_age(*rule), rule->pattern);
     if (!rule->age) return text;
-    const auto log = client.retention();
-    const bool lacks_policy = log && !log->policy.bytes && !log->policy.age && !log->policy.records;
+    const auto state = client::Admin(client).estimate_trim({});  // Client::retention() also needs access to all rules
+    const RetentionPolicy* policy = state ? &state->log.policy : nullptr;
+    const bool lacks_policy = policy != nullptr && !policy->bytes && !policy->age && !policy->records;
     return "at least " + text + (lacks_policy ? "; the log has no policy, so records stay until it is trimmed" : "");
 }
 
@@ -79,9 +80,14 @@ Result<ExitCode> topic_describe(const Context& context, const TopicOptions& opti
     const auto topic = connection.client.topic(options.name);
     if (!topic) return fail_with_cluster(context, connection, topic.error());
     const auto located = connection.client.locate(Location::first(), topic->scope());
-    if (!located) return fail_with_cluster(context, connection, located.error());
-    const Position first = std::min(*located, topic->next_position);
-    const uint64_t bytes = estimate_topic_bytes(*topic, topic->next_position - first);
+    if (!located && located.error().code != Errc::denied)
+        return fail_with_cluster(context, connection, located.error());
+    std::optional<Position> first;  // only a read can find it
+    std::optional<uint64_t> bytes;
+    if (located) {
+        first = std::min(*located, topic->next_position);
+        bytes = estimate_topic_bytes(*topic, topic->next_position - *first);
+    }
     const std::optional<RetentionRule>& rule = topic->rule;
     if (context.output != Output::text) {
         print_json(topic_to_json(topic->name, topic->id, topic->next_position)
@@ -92,13 +98,14 @@ Result<ExitCode> topic_describe(const Context& context, const TopicOptions& opti
         return finish_output(ExitCode::success);
     }
     const std::string no_write = topic->next_position == Position{1} ? "never" : "unknown";
+    const std::string unreadable = "unknown without the read permission";
     write_stdout(format_table(
         {{"name", topic->name},
          {"id", std::to_string(raw(topic->id))},
          {"retention", describe_topic_retention(connection.client, rule)},
-         {"first position", std::to_string(raw(first))},
+         {"first position", first ? std::to_string(raw(*first)) : unreadable},
          {"next position", std::to_string(raw(topic->next_position))},
-         {"size", "about " + format_bytes(bytes)},
+         {"size", bytes ? "about " + format_bytes(*bytes) : unreadable},
          {"last write", topic->last_write_ms ? format_time_ms(static_cast<int64_t>(*topic->last_write_ms)) : no_write}},
         "ll"));
     return finish_output(ExitCode::success);
@@ -125,16 +132,20 @@ std::string format_topic_subject(const std::vector<std::string>& names) {
 /// Describes the deletion of the topics for a confirmation. Fails if one of them does not exist.
 Result<std::string> preview_topic_deletion(Client& client, const std::vector<std::string>& names) {
     uint64_t cursor_count = 0;
+    bool are_cursors_known = true;  // an `admin` grant allows the deletion, but not a list of cursors
     std::vector<std::string> kept;
     for (const std::string& name : names) {
         TRY(topic, client.topic(name));
         if (topic.rule) kept.push_back(name);
-        TRY(cursors, client.cursors(name));
-        cursor_count += cursors.size();
+        const auto cursors = client.cursors(name);
+        if (!cursors && cursors.error().code != Errc::denied) return cursors.error();
+        are_cursors_known &= cursors.has_value();
+        if (cursors) cursor_count += cursors->size();
     }
+    std::string with_cursors = cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor");
+    if (!are_cursors_known) with_cursors = " and any cursors";
     return fmt::format(
-        "delete {}{} (the records stay in the log until they are trimmed){}", format_topic_subject(names),
-        cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor"),
+        "delete {}{} (the records stay in the log until they are trimmed){}", format_topic_subject(names), with_cursors,
         kept.empty() ? "" : ", and lose the older records that rules keep for " + format_short_list(kept));
 }
 

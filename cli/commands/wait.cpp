@@ -64,6 +64,7 @@ Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
     }
     while (true) {
         ClusterView view = observe(cluster, std::min(context.timeout, kWaitQueryTimeout));
+        TRY_VOID(check_status_allowed());
         if (view.is_intact && options.condition == WaitCondition::healthy)
             check_gateways(cluster, view, std::min(context.timeout, kWaitQueryTimeout));
         if (options.condition == WaitCondition::leader && view.leader != nullptr) wait_for_kafka(context, cluster);

@@ -119,6 +119,7 @@ Result<ExitCode> run_why(const Context& context, const WhyOptions& options) {
     TRY(cluster, find_cluster(context));
     ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kWhyQueryTimeout));
     if (is_interrupted()) return ExitCode::interrupted;
+    TRY_VOID(check_status_allowed());
     std::vector<Finding> findings = diagnose(view, collect_local_state(cluster, view), options.lsn);
     add_address_findings(cluster, view, findings);
     add_kept_space_hint(cluster, findings);

@@ -140,9 +140,19 @@ Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Positi
         return error(Errc::not_found, Reason::beyond_end,
                      fmt::format("cannot trim before position {}: the next position of topic {} is {}", before,
                                  topic.name, topic.next_position));
-    TRY(first, client.locate(Location::first(), scope));
-    if (before <= first) return TrimEffect{};
-    TRY(cursors, client.cursors());
+    const auto oldest = client.locate(Location::first(), scope);
+    if (oldest && before <= *oldest) return TrimEffect{};
+    const auto listed = oldest ? client.cursors() : oldest.error();
+    // An `admin` grant allows the trim, but neither reads nor a list of cursors. The user must still confirm the trim.
+    if (!listed && listed.error().code == Errc::denied)
+        return TrimEffect{fmt::format("remove the records before position {} from topic {}, even if cursors have not "
+                                      "read them",
+                                      before, topic.name),
+                          {},
+                          false};
+    if (!listed) return listed.error();
+    const Position first = *oldest;
+    std::vector<Cursor> cursors = *listed;
     // The cluster assumes that the remaining records are adjacent, and fails the readers of patterns that precede them.
     TRY(last, client::find_record(client, scope, topic.next_position - 1));
     std::erase_if(cursors, [&](const Cursor& cursor) {
@@ -187,7 +197,7 @@ Json cursor_to_brief_json(const Cursor& cursor) {
 }
 
 std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect) {
-    if (!effect) return std::nullopt;
+    if (!effect || !effect->are_cursors_known) return std::nullopt;
     Json list = Json::array();
     for (const Cursor& cursor : effect->overtaken) list.add(cursor_to_brief_json(cursor));
     return list;

@@ -32,6 +32,7 @@ struct TrimEffect {
     std::string loss;
     /// The cursors that have not read all of the records that would be removed. `loss` also names them.
     std::vector<Cursor> overtaken;
+    bool are_cursors_known = true;  // false if the client may not list them
 };
 /// Returns the effect that `trim` would have on the current log and cursors.
 Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim);
@@ -49,7 +50,7 @@ std::string format_overtaken_cursors(const std::vector<Cursor>& cursors);
 /// also has the topic and the position.
 Json cursor_to_brief_json(const Cursor& cursor);
 /// Returns the value of the JSON field `overtaken_cursors`: an array with cursor_to_brief_json() of each overtaken
-/// cursor, or std::nullopt if the prediction failed.
+/// cursor, or std::nullopt if they are unknown.
 std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect);
 
 /// Asks the user to confirm `loss`, the result of preview_trim(). Returns std::nullopt if the command may
