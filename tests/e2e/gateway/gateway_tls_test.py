@@ -255,6 +255,8 @@ class Dashboard(unittest.TestCase):
 
             enter("raftd_wrong")
             browser.wait("document.getElementById('login-error').textContent.includes('revoked')", "the rejection")
+            enter(cluster.run("token", "create", "shop", "--allow", "read:*").stdout.strip())
+            browser.wait("document.getElementById('login-error').textContent.includes('limited to')", "the denial")
             enter(site.token("alice", "read"))
             browser.wait(f"{state} === 'demo is healthy'", "the cluster state")
             browser.wait("document.getElementById('summary').textContent.includes('the first expires on')",
