@@ -43,8 +43,9 @@ def code_blocks(document, language):
 def read_transcript(document, blocks=slice(None)):
     """Returns a (command, quoted output lines) pair for each command in the document's console blocks."""
     steps = []
-    # A long line of JSON continues on an indented line.
-    for line in "".join(code_blocks(document, "console")[blocks]).replace(',\n "', ',"').splitlines():
+    # A long command, line of JSON or error continues on an indented line.
+    text = "".join(code_blocks(document, "console")[blocks])
+    for line in text.replace("\\\n", "").replace(',\n "', ',"').replace("\n (", " (").splitlines():
         if line.startswith("$ "):
             steps.append((line[2:], []))
         else:
@@ -122,7 +123,8 @@ class Examples(unittest.TestCase):
 
     def check_guide(self, document):
         self.variables["PATH"] = ENVIRONMENT["PATH"]
-        self.assertEqual(self.shell("raftctl init demo && cd demo && raftctl start")[0], 0)
+        [start] = re.findall(r"Start a cluster with `(.*?)`", (ROOT / document).read_text(encoding="utf-8"))
+        self.assertEqual(self.shell(start)[0], 0)
         for command, quoted in read_transcript(document):
             self.check_step(command, quoted)
 
@@ -140,6 +142,11 @@ class Examples(unittest.TestCase):
     @long_tier
     def test_retention(self):
         self.check_guide("docs/guides/retention.md")
+
+    @long_tier
+    @requires_kcat
+    def test_sharing(self):
+        self.check_guide("docs/guides/sharing.md")
 
     @long_tier
     @requires_kcat

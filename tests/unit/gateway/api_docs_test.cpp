@@ -52,6 +52,9 @@ $ curl --cacert clients-ca.pem --cert client.pem --key client.key https://log.ex
 ```
 
 - Each request below lists the permission that it requires. The gateway's own certificate also needs that permission.
+- A credential that is [limited to patterns](../guides/sharing.md) needs that permission as a grant for the topic, and a
+  `cursor` grant for a cursor's name. Its lists contain only what it may use. Requests that concern the entire log or
+  the cluster fail with status 403, except that any `read` grant allows `GET /v1/retention`.
 - Cross-origin requests must use a token, because browsers present a client certificate on behalf of any web page.
 - Creating, rewinding or deleting a cursor with a hold requires the `admin` permission. If the gateway's certificate has
   `admin`, changing any cursor requires `admin`, except that a caller may advance a cursor named after that caller.
