@@ -204,7 +204,7 @@ void Gateway::on_tokens_changed() {
     if (kafka_) kafka_->close_revoked(tokens);
     handlers_.merge(parked_);
     std::erase_if(handlers_, [&](const auto& entry) {
-        if (!tokens.is_revoked(entry.second->token.id())) return false;
+        if (!tokens.is_revoked(entry.second->token_id)) return false;
         http_.abort_response(entry.first);
         return true;
     });
@@ -221,25 +221,24 @@ void Gateway::retry_unverified() {
 }
 
 std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& request, ParsedRequest& parsed,
-                                                      conf::Token& token, Instant arrived_at) const {
+                                                      Instant arrived_at) const {
     std::optional<HttpError> http_error = check_parse_error(request.parse_error);
     if (http_error) return http_error;
     if (!auth_) http_error = check_host_and_origin(request, settings_);
     // Load balancers send health checks with an arbitrary Host header or with none.
     if (is_health_check(request)) {
-        if (http_error || auth_) parsed.permissions = {};
+        if (http_error || auth_) parsed.caller = kAnonymousCaller;
         return parse_request(request.method, strip_authority(request.target), parsed);
     }
     if (!http_error) http_error = parse_request(request.method, strip_authority(request.target), parsed);
-    if (!http_error && auth_) http_error = authorize(*auth_, request, parsed, token, arrived_at);
+    if (!http_error && auth_) http_error = authorize(*auth_, request, parsed, arrived_at);
     if (!http_error) http_error = check_headers(request, parsed);
     return http_error;
 }
 
 void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant arrived_at) {
     ParsedRequest parsed;
-    conf::Token token;
-    std::optional<HttpError> http_error = parse_and_authorize(request, parsed, token, arrived_at);
+    std::optional<HttpError> http_error = parse_and_authorize(request, parsed, arrived_at);
     if (http_error && http_error->status == 503 && !is_stopping() && clock_.now() < arrived_at + kTokenWaitMax) {
         unverified_.try_emplace(id, request, arrived_at);
         retry_unverified_at_ = std::min(retry_unverified_at_, arrived_at + kTokenWaitMax);
@@ -256,7 +255,7 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     if (is_cors_allowed && request.method == "OPTIONS") return http_.respond(id, {204, preflight_headers(request)}, {});
     if (http_error) return send_error(http_, id, *http_error);
     const std::string& peer_name = request.principal ? request.principal->name : request.peer;
-    const std::string& caller = token.name.empty() ? peer_name : token.name;
+    const std::string& caller = parsed.token_id == 0 ? peer_name : parsed.caller->name;
     const bool is_stream = parsed.route->operation == Operation::watch || parsed.flag("follow") || is_event_stream;
     // Routes that need no permission, such as health checks, are exempt from quotas.
     if (parsed.route->permission) http_error = http_.admit(id, caller, is_stream);
@@ -271,8 +270,8 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     if (parsed.route->operation == Operation::openapi)
         return http_.respond(id, {200, {{"Content-Type", "application/json"}}}, openapi_document());
     HandlerPtr handler = make_handler(id, parsed, request, caller);
-    handler->needs_current_token = !token.name.empty() && !allows_stale_tokens(parsed);
-    handler->token = std::move(token);
+    handler->needs_current_token = parsed.token_id != 0 && !allows_stale_tokens(parsed);
+    handler->token_id = parsed.token_id;
     http_.attach(id, *handler);
     handlers_.emplace(id, std::move(handler));
 }

@@ -100,7 +100,7 @@ private:
     void dispatch_http_events();
     void on_request(io::HttpId id, const io::HttpRequest& request, Instant arrived_at);
     std::optional<HttpError> parse_and_authorize(const io::HttpRequest& request, ParsedRequest& parsed,
-                                                 conf::Token& token, Instant arrived_at) const;
+                                                 Instant arrived_at) const;
     HandlerPtr make_handler(io::HttpId id, const ParsedRequest& parsed, const io::HttpRequest& request,
                             const std::string& caller);
     bool run_handlers(Instant now);

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <map>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string>
@@ -107,18 +108,19 @@ inline bool has_body(const Route& route) {
 /// Returns the allowed values of a parameter, or an empty span if `type` is not an enumeration.
 std::span<const std::string_view> choices_of(ParamType type);
 
+/// The callers that are not authenticated: every caller of a gateway without TLS, and otherwise those of public routes.
+inline const auto kTrustedCaller = std::make_shared<const Principal>(Principal{{}, {}, Permissions::all()});
+inline const auto kAnonymousCaller = std::make_shared<const Principal>();
+
 /// A request that has been matched to a route and whose parameters have been validated.
 struct ParsedRequest {
     const Route* route = nullptr;
-    Permissions permissions = Permissions::all();  // the caller's permissions
-    std::string caller = {};                       // the authenticated caller's name; empty without TLS
-    std::string path_param;                        // the decoded value of the path's placeholder, if any
+    std::shared_ptr<const Principal> caller = kTrustedCaller;  // never null
+    uint64_t token_id = 0;   // conf::Token::id() of the bearer token that authenticated `caller`, if any
+    std::string path_param;  // the decoded value of the path's placeholder, if any
     std::map<std::string, std::string, std::less<>> params;
 
-    /// Returns the caller if its grants must apply to the gateway's requests to the leader.
-    std::optional<Principal> limited_caller() const {
-        return permissions.is_limited() ? std::optional(Principal{{}, {}, permissions, caller}) : std::nullopt;
-    }
+    const Permissions& permissions() const { return caller->permissions; }
     bool has(std::string_view name) const { return params.find(name) != params.end(); }
     /// Returns the value of a query parameter, or an empty string if the parameter is absent.
     std::string text(std::string_view name) const { return has(name) ? params.find(name)->second : ""; }

@@ -25,12 +25,14 @@ bool TokenVerifier::set_table(const pb::TokenTable& table) {
 
 void TokenVerifier::set_valid(const conf::Tokens& tokens) {
     by_hash_.clear();
-    for (const conf::Token& token : tokens) by_hash_[token.hash] = token;
+    for (const conf::Token& token : tokens)
+        by_hash_[token.hash] = {token.id(),
+                                std::make_shared<Principal>(Principal{{}, {}, token.permissions, token.name})};
     ids_.emplace();
-    for (const auto& [hash, token] : by_hash_) ids_->insert(token.id());
+    for (const auto& [hash, token] : by_hash_) ids_->insert(token.id);
 }
 
-Result<conf::Token> TokenVerifier::verify(std::string_view secret, Instant arrived_at, bool allows_stale) const {
+Result<VerifiedToken> TokenVerifier::verify(std::string_view secret, Instant arrived_at, bool allows_stale) const {
     const auto found = by_hash_.find(conf::hash_token(secret));
     const bool is_listed = found != by_hash_.end();
     const bool is_certain = is_listed ? freshness_.is_current || allows_stale : freshness_.complete_at >= arrived_at;

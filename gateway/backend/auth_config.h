@@ -4,6 +4,7 @@
 // Read next: gateway/backend/registration.h, which receives the replicated tokens.
 #pragma once
 
+#include <memory>
 #include <unordered_map>
 #include <unordered_set>
 
@@ -25,6 +26,12 @@ struct TokenFreshness {
     bool operator==(const TokenFreshness&) const = default;
 };
 
+/// A valid token. Requests share its holder, because copying 16 grants would slow down each request noticeably.
+struct VerifiedToken {
+    uint64_t id = 0;  // conf::Token::id()
+    std::shared_ptr<const Principal> holder = {};
+};
+
 /// Decides whether a bearer token is valid. Uses the token file until the cluster has applied its first token command,
 /// and the replicated table from then on.
 class TokenVerifier {
@@ -39,7 +46,7 @@ public:
     /// Returns the entry for `secret`, which the gateway received at `arrived_at`. If `allows_stale` is true, the last
     /// known tokens suffice. Fails with Errc::denied only if the token is certainly invalid. Fails with
     /// Errc::unavailable if the gateway cannot tell, in which case the client must get an error that it retries.
-    Result<conf::Token> verify(std::string_view secret, Instant arrived_at, bool allows_stale = false) const;
+    Result<VerifiedToken> verify(std::string_view secret, Instant arrived_at, bool allows_stale = false) const;
     /// Returns true if the token with this conf::Token::id() has been revoked or replaced. Returns false for 0.
     bool is_revoked(uint64_t token_id) const { return token_id != 0 && ids_ && !ids_->contains(token_id); }
     const TokenFreshness& freshness() const { return freshness_; }
@@ -53,7 +60,7 @@ private:
     Result<conf::Tokens> file_ = conf::Tokens();
     uint64_t version_ = 0;  // of the replicated table; 0 while the file applies
     /// The valid tokens, or those of the last readable file. The time of a lookup can reveal only a part of a hash.
-    std::unordered_map<std::string, conf::Token> by_hash_;
+    std::unordered_map<std::string, VerifiedToken> by_hash_;
     std::optional<std::unordered_set<uint64_t>> ids_;  // of `by_hash_`; absent until any tokens have been read
     TokenFreshness freshness_;
 };

@@ -116,17 +116,19 @@ Result<void> check_caller(const ParsedRequest& parsed, const Principal& caller, 
     }
 }
 
-/// Looks up the bearer token in an Authorization header. Sets `token` and returns std::nullopt if the token
-/// is valid.
+/// Looks up the bearer token in an Authorization header. Sets the caller of `parsed` and returns std::nullopt if the
+/// token is valid.
 std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_view header, Instant arrived_at,
-                                            bool allows_stale, conf::Token& token) {
+                                            ParsedRequest& parsed) {
     constexpr std::string_view kBearer = "bearer ";
     if (to_lower(header.substr(0, kBearer.size())) != kBearer)
         return unauthenticated_error("invalid Authorization header: expected `Bearer TOKEN`");
-    Result<conf::Token> verified = auth.tokens.verify(header.substr(kBearer.size()), arrived_at, allows_stale);
+    Result<VerifiedToken> verified =
+        auth.tokens.verify(header.substr(kBearer.size()), arrived_at, allows_stale_tokens(parsed));
     if (!verified && verified.error().code == Errc::denied) return unauthenticated_error(verified.error().message);
     if (!verified) return HttpError{.status = 503, .error = verified.error(), .retry_after_s = 1};
-    token = std::move(*verified);
+    parsed.token_id = verified->id;
+    parsed.caller = std::move(verified->holder);
     return std::nullopt;
 }
 
@@ -147,23 +149,21 @@ bool allows_stale_tokens(const ParsedRequest& parsed) {
 }
 
 std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request, ParsedRequest& parsed,
-                                   conf::Token& token, Instant arrived_at) {
+                                   Instant arrived_at) {
     if (auto http_error = check_host_header(request)) return http_error;
-    parsed.permissions = {};
+    parsed.caller = kAnonymousCaller;
     if (!parsed.route->permission) return std::nullopt;
-    Principal principal;
     if (const std::string_view header = request.header("authorization"); !header.empty()) {
-        if (auto http_error = authenticate_token(auth, header, arrived_at, allows_stale_tokens(parsed), token))
-            return http_error;
-        principal = {auth.self.cluster, NodeId{}, token.permissions, token.name};
+        if (auto http_error = authenticate_token(auth, header, arrived_at, parsed)) return http_error;
     } else if (!request.principal) {
         return unauthenticated_error("authentication required");
     } else if (is_cross_origin(request)) {
         return HttpError{403, error(Errc::denied, "cross-origin requests cannot authenticate with a client certificate",
                                     "use the gateway's own dashboard, or send a token")};
     } else {
-        principal = *request.principal;
+        parsed.caller = std::make_shared<const Principal>(*request.principal);
     }
+    const Principal& principal = *parsed.caller;
     const Permission needed = required_permission(parsed, auth.self, principal);
     const std::string permission_name(name_of(needed));
     if (const Result<void> allowed = check_caller(parsed, principal, needed); !allowed)
@@ -182,8 +182,6 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
                        fmt::format("the gateway's own certificate lacks the {} permission; it has only {}",
                                    permission_name, text_of(auth.self.permissions)),
                        fmt::format("raftctl tls gateway {} --permissions {}", auth.self.name, permission_name))};
-    parsed.permissions = principal.permissions;
-    parsed.caller = principal.name;
     return std::nullopt;
 }
 

@@ -26,11 +26,11 @@ bool is_allowed_origin(std::string_view origin, std::span<const std::string> hos
 
 /// Authenticates the caller of a gateway that uses TLS, and checks that both the caller and the gateway have
 /// the permission that the route requires. Returns an error if the request is rejected. Otherwise returns
-/// std::nullopt and fills in parsed.permissions and parsed.caller. A public route needs no authentication and
-/// gets no permissions. Sets `token` only if the caller authenticated with a bearer token. The status is 503 if
-/// the gateway cannot tell yet whether a token that it received at `arrived_at` is valid.
+/// std::nullopt and fills in parsed.caller and parsed.token_id. A public route needs no authentication and gets no
+/// permissions. The status is 503 if the gateway cannot tell yet whether a token that it received at `arrived_at` is
+/// valid.
 std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request, ParsedRequest& parsed,
-                                   conf::Token& token, Instant arrived_at = {});
+                                   Instant arrived_at = {});
 /// Returns true if a gateway that is cut off from the leader may authorize the request with its last known tokens. That
 /// is the case for status, metrics and stale reads.
 bool allows_stale_tokens(const ParsedRequest& parsed);

@@ -241,7 +241,7 @@ private:
     /// Sends an encoded request on behalf of the caller. Concatenating protobuf messages merges their fields.
     void send(const std::string& request) {
         pb::Request caller;
-        proto::set_caller(caller, {{}, {}, request_.permissions, usage_.caller()});
+        proto::set_caller(caller, {{}, {}, request_.permissions(), usage_.caller()});
         leader_call_.start(request + caller.SerializeAsString());
     }
 
@@ -487,9 +487,9 @@ private:
         // The leader's message names the gateway, but more permissions for the gateway would not help this
         // caller.
         if (cause.code == Errc::denied && request_.route->permission == Permission::read &&
-            !request_.permissions.admin && !request_.permissions.is_limited())
+            !request_.permissions().admin && !request_.permissions().is_limited())
             http_error.error =
-                permission_error({{}, {}, request_.permissions, request_.caller}, Permission::admin,
+                permission_error(*request_.caller, Permission::admin,
                                  "a cursor with a hold can be advanced only by an admin or by a client whose "
                                  "name matches the cursor name");
         if (cause.reason == Reason::beyond_end) return respond_error(cursor_range_error(cause, position_, {}));

@@ -4,7 +4,6 @@
 #include <memory>
 
 #include "client/session.h"
-#include "conf/tokens.h"
 #include "gateway/api/routes.h"
 #include "io/http.h"
 #include "view/json.h"
@@ -67,8 +66,8 @@ public:
     /// Returns the time at which run() must be called even if no event arrives, or kNever.
     virtual Instant deadline() const { return kNever; }
 
-    conf::Token token = {};            // the bearer token that authenticated the request, if any
-    bool needs_current_token = false;  // `token` is set, and allows_stale_tokens() is false for the request
+    uint64_t token_id = 0;             // see ParsedRequest::token_id
+    bool needs_current_token = false;  // `token_id` is set, and allows_stale_tokens() is false for the request
 
 protected:
     /// Sends `http_error` as the response. Always returns true, so that run() can return the result.

@@ -110,7 +110,7 @@ private:
         // With TLS, /readyz needs no authentication, so the details are limited to callers with read
         // permission.
         const std::string message =
-            request_.permissions.read ? view::format_summary(cluster) : "the cluster is not accepting appends";
+            request_.permissions().read ? view::format_summary(cluster) : "the cluster is not accepting appends";
         return respond_error(error(Errc::unavailable, cluster.refusal(), message, "GET /v1/why"));
     }
 

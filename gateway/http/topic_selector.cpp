@@ -19,8 +19,8 @@ TopicSelector::TopicSelector(client::TopicResolver& resolver, const ParsedReques
       name_(selected_name(parsed)),
       timeout_(timeout),
       is_append_(parsed.route->operation == Operation::append),
-      can_read_(has_permission(parsed.permissions, Permission::read) || parsed.permissions.is_limited()),
-      limited_caller_(parsed.limited_caller()),
+      can_read_(has_permission(parsed.permissions(), Permission::read) || parsed.permissions().is_limited()),
+      limited_caller_(parsed.permissions().is_limited() ? parsed.caller : nullptr),
       required_id_{parsed.number("topic_id")},
       // After a lost attempt, a deletion or a trim could not tell a stale ID from a topic that it has changed.
       may_use_cache_(parsed.route->operation != Operation::delete_topic && parsed.route->operation != Operation::trim) {
@@ -38,7 +38,8 @@ std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
         if (required_id_ == kNoTopic || required_id_ == cached) id_ = cached;
         is_unconfirmed_ = id_ != kNoTopic && required_id_ == kNoTopic;
         if (id_ != kNoTopic) return std::nullopt;
-        lookup_ = resolver_.look_up(name_, may_create && required_id_ == kNoTopic, limited_caller_);
+        lookup_ = resolver_.look_up(name_, may_create && required_id_ == kNoTopic,
+                                    limited_caller_ ? std::optional(*limited_caller_) : std::nullopt);
         timeout_at_ = now + timeout_;
     }
     if (!lookup_->is_done() && now < timeout_at_) return std::nullopt;

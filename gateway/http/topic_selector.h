@@ -52,7 +52,7 @@ private:
     const std::string name_;
     const Duration timeout_;
     const bool is_append_, can_read_;
-    const std::optional<Principal> limited_caller_;
+    const std::shared_ptr<const Principal> limited_caller_;  // null unless its grants must apply to the lookup
     TopicId required_id_, id_ = kNoTopic;
     bool is_unconfirmed_ = false, may_use_cache_, trusts_required_id_ = false, is_unauthorized_ = false;
     std::shared_ptr<const client::TopicLookup> lookup_;

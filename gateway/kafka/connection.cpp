@@ -180,7 +180,7 @@ void Connection::on_event(io::StreamEvent& event) {
 void Connection::drain() { is_draining_ = true; }
 
 void Connection::close_if_revoked(const TokenVerifier& tokens) {
-    if (tokens.is_revoked(new_identity_ ? new_identity_->id() : client_->token_id))
+    if (tokens.is_revoked(new_identity_ ? new_identity_->id : client_->token_id))
         drop("kafka_authentication", "the token was revoked");
 }
 
@@ -280,7 +280,7 @@ bool Connection::run_exchanges(Instant now) {
     if (exchanges_.size() > 1 && !is_finished_) exchanges_.back()->run(now);
     if (const auto identity =
             exchanges_.empty() && !is_finished_ ? std::exchange(new_identity_, std::nullopt) : std::nullopt)
-        authenticate(identity->name, identity->permissions, identity->id());
+        authenticate(identity->holder->name, identity->holder->permissions, identity->id);
     account_for_output(now);
     return has_finished;
 }
@@ -465,8 +465,8 @@ void Connection::handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRe
 void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenticateRequest& request) {
     const std::string_view fields = request.message.data, password = fields.substr(fields.rfind('\0') + 1);
     const bool allows_stale = services_.coordinator.is_handing_over();  // the client can then only get errors
-    const Result<conf::Token> token =
-        backend_.auth ? backend_.auth->tokens.verify(password, backend_.clock.now(), allows_stale) : conf::Token();
+    const Result<VerifiedToken> token =
+        backend_.auth ? backend_.auth->tokens.verify(password, backend_.clock.now(), allows_stale) : VerifiedToken();
     Failure failure;
     if (!has_sasl_handshake_ || !std::exchange(may_use_sasl_, false))
         failure = {ErrorCode::illegal_sasl_state, "SaslAuthenticate must directly follow SaslHandshake"};

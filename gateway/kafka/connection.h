@@ -83,7 +83,7 @@ private:
 
     std::unique_ptr<Client> client_;
     bool is_authenticated_ = false, has_sasl_handshake_ = false, may_use_sasl_ = true;
-    std::optional<conf::Token> new_identity_;  // takes effect when no request is in progress
+    std::optional<VerifiedToken> new_identity_;  // takes effect when no request is in progress
 
     bool has_member_request_ = false;
 

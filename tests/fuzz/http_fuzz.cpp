@@ -61,8 +61,8 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         const auto rejection = gateway::parse_request(request.method, gateway::strip_authority(request.target), parsed);
         require(rejection.has_value() || parsed.route != nullptr);
         if (rejection) continue;
-        conf::Token token;  // no tokens are configured
-        require(gateway::authorize({}, request, parsed, token) || !parsed.route->permission);
+        // No tokens are configured.
+        require(gateway::authorize({}, request, parsed) || !parsed.route->permission);
     }
     if (const auto tokens = conf::parse_tokens(bytes)) {
         const auto reparsed = conf::parse_tokens(conf::render_tokens(*tokens));

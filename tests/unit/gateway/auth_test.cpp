@@ -11,8 +11,7 @@ const std::string kToken = "raftd_secret";
 int authorization_status(const AuthConfig& auth, const io::HttpRequest& request) {
     ParsedRequest parsed;
     EXPECT_FALSE(parse_request(request.method, request.target, parsed)) << request.target;
-    conf::Token token;
-    const auto rejection = authorize(auth, request, parsed, token);
+    const auto rejection = authorize(auth, request, parsed);
     return rejection ? rejection->status : 200;
 }
 
