@@ -73,8 +73,8 @@ class Sharing(unittest.TestCase):
                 ("get 2 --topic shop.a", "^two$"),
                 ("tail --topic shop.a --from @2020-01-01T00:00:00Z", "^one\ntwo\n$"),
                 ("tail --topic shop.* --from -1h", "^one\ntwo\nthree\nfour\n$"),
-                ("tail --topic shop.a --cursor shop-one --exec cat", "^one\ntwo\n$"),
-                ("tail --topic shop.* --cursor shop-all --exec cat", "^one\ntwo\nthree\nfour\n$"),
+                ("tail --topic shop.a --cursor shop-one --exec cat", "^onetwo$"),
+                ("tail --topic shop.* --cursor shop-all --exec cat", "^onetwothreefour$"),
                 ("cursor set shop-one first --topic shop.a", "^$"),
                 ("cursor set shop-all -1h --topic shop.*", "^$"),
                 ("cursor get shop-one --topic shop.a", "^1\n$"),
@@ -110,7 +110,7 @@ class Sharing(unittest.TestCase):
             for line in lines:
                 done = run(line, cwd=directory, check=DENIED)
                 self.assertEqual(done.stdout, "", line)
-                self.assertRegex(done.stderr, "^error: .*client all is limited to patterns.*\nhint: .*--permissions")
+                self.assertRegex(done.stderr, "^raftctl: .*client all is limited to patterns.*\nhint: .*--permissions")
 
     def test_invalid_grants_create_no_credential(self):
         for flags in (allow("read:"), allow("read"), allow("read:a*b"), allow("read:a", "write:a"), allow("read:a+b"),
@@ -166,10 +166,10 @@ class Sharing(unittest.TestCase):
         flags = [f"-X{key}={value}" for key, value in self.kafka_settings("cat").items()]
         self.cluster.kcat(*flags, "-P", "-t", "cat.a", "-Xenable.idempotence=true", stdin="one\n")
         self.assertEqual(re.findall(r'topic "(.*?)"', self.cluster.kcat(*flags, "-L").stdout), ["cat.a"])
-        for words, message in [("-P -t secret", "Topic"), ("-C -e -t secret", "Topic"), ("-C -e -t missing", "Topic"),
-                               ("-C -e -t __all", "Topic"), ("-G secret -e cat.a", "Group")]:
+        for words in ("-P -t secret", "-C -e -t secret", "-C -e -t missing", "-C -e -t __all"):
             done = self.cluster.kcat(*flags, *words.split(), stdin="x\n", check=1)
-            self.assertIn(f"{message} authorization failed", done.stderr, words)
+            self.assertIn("Topic authorization failed", done.stderr, words)
+        self.assertIn("cursor grant", self.cluster.kcat(*flags, "-G", "secret", "-e", "cat.a", check=1).stderr)
 
     @long_tier
     @unittest.skipUnless(confluent, "NOT TESTED: grants with python3-confluent-kafka (it is not installed)")
@@ -192,6 +192,7 @@ class Sharing(unittest.TestCase):
         assert_denied("TOPIC", created["secret"].result, TIMEOUT)
         commit("app-group", "app.a")
         assert_denied("TOPIC", commit, "app-group", "secret")
+        assert_denied("GROUP", commit, "secret", "app.a")
         self.assertEqual(list(admin.list_topics(timeout=TIMEOUT).topics), ["app.a"])
         self.assertEqual([group.id for group in admin.list_groups(timeout=TIMEOUT)], ["app-group"])
         deleted = admin.delete_topics(["app.a", "secret", "missing"])
