@@ -132,9 +132,11 @@ private:
         ClusterView view;
         auto healthy = [&] {
             view = observe(cluster_, kFailoverQueryTimeout);
-            return view.is_intact;
+            return view.is_intact || !check_status_allowed();
         };
-        if (!load_.run_until(context_.timeout, healthy))
+        const bool is_healthy = load_.run_until(context_.timeout, healthy);
+        TRY_VOID(check_status_allowed());
+        if (!is_healthy)
             return error(Errc::degraded, "all members must be up and connected: " + format_summary(view),
                          "raftctl why");
         return *view.leader;

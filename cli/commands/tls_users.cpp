@@ -104,7 +104,6 @@ void add_tls_users(Command& tls) {
         tls.add_subcommand({.name = "client",
                             .summary = "create a client certificate with the given permissions",
                             .examples = "raftctl tls client ingest --permissions append\n"
-                                        "raftctl tls client alice --permissions append+read --days 90\n"
                                         "raftctl tls client shop --allow 'append:order/*' --allow 'read:order/*'"});
     TlsUserOptions& options = client.set_handler(tls_client);
     client.add_string("USER", options.user, "user name (letters, digits, `-`, `_` and `.`)").required();

@@ -428,7 +428,6 @@ void add_token(Command& raftctl) {
         token.add_subcommand({.name = "create",
                               .summary = "create a token and print it once",
                               .examples = "raftctl token create alice --permissions read\n"
-                                          "raftctl token create ingest --permissions append+read -o json\n"
                                           "raftctl token create shop --allow 'append:order/*' --allow 'read:order/*'"});
     TokenOptions& options = create.set_handler(token_create);
     create.add_string("USER", options.user, kTokenUserHelp).required();

@@ -105,7 +105,7 @@ class Sharing(unittest.TestCase):
         run = self.certificate("all", allow("read:*", "append:*", "admin:*", "cursor:*"))
         commands = ["status", "status --watch", "why", "wait leader --timeout 1h", "events", "verify", "member list",
                     "debug metrics", "debug dump n1", "retention show", "retention set --age 1d --yes", "token list",
-                    "trim --before end --yes", "snapshot save backup.tar", "snapshot take", "checkpoint list"]
+                    "trim --before 2 --yes", "snapshot save backup.tar", "snapshot take", "checkpoint list"]
         for directory, lines in ((None, commands), (self.cluster.dir, [*commands, "doctor", "debug bundle"])):
             for line in lines:
                 done = run(line, cwd=directory, check=DENIED)
@@ -177,28 +177,33 @@ class Sharing(unittest.TestCase):
         settings = {"bootstrap.servers": self.cluster.bootstrap(), "log_level": 2, **self.kafka_settings("app")}
         admin, partition = confluent.admin.AdminClient(settings), confluent.TopicPartition
 
-        def assert_denied(kind, action, *arguments):
+        def assert_denied(action, *arguments):
             with self.assertRaises(confluent.KafkaException) as raised:
                 action(*arguments)
-            self.assertEqual(raised.exception.args[0].name(), f"{kind}_AUTHORIZATION_FAILED")
+            self.assertEqual(raised.exception.args[0].name(), "TOPIC_AUTHORIZATION_FAILED")
 
-        def commit(group, topic):
-            consumer = confluent.Consumer({**settings, "group.id": group, "enable.auto.commit": False})
-            self.addCleanup(consumer.close)
-            consumer.commit(offsets=[partition(topic, 0, 0)], asynchronous=False)
+        def consumer(group):
+            opened = confluent.Consumer({**settings, "group.id": group, "enable.auto.commit": False})
+            self.addCleanup(opened.close)
+            return opened
+
+        def commit(topic):
+            consumer("app-group").commit(offsets=[partition(topic, 0, 0)], asynchronous=False)
 
         created = admin.create_topics([confluent.admin.NewTopic(name, 2, 1) for name in ("app.a", "secret")])
         created["app.a"].result(TIMEOUT)
-        assert_denied("TOPIC", created["secret"].result, TIMEOUT)
-        commit("app-group", "app.a")
-        assert_denied("TOPIC", commit, "app-group", "secret")
-        assert_denied("GROUP", commit, "secret", "app.a")
+        assert_denied(created["secret"].result, TIMEOUT)
+        commit("app.a")
+        assert_denied(commit, "secret")
+        intruder = consumer("secret")
+        intruder.subscribe(["app.a"])
+        self.assertEqual(intruder.poll(TIMEOUT).error().name(), "GROUP_AUTHORIZATION_FAILED")
         self.assertEqual(list(admin.list_topics(timeout=TIMEOUT).topics), ["app.a"])
         self.assertEqual([group.id for group in admin.list_groups(timeout=TIMEOUT)], ["app-group"])
         deleted = admin.delete_topics(["app.a", "secret", "missing"])
         deleted["app.a"].result(TIMEOUT)
         for name in ("secret", "missing"):
-            assert_denied("TOPIC", deleted[name].result, TIMEOUT)
+            assert_denied(deleted[name].result, TIMEOUT)
 
 
 if __name__ == "__main__":
