@@ -70,7 +70,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         storage/repair.cpp
         storage/scrubber.cpp
         storage/snapshot_installer.cpp
-    LINK raftd_raft raftd_wal raftd_snapshot raftd_proto raftd_conf raftd_io fmt::fmt)
+    LINK raftd_raft raftd_wal raftd_snapshot raftd_proto raftd_conf raftd_io raftd_sha256 fmt::fmt)
 
 # raftctl links this library without the rest of the daemon.
 raftd_add_library(raftd_bootstrap PCH raftd_fmt_pch SOURCES bootstrap/bootstrap.cpp

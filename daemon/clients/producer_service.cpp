@@ -5,6 +5,7 @@
 #include "base/checksum.h"
 #include "base/features.h"
 #include "base/format.h"
+#include "base/sha256.h"
 #include "proto/gateways.h"
 
 namespace raftd::daemon {
@@ -21,10 +22,13 @@ uint64_t owner_of(const Principal& caller) {
     return caller.permissions.is_limited() ? std::max<uint64_t>(checksum(as_bytes(caller.name)), 1) : 0;
 }
 
-/// Returns the name under which the state stores the producer that `caller` calls `name`.
+/// Returns the name under which the state stores the producer that `caller` calls `name`. The state identifies an
+/// evicted producer by a checksum of that name. The digest keeps a limited client from choosing a name that has the
+/// checksum of another client's name.
 std::string stored_name_of(const Principal& caller, const std::string& name) {
-    const uint64_t owner = owner_of(caller);
-    return owner == 0 || name.empty() ? name : fmt::format("{}{:016x}/{}", kOwnedProducerPrefix, owner, name);
+    if (owner_of(caller) == 0 || name.empty()) return name;
+    const std::string digest = to_hex(sha256_of(as_bytes(caller.name + "/" + name)));
+    return fmt::format("{}{:.16}/{}", kOwnedProducerPrefix, digest, name);
 }
 
 bool has_access(const ClientConn& conn, const Principal& caller, const ProducerTable::Access& access) {

@@ -13,7 +13,7 @@ class Request;
 namespace raftd::daemon {
 
 inline constexpr size_t kProducerNameBytesMax = 128;
-/// The name of a producer with an owner is stored after this prefix, the owner as 16 hex digits, and a slash.
+/// The name of a producer with an owner is stored after this prefix, a digest of 16 hex digits, and a slash.
 inline constexpr std::string_view kOwnedProducerPrefix = "__owner/";
 inline constexpr size_t kOwnerPrefixBytes = kOwnedProducerPrefix.size() + 17;
 /// Returns the size limit for the stored name of a producer with this owner.
