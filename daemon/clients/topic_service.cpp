@@ -174,12 +174,13 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
     // The applied state may be stale, so only a linearizable read can establish which topics exist.
     if (!missing || missing->empty())
         return pending_.read(from, [this, params](const Requester& to, Index) { send_created(to, params, {}); });
-    const uint64_t count = from.permissions().topics_max != 0 ? missing->size() : 0;
+    // The command also creates the existing topics again if an earlier entry deletes them.
+    const uint64_t count = from.permissions().topics_max != 0 ? static_cast<uint64_t>(params.names_size()) : 0;
     if (count != 0) {
         const bool is_current = catch_up() && state_.point().term == term_;
         const auto unapplied = creating_.find(from.caller->name);
         if (!is_current || (unapplied != creating_.end() &&
-                            unapplied->second + count > count_creatable(state_.topics(), from.permissions())))
+                            unapplied->second + missing->size() > count_creatable(state_.topics(), from.permissions())))
             return refuse(from, error(Errc::unavailable, "the leader has not applied earlier requests yet"));
     }
     const auto on_applied = [this, params, count, term = term_](const Requester& to, const ApplyResult&) {

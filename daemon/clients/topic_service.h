@@ -73,7 +73,7 @@ private:
     Term term_{};                                      // the term in which projected_ was built
     Index projected_upto_{};                           // the last entry that projected_ reflects
     std::unordered_map<TopicId, TopicEnd> projected_;  // the topics that unapplied entries change
-    /// The number of topics that unapplied entries of `term_` create, for each client with Permissions::topics_max.
+    /// The number of topics that unapplied entries of `term_` may create, for each client with a limit on its topics.
     std::map<std::string, uint64_t> creating_;
 };
 
