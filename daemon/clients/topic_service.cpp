@@ -74,7 +74,10 @@ RankRanges find_ranks(const snapshot::TopicTable& topics, const Permissions& per
         if (grant.pattern.is_prefix()) continue;
         size_t rank = topics.rank_of(literal + ":");
         topics.visit(literal + ":", [&](const snapshot::NamedTopic& topic) {
-            if (grant.pattern.covers(topic.name)) found.emplace_back(rank, rank + 1);
+            if (grant.pattern.covers(topic.name)) {
+                if (found.back().second != rank) found.emplace_back(rank, rank);
+                ++found.back().second;
+            }
             ++rank;
         });
     }
@@ -284,6 +287,7 @@ void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
     pb::Response response = make_response(to);
     pb::Topics& page = *response.mutable_topics();
     const RankRanges ranges = find_ranks(topics, to.permissions(), Permission::describe);
+    if (to.permissions().is_limited()) pending_.defer_other_queries();  // an exact grant visits all of its partitions
     page.set_total(count_ranks(ranges));
     const size_t first = topics.rank_of(std::max(query.prefix(), query.after() + '\0'));
     for (const auto& [begin, end] : ranges)
