@@ -357,6 +357,12 @@ bool RetentionRequests::check_cursor_permission(const Requester& from, const pb:
         const Cursor* cursor = state_.retention().find_cursor(topic, params.name());
         if (cursor != nullptr && !is_visible(from, id_of_cursor(params), *cursor))
             return check_permission(clients_, from, Permission::read);  // fails without naming the pattern
+        // An unapplied change may give the name to a cursor that the requester may not use.
+        if (from.permissions().is_limited() && !has_applied_all_changes(id_of_cursor(params))) {
+            send_error(clients_, from,
+                       error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"));
+            return false;
+        }
     }
     const bool needs_admin = required_permission(params, state_.retention(), from.caller->name) == Permission::admin;
     return !needs_admin || check_permission(clients_, from, Permission::admin);
