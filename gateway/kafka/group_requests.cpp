@@ -243,8 +243,11 @@ void delete_group(Exchange& exchange, const std::string& name, const std::functi
     const auto remove_all = [=, &exchange](const QueryResult& result) {
         if (!result) return then(ErrorCode::coordinator_not_available);
         CursorChanges removals;
-        for (const pb::CursorInfo& cursor : (*result)->retained().cursors())
+        for (const pb::CursorInfo& cursor : (*result)->retained().cursors()) {
+            if (!exchange.may(Permission::read, cursor.topic_name()))
+                return then(ErrorCode::group_authorization_failed);
             removals[TopicId{cursor.topic()}] = kNoOffset;
+        }
         removals.empty() ? then(ErrorCode::group_id_not_found) : commit_cursors(exchange, name, ticket, removals, then);
     };
     // Only one request per group holds a list of its cursors.
