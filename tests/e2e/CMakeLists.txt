@@ -56,7 +56,7 @@ raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck 
     verify)
 raftd_e2e_programs(daemon bounded graceful_stop hostnames limit_alarms limits metrics reload service)
 raftd_e2e_programs(kafka confluent_kafka kafka_clients kafka_limits kafka_listeners kafka_requests kcat)
-raftd_e2e_programs(security external_ca malformed_input names ownership sharing tls tls_files)
+raftd_e2e_programs(security external_ca malformed_input names ownership sharing tenants tls tls_files)
 raftd_e2e_programs(gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
     python_retention python_sharing python_topics examples openapi tokens)
 raftd_e2e_programs(faults chaos disk_fault failover fault_command full_disk hung_disk kafka kafka_net kill net pause
