@@ -83,7 +83,10 @@ RankRanges find_ranks(const snapshot::TopicTable& topics, const Permissions& per
         if (grant.pattern.is_prefix()) continue;
         size_t rank = topics.rank_of(literal + ":");
         topics.visit(literal + ":", [&](const snapshot::NamedTopic& topic) {
-            if (grant.pattern.covers(topic.name)) found.emplace_back(rank, rank + 1);
+            if (grant.pattern.covers(topic.name)) {
+                if (found.back().second != rank) found.emplace_back(rank, rank);
+                ++found.back().second;
+            }
             ++rank;
         });
     }
@@ -183,12 +186,13 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
     // The applied state may be stale, so only a linearizable read can establish which topics exist.
     if (!missing || missing->empty())
         return pending_.read(from, [this, params](const Requester& to, Index) { send_created(to, params, {}); });
-    const uint64_t count = from.permissions().topics_max != 0 ? missing->size() : 0;
+    // The command also creates the existing topics again if an earlier entry deletes them.
+    const uint64_t count = from.permissions().topics_max != 0 ? static_cast<uint64_t>(params.names_size()) : 0;
     if (count != 0) {
         const bool is_current = catch_up() && state_.point().term == term_;
         const auto unapplied = creating_.find(from.caller->name);
         if (!is_current || (unapplied != creating_.end() &&
-                            unapplied->second + count > count_creatable(state_.topics(), from.permissions())))
+                            unapplied->second + missing->size() > count_creatable(state_.topics(), from.permissions())))
             return refuse(from, error(Errc::unavailable, "the leader has not applied earlier requests yet"));
     }
     const auto on_applied = [this, params, count, term = term_](const Requester& to, const ApplyResult&) {
@@ -294,6 +298,7 @@ void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
     pb::Response response = make_response(to);
     pb::Topics& page = *response.mutable_topics();
     const RankRanges ranges = find_ranks(topics, to.permissions(), Permission::describe);
+    if (to.permissions().is_limited()) pending_.defer_other_queries();  // an exact grant visits all of its partitions
     page.set_total(count_ranks(ranges));
     const size_t first = topics.rank_of(std::max(query.prefix(), query.after() + '\0'));
     for (const auto& [begin, end] : ranges)

@@ -306,7 +306,11 @@ void remove_cursors(Exchange& exchange, const std::string& name, const Coordinat
     exchange.query(cursors_request(name, page), [=, &exchange](const QueryResult& found) {
         if (!found) return then(ErrorCode::coordinator_not_available);
         CursorChanges removals;
-        for (const pb::CursorInfo& cursor : (*found)->retained().cursors()) removals[TopicId{cursor.topic()}] = {};
+        for (const pb::CursorInfo& cursor : (*found)->retained().cursors()) {
+            if (!exchange.may(Permission::read, cursor.topic_name()))
+                return then(ErrorCode::group_authorization_failed);
+            removals[TopicId{cursor.topic()}] = {};
+        }
         const ErrorCode so_far = removals.empty() ? result : ErrorCode::none;
         commit_cursors(exchange, name, ticket, std::move(removals),
                        [=, &exchange, next = (*found)->retained().next_page()](ErrorCode error) {
