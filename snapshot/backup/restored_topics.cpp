@@ -9,6 +9,8 @@
 namespace raftd::snapshot {
 namespace {
 
+constexpr LsnRange kUnknownFloors{Lsn{}, Lsn{UINT64_MAX}};
+
 /// The newest records of a topic that the backup has without a gap.
 struct RecordRun {
     Position begin{}, end{};
@@ -76,11 +78,11 @@ private:
     Index last_raise_{};  // the last entry up to the restore point that raised an LSN floor
     std::map<TopicId, std::pair<Index, Position>> last_trims_;  // up to the restore point
 
-    std::optional<pb::Command> first_raise_;    // the first command after the point that may raise an LSN floor
-    std::map<Pattern, LsnRange> rule_floors_;   // the lowest and the highest floor at the point, if they are known
-    std::optional<LsnRange> self_kept_floors_;  // likewise for the topics without a rule
-    Lsn raised_upto_{};                         // see FinalTopic
-    Index first_replaced_{UINT64_MAX};          // no earlier batch has left the files since the point
+    std::optional<pb::Command> first_raise_;      // the first command after the point that may raise an LSN floor
+    std::map<Pattern, LsnRange> rule_floors_;     // the lowest and the highest floor at the point, if they are known
+    LsnRange self_kept_floors_ = kUnknownFloors;  // likewise for the topics without a rule
+    Lsn raised_upto_{};                           // see FinalTopic
+    Index first_replaced_{UINT64_MAX};            // no earlier batch has left the files since the point
 };
 
 bool may_raise_floors(const pb::Request& request) {
@@ -252,11 +254,11 @@ bool TopicRollback::lower_floor(const FinalTopic& last, NamedTopic& topic) const
     TopicDetails& details = topic.details;
     Lsn lowest = last.first_lsn_min;
     if (details.first_lsn <= last.raised_upto) {
-        std::optional<LsnRange> floors = details.rule == 0 ? self_kept_floors_ : std::nullopt;
+        LsnRange floors = details.rule == 0 ? self_kept_floors_ : kUnknownFloors;
         if (const auto* rule = keeping_.rule_of(topic); rule != nullptr && rule_floors_.contains(rule->first))
             floors = rule_floors_.at(rule->first);
-        lowest = floors ? floors->begin : Lsn{};
-        if (floors) details.first_lsn = std::min(details.first_lsn, floors->end);
+        lowest = floors.begin;
+        details.first_lsn = std::min(details.first_lsn, floors.end);
     }
     const bool is_exact = std::max(lowest, details.begin_lsn) >= std::min(details.first_lsn, details.end_lsn);
     const bool was_live = !last.is_deleted && last.details.is_kept() && details.first_lsn == last.details.first_lsn &&
