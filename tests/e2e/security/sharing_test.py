@@ -8,6 +8,7 @@ import re
 import unittest
 
 from client.python import raftd
+from tests.harness.authority import Clock
 from tests.harness.cluster import TIMEOUT, long_tier, main, raftctl
 from tests.harness.kafka import KafkaCluster, import_confluent_kafka, requires_kcat
 
@@ -120,6 +121,12 @@ class Sharing(unittest.TestCase):
                 self.assertEqual(self.cluster.run(*command, "invalid", *flags, check=2).stdout, "")
         self.assertNotIn("invalid", self.cluster.run("token", "list").stdout)
         self.assertFalse((self.cluster.dir / "invalid-tls").exists())
+
+    def test_the_renewal_hint_keeps_the_grants(self):
+        self.cluster.run("tls", "client", "brief", *allow("append:a/*", "cursor:b"), "--topics-max=3", "--days=1")
+        with Clock(self.cluster.work, hours=23):
+            shown = self.cluster.run("tls", "show", check=False)
+        self.assertIn("tls client brief --allow 'append:a/*' --allow cursor:b --topics-max 3", shown.stderr)
 
     @long_tier
     def test_the_largest_credentials_work(self):
