@@ -295,7 +295,7 @@ void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request)
     }
     if (!exchange.may(Permission::cursor, cursor_name(request.key)))
         return exchange.respond(FindCoordinatorResponse{
-            ErrorCode::group_authorization_failed, "the read permission or a cursor grant for the group is required"});
+            ErrorCode::group_authorization_failed, "the read permission is required, or a cursor grant for the group"});
     const Registration& registration = exchange.backend.registration;
     const Brokers brokers(registration, exchange.origin.listener);
     if (const Brokers::Broker* broker = brokers.find(registration.table().coordinator()))
