@@ -257,10 +257,12 @@ struct GrantsMatrix : testing::Test, GrantsWorld {
         // of `shop` but records that it may not read.
         for (const char* line :
              {"PUT /v1/topics/shop_nearby", "PUT /v1/retention/rules?pattern=bank.*&age=7y",
-              "PUT /v1/cursors/bank.c?lsn=1&hold_max=1", "PUT /v1/cursors/shop.log?lsn=1",
+              "PUT /v1/cursors/bank.c?lsn=1&hold", "PUT /v1/retention?records=2", "PUT /v1/cursors/shop.log?lsn=1",
               "PUT /v1/cursors/shop.c?topic=bank.t&position=1", "PUT /v1/cursors/shop.theirs?topic=bank.*&lsn=1"})
             require(admin, line);
         EXPECT_EQ(connect(gate, admin).commit({"shop.theirs"}, bank.topic(), 0), ErrorCode::none);
+        connect_native(admin);
+        run_until([&] { return call("status {}").ShortDebugString().find("bank.c") != std::string::npos; });
         set_token("bank.u", text_of(bank_identity.permissions));
         none.topic_id = bank.topic_id + 1;  // a command reserves many IDs
         none.producer_id = bank.producer_id - 1;
