@@ -260,7 +260,8 @@ struct GrantsMatrix : testing::Test, GrantsWorld {
               "PUT /v1/cursors/bank.c?lsn=1&hold", "PUT /v1/retention?records=2", "PUT /v1/cursors/shop.log?lsn=1",
               "PUT /v1/cursors/shop.c?topic=bank.t&position=1", "PUT /v1/cursors/shop.theirs?topic=bank.*&lsn=1"})
             require(admin, line);
-        EXPECT_EQ(connect(gate, admin).commit({"shop.theirs"}, bank.topic(), 0), ErrorCode::none);
+        for (const char* topic : {"bank.t", "__all"})
+            EXPECT_EQ(connect(gate, admin).commit({"shop.theirs"}, topic, 0), ErrorCode::none);
         connect_native(admin);
         run_until([&] { return call("status {}").ShortDebugString().find("bank.c") != std::string::npos; });
         set_token("bank.u", text_of(bank_identity.permissions));
@@ -531,6 +532,7 @@ struct KafkaMatrix : GrantsMatrix {
             case ErrorCode::topic_authorization_failed:
             case ErrorCode::group_authorization_failed:
             case ErrorCode::cluster_authorization_failed: return Verdict::denied;
+            case ErrorCode::group_id_not_found:
             case ErrorCode::unknown_member_id: return Verdict::missing;
             default: return Verdict::failed;
         }
@@ -597,7 +599,8 @@ void KafkaMatrix::add_group_probes() {
         "@.record");
     add(
         kListGroups, kCursor, [](T) { return EmptyRequest{}; }, "@.g");
-    add(kDeleteGroups, kCursor, [](T t) { return GroupsRequest{{t.idle_group()}}; });
+    add(kDeleteGroups, kCursor | kRead | kOrMissing, [](T t) { return GroupsRequest{{t.idle_group()}}; });
+    add(kDeleteGroups, kUnlimited, [](T) { return GroupsRequest{{"shop.theirs"}}; });
     add(kOffsetCommit, kCursor | kRead | kOrMissing, [=](T t) { return commit(t.member, "shop.shared"); });
     add(kOffsetCommit, kCursor | kRead, [=](T t) { return commit({t.idle_group()}, "shop.shared"); });
     add(kOffsetCommit, kCursor | kRead, [=](T t) { return commit({"shop.g"}, t.topic()); });
