@@ -62,7 +62,7 @@ std::string find_closest_topic(const snapshot::TopicTable& topics, std::string_v
 /// Half-open ranges of ranks in the topic table, by their start. They do not overlap.
 using RankRanges = std::map<size_t, size_t>;
 
-/// Returns the topics on which `permissions` allow `action`. The cost does not depend on the topics of other clients.
+/// Returns the topics on which `permissions` allow `action`. Visits the partitions of each exact grant.
 RankRanges find_ranks(const snapshot::TopicTable& topics, const Permissions& permissions, Permission action) {
     if (!permissions.is_limited()) return {{0, topics.size()}};
     std::vector<std::pair<size_t, size_t>> found;
@@ -95,13 +95,6 @@ uint64_t count_ranks(const RankRanges& ranges) {
     uint64_t count = 0;
     for (const auto& [begin, end] : ranges) count += end - begin;
     return count;
-}
-
-/// Returns how many more topics `permissions` allow the client to create.
-uint64_t count_creatable(const snapshot::TopicTable& topics, const Permissions& permissions) {
-    if (permissions.topics_max == 0) return UINT64_MAX;
-    const uint64_t existing = count_ranks(find_ranks(topics, permissions, Permission::append));
-    return permissions.topics_max - std::min<uint64_t>(existing, permissions.topics_max);
 }
 
 }  // namespace
@@ -154,12 +147,21 @@ std::optional<TopicService::TopicEnd> TopicService::find_end(TopicId topic, cons
     return TopicEnd{applied != nullptr ? applied->next_position : Position{}, state_.applied()};
 }
 
+/// Returns how many more topics `permissions` allow the client to create.
+uint64_t TopicService::count_creatable(const Permissions& permissions) const {
+    if (permissions.topics_max == 0) return UINT64_MAX;
+    if (std::exchange(counted_at_, state_.applied()) != state_.applied()) topic_counts_.clear();
+    const auto [existing, is_new] = topic_counts_.try_emplace(text_of(permissions));
+    if (is_new) existing->second = count_ranks(find_ranks(state_.topics(), permissions, Permission::append));
+    return permissions.topics_max - std::min<uint64_t>(existing->second, permissions.topics_max);
+}
+
 /// Extends State::plan_creation() with the rules that only the leader applies.
 Result<std::vector<std::string_view>> TopicService::plan_creation(const Principal& caller,
                                                                   const pb::CreateTopics& params) const {
     TRY(missing, state_.plan_creation(params));
     for (std::string_view name : missing) TRY_VOID(check_new_topic_name(name));
-    if (missing.empty() || missing.size() <= count_creatable(state_.topics(), caller.permissions)) return missing;
+    if (missing.empty() || missing.size() <= count_creatable(caller.permissions)) return missing;
     return error(Errc::conflict, Reason::topic_limit,
                  fmt::format("cannot create topic {}: client {} is limited to {} topics", missing.front(), caller.name,
                              caller.permissions.topics_max),
@@ -182,8 +184,8 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
     if (count != 0) {
         const bool is_current = catch_up() && state_.point().term == term_;
         const auto unapplied = creating_.find(from.caller->name);
-        if (!is_current || (unapplied != creating_.end() &&
-                            unapplied->second + missing->size() > count_creatable(state_.topics(), from.permissions())))
+        if (!is_current ||
+            (unapplied != creating_.end() && unapplied->second + missing->size() > count_creatable(from.permissions())))
             return refuse(from, error(Errc::unavailable, "the leader has not applied earlier requests yet"));
     }
     const auto on_applied = [this, params, count, term = term_](const Requester& to, const ApplyResult&) {

@@ -57,6 +57,7 @@ private:
     bool catch_up();
     void project(const EntryHeader& header);
     void forget_if_applied(TopicId topic);
+    uint64_t count_creatable(const Permissions& permissions) const;
     Result<std::vector<std::string_view>> plan_creation(const Principal& caller, const pb::CreateTopics& params) const;
     void send_created(const Requester& to, const pb::CreateTopics& params, Index created_at);
     void send_named(const Requester& to, const pb::GetTopics& query, bool can_read);
@@ -75,6 +76,10 @@ private:
     std::unordered_map<TopicId, TopicEnd> projected_;  // the topics that unapplied entries change
     /// The number of topics that unapplied entries of `term_` may create, for each client with a limit on its topics.
     std::map<std::string, uint64_t> creating_;
+    /// The number of topics within the `append` grants as of `counted_at_`, by the text of the permissions. A count can
+    /// take milliseconds, so pipelined requests share it.
+    mutable std::map<std::string, uint64_t> topic_counts_;
+    mutable Index counted_at_{};
 };
 
 }  // namespace raftd::daemon
