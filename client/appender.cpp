@@ -38,9 +38,11 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
         case AppendCode::sequence_reused:
             return make_shared_error(errc, "the producer already used this sequence number for different data");
         case AppendCode::denied:
-            return make_shared_error(errc,
-                                     "the client certificate does not have the append permission for these records",
-                                     "use a certificate with the append permission, or a topic that its grants cover");
+            return make_shared_error(
+                errc,
+                "the client certificate does not have the append permission for " +
+                    (batch.topic.empty() ? "the entire log" : "topic " + batch.topic),
+                "use a certificate with the append permission; one with grants must name a topic that they cover");
         case AppendCode::refused:
             return make_shared_error(errc, "the leader stepped down and the append was overwritten");
         default: return make_shared_error(errc, "the member rejected the batch as malformed");

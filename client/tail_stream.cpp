@@ -568,9 +568,11 @@ void TailStream::on_end(ByteView payload, Instant now) {
                                 "reading a pattern needs feature level 3, but the cluster is at a lower level",
                                 "raftctl feature raise"));
         case TailCode::denied:
-            return finish(error(Errc::denied,
-                                "the client certificate does not have the read permission for these records",
-                                "use a certificate with the read permission, or a topic that its grants cover"));
+            return finish(
+                error(Errc::denied,
+                      "the client certificate does not have the read permission for " +
+                          (scope().name().empty() ? std::string("the entire log") : scope().name()),
+                      "use a certificate with the read permission; one with grants must name a topic that they cover"));
         case TailCode::damaged:
             // The member repairs its log from the others. Meanwhile, another member may have the entries.
             if (progress_.corrupt_since == kDistantPast) progress_.corrupt_since = now;

@@ -1,6 +1,7 @@
 #include "cli/tls/permission_flags.h"
 
 #include "base/format.h"
+#include "base/topic.h"
 
 namespace raftd::cli {
 
@@ -23,7 +24,7 @@ void PermissionFlags::add_to(Command& command) {
                                           "cursor for cursors and Kafka groups; may be repeated up to 16 times");
     allow.excludes(permissions);
     command
-        .add_number("--topics-max N", topics_max, "create no more than N topics within the append patterns",
+        .add_number("--topics-max N", topics_max, "refuse to create a topic once N topics match the append patterns",
                     {1, UINT32_MAX})
         .needs(allow);
 }
@@ -31,7 +32,7 @@ void PermissionFlags::add_to(Command& command) {
 Result<Permissions> PermissionFlags::resolve() const {
     if (plain != Permissions{}) return plain;
     if (grants.empty())
-        return error(Errc::bad_input, "--permissions is required",
+        return error(Errc::bad_input, "--permissions is required, unless --allow is given",
                      "add --permissions read, or limit the credential to topics with --allow 'read:order/*'");
     if (grants.size() > kGrantsMax)
         return error(Errc::bad_input,
@@ -39,7 +40,12 @@ Result<Permissions> PermissionFlags::resolve() const {
                      "combine grants with a pattern, such as 'read:order/*'");
     Permissions permissions{.topics_max = topics_max};
     for (const std::string& text : grants) {
-        const Result<Grant> grant = parse_grant(text);
+        Result<Grant> grant = parse_grant(text);
+        if (text.find_first_of("+,") != std::string::npos)
+            grant = error(Errc::bad_input, "expected a single grant", "repeat --allow for each grant");
+        else if (grant && grant->action == Permission::cursor && grant->pattern.text().starts_with(kGroupCursorPrefix))
+            grant = error(Errc::bad_input, "a grant names a Kafka group without the prefix of its cursors",
+                          "remove kafka/ from the pattern");
         if (!grant)
             return wrap_error(grant.error(), Errc::bad_input,
                               fmt::format("--allow {}: {}", shell_quote(text), grant.error().message),

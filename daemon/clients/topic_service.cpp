@@ -163,8 +163,8 @@ Result<std::vector<std::string_view>> TopicService::plan_creation(const Principa
     for (std::string_view name : missing) TRY_VOID(check_new_topic_name(name));
     if (missing.empty() || missing.size() <= count_creatable(caller.permissions)) return missing;
     return error(Errc::conflict, Reason::topic_limit,
-                 fmt::format("cannot create topic {}: client {} is limited to {} topics", missing.front(), caller.name,
-                             caller.permissions.topics_max),
+                 fmt::format("cannot create topic {}: the limit on the topics of client {} is {}", missing.front(),
+                             caller.name, caller.permissions.topics_max),
                  "delete a topic, or use a credential with a higher --topics-max");
 }
 

@@ -47,7 +47,7 @@ bool is_own_host(const std::string& host, const conf::GatewaySettings& settings)
 HttpError unauthenticated_error(std::string message) {
     return {401, error(Errc::denied, std::move(message),
                        "present a client certificate or send `Authorization: Bearer TOKEN`; raftctl token "
-                       "create NAME --permissions read creates a token")};
+                       "create --help explains how to create a token")};
 }
 
 /// Returns true if a page from another origin sent the request. Browsers present client certificates

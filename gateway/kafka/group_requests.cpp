@@ -295,7 +295,10 @@ void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request)
     }
     if (!exchange.may(Permission::cursor, cursor_name(request.key)))
         return exchange.respond(FindCoordinatorResponse{
-            ErrorCode::group_authorization_failed, "the read permission is required, or a cursor grant for the group"});
+            ErrorCode::group_authorization_failed,
+            fmt::format(
+                "the read permission is required for the entire log, or a cursor grant that matches the group {:.200}",
+                request.key)});
     const Registration& registration = exchange.backend.registration;
     const Brokers brokers(registration, exchange.origin.listener);
     if (const Brokers::Broker* broker = brokers.find(registration.table().coordinator()))

@@ -133,16 +133,18 @@ bool has_permission(const Permissions& permissions, Permission required, Subject
 
 Error permission_error(const Principal& principal, Permission required, std::string hint, Subject subject) {
     const bool is_limited = principal.permissions.is_limited();
-    if (required == Permission::describe || (required == Permission::cursor && !is_limited))
+    if (!is_limited && (required == Permission::describe || required == Permission::cursor))
         required = Permission::read;
     const std::string action(name_of(required)), name(subject.name().substr(0, kTopicNameBytesMax + 1));
     std::string problem = "lacks the " + action + " permission";
     if (is_limited && name.empty() && !subject.is_some()) {
         problem = "is limited to patterns, but the request concerns the entire log or the cluster";
-        hint = "name a topic that the grants cover, or use a credential that was created with --permissions";
+        hint =
+            "reads and appends must name a topic; other requests need a credential that was created with --permissions";
     } else if (is_limited) {
-        problem += name.empty() ? "" : " for " + name;
-        hint = "use a credential that was created with --allow '" + action + ":PATTERN'";
+        if (required == Permission::describe) problem = "has no grant";
+        problem += " for " + (name.empty() ? "any name" : name);
+        hint = "use a name that a grant covers, or a credential with another --allow";
     }
     return error(Errc::denied,
                  "client " + principal.name + " " + problem + " (granted: " + text_of(principal.permissions) + ")",
