@@ -51,8 +51,8 @@ TEST(Routes, ValidateTopics) {
     EXPECT_EQ(describe_routing("PUT", "/v1/topics/a/b%2Fc"), "/v1/topics/NAME a/b/c");
     EXPECT_EQ(describe_routing("GET", "/v1/topics?prefix=&after="), "/v1/topics");
     EXPECT_TRUE(describe_routing("PUT", "/v1/topics/a%20b").starts_with("400 invalid topic name: ` `"));
-    for (const std::string bad : {"topic=", "topic=__a", "topic_id=7", "expect_position=1", "topic=a&expect_position=0",
-                                  "topic=a&expect_position=1&expect_lsn=1"})
+    for (const std::string bad : {"topic=", "topic=__all", "topic_id=7", "expect_position=1",
+                                  "topic=a&expect_position=0", "topic=a&expect_position=1&expect_lsn=1"})
         EXPECT_TRUE(describe_routing("POST", "/v1/records?" + bad).starts_with("400 ")) << bad;
     for (const std::string bad : {"position=1", "topic=a", "topic=a&lsn=1", "topic=a&position=1&expect_lsn=1"})
         EXPECT_TRUE(describe_routing("PUT", "/v1/cursors/c?" + bad).starts_with("400 ")) << bad;
