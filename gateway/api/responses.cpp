@@ -472,7 +472,8 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
        "The topic already exists.",
        {&kCreatedTopicSchema},
        R"({"schema":1,"name":"orders","id":5120,"next_position":1,"rule":null,"settings":null,"policy":null,)"
-       R"("has_gaps":false,"bytes":0,"last_write_ms":null,"created":false})",
+       "\n"
+       R"( "has_gaps":false,"bytes":0,"last_write_ms":null,"created":false})",
        {kClusterHeader}}},
      {409}},
     {Operation::delete_topic, "deleteTopic", {kNoContentResponse}, {404, 409, 424}},
