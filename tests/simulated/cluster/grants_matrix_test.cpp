@@ -112,6 +112,7 @@ const TextProbe kNativeProbes[] = {
     {kAppend | kOwner, "query_producer { id: $producer } caller: 'bank.u'", "@.p"},
     {kAppend | kAnyTenant, "query_producer { name: '@.p' }"},
     {kAppend, "create_topics { names: '@.t' }", "@.t"},
+    {kAppend, "create_topics { names: '@.t' settings { retention_ms: 1000 } }", "@.t"},
     {kAppend, "create_topics { names: ['shop.shared', '@.t:1'] }"},
     {kAdmin, "delete_topics { topics { id: $topic } }", "@.t"},
     {kAdmin, "delete_topics { topics { id: $topic name: 'shop.t' } }", "@.t"},
@@ -120,6 +121,7 @@ const TextProbe kNativeProbes[] = {
     {kTopicGrant, "get_topics { names: ['shop.shared', '@.t'] with_partitions: true }", "@.t"},
     {kTopicGrant | kAnyTenant, "get_topics { names: 'shop.nearby' }"},
     {kAdmin | kOrMissing, "trim_topic { topic: $topic before: 2 }"},
+    {kAdmin | kOrMissing, "change_settings { topic: $topic settings { tombstone_ms: 1000 } }"},
     {kRead | kAnyTenant, "retention {}"},
     {kUnlimited, "retention { with_rules: true }"},
     {kCursor | kRead, "cursors {}", "@.c"},
@@ -308,8 +310,9 @@ struct GrantsMatrix : testing::Test, GrantsWorld {
         const daemon::State& now = state(leader());
         now.topics().visit("", [&](const snapshot::NamedTopic& topic) {
             if (topic.name.starts_with("shop.")) return;
-            text += fmt::format("topic {} {} {} {} {}\n", topic.name, topic.record.id, topic.record.next_position,
-                                topic.details.first_position, topic.details.rule);
+            text += fmt::format("topic {} {} {} {} {} {}\n", topic.name, topic.record.id, topic.record.next_position,
+                                topic.details.first_position, topic.details.rule,
+                                topic.details.settings == snapshot::TopicSettings{});
         });
         for (const auto& [topic, cursors] : now.retention().all_cursors())
             for (const auto& [name, cursor] : cursors) {
@@ -528,6 +531,8 @@ struct KafkaMatrix : GrantsMatrix {
     static Verdict judge(ErrorCode error) {
         switch (error) {
             case ErrorCode::none:
+            case ErrorCode::invalid_partitions:  // an earlier probe has added the partition
+            case ErrorCode::security_disabled:
             case ErrorCode::topic_already_exists: return Verdict::succeeded;
             case ErrorCode::topic_authorization_failed:
             case ErrorCode::group_authorization_failed:
@@ -538,6 +543,7 @@ struct KafkaMatrix : GrantsMatrix {
         }
     }
     void add_topic_probes();
+    void add_admin_probes();
     void add_group_probes();
 
     std::vector<Probe> probes;
@@ -574,7 +580,31 @@ void KafkaMatrix::add_topic_probes() {
     add(kDeleteTopics, kUnlimited, [=](T) { return DeleteTopicsRequest{{all}}; });
     add(kDescribeConfigs, kReadOrAdmin, [](T t) { return DescribeConfigsRequest{{{.name = t.topic()}}}; });
     add(kDescribeConfigs, kUnlimited, [=](T) { return DescribeConfigsRequest{{{.name = all}}}; });
-    add(kDescribeConfigs, kUnlimited, [](T) { return DescribeConfigsRequest{{{DescribeConfigsRequest::kBroker}}}; });
+    add(kDescribeConfigs, kUnlimited, [](T) { return DescribeConfigsRequest{{{ResourceType::broker}}}; });
+}
+
+void KafkaMatrix::add_admin_probes() {
+    using T = const Tenant&;
+    using Incremental = IncrementalAlterConfigsRequest;
+    add(kCreatePartitions, kAppend, [](T t) { return CreatePartitionsRequest{{{t.topic(), 2}}}; });
+    add(kCreatePartitions, kUnlimited, [](T) { return CreatePartitionsRequest{{{"__all", 2}}}; });
+    add(kAlterConfigs, kAdmin, [](T t) {
+        return AlterConfigsRequest{{{.name = t.topic(), .configs = {{"delete.retention.ms", "1000"}}}}};
+    });
+    add(kAlterConfigs, kUnlimited, [](T) { return AlterConfigsRequest{{{ResourceType::broker, "1", {}}}}; });
+    add(kIncrementalAlterConfigs, kAdmin, [](T t) {
+        return Incremental{{{.name = t.topic(), .configs = {{"delete.retention.ms", "2000"}}}}};
+    });
+    add(kIncrementalAlterConfigs, kAdmin, [](T t) { return Incremental{{{.name = t.topic(), .configs = {}}}, true}; });
+    add(kIncrementalAlterConfigs, kUnlimited, [](T) { return Incremental{{{.name = "__all", .configs = {}}}}; });
+    add(kDeleteRecords, kAdmin, [](T t) { return DeleteRecordsRequest{{{t.topic(), {{}}}}}; });
+    add(kDeleteRecords, kUnlimited, [](T) { return DeleteRecordsRequest{{{"__all", {{}}}}}; });
+    const auto all_sizes = [](T) { return DescribeLogDirsRequest{}; };
+    const auto own_size = [](T t) { return DescribeLogDirsRequest{std::vector<PerTopic<int32_t>>{{t.topic(), {0}}}}; };
+    add(kDescribeLogDirs, kTopicGrant, all_sizes, "@.t");
+    add(kDescribeLogDirs, kTopicGrant, own_size, "@.t");
+    add(kDescribeCluster, kAnyTenant, [](T) { return DescribeClusterRequest{true}; });
+    add(kDescribeAcls, kAnyTenant, [](T) { return DescribeAclsRequest{}; });
 }
 
 void KafkaMatrix::add_group_probes() {
@@ -598,7 +628,7 @@ void KafkaMatrix::add_group_probes() {
         },
         "@.record");
     add(
-        kListGroups, kCursor, [](T) { return EmptyRequest{}; }, "@.g");
+        kListGroups, kCursor, [](T) { return ListGroupsRequest{}; }, "@.g");
     add(kDeleteGroups, kCursor | kRead | kOrMissing, [](T t) { return GroupsRequest{{t.idle_group()}}; });
     add(kDeleteGroups, kUnlimited, [](T) { return GroupsRequest{{"shop.theirs"}}; });
     add(kOffsetCommit, kCursor | kRead | kOrMissing, [=](T t) { return commit(t.member, "shop.shared"); });
@@ -610,13 +640,19 @@ void KafkaMatrix::add_group_probes() {
     add(
         kOffsetFetch, kCursor | kRead, [](T t) { return OffsetFetchRequest{t.idle_group()}; }, "@.t");
     add(kOffsetFetch, kCursor | kAnyTenant, [](T) { return OffsetFetchRequest{"shop.theirs"}; });
+    add(kOffsetDelete, kCursor | kRead, [](T t) {
+        return OffsetDeleteRequest{t.idle_group(), {{"shop.shared", {{0}}}}};
+    });
+    add(kOffsetDelete, kCursor | kRead, [](T t) { return OffsetDeleteRequest{"shop.g", {{t.topic(), {{0}}}}}; });
+    add(kOffsetDelete, kUnlimited, [](T) { return OffsetDeleteRequest{"shop.theirs", {{"__all", {{0}}}}}; });
     add(kOffsetFetch, kUnlimited, [=](T) { return fetch("shop.g", "__all"); });
 }
 
 TEST_F(KafkaMatrix, TenantsAreIsolated) {
+    add_admin_probes();  // first, because DeleteTopics undoes their changes
     add_topic_probes();
     add_group_probes();
-    add(kApiVersions, kAnyTenant, [](const Tenant&) { return EmptyRequest{}; });
+    add(kApiVersions, kAnyTenant, [](const Tenant&) { return ApiVersionsRequest{}; });
     std::set<std::string> requests;
     for (const ApiVersionsResponse::Api& api : bank_client.call(kApiVersions, {}).apis)
         requests.insert(std::to_string(api.key));
