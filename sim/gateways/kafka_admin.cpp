@@ -115,8 +115,10 @@ private:
     }
 
     void produce(Channel& to) {
+        const kafka::Values values{checker_.create_record(number_, false, 0),
+                                   checker_.create_record(number_, false, 0)};
         const std::string batch =
-            kafka::seal({.last_offset_delta = 1, .record_count = 2}, kafka::encode_records({"a", "b"}));
+            kafka::seal({.last_offset_delta = 1, .record_count = 2}, kafka::encode_records(values));
         send(to, kafka::kProduce, {.topics = {{kManagedTopic, {{0, {batch}}}}}}, [this](const auto& response) {
             const auto& result = response.topics.at(0).partitions.at(0);
             if (result.error == ErrorCode::none) last_offset_ = result.base_offset + 1;

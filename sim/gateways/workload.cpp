@@ -222,7 +222,8 @@ void GatewayWorkload::Impl::send_token_changes() {
         pb::TokenInfo& token = *request.mutable_change_tokens()->add_put();
         token.set_name(name);
         const char* const of_client = client % 2 == 0 ? "append+read" : "append:*+read:*+cursor:*";
-        token.set_permissions(client == clients_.size() ? "admin" : of_client);
+        const char* const of_admin = client % 2 == 0 ? "admin" : "admin:*+append:*+read:*+cursor:*";
+        token.set_permissions(client == clients_.size() ? of_admin : of_client);
         token.set_hash(conf::hash_token(secret));
     }
     // A request that waits for a slow member is repeated by a new process.
