@@ -55,7 +55,7 @@ struct Node::Impl {
     Keeper keeper{context, replica, applier.state(), peers, reader, compaction, auto_trimmer};
     Eraser eraser{context, replica, applier.state(), *wal, compaction, installer, repair, keeper};
     CursorLag cursor_lag{context, replica, applier.state(), reader, topic_index};
-    RetentionRequests retention_requests{context, replica, applier.state(), clients, pending, cursor_lag};
+    RetentionRequests retention_requests{context, replica, applier.state(), clients, pending, cursor_lag, keeper};
     SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, compaction};
     BackupRequests backup_requests{context, clients, applier.state(), compaction, reader};
     FaultRequests fault_requests{context, replica, peers, clients};

@@ -16,12 +16,20 @@ class RetentionRequest;
 
 namespace raftd::daemon {
 
+class Keeper;
+
 /// Handles the requests for trims, the retention policy and its rules, erasure, cursors and checkpoints.
 class RetentionRequests {
 public:
     RetentionRequests(Context& context, const Replica& replica, const State& state, Clients& clients,
-                      PendingRequests& pending, CursorLag& lag)
-        : context_(context), replica_(replica), state_(state), clients_(clients), pending_(pending), lag_(lag) {}
+                      PendingRequests& pending, CursorLag& lag, const Keeper& keeper)
+        : context_(context),
+          replica_(replica),
+          state_(state),
+          clients_(clients),
+          pending_(pending),
+          lag_(lag),
+          keeper_(keeper) {}
 
     /// Trims the records before the requested LSN. If a cursor's hold protects some of those records, trims
     /// up to that cursor and still succeeds; the response names the cursor. Responds with Errc::conflict
@@ -37,7 +45,8 @@ public:
     void handle_change_rule(const Requester& from, const pb::Request& request);
     /// Trims one topic. Responds with Reason::beyond_end if the position is after the topic's next one.
     void handle_trim_topic(const Requester& from, const pb::Request& request);
-    /// Changes the settings of a topic and of its partitions. Responds with Reason::no_topic if the topic is unknown.
+    /// Changes the settings of a topic and of its partitions. Responds with Reason::no_topic if the topic is unknown,
+    /// and with Errc::unavailable while earlier changes keep compaction from finishing.
     void handle_change_settings(const Requester& from, const pb::Request& request);
     /// Requests a round of erasure, and responds without waiting for the round.
     void handle_erase(const Requester& from, const pb::Request& request);
@@ -97,6 +106,7 @@ private:
     Clients& clients_;
     PendingRequests& pending_;
     CursorLag& lag_;
+    const Keeper& keeper_;
     EntryId last_hold_;  // the last proposed entry that sets a hold
     /// The last proposed entry of each cursor that has a change in flight. All entries are from the same term.
     std::map<CursorId, EntryId> changing_cursors_;

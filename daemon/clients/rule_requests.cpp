@@ -2,6 +2,7 @@
 #include "base/format.h"
 #include "daemon/clients/new_names.h"
 #include "daemon/clients/retention_requests.h"
+#include "daemon/storage/keeper.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -148,6 +149,13 @@ void RetentionRequests::handle_change_settings(const Requester& from, const pb::
     if (!check_topic_permission(from, Permission::admin, id)) return;
     // Like a change of a rule, the command records floors and previous values that must be current.
     if (!check_rule_state(from, kNoTopic)) return;
+    // Each change restarts the pass for all topics, so one client could otherwise stop compaction and erasure.
+    if (keeper_.is_compaction_starved())
+        return send_error(clients_, from,
+                          error(Errc::unavailable,
+                                "cannot change the settings until a pass of compaction has finished, because "
+                                "earlier changes have interrupted it repeatedly"),
+                          context_.dir.identity.id);
     if (!pending_.check_precondition(from, request, fmt::format("settings {}", id))) return;
     pb::Command command = command_of(request);
     pb::ChangeSettings& change = *command.mutable_request()->mutable_change_settings();

@@ -121,6 +121,11 @@ void Keeper::on_applied(const EntryHeader& header, const ApplyResult& effects) {
     next_check_at_ = {};
     plan_.died.extend(effects.keeping->died);
     if (effects.keeping->changed_rules) plan_.expiries.clear();
+    // Unlike a change of a policy, a file that is written from its sources undoes the work of earlier passes.
+    if (!effects.keeping->changed_rules && keeping().record().compaction_outdated == Index{header.index}) {
+        plan_.compaction.finished_as_of = {};
+        plan_.compaction.horizons.clear();
+    }
     if (keeping().record().files_changed == Index{header.index})
         context_.log(LogLevel::debug, "kept_files_changed")("index", header.index)("files", keeping().files().size());
 }
@@ -130,10 +135,7 @@ bool Keeper::decide() {
     // A task that has had no reason to try again no longer fails.
     std::erase_if(plan_.failures,
                   [this](const auto& item) { return context_.now > item.second.retry_at + kKeepCheckInterval * 10; });
-    if (plan_.compaction.as_of < keeping().record().compaction_outdated) {
-        pass_.reset();
-        plan_.compaction = {.as_of = state_.applied()};
-    }
+    if (plan_.compaction.as_of < keeping().record().compaction_outdated) restart_compaction();
     return rebuild() || request_snapshot() || begin_round() || expire() || survey() || finish_round() || rewrite() ||
            copy() || compact() || merge();
 }
@@ -291,8 +293,7 @@ void Keeper::queue_surveys() {
 
 bool Keeper::survey() {
     // A round ignores later deaths, so that it ends. However, a round that is stuck may need the room that they free.
-    const bool is_stuck = !plan_.failures.empty() || (has_uncopied() && is_table_full());
-    if ((!plan_.round || is_stuck) && context_.now >= plan_.next_survey_at) queue_surveys();
+    if ((!plan_.round || is_stuck()) && context_.now >= plan_.next_survey_at) queue_surveys();
     if (!can_try(Task::survey)) return false;
     std::vector<ArchiveInfo> chosen;
     auto next = plan_.unsurveyed.upper_bound(plan_.last_surveyed);

@@ -36,6 +36,9 @@ public:
     void add_alarms(std::vector<std::string>& alarms) const override;
     /// Returns true if the file `name` in the snapshot directory is being written or waits to be committed.
     bool is_using(const std::string& name) const;
+    /// Returns true if changes of policies have interrupted compaction for so long that further changes of a topic's
+    /// settings must wait for the current pass.
+    bool is_compaction_starved() const { return plan_.compaction.is_starved && !is_stuck(); }
 
 private:
     struct CopyJob;
@@ -63,11 +66,13 @@ private:
         Lsn clean{}, horizon{};
         bool is_swept = false;
     };
-    /// What a leader has found out about compaction by key. It starts over when KeepRecord::compaction_outdated passes
-    /// `as_of`.
+    /// What a leader has found out about compaction by key. The pass starts over when KeepRecord::compaction_outdated
+    /// passes `as_of`.
     struct CompactionPlan {
         Index as_of{};
         Instant next_check_at{};
+        Instant starved_at = kNever;  // a restart from then on sets `is_starved`, unless a pass has ended by then
+        bool is_starved = false;
         // The last complete pass:
         Index finished_as_of{};
         Lsn mapped_end{};
@@ -78,6 +83,11 @@ private:
         std::vector<Progress> horizons{};
         Index horizons_as_of{};
         std::set<NodeId> confirmed{};
+
+        void end_starvation() {
+            starved_at = kNever;
+            is_starved = false;
+        }
     };
     /// What a leader has found out. A new leader starts from the replicated state alone.
     struct Plan {
@@ -105,6 +115,7 @@ private:
     bool can_try(Task task) const;
     bool has_uncopied() const { return state_.first_needed_index() < state_.first_index(); }
     bool is_table_full() const { return keeping().files().size() >= state_.limits().keep.files_max; }
+    bool is_stuck() const { return !plan_.failures.empty() || (has_uncopied() && is_table_full()); }
     uint64_t available_bytes() const;
     bool is_space_tight() const { return available_bytes() < 4 * state_.limits().archive.bytes; }
     bool has_room() const;
@@ -145,6 +156,7 @@ private:
     void fail(Task task, std::string_view reason);
 
     // Compaction by key (daemon/storage/key_compaction.cpp)
+    void restart_compaction();
     bool is_round_compacted();
     bool begin_pass();
     snapshot::KeyCompactor::Topics choose_compacted_topics(Lsn end, uint64_t now_ms);

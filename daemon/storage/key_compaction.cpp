@@ -19,10 +19,25 @@ using snapshot::ArchiveInfo;
 constexpr int64_t kPassPauseFactor = 2;  // limits the share of time that passes take outside of erasure
 constexpr Duration kPlanPausePerTopic = microseconds(100);
 constexpr size_t kProgressPerCommand = 1024;
+/// A series of changes that ends within this time never has to wait for a pass.
+constexpr Duration kInterruptionMax = seconds(60);
 
 uint64_t saturating_sum(uint64_t a, uint64_t b) { return a + std::min(b, UINT64_MAX - a); }
 
 }  // namespace
+
+/// Abandons the current pass. The horizons and the result of the last pass do not depend on policies, so they stay.
+void Keeper::restart_compaction() {
+    pass_.reset();
+    CompactionPlan& plan = plan_.compaction;
+    plan.as_of = state_.applied();
+    plan.next_check_at = {};
+    plan.mapped_end = {};
+    plan.topic_file_bytes = plan.retry_ms = 0;
+    plan.progress.clear();
+    plan.starved_at = std::min(plan.starved_at, context_.now + kInterruptionMax);
+    plan.is_starved = context_.now >= plan.starved_at;
+}
 
 /// Returns true if no round of erasure waits for a pass. A round also erases the records that are superseded.
 bool Keeper::is_round_compacted() {
@@ -35,6 +50,7 @@ bool Keeper::compact() {
     if (!plan.progress.empty()) return propose_progress();
     if (!summary().has_compacted || keeping().record().is_expiry_paused != 0) {
         pass_.reset();
+        plan.end_starvation();
         return false;
     }
     if (confirm_horizons()) return propose_progress();
@@ -61,6 +77,7 @@ bool Keeper::begin_pass() {
     snapshot::KeyCompactor::Topics topics = choose_compacted_topics(maps ? end : Lsn{}, now_ms);
     if (topics.empty()) {
         if (maps) plan.finished_as_of = state_.applied();
+        plan.end_starvation();
         return false;
     }
     snapshot::KeyCompactor compactor(context_.dir.path + "/snapshot", std::move(topics),
@@ -205,7 +222,9 @@ bool Keeper::finish_pass() {
     }
     plan.next_check_at =
         std::max(plan.next_check_at, context_.now + (context_.now - pass->started_at) * kPassPauseFactor);
-    return plan.progress.empty() ? false : propose_progress();
+    if (!plan.progress.empty()) return propose_progress();
+    plan.end_starvation();
+    return false;
 }
 
 bool Keeper::propose_progress() {
@@ -220,6 +239,7 @@ bool Keeper::propose_progress() {
         topic.set_horizon(raw(queued.back().horizon));
         topic.set_is_swept(queued.back().is_swept);
     }
+    if (queued.empty() && !pass_) plan_.compaction.end_starvation();
     propose(command);
     return true;
 }

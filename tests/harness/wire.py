@@ -5,7 +5,7 @@ import socket
 import struct
 
 HELLO_ACCEPT = 2
-PUT_CHECKPOINT, CREATE_TOPICS = 86, 90  # field numbers in the message Request
+PUT_CHECKPOINT, CREATE_TOPICS, CHANGE_SETTINGS = 86, 90, 97  # field numbers in the message Request
 DELETE, COMPACT = 1, 2  # values of TopicSettings.cleanup
 COMMITTED, BAD_BATCH = 0, 5
 
@@ -59,6 +59,14 @@ def create_topic(stream, name, cleanup=0, retention_ms=0):
     settings = b"\x08" + varint(cleanup) + b"\x10" + varint(retention_ms)
     part = b"\x0a" + varint(len(name)) + name.encode() + b"\x1a" + varint(len(settings)) + settings
     message = varint(CREATE_TOPICS << 3 | 2) + varint(len(part)) + part
+    return frame(40, stream, struct.pack("<I", 4 + len(message)) + message)
+
+
+def change_retention(stream, topic_id, retention_ms):
+    """Returns a request that changes a topic's own retention time."""
+    settings = b"\x10" + varint(retention_ms)
+    part = b"\x08" + varint(topic_id) + b"\x12" + varint(len(settings)) + settings
+    message = varint(CHANGE_SETTINGS << 3 | 2) + varint(len(part)) + part
     return frame(40, stream, struct.pack("<I", 4 + len(message)) + message)
 
 

@@ -1,5 +1,6 @@
 """Tests keys, headers, tombstones and compaction by key through raftctl."""
 
+import itertools
 import json
 import unittest
 
@@ -32,10 +33,13 @@ class Keys(unittest.TestCase):
     def compact(self):
         self.run_("trim", "--before", "end", "--erase", "--yes", "--timeout", "60s")
 
+    def connect(self):
+        host, port = self.document("member", "list")["members"][0]["client"].split(":")
+        return wire.handshake((host, int(port)))
+
     def create_topic(self, name, **settings):
         """Creates a topic with its own settings, as the Kafka gateway does."""
-        host, port = self.document("member", "list")["members"][0]["client"].split(":")
-        with wire.handshake((host, int(port))) as connection:
+        with self.connect() as connection:
             connection.sendall(wire.create_topic(1, name, **settings))
             wire.receive(connection)
 
@@ -122,6 +126,26 @@ class Keys(unittest.TestCase):
         self.assertRegex(loss("*", "--remove"), r"3 topics .*: plain \(from 7 d to the log's policy\), "
                                                 r"table \(superseded records from 7 d.*, whole \(from 7 d to 1 d\)$")
         self.assertIn("plain (keeps only", self.rule("plain", "--compact", check=2).stderr)
+
+    @long_tier
+    def test_changes_of_another_topic_do_not_keep_tombstones(self):
+        self.rule("t", "--compact", "--tombstone-age", "1ms")
+        self.run_("topic", "create", "other")
+        other = self.document("topic", "describe", "other")["id"]
+        self.append("--key", "gone", "--tombstone")
+        self.append("--key", "k", "stays")
+        self.run_("snapshot", "take")
+        self.run_("trim", "--before", "end", "--yes")
+        connection, numbers = self.enterContext(self.connect()), itertools.count(1)
+
+        def is_removed_after_change():
+            number = next(numbers)
+            connection.sendall(wire.change_retention(number, other, DAY_MS + number))
+            wire.receive(connection)
+            return self.tail() == "stays\n"
+
+        until(is_removed_after_change, "the tombstone's removal")
+        self.assertGreater(self.document("topic", "describe", "other")["settings"]["retention_ms"], DAY_MS)
 
     @long_tier
     def test_trim_and_restore_account_for_the_settings_of_topics(self):

@@ -77,6 +77,29 @@ TEST_F(Keeping, ChangesOnlyValidSettingsOfExistingTopics) {
     EXPECT_EQ(std::pair(policy.age_ms(), policy.tombstone_ms()), std::pair(snapshot::kForeverMs, uint64_t{5}));
 }
 
+TEST_F(Keeping, FrequentChangesOfAnotherTopicDoNotStopCompactionOrErasure) {
+    const auto change = [&](int number) {
+        return rpc(fmt::format("change_settings {{ topic: {} settings {{ retention_ms: {} }} }}", debug, number));
+    };
+    const auto is_erased = [&] {
+        return state().keeping().record().purged_upto >= state().keeping().record().erase_requested;
+    };
+    ASSERT_TRUE(rpc("change_rule { pattern: 'audit' tombstone_ms: 1 }").has_retained());
+    add(audit);
+    take_snapshot();
+    harness.disk.archive_delay = milliseconds(700);  // each step of a pass outlasts the pause between two changes
+    trim(raw(state().point().lsn_next));
+    rpc("erase {}");
+    int refused = 0;
+    for (int number = 1; number <= 400 && !is_erased(); ++number) {
+        refused += is_error(change(number), Errc::unavailable, "compaction") ? 1 : 0;
+        harness.run_for(milliseconds(500));
+    }
+    EXPECT_TRUE(is_erased());
+    EXPECT_GT(refused, 0);
+    EXPECT_FALSE(change(1000).has_error());
+}
+
 // Kafka Streams trims its topics twice a minute.
 TEST_F(Keeping, RewritesAFileOnlyWhenHalfIsDeadOrErasureIsRequested) {
     add_and_trim();
