@@ -39,7 +39,7 @@ def _encode_header(name, value):
 def _encode_line(record):
     """Returns a Record or a NewRecord as a line of the format `jsonl`."""
     data = _to_base64(record.data)
-    if record.is_tombstone and (data or record.key is None):
+    if record.is_tombstone and (data or (record.key is None and not isinstance(record, Record))):
         raise ValueError("a tombstone must have a key and no data")
     fields = {"tombstone": True} if record.is_tombstone else {"data_base64": data}
     if record.key is not None:

@@ -110,6 +110,13 @@ class Compaction(OneMember):
                                    ((), {"tombstone": True}), ((), {"key": "k"})):
             self.assertRaises(ValueError, log.append, *arguments, **options)
 
+    def test_a_null_value_without_a_key_can_be_copied(self):
+        """Kafka producers write such records."""
+        self.cluster.run("append", "--topic", "null", "--format", "jsonl", stdin='{"tombstone":true}\n')
+        log = self.log()
+        log.append(log.get(1, topic="null"), topic="null")
+        self.assertEqual([(record.key, record.is_tombstone) for record in log.tail(topic="null")], [(None, True)] * 2)
+
     def test_readers_skip_the_gaps(self):
         def read(*arguments, **options):
             return [record.position for record in log.tail(*arguments, topic="table", **options)]
