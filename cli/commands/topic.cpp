@@ -146,13 +146,14 @@ Result<ExitCode> topic_describe(const Context& context, const TopicOptions& opti
     }
     const std::string no_write = topic->next_position == Position{1} ? "never" : "unknown";
     const std::string unreadable = "unknown without the read permission";
+    const std::string size_note = topic->has_gaps ? " before compaction" : "";
     std::vector<std::vector<std::string>> rows{
         {"name", topic->name},
         {"id", std::to_string(raw(topic->id))},
         {"retention", describe_topic_retention(connection.client, *topic)},
         {"first position", first ? std::to_string(raw(*first)) : unreadable},
         {"next position", std::to_string(raw(topic->next_position))},
-        {"size", bytes ? "about " + format_bytes(*bytes) + (topic->has_gaps ? " before compaction" : "") : unreadable},
+        {"size", bytes ? "about " + format_bytes(*bytes) + size_note : unreadable},
         {"last write", topic->last_write_ms ? format_time_ms(static_cast<int64_t>(*topic->last_write_ms)) : no_write}};
     if (topic->settings != TopicInfo::Settings{}) rows.push_back({"settings", format_topic_settings(topic->settings)});
     write_stdout(format_table(rows, "ll"));
