@@ -8,6 +8,20 @@
 #include "proto/frame.h"
 
 namespace raftd::daemon {
+namespace {
+
+/// Returns true if a record after the first `trimmed` positions of a batch has a record time of at least `time_ms`.
+bool has_record_since(const EntryHeader& batch, ByteView entry, uint64_t trimmed, uint64_t time_ms) {
+    BatchReader reader(batch, entry.subspan(sizeof batch, batch.body_bytes));
+    while (const std::optional<BatchRecord> record = reader.next()) {
+        const int64_t found_ms =
+            record_time_ms(RecordMetadata::decode(record->metadata), reader.base_time_ms(), batch.timestamp_ms);
+        if (record->offset >= trimmed && std::cmp_greater_equal(found_ms, time_ms)) return true;
+    }
+    return false;
+}
+
+}  // namespace
 
 /// Converts the requested start to a position. Does nothing until the read index is applied.
 void TailService::seek_topic(Tail& tail) {
@@ -208,8 +222,9 @@ bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_
     const uint64_t trimmed = read.floor.count_dead(header);
     if (end_position <= read.position || trimmed >= header.record_count) return true;
     const bool needs_record_time = read.by_record_time && read.time_ms != 0;
-    const ByteView body = entry.subspan(sizeof header, header.body_bytes);
-    if ((needs_record_time ? find_record_time_max(header, body) : header.timestamp_ms) < read.time_ms) return true;
+    if (needs_record_time ? !has_record_since(header, entry, trimmed, read.time_ms)
+                          : header.timestamp_ms < read.time_ms)
+        return true;
     const Position available =
         trimmed != 0 ? header.position + trimmed : std::max(first_covered(header), read.floor.position);
     if (available > read.position && (!frame.batches.empty() || !skip_topic_gap(tail, available))) return false;
@@ -221,6 +236,7 @@ bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_
     read.position = end_position;
     read.is_start_open = false;
     read.time_ms = 0;
+    if (needs_record_time) read.found = {};  // the search omitted the rows that have only earlier record times
     read.lsn_min = Lsn{header.lsn_first + header.record_count};
     read.index_min = Index{header.index} + 1;
     return true;

@@ -1,14 +1,16 @@
 """Sends handwritten Kafka requests with names that are not UTF-8, and for topics whose cached IDs are stale. A real
 client would hide some of these errors by retrying."""
 
+import json
 import os
 import struct
 
 from tests.e2e.kafka.kafka_limits_test import FETCH, PRODUCE, GatewayCase, crc32c, request, with_length
+from tests.harness import wire
 from tests.harness.cluster import main, until
 from tests.harness.kafka import KafkaCluster
 
-OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LIST_GROUPS, DELETE_TOPICS = 8, 11, 12, 16, 20
+LIST_OFFSETS, OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LIST_GROUPS, DELETE_TOPICS = 2, 8, 11, 12, 16, 20
 OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC, COORDINATOR_ERRORS = 1, 3, (14, 15, 16)
 INVALID_GROUP_ID, FENCED_INSTANCE_ID = 24, 82
 
@@ -17,10 +19,12 @@ def string(data):
     return with_length(">h", data)
 
 
-def produce(topic, value, producer=-1, sequence=-1):
-    """Returns a Produce request with one record for partition 0."""
-    record = b"\0\0\0\x01" + bytes([2 * len(value)]) + value.encode() + b"\0"
-    covered = struct.pack(">hiqqqhii", 0, 0, 0, 0, producer, 0, sequence, 1) + bytes([2 * len(record)]) + record
+def produce(topic, value, producer=-1, sequence=-1, times=(0,)):
+    """Returns a Produce request for partition 0, with a record for each of `times`, which must be below 64."""
+    covered = struct.pack(">hiqqqhii", 0, len(times) - 1, 0, max(times), producer, 0, sequence, len(times))
+    for index, time in enumerate(times):
+        record = bytes([0, 2 * time, 2 * index, 1, 2 * len(value)]) + value.encode() + b"\0"
+        covered += bytes([2 * len(record)]) + record
     batch = bytes(8) + with_length(">i", struct.pack(">ibI", -1, 2, crc32c(covered)) + covered)
     return request(PRODUCE, 7, struct.pack(">hhii", -1, -1, 30000, 1) + string(topic.encode())
                    + struct.pack(">ii", 1, 0) + with_length(">i", batch))
@@ -97,6 +101,34 @@ class Requests(GatewayCase):
             error, offset = fetch(offset, 1 << 20)
         self.cluster.run("append", "-q", "--topic", "f", stdin="new\n" * 40_000)
         self.assertEqual(fetch(offset, 1000), (OFFSET_OUT_OF_RANGE, offset))
+
+    def test_a_search_by_time_does_not_distrust_the_topic_index(self):
+        """The index omits the rows with earlier times, which a tail needs again once it has found its start."""
+        def search_natively(time):
+            """Returns the code with which a tail from the record time `time` ends."""
+            member = json.loads(self.cluster.run("member", "list", "-o", "json").stdout)["members"][0]
+            topic = json.loads(self.cluster.run("topic", "describe", "timed", "-o", "json").stdout)["id"]
+            host, port = member["client"].split(":")
+            with wire.handshake((host, int(port))) as native:
+                native.sendall(wire.frame(34, 1, struct.pack("<4I5Q", 56, 4, 5, 0, time, 0, 1 << 20, 8, topic)))
+                while (frame := wire.receive(native))[0] != 37:
+                    continue
+            return struct.unpack_from("<4xI", frame[1])[0]
+
+        self.cluster.run("topic", "create", "timed", "filler")
+        connection = self.connect()
+        for times in (50, 10), (20,), (60,):  # each in its own frame of the archive
+            requests = [produce("timed", "v", times=times), *[produce("filler", "v")] * 100]
+            self.assertEqual(self.produce_errors(connection, *requests), [0] * 101)
+            self.cluster.run("append", "-q", stdin=("x" * 100_000 + "\n") * 6)
+            self.produce_errors(connection, *requests[1:])
+        self.cluster.run("snapshot", "take")
+        self.cluster.run("restart")  # discards the rows in memory, which have no times
+        self.assertEqual(search_natively(40), 0)
+        self.cluster.run("trim", "--topic", "timed", "--before", 2, "--yes")
+        search = request(LIST_OFFSETS, 1, struct.pack(">ii", -1, 1) + string(b"timed") + struct.pack(">iiq", 1, 0, 40))
+        self.assertEqual(struct.unpack(">hqq", self.call(self.connect(), search)[-18:]), (0, 60, 3))
+        self.assertNotIn("topic_index_wrong", (self.cluster.dir / "n1" / "raftd.log").read_text())
 
     def test_a_truncated_client_id_gives_a_usable_member_id(self):
         connection, client_id = self.connect(), ("x" + "é" * 60).encode()
