@@ -434,11 +434,10 @@ void State::create_topics(const EntryHeader& header, const pb::CreateTopics& par
     for (std::string_view name : *names) {
         NamedTopic& topic = added.emplace_back(NamedTopic{{make_topic_id(Index{header.index}, added.size())}, name});
         if (!has_topic_retention()) continue;
+        // Adding a partition needs only the append permission, so it must not change how the topic's records are kept.
         const TopicRecord* base = topics_.find(base_name_of(name));
-        if (params.has_settings())
-            topic.details.settings = decode_settings(params.settings());
-        else if (base != nullptr)
-            topic.details.settings = topics_.describe(base->id)->details.settings;
+        topic.details.settings =
+            base != nullptr ? topics_.describe(base->id)->details.settings : decode_settings(params.settings());
         keeping_.on_creation(topic);
     }
     keeping_.update_activity(Index{header.index}, first_index());

@@ -113,9 +113,7 @@ void RetentionChecker::apply_settings(Index at, const pb::Request& request) {
         if (creation_index(id) == at) {
             pb::TopicSettings settings = request.create_topics().settings();
             for (const auto& [other, inherited] : settings_)
-                if (!request.create_topics().has_settings() && creation_index(other) < at &&
-                    topics_.at(other).name == base)
-                    settings = inherited;
+                if (creation_index(other) < at && topics_.at(other).name == base) settings = inherited;
             settings_[id] = settings;
         }
         if (settings_.contains(changed) && (id == changed || base == topics_.at(changed).name)) {

@@ -109,6 +109,14 @@ struct SettingsState : RuleState {
     }
 };
 
+// A client that may only append could otherwise add a partition that loses the records of other producers.
+TEST_F(SettingsState, NewPartitionCannotHaveOtherSettingsThanItsTopic) {
+    apply("create_topics { names: 't' settings { retention_ms: 1000 } }");
+    apply("create_topics { names: ['t:1', 'u:1'] settings { retention_ms: 1 } }");
+    EXPECT_EQ(topic("t:1").details.settings, TopicSettings{1000});
+    EXPECT_EQ(topic("u:1").details.settings, TopicSettings{1});
+}
+
 TEST_F(SettingsState, SettingsCoverPartitionsAndEndWithTheirTopic) {
     apply("create_topics { names: ['t', 't:x'] settings { cleanup: COMPACT tombstone_ms: 5 } }");
     EXPECT_TRUE(state.keeping().is_active());
