@@ -160,6 +160,11 @@ class Dashboard(unittest.TestCase):
         browser.run("document.querySelector('#topics a').click()")
         wait_for_rows("records", [0, 1], [["60", "61"], ["59", "60"], ["58", "59"]])
         wait_for_rows("cursors", [1], [["59"]])
+        # With more than 10,000 cursors, those of the topic may be missing from the first page.
+        browser.run("void (request = ((real) => async (path) => path === 'v1/cursors' ? "
+                    "Response.json({next_page: 'x', cursors: []}) : real(path))(request))")
+        send("PUT", "/v1/cursors/billing?topic=shop/orders&position=60")
+        wait_for_rows("cursors", [1], [["60"]])
         send("PUT", "/v1/retention/rules?pattern=shop/*&age=7y")
         browser.wait(r"/^First position 1Next 61Size about .+BLast write .*\d:\d\dKept 7 y \(rule shop.\*\)$/"
                      ".test(document.getElementById('about-topic').textContent)", "the description of the topic")
