@@ -186,7 +186,7 @@ Failure check_creation(const Exchange& exchange, const CreateTopicsRequest::Topi
         return {ErrorCode::topic_authorization_failed, "the append permission is required"};
     if (topic.name == kAllTopic) return {ErrorCode::topic_already_exists, "__all is the entire log"};
     if (!is_valid_topic_name(topic.name))
-        return {ErrorCode::invalid_topic, "a name has up to 249 letters, digits and . _ - and must not start with __"};
+        return {ErrorCode::invalid_topic, "a name has up to 249 letters, digits and . _ - and cannot have only dots"};
     return check_partition_count(partition_count(exchange, topic));
 }
 
