@@ -147,7 +147,9 @@ std::optional<TopicService::TopicEnd> TopicService::find_end(TopicId topic, cons
                                                              Permission action) {
     if (!catch_up()) return std::nullopt;
     const Index created = creation_index(topic);
-    if (created > state_.applied() && created <= projected_upto_) return std::nullopt;
+    // An unapplied batch shows that the topic exists, but a grant also needs the topic's name.
+    const bool is_unapplied = created > state_.applied() && created <= projected_upto_;
+    if (is_unapplied && (permissions.is_limited() || !projected_.contains(topic))) return std::nullopt;
     const std::string_view name = permissions.is_limited() ? state_.topics().name_of(topic) : std::string_view();
     if (!has_permission(permissions, action, name))
         return TopicEnd{{}, state_.applied(), !is_hidden(permissions, name)};
