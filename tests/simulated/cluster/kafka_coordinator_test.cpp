@@ -217,7 +217,7 @@ TEST_F(SimCoordinator, LargestGroupIsStoredInOneEntry) {
     request.instance_id = "first";
     request.member_id = first.member_id;
     const JoinGroupResponse joined = client.call(kJoinGroupInTwoSteps, request);
-    EXPECT_GT(joined.members.size(), 2000u);  // the simulated members allow entries of 64 KiB
+    EXPECT_GT(joined.members.size(), 1600u);  // a simulated entry has 64 KiB, and a member needs 40 bytes
     EXPECT_EQ(client.call(kSyncGroup, {{"g", joined.generation, first.member_id, "first"}}).error, none);
     EXPECT_EQ(shared_state().groups(0).members_size(), std::ssize(joined.members));
 }
