@@ -30,10 +30,12 @@ void expect_full(const State& state) {
 TEST(TurnWork, IsBoundedWithEveryTableAtItsLimit) {
     // These limits do not depend on ApplyResult::work, so they detect an expensive step that is not counted.
     const std::map<std::string, uint64_t> entries_max{
-        {"batches", 5000},      {"proxied batches", 3000}, {"proxied evictions", 250},  {"cursor updates", 500},
-        {"offset commits", 25}, {"gateway changes", 25},   {"stored groups", 25},       {"token changes", 2},
-        {"trims", 1},           {"checkpoint chunks", 4},  {"membership changes", 500}, {"archive boundaries", 1000},
-        {"single topics", 500}, {"topic lists", 1},        {"evictions", 10},           {"rule changes", 1}};
+        {"batches", 5000},        {"proxied batches", 3000},   {"proxied evictions", 250},
+        {"cursor updates", 500},  {"offset commits", 25},      {"gateway changes", 25},
+        {"stored groups", 25},    {"token changes", 2},        {"trims", 1},
+        {"checkpoint chunks", 4}, {"membership changes", 500}, {"archive boundaries", 1000},
+        {"single topics", 500},   {"topic lists", 1},          {"evictions", 10},
+        {"rule changes", 1},      {"compaction progress", 15}};
     FullState full;
     expect_full(full.state());
     // No step of encoding a snapshot may exceed about 30 ms.
