@@ -7,6 +7,7 @@ using proto::AppendCode;
 EntryHeader FakeLog::add(const EntryHeader& draft, ByteView body, Term term) {
     EntryHeader header{};
     header.kind = draft.kind;
+    header.flags = draft.flags;
     header.body_bytes = draft.body_bytes;
     header.record_count = draft.record_count;
     header.body_checksum = draft.body_checksum;
