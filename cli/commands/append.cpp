@@ -570,7 +570,7 @@ void add_format_flags(Command& command, AppendFlags& options) {
                        "jsonl (one object per line, as tail -o jsonl prints it)");
     MetadataFlags& metadata = options.metadata;
     const Flag key = command.add_string("--key KEY", metadata.key, "give each record this key");
-    command.add_string("--key-separator TEXT", metadata.key_separator, "the part of each record before TEXT is its key")
+    command.add_string("--key-separator SEP", metadata.key_separator, "the part of each record before SEP is its key")
         .excludes(key);
     command.add_string("--header NAME=VALUE", metadata.headers, "give each record this header; may be repeated");
     command.add_flag("--tombstone", metadata.tombstone, "append a record that deletes --key in a compacted topic")
