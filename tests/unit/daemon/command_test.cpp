@@ -95,13 +95,20 @@ std::vector<pb::Command> sample_commands() {
 /// Returns sample_commands(), followed by the commands of retention per topic.
 std::vector<pb::Command> all_sample_commands() {
     std::vector<pb::Command> commands = sample_commands();
-    for (const char* text : {"request { change_rule { op: REMOVE pattern: 'a*' age_ms: 1 previous_age_ms: 2 } }",
-                             "request { trim_topic { topic: 1 before: 2 previous: 3 } }", "request { erase {} }",
-                             "request { keep { expire { age_ms: 1 before: 2 } } }",
-                             "request { keep { copy { first: 1 last: 2 file: 'f' files_changed: 3 } } }",
-                             "request { keep { purge { upto: 1 first_index: 2 time_ms: 3 } } }",
-                             "request { change_cursor { pattern: 'a*' accepted_loss: 1 } }",
-                             "request { take_snapshot {} } is_forced: true"})
+    for (const char* text :
+         {"request { change_rule { op: REMOVE pattern: 'a*' age_ms: 1 previous_age_ms: 2 } }",
+          "request { trim_topic { topic: 1 before: 2 previous: 3 } }", "request { erase {} }",
+          "request { keep { expire { age_ms: 1 before: 2 } } }",
+          "request { keep { copy { first: 1 last: 2 file: 'f' files_changed: 3 } } }",
+          "request { keep { purge { upto: 1 first_index: 2 time_ms: 3 } } }",
+          "request { change_cursor { pattern: 'a*' accepted_loss: 1 } }",
+          "request { take_snapshot {} } is_forced: true",
+          "request { change_rule { tombstone_ms: 1 previous_tombstone_ms: 2 } }",
+          "request { change_settings { topic: 1 name: 't' previous { cleanup: COMPACT } } }",
+          "request { create_topics { settings { retention_ms: 1 tombstone_ms: 2 compaction_lag_ms: 3 } } }",
+          "request { keep { copy { compacted_as_of: 1 is_from_sources: true } } }",
+          "request { keep { progress { as_of: 1 topics { id: 2 clean: 3 horizon: 4 is_swept: true } } } }",
+          "request { open_producer {} } owner: 1"})
         EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &commands.emplace_back())) << text;
     return commands;
 }
