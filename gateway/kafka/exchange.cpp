@@ -12,8 +12,10 @@ namespace {
 constexpr size_t kKafkaNameBytesMax = 249;
 /// Members accept a request of 4 KiB from any client. Protobuf adds up to kLookupBytesPerName to each name.
 constexpr size_t kLookupBytesMax = 4000, kLookupBytesPerName = 3;
-/// Covers a tail's window and a fetch response. A reader also reserves room for one entry beyond that window.
-constexpr uint64_t kDownloadReservationBytes = 2u << 20, kReservedEntryBytesMin = 1u << 20;
+/// A reader reserves memory for a fetch response, a tail's window, and one entry beyond that window.
+constexpr uint64_t kReservedResponseBytes = 1u << 20, kReservedEntryBytesMin = 1u << 20;
+/// With the small window, a batch of 4 MiB fits in the share that remains next to a greedy caller.
+constexpr uint64_t kWindowBytes = 1u << 20, kSmallWindowBytes = 256u << 10;
 constexpr size_t kCachedPoliciesMax = 32'768;  // about 1.5 MiB
 /// The estimated memory of a ProducerState or a PartitionReader with its key and its share of a channel.
 constexpr uint64_t kPartitionStateBytes = 512;
@@ -78,9 +80,10 @@ const client::StreamRecord* Lookahead::peek() {
 }
 
 bool Client::reserve_download() {
-    const uint64_t bytes =
-        kDownloadReservationBytes + std::max({kReservedEntryBytesMin, limits.record_bytes_max, limits.batch_bytes_max});
-    return has_download || (has_download = usage.acquire(Resource::download_bytes, bytes));
+    if (has_download) return true;
+    window_bytes = usage.has_headroom(Resource::download_bytes) ? kWindowBytes : kSmallWindowBytes;
+    const uint64_t entry_bytes = std::max({kReservedEntryBytesMin, limits.record_bytes_max, limits.batch_bytes_max});
+    return has_download = usage.acquire(Resource::download_bytes, kReservedResponseBytes + window_bytes + entry_bytes);
 }
 
 void Client::release_download() {

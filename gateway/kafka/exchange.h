@@ -140,6 +140,7 @@ struct Client {
     std::map<uint64_t, LastRead> read_topics;  // by a hash of the partition's name; outlives `readers`
     uint64_t fetch_count = 0;
     bool has_download = false;  // reserve_download() has succeeded
+    uint64_t window_bytes = 0;  // for `tail`, as reserved by reserve_download()
     /// Reads records that the shared tail does not have. Stays open between fetches in order to read ahead.
     std::unique_ptr<Lookahead> tail;
     std::string tail_partition;   // the key in `readers` whose next record `tail` returns; empty for ListOffsets

@@ -17,7 +17,6 @@ namespace {
 
 /// A response has more record bytes than this only if its first record is larger.
 constexpr uint64_t kFetchBytesMax = 1u << 20;
-constexpr uint64_t kFetchWindowBytes = 1u << 20;
 /// A reader subscribes to the shared tail once it is at most this many records behind.
 constexpr uint64_t kSubscribeDistance = 10'000;
 /// The partition of the open tail has priority for this many fetches, so that little read-ahead is wasted.
@@ -271,10 +270,10 @@ private:
         if (!client_.reserve_download()) return false;
         if (client_.tail && client_.tail_partition != item.partition && is_full_) return true;  // keeps the read-ahead
         if (!client_.tail || client_.tail_partition != item.partition) {
-            client_.tail = std::make_unique<Lookahead>(
-                exchange_.backend.session,
-                client::TailRequest{
-                    .from = item.reader.next, .window_bytes = kFetchWindowBytes, .scope = Scope(*item.reader.topic)});
+            client_.tail = std::make_unique<Lookahead>(exchange_.backend.session,
+                                                       client::TailRequest{.from = item.reader.next,
+                                                                           .window_bytes = client_.window_bytes,
+                                                                           .scope = Scope(*item.reader.topic)});
             client_.tail_partition = item.partition;
             client_.tail_opened_in = client_.fetch_count;
         }
