@@ -48,8 +48,6 @@ Failure check_header(std::string_view encoded, const BatchHeader& header) {
         return {ErrorCode::transactional_id_authorization_failed, "transactions are not supported"};
     if (header.record_count <= 0 || header.last_offset_delta != header.record_count - 1)
         return {ErrorCode::invalid_record, "the record count does not match the last offset"};
-    if (header.record_count > kBatchRecordsMax)
-        return {ErrorCode::message_too_large, fmt::format("a batch may have at most {} records", kBatchRecordsMax)};
     if (header.producer_id >= 0 && (header.producer_epoch < 0 || header.base_sequence < 0))
         return {ErrorCode::invalid_record, "the batch has a producer ID, but no epoch or sequence number"};
     return {};
@@ -146,6 +144,8 @@ DecodedBatch decode_batch(std::string_view encoded, const client::Limits& limits
         records = {output.data(), output.size()};
     }
     if (records.size() > body_bytes_max(limits)) return {too_large_failure(limits)};
+    if (header.record_count > kBatchRecordsMax && header.record_count <= std::ssize(records) / kEncodedRecordBytesMin)
+        return {{ErrorCode::message_too_large, fmt::format("a batch may have at most {} records", kBatchRecordsMax)}};
     std::optional<DecodedBatch> decoded = convert_records(header, records);
     if (!decoded)
         return {{ErrorCode::invalid_record, "a record is malformed, or the counts or offsets are inconsistent"}};
