@@ -8,6 +8,7 @@ import struct
 import unittest
 import urllib.request
 
+from client.python import raftd
 from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, until
 from tests.harness.kafka import KafkaCluster
@@ -135,6 +136,8 @@ class Tables(LimitCase):
         self.create_topic("t", 1000)
         self.assertEqual([self.commit(f"g{number}") for number in range(100)], [0] * 100)
         self.assertEqual(len(self.cluster.run("cursor", "list", "-o", "jsonl").stdout.splitlines()), 100_000)
+        with raftd.Log(self.cluster.url()) as log:
+            self.assertEqual(len(log._list_cursors({})), 100_000)  # the public functions filter the pages
         self.cluster.run("cursor", "delete", "kafka/g0", "--topic", "t", "--yes")
         near = "the cluster is near its limit on committed offsets of Kafka groups"
         self.expect("limit_near kafka_offsets", f"{near} (99999 of 100000)")

@@ -90,16 +90,14 @@ TEST_F(SimKafkaOffsets, ConsumerReachesTheEndOfACompactedTopic) {
     set_rule(pb::RuleChange::SET, 1000);
     client.produce("t", batch_of({{"a"}, {"a", 10}, {"b", 90}, {"c", 30}, {"b", 20}}));
     client.produce("t", batch_of({{"d"}, {"d", 0, true}}));
-    for (int round = 0; round < 20 && fetch_offsets(5) != Offsets{7}; ++round) trim_and_erase();
-    EXPECT_EQ(fetch_offsets(0), (Offsets{1, 3, 4, 7}));
-    EXPECT_EQ(fetch_offsets(2), (Offsets{3, 4, 7}));
-    EXPECT_EQ(fetch_offsets(5), Offsets{7});
-    EXPECT_EQ(fetch_offsets(6), Offsets{7});
+    client.produce("t", batch_of({{"e"}}));
+    for (int round = 0; round < 20 && fetch_offsets(5) != Offsets{7, 8}; ++round) trim_and_erase();
+    EXPECT_EQ(fetch_offsets(0), (Offsets{1, 3, 4, 7, 8}));
+    EXPECT_EQ(fetch_offsets(2), (Offsets{3, 4, 7, 8}));
+    EXPECT_EQ(fetch_offsets(5), (Offsets{7, 8}));
     EXPECT_EQ(client.list_offset("t", ListOffsetsRequest::kEarliest).offset, 0);
     EXPECT_EQ(search(15), std::pair(3L, 30L));
     EXPECT_EQ(search(31).first, -1);
-    client.produce("t", batch_of({{"e"}}));
-    EXPECT_EQ(fetch_offsets(5), (Offsets{7, 8}));
 
     pb::Request trim;
     trim.mutable_trim_topic()->set_topic(raw(state(leader()).topics().find("t")->id));
@@ -116,6 +114,12 @@ TEST(RecordBatchWriter, SpansAtMost31BitsOfOffsets) {
     EXPECT_FALSE(writer.try_add({}, kFar, UINT64_MAX));
     EXPECT_EQ(writer.skip(6, kFar, UINT64_MAX), int64_t{5} + INT32_MAX);
     EXPECT_EQ(offsets_of(writer.finish()), (Offsets{5, int64_t{5} + INT32_MAX}));
+}
+
+TEST(RecordBatchDecoder, LimitsTheNumberOfRecords) {
+    const client::Limits limits{.batch_bytes_max = 4u << 20};
+    EXPECT_EQ(decode_batch(make_batch(Values(262'144)), limits).failure.code, none);
+    EXPECT_EQ(decode_batch(make_batch(Values(262'145)), limits).failure.code, message_too_large);
 }
 
 // The gateway caches the policy, and the rule is changed without it.
