@@ -122,7 +122,7 @@ TEST_F(SimKafkaFairness, ATurnServesEveryCallerAndLimitsTheRequestsOfEach) {
     gateways[0]->peer = "late";
     TestClient late = connect();
     late.send(kHeartbeat, {member});
-    const auto count_responses = [](const TestClient& client) { return client.socket->to_client.size() / 14; };
+    const auto count_responses = [](const TestClient& client) { return client.socket->to_client.size() / 16; };
     size_t before_late = 0, before_all = 0;
     gateways[0]->after_turn = [&] {
         size_t total = 0;
