@@ -143,7 +143,7 @@ class ConfluentKafka(unittest.TestCase):
         def delete():
             self.admin.delete_topics(["managed"])["managed"].result(TIMEOUT)
 
-        self.assertLessEqual({("cleanup.policy", "delete"), ("retention.ms", "-1")}, describe().items())
+        self.assertLessEqual({("cleanup.policy", "delete"), ("retention.ms", "1000")}, describe().items())
         self.produce("managed", [{"value": "old", "partition": 0}])
         delete()
         self.assertNotIn("managed", self.cluster.run("topic", "list").stdout)

@@ -24,7 +24,7 @@ async function startMember() {
 }
 
 async function main() {
-  const admin = kafka.admin(), started = Date.now();
+  const admin = kafka.admin();
   await admin.connect();
   const creation = {topics: [{topic, numPartitions: partitions.length}]};
   assert.deepEqual([await admin.createTopics(creation), await admin.createTopics(creation)], [true, false]);
@@ -57,7 +57,7 @@ async function main() {
   const offsets = (items) => items.map((item) => Number(item.offset));
   assert.deepEqual(offsets((await admin.fetchOffsets({groupId, topics: [topic]}))[0].partitions), [8, 8, 8, 8]);
   assert.deepEqual(offsets(await admin.fetchTopicOffsets(topic)), [8, 8, 8, 8]);
-  assert.deepEqual(offsets(await admin.fetchTopicOffsetsByTimestamp(topic, started)), [0, 0, 0, 0]);
+  assert.deepEqual(offsets(await admin.fetchTopicOffsetsByTimestamp(topic, 1700000000001)), [1, 1, 1, 1]);
   assert.ok((await admin.listGroups()).groups.some((item) => item.groupId === groupId));
   await admin.resetOffsets({groupId, topic, earliest: true});
   for (const [resolveOffsets, expected] of [[false, -2], [true, 0]]) {
