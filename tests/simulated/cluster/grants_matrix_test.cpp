@@ -576,6 +576,8 @@ void KafkaMatrix::add_topic_probes() {
     add(kMetadata, kUnlimited, [=](T) { return MetadataRequest{Values{all}}; });
     add(kCreateTopics, kAppend, [](T t) { return CreateTopicsRequest{{{t.topic()}}}; });
     add(kCreateTopics, kAppend, [](T t) { return CreateTopicsRequest{{{t.topic()}}, true}; });
+    add(kDeleteRecords, kAdmin, [](T t) { return DeleteRecordsRequest{{{t.topic(), {{}}}}}; });
+    add(kDeleteRecords, kUnlimited, [](T) { return DeleteRecordsRequest{{{"__all", {{}}}}}; });
     add(kDeleteTopics, kAdmin, [](T t) { return DeleteTopicsRequest{{t.topic()}}; });
     add(kDeleteTopics, kUnlimited, [=](T) { return DeleteTopicsRequest{{all}}; });
     add(kDescribeConfigs, kReadOrAdmin, [](T t) { return DescribeConfigsRequest{{{.name = t.topic()}}}; });
@@ -597,8 +599,6 @@ void KafkaMatrix::add_admin_probes() {
     });
     add(kIncrementalAlterConfigs, kAdmin, [](T t) { return Incremental{{{.name = t.topic(), .configs = {}}}, true}; });
     add(kIncrementalAlterConfigs, kUnlimited, [](T) { return Incremental{{{.name = "__all", .configs = {}}}}; });
-    add(kDeleteRecords, kAdmin, [](T t) { return DeleteRecordsRequest{{{t.topic(), {{}}}}}; });
-    add(kDeleteRecords, kUnlimited, [](T) { return DeleteRecordsRequest{{{"__all", {{}}}}}; });
     const auto all_sizes = [](T) { return DescribeLogDirsRequest{}; };
     const auto own_size = [](T t) { return DescribeLogDirsRequest{std::vector<PerTopic<int32_t>>{{t.topic(), {0}}}}; };
     add(kDescribeLogDirs, kTopicGrant, all_sizes, "@.t");
@@ -640,7 +640,7 @@ void KafkaMatrix::add_group_probes() {
     add(
         kOffsetFetch, kCursor | kRead, [](T t) { return OffsetFetchRequest{t.idle_group()}; }, "@.t");
     add(kOffsetFetch, kCursor | kAnyTenant, [](T) { return OffsetFetchRequest{"shop.theirs"}; });
-    add(kOffsetDelete, kCursor | kRead, [](T t) {
+    add(kOffsetDelete, kCursor | kRead | kOrMissing, [](T t) {
         return OffsetDeleteRequest{t.idle_group(), {{"shop.shared", {{0}}}}};
     });
     add(kOffsetDelete, kCursor | kRead, [](T t) { return OffsetDeleteRequest{"shop.g", {{t.topic(), {{0}}}}}; });
