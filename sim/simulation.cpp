@@ -473,6 +473,7 @@ void Simulation::check_compaction(const std::set<uint32_t>& all) {
     call(request, "cannot request an erasure");
     const auto is_due = [&](Lsn lsn) { return due.contains(lsn) && model.is_live(lsn, model.committed()); };
     wait_for_each(all, [&](uint32_t i) { return file_checker_->find_record(i, *oracle_, is_due); });
+    oracle_->removed = std::move(due);
 }
 
 /// Requires that a following reader leaves a member that is paused or cut off within three election timeouts. Among the

@@ -10,6 +10,7 @@
 // Each record contains its client and sequence number, so a record that is read identifies its append.
 #pragma once
 
+#include <set>
 #include <string>
 #include <vector>
 
@@ -47,6 +48,8 @@ public:
 
     /// If not empty, records that start with this text come from other clients and are checked elsewhere.
     std::string_view foreign_prefix;
+    /// The records that compaction has removed from every disk, and that no tail may return any longer.
+    std::set<Lsn> removed;
 
     /// Returns the LSN after the highest acknowledged record. An append sent now must get at least this LSN.
     Lsn acked_end() const { return acked_end_; }
