@@ -79,7 +79,12 @@ std::optional<snapshot::NamedTopic> TailService::find_topic(Tail& tail) {
 /// Returns true if this member has deleted archives because of entries that it has yet to apply, for example after a
 /// restart. Its floors then do not tell which records are gone.
 bool TailService::lacks_needed_files() const {
-    return state_.keeping().is_active() && reader_.base().index >= state_.first_needed_index();
+    if (!state_.keeping().is_active()) return false;
+    // The sources of a file that this member never stored are deleted once their records have died.
+    const std::vector<snapshot::ArchiveInfo>&files = state_.keeping().files(), &stored = reader_.kept_files();
+    const Index base = reader_.base().index, stored_upto = stored.empty() ? Index{} : stored.back().last();
+    const auto later = std::ranges::upper_bound(files, stored_upto, {}, &snapshot::ArchiveInfo::first);
+    return base >= state_.first_needed_index() || (later != files.end() && later->first() <= base);
 }
 
 /// Returns true if the tail could make more progress with more `budget`.
