@@ -79,7 +79,7 @@ Result<ExitCode> supervise_member(Supervisor& supervisor, const std::string& clu
         io::asio::notify_service_manager(std::exchange(is_ready, true) ? "WATCHDOG=1" : "READY=1");
         if (!should_continue(reply.response->status())) break;
     }
-    const bool has_exited = supervisor.daemon().pid == 0;
+    const bool has_exited = supervisor.daemon().pid == 0 && !is_interrupted();
     supervisor.stop_children();
     const int code = supervisor.daemon().exit_code;
     // The daemon dies of a signal from this process if it has no handler yet, or if the user is in a hurry.
