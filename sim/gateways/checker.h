@@ -25,7 +25,7 @@ enum class GatewayCheck : uint8_t {
     commit_after_close,  // a gateway does not forward a commit once it can see that the client has gone
     commit_epoch,        // a commit is applied only under an epoch that is current and began before the commit was read
     commit_order,        // the commits of a group are applied in the order in which they were forwarded
-    shared_partition,    // two members of a group own a partition only if a timeout of one has expired
+    shared_partition,    // two members of a group own a partition only if one has timed out or lost its token
     revoked_token,       // a token stops working within a lease period
     valid_token,         // a valid token never gets an authentication error
     protocol,            // responses are well formed and in order

@@ -14,6 +14,7 @@ class GatewayClient;
 struct Ownership {
     uint32_t partitions = 0;  // a bit for each index into kKafkaPartitions
     Instant valid_until{};    // until then, no timeout of the member can have expired at any coordinator
+    std::string token = {};   // with which the member joined; its revocation ends the claim
     std::string description = {};
 };
 

@@ -42,6 +42,7 @@ private:
         Instant busy_until{}, commit_at{}, rejoin_by = kNever;
         // When the latest requests were sent that extended the session, and that found no rebalance in progress.
         Instant contact_at{}, stable_at{};
+        std::string token = {};  // of the latest join
     };
 
     void reset() override {
@@ -86,6 +87,7 @@ private:
 
     void join(Channel& to) {
         member_.request_at = kNever;
+        member_.token = to.token;
         ++context_.joins;
         kafka::JoinGroupRequest request{kConsumerGroup,
                                         static_cast<int32_t>(session_timeout_.ns / 1'000'000),
@@ -122,6 +124,7 @@ private:
             member_.phase = Phase::stable;
             member_.must_rejoin = member_.is_lost = false;
             Ownership& owner = context_.owners[number_];
+            owner.token = member_.token;
             for (const char index : response->assignment.data) {
                 member_.partitions[static_cast<size_t>(index)] = {};
                 owner.partitions |= 1u << index;
@@ -176,9 +179,11 @@ private:
                         own.partitions, static_cast<int>(error), broker, now() < member_.busy_until ? ", busy" : "");
         coverage_.hit(CoveragePoint::busy_in_rebalance,
                       now() < member_.busy_until && error == ErrorCode::rebalance_in_progress);
+        const auto is_current = [this](const Ownership& claim) {
+            return now() < claim.valid_until && (claim.token.empty() || checker_.is_valid(claim.token));
+        };
         for (const auto& [client, other] : context_.owners)
-            if (client != number_ && (own.partitions & other.partitions) != 0 &&
-                now() < std::min(own.valid_until, other.valid_until))
+            if (client != number_ && (own.partitions & other.partitions) != 0 && is_current(own) && is_current(other))
                 checker_.fail(GatewayCheck::shared_partition, "{} and {} own the same partition", own.description,
                               other.description);
     }
