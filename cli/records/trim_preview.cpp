@@ -135,25 +135,12 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     return effect;
 }
 
-Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Position before) {
-    TRY(topic, client::find_topic(client, scope));
-    if (before > topic.next_position)
-        return error(Errc::not_found, Reason::beyond_end,
-                     fmt::format("cannot trim before position {}: the next position of topic {} is {}", before,
-                                 topic.name, topic.next_position));
-    const auto oldest = client.locate(Location::first(), scope);
-    if (oldest && before <= *oldest) return TrimEffect{};
-    const auto listed = oldest ? client.cursors() : oldest.error();
-    // An `admin` grant allows the trim, but neither reads nor a list of cursors. The user must still confirm the trim.
-    if (!listed && listed.error().code == Errc::denied)
-        return TrimEffect{fmt::format("remove the records before position {} from topic {}, even if cursors have not "
-                                      "read them",
-                                      before, topic.name),
-                          {},
-                          false};
-    if (!listed) return listed.error();
-    const Position first = *oldest;
-    std::vector<Cursor> cursors = *listed;
+namespace {
+
+Result<TrimEffect> examine_topic_trim(Client& client, const Scope& scope, const TopicInfo& topic, Position before) {
+    TRY(first, client.locate(Location::first(), scope));
+    if (before <= first) return TrimEffect{};
+    TRY(cursors, client.cursors());
     // The cluster assumes that the remaining records are adjacent, and fails the readers of patterns that precede them.
     TRY(last, client::find_record(client, scope, topic.next_position - 1));
     std::erase_if(cursors, [&](const Cursor& cursor) {
@@ -166,6 +153,25 @@ Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Positi
         fmt::format("remove {} {} from topic {}, position {} to {}", topic.has_gaps ? "up to" : "about",
                     format_bytes(estimate_topic_bytes(topic, before - first)), topic.name, first, before - 1),
         std::move(cursors));
+}
+
+}  // namespace
+
+Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Position before) {
+    TRY(topic, client::find_topic(client, scope));
+    if (before > topic.next_position)
+        return error(Errc::not_found, Reason::beyond_end,
+                     fmt::format("cannot trim before position {}: the next position of topic {} is {}", before,
+                                 topic.name, topic.next_position));
+    Result<TrimEffect> effect = examine_topic_trim(client, scope, topic, before);
+    // An `admin` grant allows the trim, but neither reads nor a list of cursors, and a trim is the remedy for records
+    // that cannot be repaired. In both cases, the user must still confirm the trim.
+    if (effect || (effect.error().code != Errc::denied && effect.error().code != Errc::damaged)) return effect;
+    return TrimEffect{
+        fmt::format("remove the records before position {} from topic {}, even if cursors have not read them", before,
+                    topic.name),
+        {},
+        false};
 }
 
 uint64_t estimate_topic_bytes(const TopicInfo& topic, uint64_t records) {

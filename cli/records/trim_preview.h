@@ -32,7 +32,7 @@ struct TrimEffect {
     std::string loss;
     /// The cursors that have not read all of the records that would be removed. `loss` also names them.
     std::vector<Cursor> overtaken;
-    bool are_cursors_known = true;  // false if the client may not list them
+    bool are_cursors_known = true;  // false if the client may not list them, or cannot read the records
 };
 /// Returns the effect that `trim` would have on the current log and cursors.
 Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim);
