@@ -137,7 +137,7 @@ class Sharing(unittest.TestCase):
         run(f"append --topic {names[15]} x")
         self.assertEqual(log.append("y", topic=names[14]).first_position, 1)
         self.assertEqual([topic.name for topic in log.topics()], names[14:])
-        self.assertIn("limited to 2 topics", run(f"topic create {names[0]}", check=7).stderr)
+        self.assertIn(f"topics of client {user} is 2", run(f"topic create {names[0]}", check=7).stderr)
         self.assertIn(text, self.cluster.run("token", "list").stdout)
         self.assertIn(text, self.cluster.run("tls", "show", "-o", "json").stdout)
 
