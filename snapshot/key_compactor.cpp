@@ -35,7 +35,8 @@ void KeyMap::sort() {
         return std::tie(a.first, b.second) < std::tie(b.first, a.second);
     };
     std::ranges::sort(items_, is_before);  // the newest record of a key comes first
-    items_.erase(std::ranges::unique(items_, {}, &std::pair<Digest, Lsn>::first).begin(), items_.end());
+    const auto is_same_key = [](const auto& a, const auto& b) { return a.first == b.first; };
+    items_.erase(std::unique(items_.begin(), items_.end(), is_same_key), items_.end());
     sorted_ = items_.size();
 }
 

@@ -1,7 +1,6 @@
 #include "daemon/clients/retention_requests.h"
 
 #include <algorithm>
-#include <ranges>
 
 #include "base/format.h"
 #include "daemon/clients/authorization.h"
@@ -316,9 +315,11 @@ Result<void> RetentionRequests::check_cursor_name(const std::string& name) const
     const Result<void> valid = check_new_name("cursor", name);
     if (valid) return {};
     // Only earlier versions created such names, so the oldest topics have them.
-    const auto oldest_count = static_cast<ptrdiff_t>(state_.limits().retention.cursors_max);
-    for (const auto& [topic, cursors] : state_.retention().all_cursors() | std::views::take(oldest_count))
+    uint64_t remaining = state_.limits().retention.cursors_max;
+    for (const auto& [topic, cursors] : state_.retention().all_cursors()) {
+        if (remaining-- == 0) break;
         if (cursors.contains(name)) return {};
+    }
     if (replica_.core().term_at(state_.applied()) == replica_.core().term()) return valid;
     return error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet");
 }
@@ -526,7 +527,8 @@ uint64_t RetentionRequests::add_cursor_page(const Requester& to, const pb::Curso
             page.set_next_page(snapshot::cursor_key(name, topic));
         return !page.next_page().empty();
     };
-    for (const auto& [topic, named] : std::ranges::subrange(all.lower_bound(std::max(only, first.topic)), all.end())) {
+    for (auto entry = all.lower_bound(std::max(only, first.topic)); entry != all.end(); ++entry) {
+        const auto& [topic, named] = *entry;
         if ((only != kNoTopic && topic != only) || ends_before(topic, {})) break;
         auto range = std::pair(topic == first.topic ? named.lower_bound(first.name) : named.begin(), named.end());
         if (query.in_all_topics()) range = named.equal_range(query.name());

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <cstring>
-#include <ranges>
 
 #include "base/codec.h"
 #include "base/pattern.h"
@@ -435,7 +434,8 @@ void RetentionState::encode_into(StoreBatch& content) const {
 
 std::string RetentionState::encode_cursors(StoreBatch& content, std::string_view from, uint64_t count) const {
     const CursorKey first = parse_cursor_key(from).value_or(CursorKey{});
-    for (const auto& [topic, named] : std::ranges::subrange(cursors_.lower_bound(first.topic), cursors_.end()))
+    for (auto entry = cursors_.lower_bound(first.topic); entry != cursors_.end(); ++entry) {
+        const auto& [topic, named] = *entry;
         for (auto at = topic == first.topic ? named.lower_bound(first.name) : named.begin(); at != named.end(); ++at) {
             const auto& [name, cursor] = *at;
             if (count-- == 0) return cursor_key(name, topic);
@@ -444,6 +444,7 @@ std::string RetentionState::encode_cursors(StoreBatch& content, std::string_view
             const std::string_view loss = as_text(std::as_bytes(std::span(&cursor.accepted_loss, 1)));
             content.keys[std::string(kCursorPatternPrefix) + name] = std::string(loss) + cursor.pattern;
         }
+    }
     return {};
 }
 
