@@ -143,9 +143,12 @@ void TopicReader::check_end(const client::TailStream& tail) {
         oracle_.topics().check_missing(options_.scope.name(), tail.topic_id(), opened_at_);
         coverage_.hit(CoveragePoint::topic_read_deleted, next_ != Position{});
     } else if (failure->reason == Reason::trimmed) {
+        // A member that has yet to apply the topic's deletion can have a snapshot that a later trim has shortened.
+        const Position first = topic().exists_at(now.index)
+                                   ? oracle_.first_position(id_, now)
+                                   : std::max(oracle_.first_position(id_, now), topic().position_at(now.first_lsn));
         require(tail.next_position() != Position{} && tail.next_position() < nearest &&
-                    can_skip(nearest, oracle_.first_position(id_, visible_)) &&
-                    nearest <= oracle_.first_position(id_, now),
+                    can_skip(nearest, oracle_.first_position(id_, visible_)) && nearest <= first,
                 fmt::format("wrongly reported that the records before position {} were trimmed", nearest));
         coverage_.hit(CoveragePoint::topic_read_trimmed);
     } else if (failure->code == Errc::not_found && failure->reason != Reason::unknown_member) {
