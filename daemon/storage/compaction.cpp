@@ -59,6 +59,7 @@ void Compaction::end_turn() {
     if (is_idle() && !paused_ && target_ && !is_blocked() && context_.now >= next_run_at()) resume();
     if (is_idle() && !paused_ && sweep_due_) sweep();
     limit_log_size();
+    stop_replicating_kept_entries();
     DCHECK(check_invariants());
 }
 
@@ -727,6 +728,16 @@ bool Compaction::discard_through(Index upto) {
     if (wal_.base_after_drop(current_->at.index, 0).index < upto) return false;  // newer entries share its segment
     drop_due_ = Drop::all;
     return true;
+}
+
+/// Makes the core send the snapshot instead of the entries that its kept files replace, even if the segments still have
+/// them. Otherwise a new member would receive values whose tombstones compaction by key has removed (P15).
+void Compaction::stop_replicating_kept_entries() {
+    if (!current_ || current_->kept.empty() || !wal_.holes().empty()) return;
+    const LogPoint end = std::ranges::min(current_->kept.back().end, current_->at, {}, &LogPoint::index);
+    const raft::Status view = replica_.core().status();
+    if (end.index > view.base.index && end.index <= std::min(view.commit, view.durable))
+        replica_.step(context_.now, raft::ev::Compacted{end.id()});
 }
 
 /// Drops the segments that the current snapshot covers, notifying the core first. After a restart, this waits

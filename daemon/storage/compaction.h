@@ -204,6 +204,7 @@ private:
     void limit_log_size();
     void check_open_archive();
     void drop_segments();
+    void stop_replicating_kept_entries();
     Index first_retained() const { return first_retained(reader_.kept_files()); }
     Index first_retained(const std::vector<snapshot::ArchiveInfo>& kept) const;
     void skip_lost_entries();
