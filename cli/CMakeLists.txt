@@ -33,6 +33,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         commands/feature.cpp
         commands/fsck.cpp
         commands/get.cpp
+        commands/group.cpp
         commands/help.cpp
         commands/init.cpp
         commands/logs.cpp

@@ -80,6 +80,7 @@ static void add_commands(Command& raftctl, const std::function<bool(std::string_
     ADD(retention);
     ADD(cursor);
     ADD(checkpoint);
+    ADD(group);
     ADD(config);
     ADD(doctor);
     ADD(top);

@@ -7,6 +7,7 @@ raftd_add_library(raftd_view PCH raftd_daemon_pch
         errors.cpp
         events.cpp
         gateways.cpp
+        groups.cpp
         json.cpp
         limits.cpp
         location.cpp

@@ -25,8 +25,7 @@ constexpr const char* kTailsHint = "stop unneeded readers, or raise [limits] tai
 constexpr const char* kTopicsHint = "find unused topics with raftctl topic list, and run raftctl topic delete NAME";
 constexpr const char* kGatewayHint =
     "spread the clients over more gateways, or raise connections_max and memory_bytes_max in gateway.toml";
-constexpr const char* kOffsetsHint =
-    "delete unused groups with a Kafka admin client, or run raftctl cursor delete kafka/GROUP --topic TOPIC";
+constexpr const char* kOffsetsHint = "find unused groups with raftctl group list, and run raftctl group delete GROUP";
 constexpr const char* kGroupsHint = "stop unneeded Kafka consumers";
 
 constexpr LimitInfo kLimitInfos[] = {

@@ -93,6 +93,19 @@ pb::Command identified_command_of(const State& state, const pb::Request& request
     return command;
 }
 
+/// Adds the groups that `permissions` cover to `active`. If `cursor` is not empty, adds only the group of that cursor.
+void add_active_groups(const pb::GatewayState& shared, const Permissions& permissions, const std::string& cursor,
+                       pb::ActiveGroups& active) {
+    active.set_has_coordinator(shared.table().coordinator() != 0);
+    for (const pb::StoredGroup& stored : shared.groups()) {
+        const std::string name = std::string(kGroupCursorPrefix) + stored.name();
+        if ((!cursor.empty() && name != cursor) || !has_permission(permissions, Permission::cursor, name)) continue;
+        pb::ActiveGroups::Group& group = *active.add_groups();
+        group.set_name(stored.name());
+        group.set_members(static_cast<uint64_t>(stored.members_size()));
+    }
+}
+
 }  // namespace
 
 /// Converts the rejection of a retention command into an error for the client.
@@ -116,12 +129,12 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
             return error(Errc::conflict, Reason::cursor_limit,
                          fmt::format("Kafka groups have {} committed offsets, and the limit is {}",
                                      state_.retention().offset_count(), state_.limits().retention.offsets_max),
-                         "raftctl cursor delete kafka/GROUP --topic TOPIC");
+                         "raftctl group delete GROUP");
         case Rejection::metadata_full:
             return error(Errc::conflict, Reason::too_large,
                          fmt::format("the committed offsets have {} bytes of metadata, and the limit is {}",
                                      state_.retention().metadata_bytes(), state_.limits().retention.metadata_bytes_max),
-                         "raftctl cursor delete kafka/GROUP --topic TOPIC");
+                         "raftctl group delete GROUP");
         case Rejection::held:
             return error(Errc::denied, "cursor " + cursor.name + " has a hold, so only an admin may change it");
         case Rejection::other_pattern:
@@ -537,9 +550,11 @@ uint64_t RetentionRequests::add_cursor_page(const Requester& to, const pb::Curso
             const CursorId id{topic, at->first};
             if (!is_visible(to, id, at->second)) continue;
             if (ends_before(topic, id.name)) return examined;
-            if (!query.in_all_topics()) lag_.refresh(id, at->second);
+            if (query.of_groups() && !id.name.starts_with(kGroupCursorPrefix)) continue;
+            if (!query.in_all_topics() && !query.of_groups()) lag_.refresh(id, at->second);
             pb::CursorInfo& info = *page.add_cursors();
             lag_.describe(id, at->second, info);
+            if (query.of_groups()) info.set_end(raw(end_of(id.scope(), state_.point().lsn_next, state_.topics())));
             if (query.in_all_topics()) info.set_metadata(at->second.metadata);
             metadata_bytes += info.metadata().size();
         }
@@ -550,6 +565,9 @@ uint64_t RetentionRequests::add_cursor_page(const Requester& to, const pb::Curso
 void RetentionRequests::send_cursor_page(const Requester& to, const pb::CursorRequest& query) {
     pb::Response response = make_response();
     if (add_cursor_page(to, query, *response.mutable_retained()) >= kLongListCursors) pending_.defer_other_queries();
+    if (query.of_groups() && response.retained().next_page().empty() && state_.feature_level() >= kGatewayFeatureLevel)
+        add_active_groups(state_.gateways().contents(context_.dir.identity.cluster_id), to.permissions(), query.name(),
+                          *response.mutable_retained()->mutable_groups());
     if (query.has_page() || response.retained().next_page().empty()) return send_response(clients_, to, response);
     send_error(clients_, to,
                error(Errc::conflict, "the cursors do not fit in one response, and this client cannot read pages",

@@ -101,9 +101,7 @@ ErrorCode commit_error(Exchange& exchange, const Error& cause) {
     if (cause.reason == Reason::fenced) return ErrorCode::not_coordinator;
     const bool is_full = cause.reason == Reason::cursor_limit || cause.reason == Reason::too_large;
     exchange.log_rejection("kafka_commit",
-                           cause.message + (is_full ? "; delete unused groups with a Kafka admin client, or with "
-                                                      "raftctl cursor delete kafka/GROUP --topic TOPIC"
-                                                    : ""));
+                           cause.message + (is_full ? "; delete unused groups with raftctl group delete" : ""));
     if (cause.reason == Reason::too_large) return ErrorCode::offset_metadata_too_large;
     if (is_full) return ErrorCode::invalid_commit_offset_size;
     if (cause.code == Errc::bad_input) return ErrorCode::invalid_group_id;

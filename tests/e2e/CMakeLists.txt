@@ -55,7 +55,7 @@ raftd_e2e_programs(membership apply churn feature member member_change member_li
 raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck kept_files repair restore snapshot state
     verify)
 raftd_e2e_programs(daemon bounded graceful_stop hostnames limit_alarms limits metrics reload service)
-raftd_e2e_programs(kafka confluent_kafka kafka_clients kafka_limits kafka_listeners kafka_requests kcat)
+raftd_e2e_programs(kafka confluent_kafka group_command kafka_clients kafka_limits kafka_listeners kafka_requests kcat)
 raftd_e2e_programs(security external_ca malformed_input names ownership sharing tenants tls tls_files)
 raftd_e2e_programs(gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
     python_retention python_sharing python_topics examples openapi tokens)

@@ -1,0 +1,310 @@
+// `raftctl group` shows, resets and deletes Kafka consumer groups. A group's offsets are cursors, which the commands
+// change one at a time through the leader. The coordinator keeps no copy of them, so no gateway is involved.
+#include <algorithm>
+#include <set>
+
+#include "base/format.h"
+#include "cli/records/location_argument.h"
+#include "cli/records/topic_scope.h"
+#include "cli/records/trim_preview.h"
+#include "proto/errors.h"
+#include "view/groups.h"
+
+namespace raftd::cli {
+namespace {
+
+struct GroupOptions {
+    std::string name;
+    std::string location, topic;  // reset
+    ConfirmOptions confirm;       // reset, delete
+};
+
+/// Kafka's name and number for a partition.
+using PartitionId = std::pair<std::string, uint64_t>;
+
+/// A group's place in one partition.
+struct GroupOffset {
+    Scope scope;
+    std::optional<int64_t> offset;  // absent if the group has not committed one
+    int64_t end = 0;
+    uint64_t lag = 0;
+    bool has_hold = false;
+};
+using GroupOffsets = std::map<PartitionId, GroupOffset>;
+
+struct GroupDetails {
+    std::optional<view::GroupSummary> summary;  // absent if the group does not exist
+    GroupOffsets offsets;
+};
+
+int64_t kafka_offset(uint64_t position) { return static_cast<int64_t>(position - 1); }
+
+PartitionId partition_of(const std::string& topic) {
+    const std::string base(base_name_of(topic));
+    const uint64_t number = base == topic ? 0 : std::strtoull(topic.c_str() + base.size() + 1, nullptr, 10);
+    return number < kTopicsPerCommandMax ? PartitionId(base, number) : PartitionId(topic, 0);
+}
+
+Result<pb::Response> call_for_groups(Client& client, const pb::Request& request) {
+    TRY(response, client::Admin(client).call_leader(request));
+    if (response.has_error()) return decode_error(response.error());
+    return response;
+}
+
+/// Completes `listing`, and adds the offsets that it finds to `offsets` unless that is null.
+Result<void> collect_groups(Client& client, view::GroupListing& listing, GroupOffsets* offsets = nullptr) {
+    while (!listing.is_complete()) {
+        TRY(response, call_for_groups(client, listing.request()));
+        TRY_VOID(listing.add_page(response.retained()));
+        for (const pb::CursorInfo& cursor : response.retained().cursors()) {
+            if (offsets == nullptr || !view::is_group_offset(cursor)) continue;
+            (*offsets)[partition_of(cursor.topic() == 0 ? std::string(kAllTopic) : cursor.topic_name())] = {
+                named_scope(cursor.topic_name(), TopicId{cursor.topic()}),
+                cursor.negative_offset() != 0 ? cursor.negative_offset() : kafka_offset(cursor.lsn()),
+                kafka_offset(cursor.end()), cursor.lag_records(), cursor.hold()};
+        }
+    }
+    return {};
+}
+
+Result<GroupDetails> read_group(Client& client, const std::string& name) {
+    if (name.empty()) return error(Errc::bad_input, "a group name must not be empty", "raftctl group list");
+    view::GroupListing listing(name);
+    GroupDetails group;
+    TRY_VOID(collect_groups(client, listing, &group.offsets));
+    if (!listing.groups().empty()) group.summary = listing.groups().begin()->second;
+    return group;
+}
+
+Error no_group_error(const std::string& name) {
+    return error(Errc::not_found, fmt::format("group {} does not exist", name), "raftctl group list");
+}
+
+/// Returns the group's offsets. Fails with `conflict` if they must not be changed.
+Result<GroupOffsets> read_idle_offsets(Client& client, const std::string& name) {
+    TRY(group, read_group(client, name));
+    if (group.summary && group.summary->members != 0)
+        return error(Errc::conflict,
+                     fmt::format("group {} has {}", name, format_count(group.summary->members, "member")),
+                     group.summary->has_coordinator
+                         ? "stop the consumers; one that did not leave the group is a member until its session expires"
+                         : "stop the consumers and start a Kafka gateway, so that their sessions can expire");
+    if (std::ranges::any_of(group.offsets, [](const auto& entry) { return entry.second.has_hold; }))
+        return error(Errc::conflict, fmt::format("the cursor {}{} has a hold", kGroupCursorPrefix, name),
+                     "change that cursor with raftctl cursor set or raftctl cursor delete");
+    return std::move(group.offsets);
+}
+
+/// Stores each of `targets`, or removes the cursor if the target has no offset.
+Result<void> change_offsets(Client& client, const std::string& name, const GroupOffsets& targets) {
+    const std::string cursor = std::string(kGroupCursorPrefix) + name;
+    TRY_VOID(read_idle_offsets(client, name));  // the confirmation may have taken any length of time
+    size_t done = 0;
+    for (const auto& [partition, target] : targets) {
+        const Position position{static_cast<uint64_t>(target.offset.value_or(0)) + 1};
+        const Result<void> changed =
+            target.offset ? client.set_cursor(cursor, client::in_scope(position, target.scope), {.topic = target.scope})
+                          : client.delete_cursor(cursor, target.scope);
+        if (!changed && done == 0) return changed;
+        if (!changed)
+            return wrap_error(
+                changed.error(), changed.error().code,
+                fmt::format("changed only {} of {} offsets: {}", done, targets.size(), changed.error().message),
+                "repeat the command");
+        ++done;
+    }
+    // A member is stored before it can fetch offsets, so this read detects every consumer that may have an old one.
+    TRY(group, read_group(client, name));
+    const bool is_intact = std::ranges::all_of(targets, [&](const auto& target) {
+        const auto found = group.offsets.find(target.first);
+        return target.second.offset == (found == group.offsets.end() ? std::nullopt : found->second.offset);
+    });
+    if (is_intact && (!group.summary || group.summary->members == 0)) return {};
+    return error(Errc::conflict, fmt::format("a consumer used group {} while its offsets were being changed", name),
+                 "stop the consumers and repeat the command");
+}
+
+std::string format_offset(const std::optional<int64_t>& offset) { return offset ? std::to_string(*offset) : "-"; }
+
+Json partition_to_json(const PartitionId& partition, const GroupOffset& at) {
+    return Json::object().add("topic", partition.first).add("partition", partition.second).add("offset", at.offset);
+}
+
+std::string format_groups(const std::map<std::string, view::GroupSummary>& groups) {
+    std::vector<std::vector<std::string>> rows{{"GROUP", "STATE", "MEMBERS", "PARTITIONS", "LAG"}};
+    for (const auto& [name, group] : groups)
+        rows.push_back({name, std::string(group.state()), std::to_string(group.members),
+                        std::to_string(group.partitions), std::to_string(group.lag_records)});
+    return format_table(rows, "llrrr");
+}
+
+Result<ExitCode> group_list(const Context& context, const GroupOptions&) {
+    TRY(connection, connect(context));
+    view::GroupListing listing;
+    if (const auto listed = collect_groups(connection.client, listing); !listed)
+        return fail_with_cluster(context, connection, listed.error());
+    if (context.output == Output::json) {
+        Json list = Json::array();
+        for (const auto& [name, group] : listing.groups()) list.add(view::group_to_json(name, group));
+        print_json(Json::object().add("groups", list));
+    } else if (context.output == Output::jsonl) {
+        for (const auto& [name, group] : listing.groups()) print_json(view::group_to_json(name, group));
+    } else if (listing.groups().empty()) {
+        print_note(context, "there are no consumer groups");
+    } else {
+        write_stdout(format_groups(listing.groups()));
+    }
+    return finish_output(ExitCode::success);
+}
+
+Result<ExitCode> group_describe(const Context& context, const GroupOptions& options) {
+    TRY(connection, connect(context));
+    auto group = read_group(connection.client, options.name);
+    if (group && !group->summary) group = no_group_error(options.name);
+    if (!group) return fail_with_cluster(context, connection, group.error());
+    std::vector<std::vector<std::string>> rows{{"TOPIC", "PARTITION", "OFFSET", "END", "LAG"}};
+    Json list = Json::array();
+    for (const auto& [partition, at] : group->offsets) {
+        rows.push_back({partition.first, std::to_string(partition.second), format_offset(at.offset),
+                        std::to_string(at.end), std::to_string(at.lag)});
+        list.add(partition_to_json(partition, at).add("end_offset", at.end).add("lag_records", at.lag));
+    }
+    if (context.output != Output::text)
+        print_json(view::group_to_json(options.name, *group->summary).add("offsets", list));
+    else
+        write_stdout(format_groups({{options.name, *group->summary}}) +
+                     (group->offsets.empty() ? "" : "\n" + format_table(rows, "lrrrr")));
+    return finish_output(ExitCode::success);
+}
+
+/// Returns the partitions of `topic`, or if that is empty, those of every topic that has one of `offsets`. Includes the
+/// partitions without an offset, where a consumer would otherwise start according to its own settings.
+Result<GroupOffsets> select_partitions(Client& client, const std::string& topic, const GroupOffsets& offsets) {
+    GroupOffsets selected = topic.empty() ? offsets : GroupOffsets();
+    std::set<std::string> names;
+    if (!topic.empty()) names.insert(topic);
+    for (const auto& [partition, at] : selected) names.insert(partition.first);
+    if (names.erase(std::string(kAllTopic)) != 0) selected[{std::string(kAllTopic), 0}].scope = Scope();
+    for (const std::string& name : names) {
+        pb::Request request;
+        request.mutable_get_topics()->add_names(name);
+        request.mutable_get_topics()->set_with_partitions(true);
+        TRY(response, call_for_groups(client, request));
+        for (const pb::TopicInfo& found : response.topics().topics())
+            selected[partition_of(found.name())].scope = Scope(found.name(), TopicId{found.id()});
+        if (selected.empty()) return no_topic_error(name);
+    }
+    return selected;
+}
+
+/// What `group reset` changes, and how the command describes that.
+struct ResetPlan {
+    GroupOffsets targets;
+    std::string table, effect;
+    Json offsets = Json::array();
+};
+
+Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const Location& location) {
+    TRY(current, read_idle_offsets(client, options.name));
+    if (current.empty() && options.topic.empty())
+        return error(Errc::not_found, no_group_error(options.name).message,
+                     "raftctl group list; add --topic TOPIC to create the group");
+    TRY(targets, select_partitions(client, options.topic, current));
+    ResetPlan plan;
+    std::vector<std::vector<std::string>> rows{{"TOPIC", "PARTITION", "OLD OFFSET", "NEW OFFSET"}};
+    uint64_t skipped = 0, repeated = 0;
+    for (auto& [partition, target] : targets) {
+        TRY(position, client.locate(location, target.scope));
+        const int64_t offset = *(target.offset = kafka_offset(raw(position)));
+        const GroupOffset& old = current[partition];
+        if (old.offset >= 0) {
+            const int64_t distance = offset - std::min(*old.offset, std::max(old.end, offset));
+            (distance > 0 ? skipped : repeated) += static_cast<uint64_t>(std::abs(distance));
+        }
+        rows.push_back(
+            {partition.first, std::to_string(partition.second), format_offset(old.offset), std::to_string(offset)});
+        plan.offsets.add(partition_to_json(partition, target).add("old_offset", old.offset));
+    }
+    plan.table = format_table(rows, "lrrr");
+    plan.effect =
+        fmt::format("set {} of group {}, which skips {} and repeats {}", format_count(targets.size(), "offset"),
+                    options.name, format_count(skipped, "record"), repeated);
+    plan.targets = std::move(targets);
+    return plan;
+}
+
+Result<ExitCode> group_reset(const Context& context, const GroupOptions& options) {
+    TRY(location, parse_location_argument(options.location, "raftctl group reset"));
+    if (location.number())
+        return error(Errc::bad_input, "a group can be reset only to first, end or a time",
+                     "raftctl cursor set kafka/GROUP POSITION --topic PARTITION moves it in one partition");
+    TRY(connection, connect(context));
+    const auto plan = plan_reset(connection.client, options, location);
+    if (!plan) return fail_with_cluster(context, connection, plan.error());
+    const Json json = Json::object().add("name", options.name).add("offsets", plan->offsets);
+    if (context.output == Output::text) write_summary(context, plan->table);
+    if (auto exit = confirm(context, connection, options.confirm, plan->effect, json)) return *exit;
+    if (const auto changed = change_offsets(connection.client, options.name, plan->targets); !changed)
+        return fail_with_cluster(context, connection, changed.error());
+    if (context.output != Output::text) print_json(json);
+    return finish_output(ExitCode::success);
+}
+
+Result<ExitCode> group_delete(const Context& context, const GroupOptions& options) {
+    TRY(connection, connect(context));
+    auto offsets = read_idle_offsets(connection.client, options.name);
+    if (offsets && offsets->empty()) offsets = no_group_error(options.name);
+    if (!offsets) return fail_with_cluster(context, connection, offsets.error());
+    const std::string subject = fmt::format("{} of group {}", format_count(offsets->size(), "offset"), options.name);
+    if (auto exit = confirm(context, connection, options.confirm, "delete " + subject)) return *exit;
+    for (auto& [partition, at] : *offsets) at.offset.reset();
+    if (const auto changed = change_offsets(connection.client, options.name, *offsets); !changed)
+        return fail_with_cluster(context, connection, changed.error());
+    if (context.output != Output::text)
+        print_json(Json::object().add("name", options.name).add("deleted", true));
+    else
+        write_summary(context, "deleted " + escape_unprintable(subject) + "\n");
+    return finish_output(ExitCode::success);
+}
+
+/// Sets the handler of a subcommand whose first argument is a group, and returns its options.
+GroupOptions& add_group_argument(Command& command, Result<ExitCode> (*handler)(const Context&, const GroupOptions&)) {
+    GroupOptions& options = command.set_handler(handler);
+    command.add_string("GROUP", options.name, "name of the group").required();
+    return options;
+}
+
+}  // namespace
+
+void add_group(Command& raftctl) {
+    Command& group = raftctl.add_subcommand({.name = "group",
+                                             .arguments = "list|describe|reset|...",
+                                             .group = "retention",
+                                             .summary = "manage Kafka consumer groups",
+                                             .examples = "raftctl group list\nraftctl group reset billing first"});
+    group
+        .add_subcommand({.name = "list",
+                         .summary = "list groups with their state, members and lag",
+                         .examples = "raftctl group list\nraftctl group list -o jsonl"})
+        .set_handler(group_list);
+    add_group_argument(
+        group.add_subcommand({.name = "describe",
+                              .summary = "show a group's offset and lag in each partition",
+                              .examples = "raftctl group describe billing\nraftctl group describe billing -o json"}),
+        group_describe);
+    Command& reset = group.add_subcommand({.name = "reset",
+                                           .summary = "move the offsets of a group without members",
+                                           .examples = "raftctl group reset billing first --dry-run\n"
+                                                       "raftctl group reset billing -2h --topic orders"});
+    GroupOptions& options = add_group_argument(reset, group_reset);
+    reset.add_string("LOCATION", options.location, "next record to read: first, end, @TIME or -2h").required();
+    add_topic_flag(reset, options.topic, "reset only this topic's partitions, or one partition such as orders:1");
+    reset.add_confirm_flags(options.confirm);
+    Command& remove = group.add_subcommand(
+        {.name = "delete",
+         .summary = "delete the offsets of a group without members",
+         .examples = "raftctl group delete billing --dry-run\nraftctl group delete billing --yes"});
+    remove.add_confirm_flags(add_group_argument(remove, group_delete).confirm);
+}
+
+}  // namespace raftd::cli
