@@ -34,8 +34,13 @@ async function advance(lsn) {
 
 if (position === 0) {
   // This program reads the entire log, so the name of a topic's cursor is probably a mistake.
-  const namesake = (await getJson("/v1/cursors")).cursors.find((cursor) => cursor.name === name && cursor.topic);
-  if (namesake) throw new Error(`cursor ${name} belongs to topic ${namesake.topic}; choose another name`);
+  for (let query = ""; ;) {
+    const page = await getJson(`/v1/cursors${query}`);
+    const namesake = page.cursors.find((cursor) => cursor.name === name && cursor.topic);
+    if (namesake) throw new Error(`cursor ${name} belongs to topic ${namesake.topic}; choose another name`);
+    if (!page.next_page) break;
+    query = `?page=${encodeURIComponent(page.next_page)}`;
+  }
   await advance((await getJson("/v1/retention")).first_lsn);
 }
 

@@ -1,16 +1,18 @@
 """Runs the Python and Node.js programs in examples/ and the programs in docs/guides/python.md."""
 
 import concurrent.futures
+import http.server
 import json
 import re
 import shutil
 import signal
 import subprocess
 import sys
+import threading
 import unittest
 
 from client.python import raftd
-from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, until
 
 
 class Examples(unittest.TestCase):
@@ -75,6 +77,26 @@ class Examples(unittest.TestCase):
                 finally:
                     feed.send_signal(signal.SIGKILL)
             self.assertEqual(output.read_text(), expected)
+
+    @long_tier
+    @unittest.skipUnless(shutil.which("node"), "NOT TESTED: examples/change_feed.mjs (requires nodejs)")
+    def test_change_feed_finds_a_namesake_on_a_later_page(self):
+        class Pages(http.server.BaseHTTPRequestHandler):
+            """Replaces a cluster with more than 10,000 cursors."""
+
+            def do_GET(self):
+                pages = {"/v1/cursors": {"cursors": [], "next_page": "a+="},
+                         "/v1/cursors?page=a%2B%3D": {"cursors": [{"name": "feed", "topic": "orders"}]}}
+                self.send_response_only(200 if self.path in pages else 404)
+                self.end_headers()
+                self.wfile.write(json.dumps(pages.get(self.path, {})).encode())
+
+        server = self.enterContext(http.server.HTTPServer(("127.0.0.1", BASE_PORT + 299), Pages))
+        threading.Thread(target=server.serve_forever).start()
+        self.addCleanup(server.shutdown)
+        command = ["node", ROOT / "examples/change_feed.mjs", f"http://127.0.0.1:{server.server_port}", "feed"]
+        done = subprocess.run(command, text=True, capture_output=True, timeout=TIMEOUT, check=False)
+        self.assertIn("Error: cursor feed belongs to topic orders", done.stderr)
 
     @long_tier
     def test_documented_programs(self):
