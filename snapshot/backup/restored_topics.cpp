@@ -55,6 +55,8 @@ public:
 private:
     void add_earlier_command(Index index, const pb::Request& request);
     void add_later_command(const pb::Command& command);
+    void add_settings_change(const pb::ChangeSettings& change);
+    pb::TopicSettings find_changed_settings(std::string_view name) const;
     void add_deleted_topic(const pb::TopicInfo& deleted, Index read_at);
     Result<void> add_records(const ArchiveInfo& file, Index from);
     NamedTopic roll_back(const FinalTopic& last) const;
@@ -66,8 +68,8 @@ private:
     TopicRetention keeping_;
     TopicRetention::Rules rules_;
     bool may_keep_;  // false if no topic was kept at the restore point
-    std::map<std::string, TopicSettings, std::less<>>
-        settings_;  // at the point, for the topics that have changed since
+    /// The values at the restore point of the settings that have changed since, by the topic that a change has named.
+    std::map<std::string, pb::TopicSettings, std::less<>> changed_settings_;
     bool is_compacted_since_ = false;
     std::set<Pattern> restored_rules_;  // the patterns for which `rules_` already has the value at the restore point
     std::map<TopicId, TopicChanges> changes_;
@@ -154,17 +156,35 @@ void TopicRollback::add_later_command(const pb::Command& command) {
         raised_upto_ = log_first_;
         first_replaced_ = {};
     }
-    const pb::ChangeSettings& settings = request.change_settings();
-    if (request.has_change_settings() && creation_index(TopicId{settings.topic()}) <= at_.index) {
-        settings_.try_emplace(settings.name(), decode_settings(settings.previous()));
-        may_keep_ = true;
-    }
+    if (request.has_change_settings()) add_settings_change(request.change_settings());
     const Result<Pattern> pattern = Pattern::parse(change.pattern());
     if (!pattern || !restored_rules_.insert(*pattern).second) return;
     if (change.has_previous_age_ms())
         rules_[*pattern] = {change.previous_age_ms(), change.previous_tombstone_ms()};
     else
         rules_.erase(*pattern);
+}
+
+/// Notes only the settings that `change` sets, because a partition's other settings may differ from `previous`.
+void TopicRollback::add_settings_change(const pb::ChangeSettings& change) {
+    if (creation_index(TopicId{change.topic()}) > at_.index) return;
+    pb::TopicSettings previous = change.previous();
+    if (!change.settings().has_cleanup()) previous.clear_cleanup();
+    if (!change.settings().has_retention_ms()) previous.clear_retention_ms();
+    if (!change.settings().has_tombstone_ms()) previous.clear_tombstone_ms();
+    if (!change.settings().has_compaction_lag_ms()) previous.clear_compaction_lag_ms();
+    previous.MergeFrom(find_changed_settings(change.name()));
+    changed_settings_[change.name()] = previous;
+    may_keep_ = true;
+}
+
+/// Returns the change that undoes the changes so far, of the topic `name` and of its base topic.
+pb::TopicSettings TopicRollback::find_changed_settings(std::string_view name) const {
+    pb::TopicSettings previous;
+    for (const std::string_view named : {base_name_of(name), name})
+        if (const auto found = changed_settings_.find(named); found != changed_settings_.end())
+            previous.MergeFrom(found->second);
+    return previous;
 }
 
 /// Adds a topic whose floors the leader has read from its state at the entry `read_at`.
@@ -184,6 +204,8 @@ void TopicRollback::add_deleted_topic(const pb::TopicInfo& deleted, Index read_a
         may_keep_ = true;
         first_replaced_ = {};
     }
+    // Later changes of its base topic do not apply to a deleted partition.
+    details.settings = decode_settings(find_changed_settings(deleted.name()), details.settings);
     if (const auto trim = last_trims_.find(id); trim != last_trims_.end() && trim->second.first > read_at)
         details.first_position = std::max(details.first_position, trim->second.second);
     topics_.try_emplace(id, FinalTopic{{id, Position{deleted.next_position()}, at_.index},
@@ -232,9 +254,9 @@ NamedTopic TopicRollback::roll_back(const FinalTopic& last) const {
     const auto changed = changes_.find(last.record.id);
     const TopicChanges changes = changed != changes_.end() ? changed->second : TopicChanges{};
     const Position next = changes.next_position.value_or(last.record.next_position);
-    auto settings = settings_.find(last.name);
-    if (settings == settings_.end()) settings = settings_.find(base_name_of(last.name));
-    const TopicSettings restored_settings = settings != settings_.end() ? settings->second : last.details.settings;
+    const TopicSettings restored_settings =
+        last.is_deleted ? last.details.settings
+                        : decode_settings(find_changed_settings(last.name), last.details.settings);
     if (next == Position{1}) return {{last.record.id}, last.name, {.settings = restored_settings}};
     NamedTopic topic{{last.record.id, next, std::min(last.record.last_index, at_.index)}, last.name};
     if (backup_.snapshot().feature_level < kTopicRetentionFeatureLevel) return topic;

@@ -279,6 +279,26 @@ TEST_F(KeptRestore, RejectsManifestWithoutTheKeptFiles) {
     EXPECT_EQ(restore_topics(forged, std::nullopt, [] { return true; }).error().code, Errc::damaged);
 }
 
+// A partition's settings differ from those of its base topic if the partition is older or was changed separately.
+TEST_F(KeptRestore, UndoesOnlyTheSettingsThatHaveChanged) {
+    for (const char* name : {"t", "t:1", "t:2", "t:3"}) append(name);
+    pb::Command tombstones = retention_setting("t:1", 0);
+    tombstones.mutable_request()->mutable_change_settings()->mutable_settings()->set_tombstone_ms(5);
+    run(tombstones);
+    run(retention_setting("t", 1000));
+    run(retention_setting("t:3", 7000));
+    const daemon::State then = clone();
+    run(deletion("t:3"));
+    run(retention_setting("t", 2000));
+    run(retention_setting("t:2", 3000));
+    save();
+    const Restored restored = restore(then.point().timestamp_ms);
+    then.topics().visit({}, [&](const NamedTopic& original) {
+        EXPECT_EQ(restored.state.topics().describe(original.record.id)->details.settings, original.details.settings)
+            << original.name;
+    });
+}
+
 // Adopted files may lack records that the state considers live, even if the lists of files happen to be equal.
 TEST_F(KeptRestore, RejectsManifestWithAdoptedKeptFiles) {
     save();
