@@ -44,9 +44,10 @@ struct Keeper::CopyJob {
 /// One pass of compaction by key. The job is submitted once for each step.
 struct Keeper::PassJob {
     snapshot::KeyCompactor compactor;
-    Index as_of;  // the last entry that was applied at the start of the pass
-    Lsn end;      // the end of the kept files at that entry
-    bool maps;    // false if the pass only removes tombstones
+    Index as_of;      // the last entry that was applied at the start of the pass
+    Lsn end;          // the end of the pass's files
+    bool maps;        // false if the pass only removes tombstones
+    bool covers_all;  // false if some trimmed records are not in the files before `end`
     Instant started_at;
     bool is_mapping = true;
     Index next{};                   // the files that end before this entry are done

@@ -61,11 +61,17 @@ bool Keeper::compact() {
 /// Starts a pass if one is due, and notes the topics whose horizon can advance.
 bool Keeper::begin_pass() {
     CompactionPlan& plan = plan_.compaction;
-    const bool is_urgent = !is_round_compacted();
-    // Once an archive is copied completely, a reader never switches between that archive and a compacted file.
-    if (has_uncopied() || (context_.now < plan.next_check_at && !is_urgent)) return false;
+    const bool is_urgent = !is_round_compacted() && !has_uncopied();
+    if (context_.now < plan.next_check_at && !is_urgent) return false;
+    std::span<const ArchiveInfo> files = keeping().files();
+    // Once an archive is copied completely, a reader never switches between that archive and a compacted file. A full
+    // table stops the copying, but a pass over the earlier files can make them small enough to be merged.
+    if (has_uncopied()) {
+        const ArchiveInfo* source = snapshot::find_archive(reader_.archives(), state_.first_needed_index());
+        if (!is_table_full() || source == nullptr) return false;
+        files = {files.begin(), std::ranges::lower_bound(files, source->first(), {}, &ArchiveInfo::last)};
+    }
     plan.next_check_at = context_.now + kPlanPausePerTopic * static_cast<int64_t>(state_.topics().size());
-    const std::vector<ArchiveInfo>& files = keeping().files();
     const Lsn end = files.empty() ? Lsn{} : files.back().end.lsn_next;
     uint64_t added_bytes = 0;
     for (auto file = files.rbegin(); file != files.rend() && file->end.lsn_next > plan.mapped_end; ++file)
@@ -76,14 +82,15 @@ bool Keeper::begin_pass() {
     const bool maps = is_urgent || (is_worthwhile && (added_bytes != 0 || now_ms >= plan.retry_ms));
     snapshot::KeyCompactor::Topics topics = choose_compacted_topics(maps ? end : Lsn{}, now_ms);
     if (topics.empty()) {
-        if (maps) plan.finished_as_of = state_.applied();
+        if (maps && !has_uncopied()) plan.finished_as_of = state_.applied();
         plan.end_starvation();
         return false;
     }
     snapshot::KeyCompactor compactor(context_.dir.path + "/snapshot", std::move(topics),
                                      static_cast<int>(context_.options.settings.snapshot.compression),
                                      state_.limits().keep.compacted_keys_max);
-    pass_ = std::make_unique<PassJob>(PassJob{std::move(compactor), state_.applied(), end, maps, context_.now});
+    pass_ = std::make_unique<PassJob>(
+        PassJob{std::move(compactor), state_.applied(), end, maps, !has_uncopied(), context_.now});
     return true;
 }
 
@@ -102,8 +109,9 @@ snapshot::KeyCompactor::Topics Keeper::choose_compacted_topics(Lsn end, uint64_t
         const bool is_dirty = unmapped < std::min(details.end_lsn, end);
         if (!is_dirty && progress.horizon_ms == 0) return;
         const snapshot::TopicPolicy policy = keeping().policy_of(topic);
-        const bool sweeps =
-            progress.horizon_ms != 0 && now_ms >= saturating_sum(progress.horizon_ms, policy.tombstone_ms);
+        // A pass that omits some files may not reach the horizon.
+        const bool sweeps = progress.horizon_ms != 0 && !has_uncopied() &&
+                            now_ms >= saturating_sum(progress.horizon_ms, policy.tombstone_ms);
         if (!is_dirty && !sweeps) return;
         topics[topic.record.id] = {progress.clean, sweeps ? progress.horizon : Lsn{},
                                    policy.lag_ms == 0 ? UINT64_MAX : now_ms - std::min(now_ms, policy.lag_ms),
@@ -216,7 +224,7 @@ bool Keeper::finish_pass() {
     if (pass->compactor.is_partial()) {
         plan.topic_file_bytes = plan.retry_ms = 0;
     } else if (pass->maps) {
-        plan.finished_as_of = pass->as_of;
+        if (pass->covers_all) plan.finished_as_of = pass->as_of;
         plan.mapped_end = pass->end;
         if (pass->topic_file_bytes != 0) plan.topic_file_bytes = pass->topic_file_bytes;
     }

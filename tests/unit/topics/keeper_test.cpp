@@ -100,6 +100,23 @@ TEST_F(Keeping, FrequentChangesOfAnotherTopicDoNotStopCompactionOrErasure) {
     EXPECT_FALSE(change(1000).has_error());
 }
 
+struct KeepingTwoFiles : Keeping {
+    KeepingTwoFiles() { harness.options.state_limits.keep.files_max = 2; }
+};
+
+// Compaction can make the files small enough to be merged, so it must not wait for a copy that needs another row.
+TEST_F(KeepingTwoFiles, CompactsWhileTheTableOfFilesIsFull) {
+    for (int round = 0; round < 3; ++round) {
+        add_and_trim();
+        harness.run_for(seconds(4));
+    }
+    ASSERT_LT(state().first_needed_index(), state().first_index());
+    ASSERT_TRUE(rpc("change_rule { pattern: 'audit' tombstone_ms: 1 }").has_retained());
+    EXPECT_TRUE(harness.run_until([&] {
+        return state().topics().describe(audit)->details.progress.clean == state().keeping().files()[1].end.lsn_next;
+    }));
+}
+
 // Kafka Streams trims its topics twice a minute.
 TEST_F(Keeping, RewritesAFileOnlyWhenHalfIsDeadOrErasureIsRequested) {
     add_and_trim();
