@@ -64,7 +64,7 @@ constexpr AlarmInfo kAlarms[] = {
      nullptr, true},
     {AlarmKind::retention_held, "is keeping records beyond the retention policy because a cursor has a hold on them",
      "raftctl cursor list shows the cursor's position; raftctl cursor delete CURSOR releases the records"},
-    {AlarmKind::keeping_failed, "cannot write a kept file, so trimmed archives stay on disk",
+    {AlarmKind::keeping_failed, "cannot write a kept file, so trimmed archives or superseded records stay on disk",
      "raftctl logs NAME shows the error; free up disk space, or keep less: raftctl retention show", nullptr, true},
     {AlarmKind::erasure_overdue, "still has records on disk that should have been erased by now",
      "raftctl retention show reports the progress; erasure needs a quorum, free disk space and no divergence"},

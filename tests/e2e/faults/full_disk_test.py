@@ -187,6 +187,38 @@ class FullDisk(unittest.TestCase):
         until(lambda: all(cluster.free(name) > 11 * MIB for name in cluster.names), "the files to be deleted")
         self.wait_recovered(cluster)
 
+    def test_compaction_resumes_after_a_pass_has_filled_the_disk(self):
+        def kept_mib():
+            return [member["kept_file_bytes"] // MIB for member in cluster.status()["members"]]
+
+        def read(name):
+            return cluster.run("tail", "--topic", "table", "--from", 1, "--strict", "--member", name).stdout.split()
+
+        cluster = self.cluster(size_mib=60)
+        cluster.run("retention", "set", "--topic", "table", "--forever")
+        values = [base64.b64encode(random.randbytes(48_000)).decode() for _ in range(100)]
+        cluster.run("append", "--topic", "table", "--key-separator", " ",
+                    stdin="".join(f"{n % 50} {value}\n" for n, value in enumerate(values)))
+        cluster.run("trim", "--before", "end", "--erase", "--yes", "--timeout", "60s")
+        until(lambda: kept_mib() == [4] * 3, "the kept files")
+        for name in cluster.names:
+            cluster.fill(name, leave=MIB // 2)  # the compacted file needs 2.3 MiB
+        cluster.run("retention", "set", "--topic", "table", "--compact", "--yes")
+        for is_last in False, True:  # the next leader repeats the pass
+            leader = until(lambda: next((member["name"] for member in cluster.status()["members"]
+                                         if "keeping_failed" in member.get("alarms", [])), None), "the alarm")
+            self.assertRegex(cluster.run("logs", leader).stdout, "keeping_failed.*(No space left|not enough disk)")
+            until(lambda leader=leader: cluster.free(leader) > MIB // 4, "the partial file is deleted")
+            if not is_last:
+                cluster.kill(leader)
+                cluster.run("start", leader, "--wait", "none")
+                cluster.run("wait", "caught-up", leader, "--timeout", "60s")
+        self.assertTrue(all(read(name) == values for name in cluster.names))
+        self.wait_recovered(cluster)
+        until(lambda: kept_mib() == [2] * 3, "the compacted files")
+        self.assertTrue(all(read(name) == values[50:] for name in cluster.names))
+        cluster.run("verify", "--deep")
+
     def test_kills_with_full_disks_lose_no_records(self):
         cluster = self.cluster()
         rng = random.Random(5)
