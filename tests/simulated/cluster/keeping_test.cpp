@@ -277,6 +277,30 @@ TEST_F(SimCompaction, TombstonesWaitForAMemberThatIsDown) {
     expect_full_reads();
 }
 
+struct SimKeepingWithLongLog : SimKeeping {
+    static ClusterOptions long_log() {
+        ClusterOptions options = quick_erasure();
+        options.wal_keep_bytes = 64u << 20;
+        return options;
+    }
+    SimKeepingWithLongLog() : SimKeeping(long_log()) {}
+};
+
+// A new member that replayed these entries would have values whose tombstones the other members may have removed.
+TEST_F(SimKeepingWithLongLog, LeaderSendsItsSnapshotInsteadOfTheEntriesThatKeptFilesReplace) {
+    const uint32_t down = follower();
+    cluster.auto_restart = false;
+    cluster.kill(down);
+    write_for(seconds(3));
+    trim_log();
+    await_replacement({leader()});
+    ASSERT_EQ(coverage[CoveragePoint::snapshot_installed], 0u);
+    cluster.start(down);
+    await_replacement({down});
+    expect_full_reads();
+    EXPECT_GT(coverage[CoveragePoint::snapshot_installed], 0u);
+}
+
 // The state says that the file is clean, but the file that replaces it is not.
 TEST_F(SimCompaction, FileThatIsRebuiltFromItsSourcesIsCompactedAgain) {
     trim_log();
