@@ -730,14 +730,19 @@ bool Compaction::discard_through(Index upto) {
     return true;
 }
 
-/// Makes the core send the snapshot instead of the entries that its kept files replace, even if the segments still have
-/// them. Otherwise a new member would receive values whose tombstones compaction by key has removed (P15).
+/// Once a topic is compacted by key, makes the core send the snapshot instead of the entries that its kept files
+/// replace, even if the segments still have them. Otherwise a new member would get values without tombstones (P15).
 void Compaction::stop_replicating_kept_entries() {
-    if (!current_ || current_->kept.empty() || !wal_.holes().empty()) return;
-    const LogPoint end = std::ranges::min(current_->kept.back().end, current_->at, {}, &LogPoint::index);
+    if (replication_checked_ == reader_.kept_version() || current_->kept.empty()) return;
     const raft::Status view = replica_.core().status();
-    if (end.index > view.base.index && end.index <= std::min(view.commit, view.durable))
-        replica_.step(context_.now, raft::ev::Compacted{end.id()});
+    if (current_->at.index > std::min({view.commit, view.durable, applier_.state().applied()})) return;
+    const LogPoint end = std::ranges::min(current_->kept.back().end, current_->at, {}, &LogPoint::index);
+    if (end.index > view.base.index && replica_.core().term_at(end.index) != end.term) return;  // inside a hole
+    replication_checked_ = reader_.kept_version();
+    bool has_gaps = false;
+    applier_.state().topics().visit(
+        {}, [&](const snapshot::NamedTopic& topic) { has_gaps |= topic.details.has_gaps != 0; });
+    if (has_gaps) replica_.step(context_.now, raft::ev::Compacted{end.id()});
 }
 
 /// Drops the segments that the current snapshot covers, notifying the core first. After a restart, this waits

@@ -241,6 +241,7 @@ TEST_F(SimKeepingCatchUp, MemberCatchesUpFromAnotherLogAfterDeletingItsArchives)
 }
 
 struct SimCompaction : SimKeeping {
+    using SimKeeping::SimKeeping;
     void compact() {
         pb::Request request;
         request.mutable_change_rule()->set_pattern("t*");
@@ -277,17 +278,18 @@ TEST_F(SimCompaction, TombstonesWaitForAMemberThatIsDown) {
     expect_full_reads();
 }
 
-struct SimKeepingWithLongLog : SimKeeping {
+struct SimCompactionWithLongLog : SimCompaction {
     static ClusterOptions long_log() {
         ClusterOptions options = quick_erasure();
         options.wal_keep_bytes = 64u << 20;
         return options;
     }
-    SimKeepingWithLongLog() : SimKeeping(long_log()) {}
+    SimCompactionWithLongLog() : SimCompaction(long_log()) {}
 };
 
 // A new member that replayed these entries would have values whose tombstones the other members may have removed.
-TEST_F(SimKeepingWithLongLog, LeaderSendsItsSnapshotInsteadOfTheEntriesThatKeptFilesReplace) {
+TEST_F(SimCompactionWithLongLog, LeaderSendsItsSnapshotInsteadOfTheEntriesThatKeptFilesReplace) {
+    compact();
     const uint32_t down = follower();
     cluster.auto_restart = false;
     cluster.kill(down);
