@@ -293,6 +293,7 @@ HandlerPtr Gateway::make_handler(io::HttpId id, const ParsedRequest& parsed, con
         case Operation::get_cursor:
         case Operation::set_cursor:
         case Operation::delete_cursor:
+        case Operation::list_groups:
         case Operation::get_retention:
         case Operation::set_retention:
         case Operation::list_rules:

@@ -172,6 +172,20 @@ const ObjectSchema kCursorListSchema{
     {{"next_page", kString, "", "Present if more cursors may follow. Pass it, percent-encoded, as `page`.", kOptional},
      {"cursors", kObjects, "", "Up to 10,000 cursors.", kAlways, &kCursorSchema}}};
 
+const ObjectSchema kGroupSchema{
+    "Group",
+    {{"name", kString, R"("billing")", "The group's name. Bytes that are not UTF-8 appear as U+FFFD."},
+     {"name_base64", kString, "", "The name in Base64, if it is not UTF-8.", kOptional},
+     {"state", kString, R"("active")", "`empty`, `active`, or `no_coordinator` if no gateway serves the members."},
+     {"members", kInteger, "2", "The number of consumers that may own partitions."},
+     {"partitions", kInteger, "6", "The number of partitions with a committed offset."},
+     {"lag_records", kInteger, "3", "The total number of records at or after those offsets."}}};
+
+const ObjectSchema kGroupListSchema{
+    "GroupList",
+    {{"more", kBoolean, "false", "True if there are further groups, which `raftctl group list` shows."},
+     {"groups", kObjects, "", "The first 2,000 groups in order of name.", kAlways, &kGroupSchema}}};
+
 const ObjectSchema kCheckpointSchema{
     "Checkpoint",
     {{"id", kInteger, "9", "The ID that the cluster assigned."},
@@ -500,6 +514,10 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
      {404, 409}},
     {Operation::set_cursor, "setCursor", {kNoContentResponse}, {404, 409, 410, 412, 416, 424}},
     {Operation::delete_cursor, "deleteCursor", {kNoContentResponse}, {404, 409, 412, 424}},
+    {Operation::list_groups,
+     "listGroups",
+     {json_response("The body lists the groups.", kGroupListSchema, {kClusterHeader})},
+     {409}},
     {Operation::list_checkpoints,
      "listCheckpoints",
      {json_response("The body lists the checkpoints.", kCheckpointListSchema, {kClusterHeader})}},

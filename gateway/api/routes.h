@@ -35,6 +35,7 @@ enum class Operation : uint8_t {
     get_cursor,
     set_cursor,
     delete_cursor,
+    list_groups,
     list_checkpoints,
     put_checkpoint,
     get_checkpoint,

@@ -104,6 +104,7 @@ Result<void> check_caller(const ParsedRequest& parsed, const Principal& caller, 
         case Operation::get_producer:
         case Operation::close_producer:
         case Operation::get_retention: return check(needed, Subject::some());
+        case Operation::list_groups:
         case Operation::list_cursors:
             TRY_VOID(check(Permission::cursor, Subject::some()));
             return topic.empty() ? Result<void>() : check(needed, topic);

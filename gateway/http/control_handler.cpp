@@ -11,6 +11,7 @@
 #include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
+#include "view/groups.h"
 #include "view/location.h"
 #include "view/records.h"
 
@@ -20,6 +21,8 @@ namespace {
 using client::LeaderResponse;
 
 constexpr uint64_t kDayMs = 86'400'000;
+/// Bounds the memory for a list of groups, whose JSON can take 1 KB for each group.
+constexpr size_t kListedGroupsMax = 2000;
 
 view::Json to_json(const pb::CursorInfo& cursor) {
     view::Json json = view::Json::object().add("name", cursor.name());
@@ -285,7 +288,7 @@ private:
     bool acquire_quota() {
         const Operation operation = request_.route->operation;
         const bool is_list = operation == Operation::list_cursors || operation == Operation::list_topics ||
-                             operation == Operation::list_rules;
+                             operation == Operation::list_rules || operation == Operation::list_groups;
         if (is_list && usage_.held(Resource::lists) == 0 && !usage_.acquire(Resource::lists, 1)) return false;
         if (is_list) usage_.set(Resource::queries, 1);  // other callers must not wait for this caller's queue
         return usage_.held(Resource::queries) != 0 || usage_.acquire(Resource::queries, 1);
@@ -328,6 +331,9 @@ private:
             case Operation::delete_topic: send(topics_request(request_, topic_.id())); break;
             case Operation::list_cursors: send(cursors_request({}, topic_.id(), request_.text("page"))); break;
             case Operation::get_cursor: send(cursors_request(request_.path_param, topic_.id())); break;
+            case Operation::list_groups:
+                send(groups_.emplace("", kListedGroupsMax).request().SerializeAsString());
+                break;
             case Operation::get_retention: send(retention_request()); break;
             case Operation::list_rules: send(retention_request(true)); break;
             case Operation::set_retention: return start_change(policy_change_request(request_));
@@ -435,6 +441,7 @@ private:
             case Operation::delete_topic: return respond_deletion(response.message->topics(), now);
             case Operation::list_cursors: return respond_cursors(std::move(response));
             case Operation::get_cursor: return respond_cursor(response);
+            case Operation::list_groups: return respond_groups(response.message->retained());
             case Operation::get_retention:
             case Operation::set_retention: return respond_retention(response);
             case Operation::list_rules:
@@ -592,6 +599,18 @@ private:
         return !topic_.name().ends_with('*') || cursor.topic_name() == topic_.name();
     }
 
+    /// Returns false if another page is needed.
+    bool respond_groups(const pb::RetentionInfo& page) {
+        if (const auto added = groups_->add_page(page); !added) return respond_error(added.error());
+        if (!groups_->is_complete()) {
+            send(groups_->request().SerializeAsString());
+            return false;
+        }
+        view::Json list = view::Json::array();
+        for (const auto& [name, group] : groups_->groups()) list.add(view::group_to_json(name, group));
+        return respond_with_cluster(view::Json::object().add("more", groups_->has_more()).add("groups", list));
+    }
+
     bool respond_retention(const LeaderResponse& response) {
         if (!response.retention) return respond_error(error(Errc::failed, "unexpected response from the leader"));
         const pb::RetentionInfo& state = *response.retention;
@@ -685,6 +704,7 @@ private:
     std::optional<LocationLookup> lookup_;  // for position_
     Position position_{};                   // the result of locate()
     Lsn accepted_loss_{};                   // for a pattern, the losses that precede position_
+    std::optional<view::GroupListing> groups_;
     bool has_tried_name_ = false;
     bool is_detached_ = false;
     std::optional<Error> out_of_range_;  // the leader's refusal, while the first LSN is being requested

@@ -168,6 +168,9 @@ class OpenApi(unittest.TestCase):
         client.call("GET", "/v1/cursors/reader")
         client.call("DELETE", "/v1/cursors/reader", status=204)
         client.call("GET", "/v1/cursors/reader", status=404)
+        client.call("PUT", "/v1/cursors/kafka%2Fbilling?lsn=1", status=204)
+        self.assertEqual([group["name"] for group in client.call("GET", "/v1/groups")[1]["groups"]], ["billing"])
+        client.call("DELETE", "/v1/cursors/kafka%2Fbilling", status=204)
 
     def call_checkpoint_routes(self, client, cluster):
         client.call("GET", "/v1/checkpoints/latest", status=404)

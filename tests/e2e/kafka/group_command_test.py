@@ -1,4 +1,4 @@
-"""Tests `raftctl group` against the groups of kcat. Without these tests, a reset could miss a
+"""Tests `raftctl group` and GET /v1/groups against the groups of kcat. Without these tests, a reset could miss a
 partition or race with a running consumer."""
 
 import base64
@@ -10,6 +10,7 @@ import struct
 import subprocess
 import time
 import unittest
+import urllib.request
 
 from tests.harness.cluster import TIMEOUT, long_tier, main, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
@@ -24,6 +25,10 @@ class GroupTest(unittest.TestCase):
 
     def offsets(self, name):
         return [(row["topic"], row["partition"], row["offset"]) for row in self.group("describe", name)["offsets"]]
+
+    def over_http(self):
+        with urllib.request.urlopen(self.cluster.url() + "/v1/groups", timeout=TIMEOUT) as response:
+            return json.load(response)
 
     def join(self, name, topic):
         """Starts a consumer, and waits until it is a member."""
@@ -56,6 +61,7 @@ class Groups(GroupTest):
         run("append", "--topic", "orders:2", "e")
         summary = {"name": "billing", "state": "empty", "members": 0, "partitions": 3, "lag_records": 1}
         self.assertIn(summary, self.group("list")["groups"])
+        self.assertIn(summary, self.over_http()["groups"])
         self.assertEqual(run("group", "describe", "billing").stdout,
                          "GROUP    STATE  MEMBERS  PARTITIONS  LAG\n"
                          "billing  empty        0           3    1\n\n"
@@ -177,7 +183,7 @@ class ManyOffsets(GroupTest):
         with socket.create_connection(cluster.bootstrap().split(":"), TIMEOUT) as peer, peer.makefile("rwb") as stream:
             for name, partitions, _ in expected:
                 self.commit(stream, name, partitions)
-        for groups in (self.group("list")["groups"],):
+        for groups in (self.group("list")["groups"], self.over_http()["groups"]):
             self.assertEqual([(group["name"], group["partitions"], group["lag_records"]) for group in groups], expected)
 
 

@@ -4,6 +4,7 @@ raftd_add_unit_tests(gateway
         append_test.cpp
         auth_test.cpp
         checkpoint_test.cpp
+        group_listing_test.cpp
         history_test.cpp
         limits_test.cpp
         read_test.cpp

@@ -43,6 +43,7 @@ const struct {
     {"GET", "/v1/producers/job", "a+*"},
     {"DELETE", "/v1/producers/7?epoch=1&key=k", "a+*"},
     {"GET", "/v1/cursors", "r+*"},
+    {"GET", "/v1/groups", "r+*"},
     {"GET", "/v1/cursors/c", "r+*"},
     {"PUT", "/v1/cursors/c?lsn=1", "r+*"},
     {"PUT", "/v1/cursors/c?lsn=1&hold", ""},  // the gateway itself lacks the admin permission
