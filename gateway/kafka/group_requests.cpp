@@ -321,6 +321,8 @@ void remove_cursors(Exchange& exchange, const std::string& name, const Coordinat
 void delete_group(Exchange& exchange, const std::string& name, const std::function<void(ErrorCode)>& then) {
     Coordinator& coordinator = exchange.services.coordinator;
     if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none) return then(error);
+    // Static members never leave, so a tool may wait exactly for their session timeout, which the sweep would exceed.
+    if (Group* group = coordinator.find(name)) group->expire(exchange.backend.clock.now());
     if (coordinator.find(name) != nullptr) return then(ErrorCode::non_empty_group);
     const Coordinator::CommitTicket ticket = coordinator.queue_commit(name);
     // Only one request per group holds a list of its cursors.
