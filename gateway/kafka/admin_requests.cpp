@@ -8,8 +8,8 @@
 namespace raftd::gateway::kafka {
 namespace {
 
-/// Bounds the size of a response, because the settings of a resource take much more memory than its name.
-constexpr size_t kDescribedResourcesMax = 1024;
+/// The largest encoding of a result with all settings of a topic or broker, apart from its name.
+constexpr uint64_t kDescribedResultBytesMax = 640;
 
 /// Receives the outcome of one item of a request.
 using Completion = std::function<void(const Failure&)>;
@@ -44,6 +44,16 @@ void find_changeable(Exchange& exchange, const std::string& name, Permission per
 }
 
 // Settings
+
+/// Responds with `describe(index)` for each of the request's `items`. A list of settings takes much more memory than
+/// the name that requests it, so only one exists at a time.
+template <class Item, class Describe>
+void respond_with_settings(Exchange& exchange, const std::vector<Item>& items, Describe describe) {
+    uint64_t bytes_max = 0;
+    for (const Item& item : items) bytes_max += kDescribedResultBytesMax + item.name.size();
+    exchange.respond_with_results(items.size(), bytes_max,
+                                  [describe](size_t index, Codec& codec) { codec.constant(0, describe(index)); });
+}
 
 std::vector<ConfigEdit> to_edits(const std::vector<ConfigValue>& configs) {
     std::vector<ConfigEdit> edits;
@@ -190,6 +200,14 @@ Failure check_creation(const Exchange& exchange, const CreateTopicsRequest::Topi
     return check_partition_count(partition_count(exchange, topic));
 }
 
+/// Returns a request that creates the missing partitions of `topic`. `settings` apply only if partition 0 is missing.
+pb::Request make_creation(const std::string& topic, int32_t count, const pb::TopicSettings& settings) {
+    pb::Request request;
+    add_partition_names(request, topic, static_cast<uint64_t>(count));
+    if (!TopicConfig().contains(settings)) *request.mutable_create_topics()->mutable_settings() = settings;
+    return request;
+}
+
 /// The state of a CreateTopics request.
 struct Creation {
     CreateTopicsRequest request;
@@ -210,9 +228,8 @@ void create_topic(Exchange& exchange, Creation& creation, const CreateTopicsRequ
     if (only_validates) {
         request.mutable_get_topics()->add_names(topic.name);
     } else {
-        add_partition_names(request, topic.name, 0, partition_count(exchange, topic));
+        request = make_creation(topic.name, partition_count(exchange, topic), config.own);
         request.mutable_create_topics()->set_is_exclusive(true);
-        if (!TopicConfig().contains(config.own)) *request.mutable_create_topics()->mutable_settings() = config.own;
     }
     exchange.query(exchange.on_behalf(request), [&config, only_validates, then](const QueryResult& result) {
         if (!result) return then(admin_failure(result.error()));
@@ -225,17 +242,15 @@ void create_topic(Exchange& exchange, Creation& creation, const CreateTopicsRequ
     });
 }
 
-void respond_to_creation(Exchange& exchange, Creation& creation) {
-    for (size_t index = 0; index < creation.configs.size(); ++index) {
-        CreatedTopic& result = creation.response.results[index];
-        if (result.error != ErrorCode::none) continue;
-        result.partition_count = partition_count(exchange, creation.request.topics[index]);
-        result.replication_factor = static_cast<int16_t>(count_members(exchange));
-        if (index >= kDescribedResourcesMax || !creation.log || !may_read_configs(exchange, result.name)) continue;
-        for (ConfigEntry& entry : list_topic_configs(exchange, creation.configs[index], (*creation.log)->retained()))
-            result.configs.push_back({std::move(entry)});
-    }
-    exchange.respond(std::move(creation.response));
+CreatedTopic describe_creation(const Exchange& exchange, const Creation& creation, size_t index) {
+    CreatedTopic result = creation.response.results[index];
+    if (result.error != ErrorCode::none) return result;
+    result.partition_count = partition_count(exchange, creation.request.topics[index]);
+    result.replication_factor = static_cast<int16_t>(count_members(exchange));
+    if (!creation.log || !may_read_configs(exchange, result.name)) return result;
+    for (ConfigEntry& entry : list_topic_configs(exchange, creation.configs[index], (*creation.log)->retained()))
+        result.configs.push_back({std::move(entry)});
+    return result;
 }
 
 void create_partitions(Exchange& exchange, const CreatePartitionsRequest::Topic& topic, bool only_validates,
@@ -250,10 +265,30 @@ void create_partitions(Exchange& exchange, const CreatePartitionsRequest::Topic&
             else if (topic.assignments && std::ssize(*topic.assignments) != topic.partition_count - existing)
                 failure = {ErrorCode::invalid_replica_assignment, "each new partition needs one assignment"};
             if (failure.code != ErrorCode::none || only_validates) return then(failure);
-            pb::Request request;  // without settings, so that the members copy those of partition 0
-            add_partition_names(request, topic.name, existing, topic.partition_count);
-            execute(exchange, exchange.on_behalf(request), then);
+            // The existing partitions are named too. If the topic has been deleted since the lookup, the command
+            // creates it again, instead of partitions that no Kafka client could see or delete.
+            const pb::TopicSettings settings = listing.config_of(topic.name).own;
+            execute(exchange, exchange.on_behalf(make_creation(topic.name, topic.partition_count, settings)), then);
         });
+}
+
+/// Deletes the partitions from `index` on, which were added between the lookup of the topic `name` and its deletion.
+/// Stops at the first one that does not exist, or if the topic has been created again.
+void delete_added_partitions(Exchange& exchange, const std::string& name, uint64_t index, const Completion& then) {
+    if (index == kTopicsPerCommandMax) return then({});
+    pb::Request lookup;
+    for (const std::string& each : {name, partition_name(name, index)}) lookup.mutable_get_topics()->add_names(each);
+    exchange.query(lookup, [=, &exchange](const QueryResult& result) {
+        if (!result) return then(admin_failure(result.error()));
+        const auto& found = (*result)->topics().topics();
+        if (found.empty() || found[0].name() == name) return then({});
+        pb::Request request;
+        request.mutable_delete_topics()->add_topics()->set_id(found[0].id());
+        exchange.backend.session.topics().forget(found[0].name(), TopicId{found[0].id()});
+        execute(exchange, request, [=, &exchange](const Failure& failure) {
+            failure.code != ErrorCode::none ? then(failure) : delete_added_partitions(exchange, name, index + 1, then);
+        });
+    });
 }
 
 void delete_topic(Exchange& exchange, const std::string& name, const Completion& then) {
@@ -264,7 +299,9 @@ void delete_topic(Exchange& exchange, const std::string& name, const Completion&
             request.mutable_delete_topics()->add_topics()->set_id(raw(partition.id));
             exchange.backend.session.topics().forget(partition_name(name, index++), partition.id);
         }
-        execute(exchange, request, then);
+        execute(exchange, request, [=, &exchange, count = listing.topics.at(name).size()](const Failure& failure) {
+            failure.code != ErrorCode::none ? then(failure) : delete_added_partitions(exchange, name, count, then);
+        });
     });
 }
 
@@ -278,10 +315,20 @@ void trim_partition(Exchange& exchange, const TopicListing::Partition* partition
         return next();
     }
     const Position before = offset == DeleteRecordsRequest::kEnd ? partition->end : to_position(offset);
-    const auto complete = [&result, next, first = std::max(before, partition->position_floor)](const Failure& failure) {
+    const auto complete = [=, &exchange, &result](const Failure& failure) {
         result.error = failure.code;
-        if (failure.code == ErrorCode::none) result.low_watermark = to_offset(first);
-        next();
+        if (failure.code != ErrorCode::none) return next();
+        // A trim of the log may have removed later records too. If the search for the first record fails, the deletion
+        // has still succeeded, so the result is the known lower bound.
+        exchange.await([=, &exchange, &result](Instant) {
+            exchange.mark_long_poll();
+            ListOffsetsResponse::Partition earliest;
+            if (before < partition->end && !find_offset(exchange, *partition, ListOffsetsRequest::kEarliest, earliest))
+                return false;
+            result.low_watermark = std::max(to_offset(std::max(before, partition->position_floor)), earliest.offset);
+            next();
+            return true;
+        });
     };
     if (before == Position{} || before > partition->end) return complete({ErrorCode::offset_out_of_range});
     if (before <= partition->position_floor) return complete({});
@@ -327,9 +374,9 @@ Failure admin_failure(const Error& cause) {
     }
 }
 
-void add_partition_names(pb::Request& request, const std::string& topic, int64_t first, int64_t end) {
-    for (int64_t index = first; index < end; ++index)
-        request.mutable_create_topics()->add_names(partition_name(topic, static_cast<uint64_t>(index)));
+void add_partition_names(pb::Request& request, const std::string& topic, uint64_t count) {
+    for (uint64_t index = 0; index < count; ++index)
+        request.mutable_create_topics()->add_names(partition_name(topic, index));
 }
 
 void handle_create_topics(Exchange& exchange, CreateTopicsRequest request) {
@@ -342,8 +389,10 @@ void handle_create_topics(Exchange& exchange, CreateTopicsRequest request) {
                 next();
             });
         };
-        exchange.for_each(state->request.topics.size(), create,
-                          [&exchange, state] { respond_to_creation(exchange, *state); });
+        exchange.for_each(state->request.topics.size(), create, [&exchange, state] {
+            respond_with_settings(exchange, state->request.topics,
+                                  [=, &exchange](size_t index) { return describe_creation(exchange, *state, index); });
+        });
     });
 }
 
@@ -381,18 +430,16 @@ void handle_delete_records(Exchange& exchange, DeleteRecordsRequest decoded) {
     exchange.for_each(request->topics.size(), trim, [=, &exchange] { exchange.respond(std::move(*response)); });
 }
 
-void handle_describe_configs(Exchange& exchange, DescribeConfigsRequest request) {
-    if (request.resources.size() > kDescribedResourcesMax)
-        return exchange.disconnect("kafka_too_large",
-                                   fmt::format("the request names more than {} resources", kDescribedResourcesMax));
+void handle_describe_configs(Exchange& exchange, DescribeConfigsRequest decoded) {
+    const auto request = std::make_shared<DescribeConfigsRequest>(std::move(decoded));
     std::set<std::string> names;
-    for (const DescribeConfigsRequest::Item& resource : request.resources) names.insert(resource.name);
-    exchange.look_up(std::move(names), [&exchange, request = std::move(request)](const Result<TopicListing>& listing) {
-        query_log_policy(exchange, [&exchange, request, listing](const QueryResult& log) {
-            DescribeConfigsResponse response;
-            for (const DescribeConfigsRequest::Item& resource : request.resources)
-                response.results.push_back(describe_resource(exchange, resource, listing, log));
-            exchange.respond(std::move(response));
+    for (const DescribeConfigsRequest::Item& resource : request->resources) names.insert(resource.name);
+    exchange.look_up(std::move(names), [&exchange, request](const Result<TopicListing>& found) {
+        const auto listing = std::make_shared<Result<TopicListing>>(found);
+        query_log_policy(exchange, [=, &exchange](const QueryResult& log) {
+            respond_with_settings(exchange, request->resources, [=, &exchange](size_t index) {
+                return describe_resource(exchange, request->resources[index], *listing, log);
+            });
         });
     });
 }

@@ -140,6 +140,8 @@ public:
             tagged_fields();
         }
     }
+    /// Encodes the length of an array whose elements the caller encodes one by one.
+    void start_array(size_t length) { transfer_length(static_cast<int64_t>(length)); }
     /// Transfers a list of tagged fields. The codec calls this itself at the end of each structure. Does nothing in the
     /// classic encoding.
     void tagged_fields() {

@@ -8,7 +8,7 @@ namespace {
 
 constexpr int16_t kProduceKey = 0, kFetchKey = 1, kListOffsetsKey = 2, kOffsetCommitKey = 8, kHeartbeatKey = 12;
 constexpr int16_t kJoinGroupKey = 11, kLeaveGroupKey = 13, kSyncGroupKey = 14;
-constexpr int16_t kSaslHandshakeKey = 17, kSaslAuthenticateKey = 36;
+constexpr int16_t kSaslHandshakeKey = 17, kDeleteRecordsKey = 21, kSaslAuthenticateKey = 36;
 constexpr int32_t kKafkaRequestBytesMax = 16 << 20, kUnauthenticatedRequestBytesMax = 64 << 10;
 constexpr size_t kPrefixBytes = 14;  // the size, and a header with an empty client ID
 constexpr size_t kLargeReadBytes = 64u << 10, kPipelinedRequestsMax = 64;
@@ -122,7 +122,7 @@ std::span<const Connection::Api> Connection::apis() {
         {{kApiVersionsKey, 0, 3}, &Connection::handle_api_versions, kChecksGrants},
         {{19, 2, 5}, with_request(handle_create_topics), kChecksGrants},
         {{20, 1, 4}, with_request(handle_delete_topics), kChecksGrants},
-        {{21, 0, 2}, with_request(handle_delete_records), kChecksGrants},
+        {{kDeleteRecordsKey, 0, 2}, with_request(handle_delete_records), kChecksGrants},
         {{22, 0, 2}, with_request(handle_init_producer_id), kChecksGrants},
         {{29, 0, 2}, with_request(handle_describe_acls), kChecksGrants},
         {{32, 1, 4}, with_request(handle_describe_configs), kChecksGrants},
@@ -306,7 +306,7 @@ void Connection::account_for_output(Instant now) {
     const uint64_t queued = streams_.queued_bytes(id_);
     const bool is_contended = client_->usage.is_contended(Resource::download_bytes);
     const int16_t key = exchanges_.empty() ? int16_t{-1} : exchanges_.front()->header.api_key;
-    if (key != kFetchKey && key != kListOffsetsKey &&
+    if (key != kFetchKey && key != kListOffsetsKey && key != kDeleteRecordsKey &&
         (!client_->tail || is_contended || now >= active_at_ + kReadAheadTime))
         client_->release_download();
     if (!client_->output.update(queued, now, backend_.settings.body_timeout))

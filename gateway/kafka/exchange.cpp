@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "io/http.h"
 #include "proto/requests.h"
 
 namespace raftd::gateway::kafka {
@@ -262,6 +263,29 @@ void Exchange::wait_to_list(std::function<void()> then) {
     });
 }
 
+void Exchange::respond_with_results(size_t count, uint64_t bytes_max, std::function<void(size_t, Codec&)> encode) {
+    await([=, this, bytes = std::string(), index = size_t{0}](Instant) mutable {
+        Codec codec = Codec::encoder(bytes, header.body_version());
+        if (bytes.empty()) {
+            if (bytes_max > io::kSmallWriteBytes && !usage_.acquire(Resource::download_bytes, bytes_max)) return false;
+            bytes.reserve(bytes_max);
+            encode_header(bytes);
+            codec.constant(0, kNoThrottling);
+            codec.start_array(count);
+        }
+        while (index < count) {
+            encode(index++, codec);
+            if (!has_time()) return false;
+        }
+        codec.tagged_fields();
+        patch_int32(bytes, 0, bytes.size() - 4);
+        hold_response(0);  // the connection charges the response from now on
+        finish();
+        response_ = std::move(bytes);
+        return true;
+    });
+}
+
 void Exchange::finish() {
     CHECK(!is_finished());
     state_ = State::finished;
@@ -276,8 +300,12 @@ Codec Exchange::start_response(size_t bytes_expected) {
     CHECK(state_ == State::running);
     finish();
     response_.reserve(bytes_expected);
-    Codec::encoder(response_).constant(0, ResponseHeader{header.api_key, header.version, header.correlation_id});
+    encode_header(response_);
     return Codec::encoder(response_, header.body_version());
+}
+
+void Exchange::encode_header(std::string& response) const {
+    Codec::encoder(response).constant(0, ResponseHeader{header.api_key, header.version, header.correlation_id});
 }
 
 void Exchange::log_rejection(std::string_view reason, const std::string& detail) {

@@ -250,6 +250,9 @@ public:
         codec(message);
         patch_int32(response_, 0, response_.size() - 4);
     }
+    /// Responds with a ResultList of `count` results, which `encode` encodes one at a time. First waits for
+    /// `bytes_max` of the memory for responses, and then takes as many turns as the caller's share of time requires.
+    void respond_with_results(size_t count, uint64_t bytes_max, std::function<void(size_t index, Codec&)> encode);
     /// Finishes the request without a response. Requires that it is not finished yet.
     void finish();
     /// Makes the connection close after this request, without responding to later ones. Does not finish the request.
@@ -330,6 +333,7 @@ private:
 
     bool poll_step(Instant now);
     Codec start_response(size_t bytes_expected);
+    void encode_header(std::string& response) const;
     void release_request();
     void continue_look_up(std::set<std::string> names, TopicListing listing,
                           std::function<void(const Result<TopicListing>&)> then);
@@ -365,10 +369,14 @@ std::vector<PerTopic<typename Response::Partition>> mirror_topics(const std::vec
     return topics;
 }
 
+/// Fills in `result` with the offset that ListOffsets returns for `timestamp`. Returns false if the request has to wait
+/// for memory or for the client's tail. In that case, call this again with the same arguments.
+bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, int64_t timestamp,
+                 ListOffsetsResponse::Partition& result);
 /// Translates the error of a request that looks up or changes topics.
 Failure admin_failure(const Error& cause);
-/// Adds the partitions of `topic` in the half-open range from `first` to `end` to a request that creates topics.
-void add_partition_names(pb::Request& request, const std::string& topic, int64_t first, int64_t end);
+/// Adds the first `count` partitions of `topic` to a request that creates topics.
+void add_partition_names(pb::Request& request, const std::string& topic, uint64_t count);
 
 // The request handlers, by source file. Connection handles ApiVersions and SASL itself.
 
@@ -388,7 +396,7 @@ void handle_create_topics(Exchange& exchange, CreateTopicsRequest request);
 void handle_create_partitions(Exchange& exchange, CreatePartitionsRequest decoded);
 void handle_delete_topics(Exchange& exchange, DeleteTopicsRequest request);
 void handle_delete_records(Exchange& exchange, DeleteRecordsRequest decoded);
-void handle_describe_configs(Exchange& exchange, DescribeConfigsRequest request);
+void handle_describe_configs(Exchange& exchange, DescribeConfigsRequest decoded);
 void handle_alter_configs(Exchange& exchange, AlterConfigsRequest request);
 void handle_incremental_alter_configs(Exchange& exchange, IncrementalAlterConfigsRequest request);
 // group_requests.cpp

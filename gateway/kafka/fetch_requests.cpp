@@ -367,8 +367,8 @@ private:
     bool has_error_ = false;  // an item has failed, or a partition is invalid
 };
 
-/// Fills in `result` for one partition of a ListOffsets request. Returns false if the request has to wait for memory or
-/// for the client's tail. In that case, call this again with the same arguments.
+}  // namespace
+
 bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, int64_t timestamp,
                  ListOffsetsResponse::Partition& result) {
     const bool is_earliest = timestamp == ListOffsetsRequest::kEarliest;
@@ -411,8 +411,6 @@ bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, i
     client.release_download();
     return true;
 }
-
-}  // namespace
 
 void handle_fetch(Exchange& exchange, FetchRequest request) {
     if (request.session_id != 0) return exchange.respond(FetchResponse{ErrorCode::fetch_session_id_not_found});

@@ -119,7 +119,7 @@ void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries
                      !exchange.may(Permission::append, name))
                 topic.error = ErrorCode::unknown_topic_or_partition;
             else if (static_cast<uint64_t>(creation.create_topics().names_size()) + count <= kTopicsPerCommandMax)
-                add_partition_names(creation, name, 0, static_cast<int64_t>(count));
+                add_partition_names(creation, name, count);
             else
                 topic.error = ErrorCode::leader_not_available;  // the client's retry creates the topic
         }

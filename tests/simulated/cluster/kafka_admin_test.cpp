@@ -1,5 +1,6 @@
 // Tests the requests of Kafka's admin tools against simulated members. Without these tests, a tool could be told that
 // a topic is kept or compacted when it is not, or a change could reach only some partitions.
+#include "sim/actors/control_client.h"
 #include "tests/simulated/cluster/kafka_fixture.h"
 
 namespace raftd::gateway::kafka {
@@ -20,6 +21,11 @@ struct SimKafkaAdmin : testing::Test, KafkaWorld {
         request.mutable_change_rule()->set_pattern(pattern);
         request.mutable_change_rule()->set_age_ms(age_ms);
         request.mutable_change_rule()->set_tombstone_ms(tombstone_ms);
+        administer(request);
+    }
+    void trim_log(uint64_t before) {
+        pb::Request request;
+        request.mutable_trim()->set_before(before);
         administer(request);
     }
     /// Returns the settings of `topic` whose names start with `prefix`. A `*` marks those that are set for the topic.
@@ -137,6 +143,77 @@ TEST_F(SimKafkaAdmin, PartitionsCanOnlyBeAdded) {
     EXPECT_EQ(client.describe("t").partitions.size(), 4u);
 }
 
+// Each request looks the topic up before it changes the topic. Partitions without partition 0 would be invisible, and
+// would keep Kafka clients from creating the topic again.
+TEST_F(SimKafkaAdmin, AddingPartitionsDuringADeletionLeavesAllOrNone) {
+    TestClient deleter = connect(1);
+    std::set<size_t> counts;
+    for (int delay = -20; delay <= 20; ++delay) {
+        const std::string name = fmt::format("race{}", delay);
+        ASSERT_EQ(client.create({name, 2, {}, {{"retention.ms", "7"}}}), none);
+        const size_t others = state(leader()).topics().size() - 2;
+        if (delay < 0) deleter.send(kDeleteTopics, {{name}});
+        run_for(microseconds(100) * std::max(-delay, 0));
+        client.send(kCreatePartitions, {{{name, 4}}});
+        run_for(microseconds(100) * std::max(delay, 0));
+        if (delay >= 0) deleter.send(kDeleteTopics, {{name}});
+        client.receive(kCreatePartitions);
+        EXPECT_EQ(deleter.receive(kDeleteTopics).results.at(0).error, none);
+        const size_t count = client.describe(name).partitions.size();
+        ASSERT_EQ(state(leader()).topics().size() - others, count) << delay;
+        if (count != 0) {
+            EXPECT_EQ(stored(name), snapshot::TopicSettings{7});
+        }
+        counts.insert(count);
+    }
+    EXPECT_EQ(counts, (std::set<size_t>{0, 4}));
+}
+
+TEST_F(SimKafkaAdmin, LargeRequestsGetTheSettingsOfEveryTopic) {
+    CreateTopicsRequest creation{.only_validates = true};
+    creation.topics.resize(1100, {"u"});
+    EXPECT_FALSE(client.call(kCreateTopics, creation).results.at(1099).configs.empty());
+    DescribeConfigsRequest request;
+    for (int index = 0; index < 3000; ++index) request.resources.push_back({.name = fmt::format("t{}", index)});
+    request.resources.push_back({.name = "t"});
+    const DescribeConfigsResponse response = client.call(kDescribeConfigs, request);
+    EXPECT_EQ(std::pair(response.results.at(2999).name, response.results[2999].error),
+              std::pair(std::string("t2999"), unknown_topic_or_partition));
+    EXPECT_EQ(response.results.at(3000).configs.at(0).name, "cleanup.policy");
+}
+
+TEST_F(SimKafkaAdmin, DeleteRecordsReportsWhatATrimOfTheLogHasRemoved) {
+    for (const char* value : {"a", "b", "c", "d", "e"}) EXPECT_EQ(client.produce("t", make_batch({value})).error, none);
+    trim_log(4);
+    ASSERT_EQ(client.list_offset("t", ListOffsetsRequest::kEarliest).offset, 3);
+    for (const int64_t offset : {0, 1, 3, 4, 5}) EXPECT_EQ(trim("t", offset).low_watermark, std::max(offset, 3L));
+    EXPECT_EQ(gateways[0]->used(Resource::download_bytes), 0u);
+}
+
+// Kafka Streams purges its repartition topics every 30 seconds.
+TEST_F(SimKafkaAdmin, FrequentDeleteRecordsRarelyRewriteAKeptFile) {
+    constexpr int kBatches = 32;
+    EXPECT_EQ(alter("t", {{"retention.ms", "-1"}}), none);
+    for (int count = 0; count < kBatches; ++count) EXPECT_EQ(client.produce("t", make_batch({"a"})).error, none);
+    pb::Request snapshot;
+    snapshot.mutable_take_snapshot();
+    sim::ControlClient admin(kernel, network, 191);
+    admin.restart(cluster.committed_addresses());
+    admin.send(snapshot);
+    run_until([&] { return !admin.is_pending(); });
+    trim_log(kBatches + 1);
+    run_until([&] { return !state(leader()).keeping().files().empty(); });
+    int rewrites = 0;
+    for (int offset = 1; offset <= kBatches; ++offset) {
+        const std::vector<snapshot::ArchiveInfo> before = state(leader()).keeping().files();
+        EXPECT_EQ(trim("t", offset).low_watermark, offset);
+        run_for(seconds(3));
+        rewrites += state(leader()).keeping().files() != before;
+    }
+    EXPECT_GT(rewrites, 0);
+    EXPECT_LE(rewrites, 6) << "only when half of the file's records are dead";
+}
+
 TEST_F(SimKafkaAdmin, DeleteRecordsTrimsOnePartition) {
     for (const int32_t index : {0, 1}) EXPECT_EQ(client.produce("t", make_batch({"a", "b", "c"}), index).error, none);
     EXPECT_EQ(trim("t", 2).low_watermark, 2);
@@ -183,6 +260,18 @@ TEST_F(SimKafkaAdmin, OffsetsOfSubscribedTopicsCannotBeDeleted) {
     join.protocol_type = "connect";
     EXPECT_EQ(client.call(kJoinGroup, join).error, none);
     EXPECT_EQ(client.call(kOffsetDelete, {"workers"}).error, non_empty_group);
+}
+
+// A static member does not leave its group, so tools wait for its session timeout and then delete the group.
+TEST_F(SimKafkaAdmin, AGroupCanBeDeletedAsSoonAsItsLastSessionHasExpired) {
+    for (int round = 0; round < 3; ++round) {
+        EXPECT_EQ(client.commit(join_alone(client, "g"), "t", 1), none);
+        run_for(milliseconds(5900));
+        EXPECT_EQ(client.call(kDeleteGroups, {{"g"}}).results.at(0).error, non_empty_group);
+        run_for(milliseconds(100));
+        ASSERT_EQ(client.call(kDeleteGroups, {{"g"}}).results.at(0).error, none);
+        run_for(milliseconds(30));  // changes the phase of the coordinator's periodic check
+    }
 }
 
 // The other tests use the same codec on both sides, so they would not notice a mistake that it makes in both.

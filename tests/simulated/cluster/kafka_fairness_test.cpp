@@ -84,6 +84,30 @@ TEST_F(SimKafkaFairness, UnreadResponsesDelayOnlyTheirCaller) {
     expect_buffers_are_released();
 }
 
+// The settings of a resource take a hundred times the size of its name.
+TEST_F(SimKafkaFairness, LargeListsOfSettingsAreChargedAndTakeTurns) {
+    DescribeConfigsRequest request;
+    request.resources.resize(Codec::kElementsMax, {ResourceType::broker});
+    for (int count = 0; count < 4; ++count) {
+        add_attacker().socket->is_stalled = true;
+        attackers.back().send(kDescribeConfigs, request);
+    }
+    int encoding_turns = 0;
+    gateways[0]->after_turn = [&] { encoding_turns += used(Resource::download_bytes) > 16'000'000; };
+    run_until(
+        [&] { return std::ranges::any_of(attackers, [](auto& c) { return c.has_response() || c.is_closed(); }); });
+    gateways[0]->after_turn = nullptr;
+    EXPECT_GT(encoding_turns, 5);
+    run_for(milliseconds(100));
+    expect_victim_is_served();
+    EXPECT_EQ(victim.call(kDescribeConfigs, {{{.name = "t"}}}).results.at(0).error, none);
+    EXPECT_EQ(std::ranges::count_if(attackers, &TestClient::has_response), 1);
+    EXPECT_EQ(std::ranges::count_if(attackers, &TestClient::is_closed), 0);
+    EXPECT_LE(used(Resource::download_bytes), limit(Resource::download_bytes));
+    for (TestClient& attacker : attackers) attacker.socket->is_stalled = false;
+    expect_buffers_are_released();
+}
+
 TEST_F(SimKafkaFairness, AnnouncedRequestsDelayOnlyTheirCaller) {
     const std::string upload = TestClient::encode(kProduce, {.topics = {{"t", {{0, {std::string(16'700'000, 'x')}}}}}});
     for (int count = 0; count < 4; ++count) add_attacker().send_bytes(upload.substr(0, 100));
