@@ -176,13 +176,14 @@ def soak_upgrade(options):
 
 
 def soak_kafka(options):
-    """Runs 47 integration tests of librdkafka against three members, and prints the result of each test.
+    """Runs the integration tests of librdkafka against three members, and prints the result of each test.
 
     The first run downloads Debian's source package and libraries, and builds the tests in build-librdkafka. It installs
     nothing and does not change the configuration of apt. The version is that of the Debian release: 2.0.2 on Debian 12.
     The logs of the tests and of the cluster are kept in build-librdkafka/logs.
 
-    Exits with code 1 if a test fails or is skipped.
+    A complete run takes about 15 minutes, and ends with the tests that are excluded and the reasons. Exits with code 1
+    if any other test fails or is skipped.
     """
     from tests.e2e.faults import librdkafka_suite
     numbers = list(dict.fromkeys(number.zfill(4) for number in options.tests)) or librdkafka_suite.REQUIRED
@@ -254,7 +255,7 @@ def main():
     add("--old", type=Path, metavar="DIR",
         help="a directory with raftd, raftctl and raftgate of version 0.1.0 (default: build them in build-0.1.0)")
     add = add_subcommand("kafka", soak_kafka)
-    add("tests", nargs="*", metavar="TEST", help="the number of a test, such as 0030 (default: all 47)")
+    add("tests", nargs="*", metavar="TEST", help="the number of a test, such as 0030 (default: all that apply)")
     add("--jobs", type=int, default=6, help="tests to run at the same time (default: %(default)s)")
     add = add_subcommand("containers", soak_containers)
     add("parts", nargs="*", metavar="PART", help="run, compose or kubernetes (default: all three)")
