@@ -20,7 +20,9 @@ uint32_t ClientDispatcher::version_min() const {
 }
 
 void ClientDispatcher::end_turn() {
-    if (std::exchange(enforced_version_, version_min()) != version_min()) clients_.close_older_than(version_min());
+    if (std::exchange(feature_level_, state_.feature_level()) == state_.feature_level()) return;
+    clients_.close_older_than(version_min());
+    clients_.broadcast_cluster_info(replica_.core().leader(), feature_level_);
 }
 
 void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {

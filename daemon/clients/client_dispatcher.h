@@ -26,7 +26,8 @@ public:
     /// Handles one frame and closes the connection if the frame is invalid. Requires
     /// Clients::owns(frame.conn).
     void on_frame(const io::Frame& frame);
-    /// Disconnects the clients whose protocol version has become too old for the feature level.
+    /// If the feature level has changed, disconnects the clients whose protocol version has become too old, and sends
+    /// the new size limits to the others.
     void end_turn() override;
 
 private:
@@ -41,7 +42,7 @@ private:
     AppendService& appends_;
     TailService& tails_;
     RequestRouter& router_;
-    uint32_t enforced_version_ = 0;  // version_min() in the previous turn
+    uint32_t feature_level_ = state_.feature_level();  // the level in the previous turn
 };
 
 }  // namespace raftd::daemon

@@ -133,9 +133,9 @@ void Clients::on_response_sent(io::ConnId id, uint64_t bytes) {
 
 void Clients::send(io::ConnId conn, const Slice& frame) { context_.world.network.send(conn, {&frame, 1}); }
 
-void Clients::broadcast_cluster_info(NodeId leader) {
+void Clients::broadcast_cluster_info(NodeId leader, uint32_t feature_level) {
     for (uint32_t version = kProtocolVersion; version <= proto::kClientProtocolVersion; ++version) {
-        const Slice frame = encode_hello_accept(context_, leader, false, version);
+        const Slice frame = encode_hello_accept(context_, leader, false, version, feature_level);
         for (const auto& [id, conn] : conns_)
             if (conn->protocol_version == version) send(id, frame);
     }

@@ -89,9 +89,9 @@ public:
     void close_all();
     /// Closes the connections that have negotiated a protocol version below `version`.
     void close_older_than(uint32_t version);
-    /// Sends the current membership and `leader`, as another hello_accept frame, to every client that has
-    /// completed its handshake.
-    void broadcast_cluster_info(NodeId leader);
+    /// Sends the current membership, `leader` and the size limits of `feature_level`, as another hello_accept frame,
+    /// to every client that has completed its handshake.
+    void broadcast_cluster_info(NodeId leader, uint32_t feature_level);
     size_t count() const { return conns_.size(); }
     size_t tail_count() const;
     /// Returns the most connections and the most tails that any one client has.

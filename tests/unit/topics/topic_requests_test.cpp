@@ -146,6 +146,31 @@ TEST_F(TopicRequests, OldClientsAreAcceptedUntilLevelIsRaised) {
     EXPECT_EQ(greet(2).type(), proto::FrameType::hello_accept);
 }
 
+// A gateway refuses the batches that exceed the limit in the latest HelloAccept.
+TEST_F(TopicRequests, ConnectedClientsHaveTheBatchLimitOfTheCurrentLevel) {
+    harness.genesis.feature_level = 2;
+    start_as_leader();
+    const io::ConnId client = greet(2).conn;
+    const auto latest = [&] {
+        harness.run_for(milliseconds(2));
+        pb::HelloAccept accept;
+        for (const NodeHarness::SentFrame& sent : harness.unhandled)
+            if (sent.conn == client) accept = parse_message<pb::HelloAccept>(sent.payload().view());
+        return accept;
+    };
+    EXPECT_EQ(latest().batch_bytes_max(), 1u << 20);
+    ASSERT_TRUE(rpc("raise_feature { to: 3 }").has_features());
+    EXPECT_EQ(latest().batch_bytes_max(), 4u << 20);
+
+    ASSERT_FALSE(harness.rpc(harness.change_members_request({1, 2}, {3})).has_error());
+    EXPECT_FALSE(latest().members(2).voter());
+    EXPECT_EQ(latest().batch_bytes_max(), 4u << 20);
+
+    harness.send_append_as(harness.peer(2), {Term{9}, {Term{}, Index{}}, Index{}, Index{}, 1}, 0, {});
+    EXPECT_EQ(latest().leader(), 2u);
+    EXPECT_EQ(latest().batch_bytes_max(), 4u << 20);
+}
+
 TEST_F(TopicRequests, AppendPermissionAllowsLookupButRevealsNoOtherName) {
     start_as_leader();
     const TopicId orders = create("orders");
