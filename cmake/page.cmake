@@ -7,6 +7,15 @@ function(raftd_read_page file variable)
     set(${variable} "${html}" PARENT_SCOPE)
 endfunction()
 
+# Sets `variable` to the initializer of a null-terminated char array that contains `html`. Compilers need not accept a
+# string literal of more than 64 KiB, even if it is written in several parts.
+function(raftd_char_array html variable)
+    string(HEX "${html}" digits)
+    string(REGEX REPLACE "(..)" "'\\\\x\\1'," chars "${digits}")
+    string(REPLACE "'\\x0a'," "'\\x0a',\n" chars "${chars}")
+    set(${variable} "{\n${chars}0}" PARENT_SCOPE)
+endfunction()
+
 # Sets `variable` to the Content-Security-Policy hash source that allows the inline element `tag` of `html`.
 function(raftd_csp_hash html tag variable)
     if(NOT html MATCHES "<${tag}>(.*)</${tag}>")

@@ -46,8 +46,7 @@ raftd_add_program(raftgate LINK raftd_gateway raftd_asio raftd_argument_parser)
 
 # The dashboard's Content-Security-Policy allows only the inline script and style, identified by their hashes.
 raftd_read_page(page.html html)
-# Compilers need not accept a string literal of more than 64 KiB, so the indentation is removed.
-string(REGEX REPLACE "\n +" "\n" html "${html}")
+raftd_char_array("${html}" chars)
 raftd_csp_hash("${html}" script script_hash)
 raftd_csp_hash("${html}" style style_hash)
 file(CONFIGURE OUTPUT ${RAFTD_GENERATED_DIR}/gateway/page_html.h @ONLY CONTENT [[
@@ -55,6 +54,6 @@ file(CONFIGURE OUTPUT ${RAFTD_GENERATED_DIR}/gateway/page_html.h @ONLY CONTENT [
 #pragma once
 namespace raftd::gateway {
 inline constexpr char kPageScript[] = "@script_hash@", kPageStyle[] = "@style_hash@";
-inline constexpr char kPageHtml[] = R"page(@html@)page";
+inline constexpr char kPageHtml[] = @chars@;
 }  // namespace raftd::gateway
 ]])

@@ -24,10 +24,11 @@ target_link_libraries(raftd_view PRIVATE nlohmann_json::nlohmann_json)
 
 # The timeline page is opened as a local file, so it needs no Content-Security-Policy.
 raftd_read_page(timeline/page.html html)
+raftd_char_array("${html}" chars)
 file(CONFIGURE OUTPUT ${RAFTD_GENERATED_DIR}/view/timeline/page_html.h @ONLY CONTENT [[
 // Generated from view/timeline/page.html. Do not edit.
 #pragma once
 namespace raftd::view {
-inline constexpr char kRunPage[] = R"page(@html@)page";
+inline constexpr char kRunPage[] = @chars@;
 }  // namespace raftd::view
 ]])
