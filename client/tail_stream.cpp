@@ -423,10 +423,10 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
 const char* TailStream::check_pattern_entries(const proto::PatternData& data, const QueuedFrame& frame) {
     Lsn next = as_lsn(std::max(received_.topic_position, next_));
     if (data.next < next) return "the entries do not start at the requested position";
-    const std::string_view prefix = std::string_view(scope().name()).substr(0, scope().name().size() - 1);
-    std::vector<std::pair<Position, Lsn>> ends;  // for each of frame.topic_names
+    const Pattern pattern = Pattern::parse(scope().name()).value();  // see check_pattern_start()
+    std::vector<std::pair<Position, Lsn>> ends;                      // for each of frame.topic_names
     for (const auto& [id, name] : frame.topic_names) {
-        if (!name.starts_with(prefix)) return "a topic does not match the pattern";
+        if (!pattern.covers(name)) return "a topic does not match the pattern";
         const auto known = received_.topic_ends.find(id);
         ends.push_back(known != received_.topic_ends.end() ? known->second : std::pair<Position, Lsn>());
     }

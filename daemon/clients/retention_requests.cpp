@@ -341,8 +341,8 @@ Result<void> RetentionRequests::check_cursor_name(const std::string& name) const
 Result<void> RetentionRequests::check_cursor_pattern(const pb::CursorChange& params) const {
     const std::string& pattern = params.pattern();
     if (!pattern.empty()) {
-        TRY(parsed, Pattern::parse(pattern));
-        if (!parsed.is_prefix() || params.topic() != 0)
+        TRY_VOID(Pattern::parse(pattern));
+        if (!pattern.ends_with('*') || params.topic() != 0)
             return error(Errc::bad_input,
                          "the pattern of a cursor must end with * and cannot be combined with a topic");
         if (params.hold())

@@ -109,8 +109,9 @@ bool TailService::read_selection(ByteView request, uint32_t flags, Tail& tail) {
     }
     proto::PatternTailOpen open;
     if (!proto::read_fixed(request, open)) return false;
-    const Result<Pattern> pattern = Pattern::parse(as_text(request.first(open.request.open.size).subspan(sizeof open)));
-    if (pattern && pattern->is_prefix()) tail.pattern = PatternTail{*pattern, open.accepted_loss};
+    const std::string_view text = as_text(request.first(open.request.open.size).subspan(sizeof open));
+    const Result<Pattern> pattern = Pattern::parse(text);
+    if (pattern && text.ends_with('*')) tail.pattern = PatternTail{*pattern, open.accepted_loss};
     return true;
 }
 

@@ -36,6 +36,7 @@ uint64_t merge_distance_of(const snapshot::ArchiveInfo& file) {
 PatternExtent find_extent(const State& state, const Pattern& pattern, Lsn log_first) {
     PatternExtent extent{.begin = state.point().lsn_next};
     extent.work = state.topics().visit(pattern.literal(), [&](const snapshot::NamedTopic& topic) {
+        if (!pattern.covers(topic.name)) return;
         extent.loss_end = std::max(extent.loss_end, loss_end_of(topic, log_first));
         const Lsn begin = std::max(floor_of(topic, log_first).lsn, topic.details.begin_lsn);
         if (begin >= topic.details.end_lsn) return;

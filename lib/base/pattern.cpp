@@ -4,9 +4,20 @@
 
 namespace raftd {
 
+/// A Scope is a pattern only if it ends with `*`, so reads and cursors write the exact pattern NAME as `NAME@*`. No
+/// topic name contains `@`.
+constexpr std::string_view kPartitionsSuffix = "@*";
+
 Result<Pattern> Pattern::parse(std::string_view text) {
     const char* const hint = "use a topic name, a prefix followed by * (such as 'order/*'), or * for all topics";
     if (text.empty()) return error(Errc::bad_input, "invalid pattern: the pattern is empty", hint);
+    if (text.ends_with(kPartitionsSuffix)) {
+        text.remove_suffix(kPartitionsSuffix.size());
+        TRY_VOID(check_topic_name(text));
+        // A grant for `t` covers the name `t:1`, but not `t:1:2`, which the pattern `t:1` would select.
+        if (text.find(':') != std::string_view::npos)
+            return error(Errc::bad_input, "invalid pattern: the name before @* cannot contain a colon", hint);
+    }
     Pattern pattern{std::string(text)};
     if (pattern.literal().find('*') != std::string_view::npos)
         return error(Errc::bad_input, "invalid pattern: * is allowed only at the end", hint);
@@ -20,7 +31,8 @@ Result<Pattern> Pattern::parse(std::string_view text) {
 bool Pattern::covers(std::string_view name) const {
     if (!name.starts_with(literal())) return false;
     const std::string_view rest = name.substr(literal().size());
-    if (is_prefix() || rest.empty()) return true;
+    // A grant is also compared with the pattern of a read or a cursor.
+    if (is_prefix() || rest.empty() || rest == kPartitionsSuffix) return true;
     return rest.size() > 1 && rest[0] == ':' && rest[1] != '0' &&
            rest.find_first_not_of("0123456789", 1) == std::string_view::npos;
 }

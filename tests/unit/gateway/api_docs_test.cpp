@@ -165,7 +165,8 @@ The remaining records keep their positions, so a topic whose `has_gaps` is true 
 ## Patterns
 
 A `topic` that ends with `*` is a pattern. It selects all topics whose names start with the rest, including those that
-are created later, and needs feature level 3. The records are in log order, and all numbers are LSNs:
+are created later, and needs feature level 3. `NAME@*` instead selects NAME and its partitions. The records are in log
+order, and all numbers are LSNs:
 
 ```
 $ curl 'URL/v1/records?topic=order/*&count=100'
