@@ -12,6 +12,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         locator.cpp
         member_call.cpp
         member_list.cpp
+        partitions.cpp
         producer.cpp
         requests.cpp
         sequenced_appender.cpp

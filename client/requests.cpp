@@ -5,6 +5,7 @@
 #include "client/checkpoint_parts.h"
 #include "client/client_impl.h"
 #include "client/locate.h"
+#include "client/partitions.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
 #include "proto/serialize.h"
@@ -318,6 +319,25 @@ Result<std::vector<TopicInfo>> Client::topics(std::string_view prefix) {
 
 Result<std::vector<TopicInfo>> Client::create_topics(const std::vector<std::string>& names) {
     return find_topics(*impl_, names, true);
+}
+
+Result<std::vector<TopicInfo>> client::create_partitioned_topic(Client& client, std::string_view name, int64_t count) {
+    pb::Request request;
+    add_partition_names(request, name, static_cast<uint64_t>(count));
+    request.mutable_create_topics()->set_is_exclusive(true);
+    TRY(response, Internals::of(client)->call_leader(request.SerializeAsString()));
+    return decode_topics(response.message->topics());
+}
+
+Result<std::vector<TopicInfo>> client::find_partitions(Client& client, const std::string& name) {
+    pb::Request request;
+    request.mutable_get_topics()->add_names(name);
+    request.mutable_get_topics()->set_with_partitions(check_partitioned_name(name).has_value());
+    TRY(response, Internals::of(client)->call_leader(request.SerializeAsString()));
+    if (!response.message->topics().topics().empty()) return decode_topics(response.message->topics());
+    // Only a lookup without partitions suggests a similar name.
+    TRY(topic, client.topic(name));
+    return find_partitions(client, topic.name);  // the topic was created between the two requests
 }
 
 // Deleting by ID makes the request safe to repeat: a delayed attempt cannot delete a newer topic of the same name.

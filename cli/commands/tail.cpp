@@ -26,6 +26,7 @@ struct TailFlags {
     Framing framing = Framing::lines;             // --format
     DataEncoding data = DataEncoding::automatic;  // --data, for json and jsonl output
     std::string topic;                            // --topic
+    bool all_partitions = false;
     bool with_lsn = false;
     bool with_position = false;
     bool with_time = false;
@@ -338,7 +339,9 @@ private:
     void note_if_nothing_matches() {
         const std::string& pattern = range_.scope.name();
         if (!range_.scope.is_pattern() || printed_ != 0 || has_cursor() || options_.stale) return;
-        if (const auto topics = client_.topics(pattern.substr(0, pattern.size() - 1)); topics && topics->empty())
+        const Pattern parsed = Pattern::parse(pattern).value();  // the tail has accepted it
+        const auto topics = client_.topics(parsed.literal());
+        if (topics && std::ranges::none_of(*topics, [&](const TopicInfo& topic) { return parsed.covers(topic.name); }))
             print_note(context_, "warning: no topic matches " + pattern);
     }
 
@@ -473,7 +476,18 @@ private:
     bool has_checked_start_ = false;  // check_start() has seen a trimmed start
 };
 
-Result<ExitCode> run_tail(const Context& context, const TailFlags& options) {
+/// Returns `options` with the pattern that --all-partitions stands for.
+Result<TailFlags> apply_all_partitions(TailFlags options) {
+    if (!options.all_partitions) return options;
+    if (Scope(options.topic).is_pattern())
+        return error(Errc::bad_input, "--all-partitions needs the name of one topic, not a pattern");
+    TRY_VOID(client::check_partitioned_name(options.topic));
+    options.topic += "@*";
+    return options;
+}
+
+Result<ExitCode> run_tail(const Context& context, const TailFlags& flags) {
+    TRY(options, apply_all_partitions(flags));
     // Use a separate clock, so that usage errors are reported before connecting.
     TRY(range, parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms()));
     client::SessionOptions session;
@@ -532,6 +546,10 @@ void add_tail(Command& raftctl) {
                        "A pattern such as 'order/*' reads all matching topics in log order, by LSN; it starts at LSN 1 "
                        "by default, and fails if records are missing unless --from is first or a time",
                        Patterns::accepted);
+    command
+        .add_flag("--all-partitions", options.all_partitions,
+                  "read all partitions of --topic instead of partition 0; short for the pattern 'TOPIC@*'")
+        .needs(topic);
     command.add_string("--from LOCATION", options.from, "where to start: an LSN, first, end, @TIME or -2h");
     command.add_string("--to LOCATION", options.to, "where to stop, inclusive: an LSN, end, @TIME or -2h");
     command.add_number("--count N", options.count, "stop after this many records");

@@ -5,27 +5,32 @@
 #include "base/format.h"
 #include "cli/cluster/retention_rules.h"
 #include "cli/records/trim_preview.h"
+#include "client/partitions.h"
 #include "view/location.h"
 #include "view/records.h"
 
 namespace raftd::cli {
 namespace {
 
+constexpr char kMixedRetention[] = "differs by partition";
+
 struct TopicOptions {
     std::string prefix;              // list
     std::string name;                // describe
     std::vector<std::string> names;  // create, delete
+    int64_t partitions = 0;          // create; 0 if not given
+    bool all_partitions = false;     // delete
     ConfirmOptions confirm;          // delete
 };
 
 /// Prints `topics` in one of the JSON formats. `extend` adds the command's own fields to each topic.
 void print_topics_json(const Context& context, const std::vector<TopicInfo>& topics,
-                       void (*extend)(Json&, const TopicInfo&) = nullptr) {
+                       const std::function<void(Json&, size_t index)>& extend) {
     Json list = Json::array();
     std::string lines;
-    for (const TopicInfo& topic : topics) {
+    for (size_t index = 0; const TopicInfo& topic : topics) {
         Json json = topic_to_json(topic.name, topic.id, topic.next_position);
-        if (extend != nullptr) extend(json, topic);
+        extend(json, index++);
         if (context.output == Output::jsonl)
             lines += json.to_line();
         else
@@ -69,6 +74,40 @@ Result<std::vector<std::string>> distinct_topic_names(std::vector<std::string> n
                  "split the list, for example with xargs -n 1000");
 }
 
+/// Returns distinct_topic_names() of the arguments. With a flag for partitions, each name must allow partitions.
+Result<std::vector<std::string>> check_topic_arguments(const TopicOptions& options) {
+    if (options.partitions != 0 || options.all_partitions)
+        for (const std::string& name : options.names) TRY_VOID(client::check_partitioned_name(name));
+    return distinct_topic_names(options.names);
+}
+
+bool has_one_policy(const std::vector<TopicInfo>& partitions) {
+    return std::ranges::count(partitions, partitions[0].policy, &TopicInfo::policy) == std::ssize(partitions);
+}
+
+/// Formats `topics`, which are sorted by name, with one row for all partitions of a topic.
+std::string format_topic_list(const std::vector<TopicInfo>& topics) {
+    std::vector<std::vector<std::string>> rows{{"NAME", "PARTITIONS", "NEXT POSITION", "RETENTION"}};
+    std::set<TopicId> listed;
+    for (size_t index = 0; index < topics.size(); ++index) {
+        if (listed.contains(topics[index].id)) continue;
+        const std::vector<TopicInfo> partitions = client::collect_partitions(topics, index);
+        const auto [low, high] = std::ranges::minmax_element(partitions, {}, &TopicInfo::next_position);
+        rows.push_back({topics[index].name, std::to_string(partitions.size()), std::to_string(raw(low->next_position)),
+                        has_one_policy(partitions) ? format_topic_policy(topics[index].policy) : kMixedRetention});
+        if (low->next_position != high->next_position) rows.back()[2] += fmt::format(" to {}", high->next_position);
+        for (const TopicInfo& partition : partitions) listed.insert(partition.id);
+    }
+    const bool shows_partitions = rows.size() <= topics.size();
+    const bool shows_retention =
+        std::ranges::any_of(topics, [](const auto& topic) { return topic.policy.has_value(); });
+    for (std::vector<std::string>& row : rows) {
+        if (!shows_retention) row.pop_back();
+        if (!shows_partitions) row.erase(row.begin() + 1);
+    }
+    return format_table(rows, shows_partitions ? "lrrl" : "lrl");
+}
+
 Result<ExitCode> topic_list(const Context& context, const TopicOptions& options) {
     TRY(connection, connect(context));
     std::string prefix = options.prefix;
@@ -76,19 +115,17 @@ Result<ExitCode> topic_list(const Context& context, const TopicOptions& options)
     const auto topics = connection.client.topics(prefix);
     if (!topics) return fail_with_cluster(context, connection, topics.error());
     if (context.output != Output::text) {
-        print_topics_json(context, *topics, add_retention_json);
+        print_topics_json(context, *topics, [&](Json& json, size_t index) {
+            add_retention_json(json, (*topics)[index]);
+            const std::vector<TopicInfo> partitions = client::collect_partitions(*topics, index);
+            Json list = Json::array();
+            for (const TopicInfo& each : partitions) list.add(topic_to_json(each.name, each.id, each.next_position));
+            if (partitions.size() > 1) json.add("partitions", list);
+        });
     } else if (topics->empty()) {
         print_note(context, prefix.empty() ? "there are no topics" : "no topic starts with " + prefix);
     } else {
-        std::vector<std::vector<std::string>> rows{{"NAME", "NEXT POSITION"}};
-        const bool shows_retention =
-            std::ranges::any_of(*topics, [](const auto& topic) { return topic.policy.has_value(); });
-        if (shows_retention) rows.back().emplace_back("RETENTION");
-        for (const TopicInfo& topic : *topics) {
-            rows.push_back({topic.name, std::to_string(raw(topic.next_position))});
-            if (shows_retention) rows.back().push_back(format_topic_policy(topic.policy));
-        }
-        write_stdout(format_table(rows, "lrl"));
+        write_stdout(format_topic_list(*topics));
     }
     return finish_output(ExitCode::success);
 }
@@ -120,57 +157,128 @@ std::string format_topic_settings(const TopicInfo::Settings& settings) {
     return fmt::format("{}", fmt::join(items, " "));
 }
 
+/// A topic or a partition with its available records, which only a client that may read can determine.
+struct TopicExtent {
+    TopicInfo topic;
+    std::optional<Position> first = {};
+    std::optional<uint64_t> bytes = {};
+
+    Json to_json() const {
+        Json json = topic_to_json(topic.name, topic.id, topic.next_position);
+        add_retention_json(json, topic);
+        return json.add("first_position", first)
+            .add("rule", topic.rule ? std::optional(rule_to_json(*topic.rule)) : std::nullopt)
+            .add("bytes", bytes)
+            .add("last_write_ms", topic.last_write_ms);
+    }
+};
+
+Result<std::vector<TopicExtent>> find_extents(Client& client, const std::vector<TopicInfo>& partitions) {
+    std::vector<TopicExtent> extents;
+    for (const TopicInfo& topic : partitions) {
+        TopicExtent& extent = extents.emplace_back(TopicExtent{topic});
+        const auto located = client.locate(Location::first(), topic.scope());
+        if (!located && located.error().code != Errc::denied) return located.error();
+        if (!located) continue;
+        extent.first = std::min(*located, topic.next_position);
+        extent.bytes = estimate_topic_bytes(topic, topic.next_position - *extent.first);
+    }
+    return extents;
+}
+
+/// Formats the totals of a topic, followed by a table of its partitions if it has several.
+std::string format_topic_description(const std::vector<TopicExtent>& extents, const std::string& retention) {
+    std::vector<std::vector<std::string>> table{{"PARTITION", "NAME", "ID", "FIRST POSITION", "NEXT POSITION", "SIZE"}};
+    std::optional<uint64_t> bytes = 0, last_write_ms;
+    std::string last_write = "never";
+    for (const auto& [topic, first, size] : extents) {
+        table.push_back({std::to_string(table.size() - 1), topic.name, std::to_string(raw(topic.id)),
+                         first ? std::to_string(raw(*first)) : "-", std::to_string(raw(topic.next_position)),
+                         size ? format_bytes(*size) : "-"});
+        bytes = bytes && size ? std::optional(*bytes + *size) : std::nullopt;
+        last_write_ms = std::max(last_write_ms, topic.last_write_ms);
+        if (topic.next_position != Position{1}) last_write = "unknown";
+    }
+    if (last_write_ms) last_write = format_time_ms(static_cast<int64_t>(*last_write_ms));
+    const TopicInfo& topic = extents[0].topic;
+    const std::string unreadable = "unknown without the read permission";
+    const std::string size_note = topic.has_gaps ? " before compaction" : "";
+    std::vector<std::vector<std::string>> rows{{"name", topic.name}};
+    if (extents.size() > 1)
+        rows.insert(rows.end(), {{"partitions", std::to_string(extents.size())}, {"retention", retention}});
+    else
+        rows.insert(rows.end(),
+                    {{"id", std::to_string(raw(topic.id))},
+                     {"retention", retention},
+                     {"first position", extents[0].first ? std::to_string(raw(*extents[0].first)) : unreadable},
+                     {"next position", std::to_string(raw(topic.next_position))}});
+    rows.push_back({"size", bytes ? "about " + format_bytes(*bytes) + size_note : unreadable});
+    rows.push_back({"last write", last_write});
+    if (topic.settings != TopicInfo::Settings{}) rows.push_back({"settings", format_topic_settings(topic.settings)});
+    return format_table(rows, "ll") + (extents.size() > 1 ? "\n" + format_table(table, "rlrrrr") : "");
+}
+
 Result<ExitCode> topic_describe(const Context& context, const TopicOptions& options) {
     TRY_VOID(check_topic_name(options.name));
     TRY(connection, connect(context));
-    const auto topic = connection.client.topic(options.name);
-    if (!topic) return fail_with_cluster(context, connection, topic.error());
-    const auto located = connection.client.locate(Location::first(), topic->scope());
-    if (!located && located.error().code != Errc::denied)
-        return fail_with_cluster(context, connection, located.error());
-    std::optional<Position> first;  // only a read can find it
-    std::optional<uint64_t> bytes;
-    if (located) {
-        first = std::min(*located, topic->next_position);
-        bytes = estimate_topic_bytes(*topic, topic->next_position - *first);
-    }
-    const std::optional<RetentionRule>& rule = topic->rule;
+    const auto partitions = client::find_partitions(connection.client, options.name);
+    if (!partitions) return fail_with_cluster(context, connection, partitions.error());
+    const auto extents = find_extents(connection.client, *partitions);
+    if (!extents) return fail_with_cluster(context, connection, extents.error());
     if (context.output != Output::text) {
-        Json json = topic_to_json(topic->name, topic->id, topic->next_position);
-        add_retention_json(json, *topic);
-        print_json(json.add("first_position", first)
-                       .add("rule", rule ? std::optional(rule_to_json(*rule)) : std::nullopt)
-                       .add("bytes", bytes)
-                       .add("last_write_ms", topic->last_write_ms));
-        return finish_output(ExitCode::success);
+        Json json = extents->front().to_json(), list = Json::array();
+        for (const TopicExtent& extent : *extents) list.add(extent.to_json());
+        print_json(extents->size() > 1 ? json.add("partitions", list) : json);
+    } else {
+        write_stdout(format_topic_description(
+            *extents, has_one_policy(*partitions) ? describe_topic_retention(connection.client, partitions->front())
+                                                  : kMixedRetention));
     }
-    const std::string no_write = topic->next_position == Position{1} ? "never" : "unknown";
-    const std::string unreadable = "unknown without the read permission";
-    const std::string size_note = topic->has_gaps ? " before compaction" : "";
-    std::vector<std::vector<std::string>> rows{
-        {"name", topic->name},
-        {"id", std::to_string(raw(topic->id))},
-        {"retention", describe_topic_retention(connection.client, *topic)},
-        {"first position", first ? std::to_string(raw(*first)) : unreadable},
-        {"next position", std::to_string(raw(topic->next_position))},
-        {"size", bytes ? "about " + format_bytes(*bytes) + size_note : unreadable},
-        {"last write", topic->last_write_ms ? format_time_ms(static_cast<int64_t>(*topic->last_write_ms)) : no_write}};
-    if (topic->settings != TopicInfo::Settings{}) rows.push_back({"settings", format_topic_settings(topic->settings)});
-    write_stdout(format_table(rows, "ll"));
     return finish_output(ExitCode::success);
 }
 
+/// Creates each of `names` with `count` partitions, unless it already has that many, and returns all partitions. Never
+/// adds partitions to an existing topic, because Kafka producers would then send a key to another partition.
+Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std::vector<std::string>& names,
+                                                      int64_t count) {
+    std::vector<TopicInfo> topics;
+    for (const std::string& name : names) {
+        auto partitions = client::create_partitioned_topic(client, name, count);
+        if (!partitions && partitions.error().reason == Reason::topic_exists) {
+            const Error exists = partitions.error();
+            partitions = client::find_partitions(client, name);
+            if (!partitions && partitions.error().reason == Reason::no_topic)
+                return wrap_error(exists, Errc::conflict,
+                                  fmt::format("cannot create topic {}: {}", name, exists.message),
+                                  fmt::format("delete the partitions that remain; see raftctl topic list {}:", name));
+        }
+        if (!partitions) return partitions.error();
+        if (std::ssize(*partitions) != count)
+            return error(
+                Errc::conflict, Reason::topic_exists,
+                fmt::format("topic {} already exists with {}", name, format_count(partitions->size(), "partition")),
+                "raftctl topic describe " + name);
+        topics.insert(topics.end(), partitions->begin(), partitions->end());
+    }
+    return topics;
+}
+
 Result<ExitCode> topic_create(const Context& context, const TopicOptions& options) {
-    TRY(names, distinct_topic_names(options.names));
+    TRY(names, check_topic_arguments(options));
     TRY(connection, connect(context));
-    const auto topics = connection.client.create_topics(names);
+    const auto topics = options.partitions == 0 ? connection.client.create_topics(names)
+                                                : create_with_partitions(connection.client, names, options.partitions);
     if (!topics) return fail_with_cluster(context, connection, topics.error());
-    if (context.output != Output::text)
-        print_topics_json(context, *topics, [](Json& json, const auto& topic) { json.add("created", topic.is_new); });
-    else
-        for (const TopicInfo& topic : *topics)
-            write_summary(context, topic.is_new ? fmt::format("created topic {}\n", topic.name)
-                                                : fmt::format("topic {} already exists\n", topic.name));
+    if (context.output != Output::text) {
+        print_topics_json(context, *topics,
+                          [&](Json& json, size_t index) { json.add("created", (*topics)[index].is_new); });
+        return finish_output(ExitCode::success);
+    }
+    const std::string suffix = options.partitions > 1 ? fmt::format(" with {} partitions", options.partitions) : "";
+    for (const TopicInfo& topic : *topics)
+        if (suffix.empty() || base_name_of(topic.name) == topic.name)
+            write_summary(context, topic.is_new ? fmt::format("created topic {}{}\n", topic.name, suffix)
+                                                : fmt::format("topic {} already exists{}\n", topic.name, suffix));
     return finish_output(ExitCode::success);
 }
 
@@ -198,14 +306,24 @@ Result<std::string> preview_topic_deletion(Client& client, const std::vector<std
         kept.empty() ? "" : ", and lose the older records that rules or settings keep for " + format_short_list(kept));
 }
 
-/// Warns if deleting `names` would remove a Kafka topic's first partition and keep its second one.
-void warn_of_remaining_partitions(const Context& context, Client& client, const std::vector<std::string>& names) {
-    for (const std::string& name : names)
-        if (const std::string next = partition_name(name, 1);
-            std::ranges::count(names, next) == 0 && client.topic(next))
-            print_note(context, fmt::format("warning: {1} is not deleted, and Kafka clients will see its records again "
-                                            "if {0} is recreated; list all partitions with raftctl topic list {0}:",
-                                            name, next));
+/// Returns `names`, with their partitions if `all_partitions` is set. Otherwise warns of partitions that would remain.
+Result<std::vector<std::string>> select_deleted_topics(const Context& context, Client& client,
+                                                       const std::vector<std::string>& names, bool all_partitions) {
+    std::vector<std::string> selected;
+    for (const std::string& name : names) {
+        TRY(partitions, client::find_partitions(client, name));
+        for (const TopicInfo& partition : partitions) {
+            if (all_partitions || partition.name == name) {
+                selected.push_back(partition.name);
+            } else if (std::ranges::count(names, partition.name) == 0) {
+                print_note(context, fmt::format("warning: {} has {} partitions, and {} is not deleted; add "
+                                                "--all-partitions to delete them all",
+                                                name, partitions.size(), partition.name));
+                break;
+            }
+        }
+    }
+    return distinct_topic_names(std::move(selected));
 }
 
 /// Deletes the topics. Returns them as they were just before, but only if the output format shows them.
@@ -223,15 +341,17 @@ Result<std::vector<TopicInfo>> delete_and_list_topics(const Context& context, Cl
 }
 
 Result<ExitCode> topic_delete(const Context& context, const TopicOptions& options) {
-    TRY(names, distinct_topic_names(options.names));
+    TRY(given, check_topic_arguments(options));
     TRY(connection, connect(context));
+    const auto selected = select_deleted_topics(context, connection.client, given, options.all_partitions);
+    if (!selected) return fail_with_cluster(context, connection, selected.error());
+    const std::vector<std::string>& names = *selected;
     const auto loss = preview_topic_deletion(connection.client, names);
-    if (loss) warn_of_remaining_partitions(context, connection.client, names);
     if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
     const auto topics = delete_and_list_topics(context, connection.client, names);
     if (!topics) return fail_with_cluster(context, connection, topics.error());
     if (context.output != Output::text)
-        print_topics_json(context, *topics, [](Json& json, const auto&) { json.add("deleted", true); });
+        print_topics_json(context, *topics, [](Json& json, size_t) { json.add("deleted", true); });
     else
         write_summary(context, fmt::format("deleted {}; the records in the log stay on disk until they are trimmed "
                                            "with the log, even after trim --erase\n",
@@ -259,11 +379,13 @@ void add_topic(Command& raftctl) {
     Command& create =
         topic.add_subcommand({.name = "create",
                               .summary = "create topics unless they exist",
-                              .examples = "raftctl topic create orders\nraftctl topic create orders/1 orders/2"});
-    create
-        .add_string("TOPIC", create.set_handler(topic_create).names,
-                    "names of up to 255 letters, digits and the characters . _ - : /")
+                              .examples = "raftctl topic create orders\nraftctl topic create clicks --partitions 6"});
+    TopicOptions& creation = create.set_handler(topic_create);
+    create.add_string("TOPIC", creation.names, "names of up to 255 letters, digits and the characters . _ - : /")
         .required();
+    create.add_number("--partitions N", creation.partitions,
+                      "give each topic N partitions for Kafka clients, named TOPIC, TOPIC:1 and so on",
+                      {1, kTopicsPerCommandMax});
     Command& remove =
         topic.add_subcommand({.name = "delete",
                               .summary = "delete topics and their cursors",
@@ -271,6 +393,7 @@ void add_topic(Command& raftctl) {
     TopicOptions& options = remove.set_handler(topic_delete);
     remove.add_string("TOPIC", options.names, "topics to delete; their records stay in the log until they are trimmed")
         .required();
+    remove.add_flag("--all-partitions", options.all_partitions, "delete all partitions instead of only partition 0");
     remove.add_confirm_flags(options.confirm);
 }
 

@@ -8,6 +8,7 @@
 #include "base/topic.h"
 #include "cli/framework/flags.h"
 #include "client/locate.h"
+#include "client/partitions.h"
 #include "raftd/client.h"
 
 namespace raftd::cli {
@@ -24,14 +25,14 @@ inline std::string topic_flag(const Scope& scope) {
 }
 
 /// Returns named_scope() with the topic's current ID, if it is a topic. Fails with the errors of client::find_topic().
-/// Prints a warning if the topic is only the first partition of a Kafka topic.
+/// Prints a warning if the topic is only the first of several partitions.
 inline Result<Scope> find_scope(const Context& context, Client& client, const std::string& name,
                                 TopicId expected_id = kNoTopic) {
     if (!named_scope(name).is_topic()) return named_scope(name);
     TRY(topic, client::find_topic(client, {name, expected_id}));
-    if (name.find_first_of("/:") == std::string::npos && client.topic(partition_name(name, 1)))
-        print_note(context, "warning: --topic selects only partition 0 of the Kafka topic " + name +
-                                "; list the other partitions with raftctl topic list " + name + ":");
+    if (client::check_partitioned_name(name) && client.topic(partition_name(name, 1)))
+        print_note(context, "warning: --topic selects only partition 0 of " + name + "; partition 1 is " +
+                                partition_name(name, 1) + ", and tail --all-partitions reads them all");
     return topic.scope();
 }
 

@@ -3,6 +3,7 @@
 //
 // Read next: topic_config.h, which translates the settings.
 #include "base/format.h"
+#include "client/partitions.h"
 #include "gateway/kafka/exchange.h"
 
 namespace raftd::gateway::kafka {
@@ -203,7 +204,7 @@ Failure check_creation(const Exchange& exchange, const CreateTopicsRequest::Topi
 /// Returns a request that creates the missing partitions of `topic`. `settings` apply only if partition 0 is missing.
 pb::Request make_creation(const std::string& topic, int32_t count, const pb::TopicSettings& settings) {
     pb::Request request;
-    add_partition_names(request, topic, static_cast<uint64_t>(count));
+    client::add_partition_names(request, topic, static_cast<uint64_t>(count));
     if (!TopicConfig().contains(settings)) *request.mutable_create_topics()->mutable_settings() = settings;
     return request;
 }
@@ -372,11 +373,6 @@ Failure admin_failure(const Error& cause) {
         case Reason::feature_level: return {ErrorCode::unsupported_version, message};
         default: return {ErrorCode::request_timed_out, message};
     }
-}
-
-void add_partition_names(pb::Request& request, const std::string& topic, uint64_t count) {
-    for (uint64_t index = 0; index < count; ++index)
-        request.mutable_create_topics()->add_names(partition_name(topic, index));
 }
 
 void handle_create_topics(Exchange& exchange, CreateTopicsRequest request) {

@@ -4,13 +4,13 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "client/partitions.h"
 #include "io/http.h"
 #include "proto/requests.h"
 
 namespace raftd::gateway::kafka {
 namespace {
 
-constexpr size_t kKafkaNameBytesMax = 249;
 /// Members accept a request of 4 KiB from any client. Protobuf adds up to kLookupBytesPerName to each name.
 constexpr size_t kLookupBytesMax = 4000, kLookupBytesPerName = 3;
 /// A reader reserves memory for a fetch response, a tail's window, and one entry beyond that window.
@@ -27,10 +27,7 @@ constexpr uint64_t kOverdrawnRequestBytesMax = 2u << 20;
 
 }  // namespace
 
-bool is_valid_topic_name(std::string_view name) {
-    return name == kAllTopic ||
-           (name.size() <= kKafkaNameBytesMax && name.find_first_of(":/") == name.npos && check_topic_name(name));
-}
+bool is_valid_topic_name(std::string_view name) { return name == kAllTopic || client::check_partitioned_name(name); }
 
 std::optional<std::pair<std::string, int32_t>> split_partition_name(std::string_view name) {
     const std::string_view topic = name.substr(0, name.find(':'));

@@ -375,8 +375,6 @@ bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, i
                  ListOffsetsResponse::Partition& result);
 /// Translates the error of a request that looks up or changes topics.
 Failure admin_failure(const Error& cause);
-/// Adds the first `count` partitions of `topic` to a request that creates topics.
-void add_partition_names(pb::Request& request, const std::string& topic, uint64_t count);
 
 // The request handlers, by source file. Connection handles ApiVersions and SASL itself.
 

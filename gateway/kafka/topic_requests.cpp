@@ -2,6 +2,7 @@
 // The partitions of the Kafka topic `t` are the raftd topics t, t:1, t:2 and so on, up to the first name that does not
 // exist.
 #include "base/format.h"
+#include "client/partitions.h"
 #include "gateway/kafka/brokers.h"
 #include "gateway/kafka/exchange.h"
 
@@ -119,7 +120,7 @@ void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries
                      !exchange.may(Permission::append, name))
                 topic.error = ErrorCode::unknown_topic_or_partition;
             else if (static_cast<uint64_t>(creation.create_topics().names_size()) + count <= kTopicsPerCommandMax)
-                add_partition_names(creation, name, count);
+                client::add_partition_names(creation, name, count);
             else
                 topic.error = ErrorCode::leader_not_available;  // the client's retry creates the topic
         }

@@ -77,7 +77,8 @@ class Interfaces(unittest.TestCase):
             self.assertEqual(times[start::3], [record["timestamp_ms"] for record in records[start::3]])
 
     def test_partitions_are_topics_and_offsets_start_at_zero(self):
-        self.cluster.run("topic", "create", "split", "split:1", "split:2", "split:4", "other/name")
+        self.cluster.run("topic", "create", "split", "--partitions", 3)
+        self.cluster.run("topic", "create", "split:4", "other/name")
         topics = json.loads(self.cluster.kcat("-L", "-J").stdout)["topics"]
         self.assertEqual({topic["topic"]: len(topic["partitions"]) for topic in topics
                           if topic["topic"].startswith(("split", "other"))}, {"split": 3})
@@ -85,8 +86,6 @@ class Interfaces(unittest.TestCase):
         self.assertEqual(self.cluster.run("get", "--topic", "split:2", 2).stdout, "b")
         for start, expected in ((0, b"0a1b2c"), (2, b"2c"), (-2, b"1b2c"), (-5, b"0a1b2c"), ("end", b"")):
             self.assertEqual(self.consume("split", "%o%s", "-p", 2, "-o", start), expected, start)
-        self.assertIn("split:1 is not deleted", self.cluster.run("topic", "delete", "split", "--dry-run").stderr)
-        self.assertNotIn("not deleted", self.cluster.run("topic", "delete", "split", "split:1", "--dry-run").stderr)
         self.assertIn("add --topic", self.cluster.run("cursor", "delete", "kafka/none", check=6).stderr)
 
     def test_http_clients_cannot_open_the_producers_of_kafka_clients(self):

@@ -91,6 +91,20 @@ class Sharing(unittest.TestCase):
                      "append --topic secret x", "cursor set other 1 --topic shop.b", "topic delete secret --yes"):
             self.assertIn("hint: ", run(line, check=DENIED).stderr, line)
 
+    def test_a_grant_for_a_name_covers_exactly_its_partitions(self):
+        run = self.certificate("clicks", allow("append:clicks", "read:clicks", "admin:clicks", "cursor:clicks"))
+        run("topic create clicks --partitions 2")
+        for topic in ("clicks", "clicks2", "clicks:1", "clicks:1:2"):
+            self.cluster.run("append", "--topic", topic, topic)
+        self.assertRegex(run("topic list").stdout, r"^NAME.*\nclicks +2 +2\n$")
+        self.assertEqual(run("tail --topic clicks --all-partitions").stdout, "clicks\nclicks:1\n")
+        self.assertEqual(run("tail --topic clicks --all-partitions --cursor clicks --exec cat").stdout,
+                         "clicksclicks:1")
+        for line in ("tail --topic clicks*", "tail --topic clicks2@*", "cursor set clicks 1 --topic secret@*"):
+            run(line, check=DENIED)
+        run("tail --topic clicks:1@*", check=2)
+        self.assertIn("deleted 2 topics", run("topic delete clicks --all-partitions --yes").stdout)
+
     def test_an_admin_grant_alone_still_asks_for_confirmation(self):
         self.cluster.run("append", "--topic", "old", "a", "b")
         run = self.certificate("janitor", allow("admin:old"))

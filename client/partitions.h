@@ -1,0 +1,35 @@
+// Partitioned topics, as Kafka clients and raftctl see them. The partitions of `t` are the topics t, t:1, t:2 and so
+// on, up to the first name that does not exist (docs/guides/topics.md). The functions that take a Client block for at
+// most its timeout, and are implemented in requests.cpp. The others are pure.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "raftd/client.h"
+
+namespace raftd::pb {
+class Request;
+}
+
+namespace raftd::client {
+
+/// Fails with `bad_input` unless the topic `name` can have partitions, which requires that Kafka allows the name.
+Result<void> check_partitioned_name(std::string_view name);
+
+/// Adds the first `count` partitions of `topic` to a request that creates topics.
+void add_partition_names(pb::Request& request, std::string_view topic, uint64_t count);
+
+/// Creates the topic `name` with `count` partitions, and returns them. Fails with Reason::topic_exists if one of them
+/// exists, which can also be the result of a retry of this call.
+Result<std::vector<TopicInfo>> create_partitioned_topic(Client& client, std::string_view name, int64_t count);
+
+/// Returns the topic `name`, followed by its further partitions. Fails with the errors of Client::topic().
+Result<std::vector<TopicInfo>> find_partitions(Client& client, const std::string& name);
+
+/// Returns the partitions of topics[index] that are in `topics`, starting with that topic itself. Requires that
+/// `topics` is sorted by name.
+std::vector<TopicInfo> collect_partitions(const std::vector<TopicInfo>& topics, size_t index);
+
+}  // namespace raftd::client

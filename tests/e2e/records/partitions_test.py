@@ -1,0 +1,100 @@
+"""Tests that raftctl treats the partitions of a topic as one topic, and never includes a topic with a similar name."""
+
+import json
+import unittest
+
+from tests.harness.cluster import Cluster, main
+
+SIMILAR = ("t-old", "t2", "t:0", "t:01", "t:1:2", "t:x")
+
+
+class Partitions(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(1, gateways=0))
+
+    def run_line(self, line, **options):
+        return self.cluster.run(*line.split(), **options)
+
+    def document(self, line):
+        return json.loads(self.run_line(line + " -o json").stdout)
+
+    def names(self):
+        return [topic["name"] for topic in self.document("topic list")["topics"]]
+
+    def test_create_is_repeatable_and_never_changes_the_number_of_partitions(self):
+        self.assertEqual(self.run_line("topic create t --partitions 3").stdout, "created topic t with 3 partitions\n")
+        self.assertIn("t already exists with 3", self.run_line("topic create t --partitions 3").stdout)
+        self.assertEqual([(topic["name"], topic["created"])
+                          for topic in self.document("topic create t u --partitions 3")["topics"]],
+                         [("t", False), ("t:1", False), ("t:2", False), ("u", True), ("u:1", True), ("u:2", True)])
+        for count in (1, 4):
+            self.assertIn("with 3 partitions", self.run_line(f"topic create t --partitions {count}", check=7).stderr)
+        self.run_line("topic delete u --yes")
+        self.assertIn("u:1 already exists", self.run_line("topic create u --partitions 2", check=7).stderr)
+        for arguments in ("v --partitions 0", "v --partitions 1025", "v a/b --partitions 2", "t:1 --partitions 2",
+                          "v" * 250 + " --partitions 2"):
+            self.run_line("topic create " + arguments, check=2)
+        self.assertEqual(self.names(), ["t", "t:1", "t:2", "u:1", "u:2"])
+
+    def test_list_and_describe_show_one_topic(self):
+        self.run_line("topic create a/b a/b:1 t-old")
+        self.assertNotIn("partitions", self.run_line("topic list").stdout.lower() + str(self.document("topic list")))
+        self.run_line("topic create t --partitions 12")
+        self.run_line("topic create t:13")
+        self.run_line("append --topic t:10 a b")
+        self.assertEqual([line.split() for line in self.run_line("topic list").stdout.splitlines()[1:]],
+                         [["a/b", "1", "1"], ["a/b:1", "1", "1"], ["t", "12", "1", "to", "3"], ["t-old", "1", "1"],
+                          ["t:13", "1", "1"]])
+        partitions = ["t"] + [f"t:{index}" for index in range(1, 12)]
+        listed = {topic["name"]: topic for topic in self.document("topic list")["topics"]}
+        self.assertLessEqual(set(partitions), set(listed))
+        for topic in (listed["t"], self.document("topic describe t")):
+            self.assertEqual([partition["name"] for partition in topic["partitions"]], partitions)
+            self.assertEqual((topic["next_position"], topic["partitions"][10]["next_position"]), (1, 3))
+        self.assertRegex(self.run_line("topic describe t").stdout,
+                         r"(?s)^name +t\npartitions +12\n.*size +about [1-9].*last write +2.*\n +10 +t:10 +\d+ +1 +3 ")
+        for name in ("t:1", "a/b"):
+            self.assertNotIn("partition", self.run_line("topic describe " + name).stdout)
+        self.assertIn("t-old", self.run_line("topic describe t-odl", check=6).stderr)
+        self.run_line("retention set --topic t:3 --forever")
+        for line in ("topic list", "topic describe t"):
+            self.assertIn("differs by partition", self.run_line(line).stdout)
+
+    def test_tail_reads_all_partitions_and_nothing_else(self):
+        self.run_line("topic create t --partitions 3")
+        for name in ("t:2", *SIMILAR, "t", "t:1"):
+            self.run_line(f"append --topic {name} {name}")
+        done = self.run_line("tail --topic t")
+        self.assertEqual(done.stdout, "t\n")
+        self.assertIn("--all-partitions", done.stderr)
+        # The loss of another topic's records must not fail the read, even before the start of the log.
+        self.run_line("retention set --topic t --forever")
+        self.run_line("trim --before end --yes")
+        done = self.run_line("tail --topic t --all-partitions")
+        self.assertEqual((done.stdout, done.stderr), ("t:2\nt\nt:1\n", ""))
+        consume = "tail --topic t --all-partitions --cursor c --exec cat"
+        self.assertEqual(self.run_line(consume).stdout, "t:2tt:1")
+        self.run_line("append --topic t:3 later")
+        self.assertEqual(self.run_line(consume).stdout, "later")
+        self.run_line("cursor delete c --topic t@*")
+        self.assertIn("no topic matches", self.run_line("tail --topic t- --all-partitions").stderr)
+        for arguments in ("", "--topic t*", "--topic t:1"):
+            self.run_line("tail --all-partitions " + arguments, check=2)
+        for pattern in ("@*", "t*@*", "t@*@*", "t:1@*"):
+            self.run_line("tail --topic " + pattern, check=2)
+
+    def test_delete_removes_all_partitions_only_with_the_flag(self):
+        self.run_line("topic create t u --partitions 3")
+        self.cluster.run("topic", "create", *SIMILAR)
+        self.assertIn("t:2 is not deleted", self.run_line("topic delete t t:1 --dry-run").stderr)
+        self.assertNotIn("not deleted", self.run_line("topic delete t t:1 t:2 --dry-run").stderr)
+        self.assertIn("--all-partitions", self.run_line("topic delete u --yes").stderr)
+        self.assertIn("3 topics", self.run_line("topic delete t --all-partitions", check=2).stderr)
+        self.run_line("topic delete t:1 --all-partitions --yes", check=2)
+        self.run_line("topic delete t missing --all-partitions --yes", check=6)
+        self.assertEqual(self.run_line("topic delete t --all-partitions --yes").stderr, "")
+        self.assertEqual(self.names(), [*SIMILAR, "u:1", "u:2"])
+
+
+if __name__ == "__main__":
+    main()
