@@ -90,7 +90,8 @@ private:
     bool reject() {
         if (place_ == Place::outside) return stop("a record must be a JSON object");
         if (place_ == Place::headers) return stop("a header must be a JSON object");
-        if (field_ == "size" || field_ == "headers_omitted") return stop("the record was truncated when it was read");
+        if (field_ == "size" || field_ == "key_size" || field_ == "headers_omitted")
+            return stop("the record was truncated when it was read");
         return stop(fmt::format("field {} is unknown or has the wrong type", quote_json(field_.substr(0, 64))));
     }
     bool stop(std::string problem) {

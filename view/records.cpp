@@ -161,14 +161,29 @@ std::string format_header_json(const RecordHeader& header, DataEncoding encoding
            (header.value ? format_data_field(as_bytes(*header.value), encoding, "value") : "\"value\":null") + "}";
 }
 
+/// Returns at most `bytes_max` bytes of `data`, which must be longer, without splitting a UTF-8 sequence.
+static ByteView truncate_text(ByteView data, size_t bytes_max) {
+    size_t end = bytes_max;
+    while (end > 0 && (data[end] & std::byte{0xc0}) == std::byte{0x80}) --end;
+    return data.first(bytes_max - end < 4 ? end : bytes_max);
+}
+
 /// Returns the `key`, `tombstone` and `headers` fields, each followed by a comma. Omits metadata that cannot be parsed,
 /// because members store any bytes. Also omits large headers, because empty ones take twelve times as much space in
-/// JSON.
-static std::string format_metadata_fields(ByteView encoded, DataEncoding encoding) {
-    constexpr size_t kHeadersBytesMax = 64u << 10;
+/// JSON. Truncates a large key to `bytes_max`, so that a preview of many records remains small.
+static std::string format_metadata_fields(ByteView encoded, DataEncoding encoding, uint64_t bytes_max) {
+    constexpr size_t kHeadersBytesMax = 64u << 10, kWholeKeyBytesMax = 64u << 10;
     std::optional<RecordMetadata> metadata = RecordMetadata::decode(encoded);
     if (!metadata) return {};
-    std::string json = metadata->key ? format_data_field(as_bytes(*metadata->key), encoding, "key") + "," : "";
+    std::string json;
+    if (metadata->key) {
+        ByteView key = as_bytes(*metadata->key);
+        if (key.size() > kWholeKeyBytesMax && key.size() > bytes_max) {
+            json = "\"key_size\":" + std::to_string(key.size()) + ",";
+            key = truncate_text(key, bytes_max);
+        }
+        json += format_data_field(key, encoding, "key") + ",";
+    }
     if (metadata->is_null) json += "\"tombstone\":true,";
     if (metadata->headers.empty()) return json;
     if (metadata->headers.size() > kHeadersBytesMax) return json + "\"headers_omitted\":true,";
@@ -186,13 +201,10 @@ std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView dat
     if (extras.topic != kNoTopic)
         json += "\"topic\":" + (extras.topic_name.empty() ? "null" : quote_json(extras.topic_name)) +
                 ",\"position\":" + std::to_string(raw(extras.position)) + ",";
-    if (!extras.metadata.empty()) json += format_metadata_fields(extras.metadata, encoding);
+    if (!extras.metadata.empty()) json += format_metadata_fields(extras.metadata, encoding, bytes_max);
     if (data.size() > bytes_max) {
         json += "\"size\":" + std::to_string(data.size()) + ",";
-        size_t end = bytes_max;
-        // Avoid splitting a UTF-8 sequence.
-        while (end > 0 && (data[end] & std::byte{0xc0}) == std::byte{0x80}) --end;
-        data = data.first(bytes_max - end < 4 ? end : bytes_max);
+        data = truncate_text(data, bytes_max);
     }
     return json + format_data_field(data, encoding) + "}";
 }

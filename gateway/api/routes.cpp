@@ -77,7 +77,8 @@ const std::vector<Route> kRoutes{
       {"format", ParamType::format, "`jsonl` (default), `lines`, `nul`, `length` or `raw`"},
       {"data", ParamType::encoding, "how `jsonl` encodes the record data: `auto` (default), `text` or `base64`"},
       {"bytes", ParamType::number,
-       "truncate each record to this many bytes (`jsonl` only); `size` gives the full length"},
+       "truncate each record to this many bytes (`jsonl` only); `size` gives the full length. A key of more than "
+       "64 KiB is also truncated, and `key_size` gives its length"},
       {"stale", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
       {"max_lag", ParamType::duration, "with `stale`: fail if the member may be lagging by more than this duration"},
       {kReadTopic.name, ParamType::pattern,

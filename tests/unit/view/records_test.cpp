@@ -130,8 +130,9 @@ TEST(RecordJson, RejectsInputThatWouldLoseInformation) {
     for (const char* json :
          {"", "[]", "1", R"({"data":"a"} {})", R"({"key":"k"})", R"({"data":null})", R"({"data":1})", R"({"data":{}})",
           R"({"data":"a","data_base64":"YQ=="})", R"({"data_base64":"YQ"})", R"({"data_base64":"Y=Q="})",
-          R"({"data":"a","tombstone":true})", R"({"data":"a","size":9})", R"({"data":"","headers_omitted":true})",
-          R"({"data":"","kye":"k"})", R"({"data":"","headers":[{"value":"v"}]})", R"({"data":"","headers":["a"]})"})
+          R"({"data":"a","tombstone":true})", R"({"data":"a","size":9})", R"({"data":"a","key":"k","key_size":9})",
+          R"({"data":"","headers_omitted":true})", R"({"data":"","kye":"k"})",
+          R"({"data":"","headers":[{"value":"v"}]})", R"({"data":"","headers":["a"]})"})
         EXPECT_FALSE(parse_record_json(json)) << json;
 }
 
