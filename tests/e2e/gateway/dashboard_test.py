@@ -1,15 +1,19 @@
 """Tests the dashboard at `GET /` in a real browser: while the leader or the gateway is killed, with records that look
 like markup, on a narrow screen, and without a mouse."""
 
+import base64
 import json
 import os
 import signal
+import socket
+import struct
 import time
 import unittest
 import urllib.request
 
 from tests.harness.browser import PROGRAM, Browser
-from tests.harness.cluster import Cluster, main, until
+from tests.harness.cluster import TIMEOUT, Cluster, main, until
+from tests.harness.kafka import KafkaCluster
 from tests.harness.lossy_proxy import LossyProxy
 
 STATE = "document.getElementById('state').textContent"
@@ -21,14 +25,27 @@ MARKUP = "<img src=x onerror=\"document.title='owned'\">"
 
 
 @unittest.skipUnless(PROGRAM, "NOT TESTED: the dashboard in a browser (chromium-headless-shell is not installed)")
-class Dashboard(unittest.TestCase):
-    def setUp(self):
-        self.cluster = self.enterContext(Cluster(3))
+class PageTest(unittest.TestCase):
+    def open(self, cluster):
+        self.cluster = self.enterContext(cluster)
         self.url = self.cluster.url()
         self.browser = self.enterContext(Browser())
         self.browser.set_viewport(1280, 800, "light")
         self.browser.open(self.url + "/")
         self.browser.wait(f"{STATE} === 'demo is healthy'", "the state on the page")
+
+    def send(self, method, target, body=None):
+        urllib.request.urlopen(urllib.request.Request(self.url + target, body, method=method)).close()
+
+    def wait_for_rows(self, section, columns, expected):
+        cells = f"[...document.querySelectorAll('#{section} tbody tr')].slice(0, 3).map((row) => " \
+                f"{json.dumps(columns)}.map((i) => row.cells[i].textContent))"
+        self.browser.wait(f"JSON.stringify({cells}) === JSON.stringify({json.dumps(expected)})", f"the rows {expected}")
+
+
+class Dashboard(PageTest):
+    def setUp(self):
+        self.open(Cluster(3))
 
     def leader_shown(self):
         return self.browser.run("document.querySelector('#members .leads')?.parentNode.firstChild.textContent")
@@ -134,16 +151,69 @@ class Dashboard(unittest.TestCase):
         self.assertEqual((slow[:3], done), (["slow", "2", "2"], ["done", "4", "0", "caught up"]))
         self.assertRegex(slow[3], r"^[\d.]+ s$")
 
-    def test_lists_searches_and_reads_topics(self):
-        def send(method, target, body=None):
-            urllib.request.urlopen(urllib.request.Request(self.url + target, body, method=method)).close()
+    def test_shows_a_partitioned_topic_as_one(self):
+        browser = self.browser
+        self.cluster.run("topic", "create", "clicks", "--partitions", 1024)  # more than one page of the list
+        self.cluster.run("topic", "create", "clicks-old", "gap", "gap:2")
+        self.cluster.run("append", "--topic", "clicks", "a")
+        self.cluster.run("append", "--topic", "clicks:999", "b", "c")
+        self.cluster.run("retention", "set", "--topic", "clicks", "--compact", "--yes")
+        self.wait_for_rows("topics", [0, 1],
+                           [["clicks (1,024\xa0partitions)", "3 in total"], ["clicks-old", "–"], ["gap", "–"]])
+        self.assertEqual(browser.run("document.querySelector('#topics h2').textContent"), "Topics (4)")
+        browser.run("document.querySelector('#topics a').click()")
+        browser.wait("!$('partition').hidden && $('partition').length === 1024", "the menu of partitions")
+        browser.run("$('partition').selectedIndex = 999; $('partition').dispatchEvent(new Event('change'))")
+        browser.wait(f"{RECORDS}.join() === 'c,b' && !$('partition').hidden", "the records of the partition")
+        self.assertEqual(browser.run("$('partition').selectedOptions[0].text"), "Partition 999")
+        self.assertRegex(browser.run("$('about-topic').textContent"), r"Kept forever, compacted \(rule clicks\)$")
+        browser.run("location.hash = '#topic=gap:2'")
+        browser.wait("topic.name === 'gap:2'", "another topic")
+        self.assertTrue(browser.run("loadTopicBounds().then(() => $('partition').hidden)"))
 
-        def wait_for_rows(section, columns, expected):
-            cells = f"[...document.querySelectorAll('#{section} tbody tr')].slice(0, 3).map((row) => " \
-                    f"{json.dumps(columns)}.map((i) => row.cells[i].textContent))"
-            browser.wait(f"JSON.stringify({cells}) === JSON.stringify({json.dumps(expected)})", f"the rows {expected}")
+    def test_shows_keys_headers_and_tombstones(self):
+        def fields_of(lsn):
+            browser.run(f"openRecord({lsn})")
+            return browser.run("[...$('fields').querySelectorAll('dd')].map((node) => node.textContent)")
 
         browser = self.browser
+        self.cluster.run("append", "plain")
+        browser.wait(f"{RECORDS}[0] === 'plain'", "the record on the page")
+        browser.run("pollLists()")
+        self.assertNotRegex(browser.run("document.body.innerText"), r"(?i)key|header|partition|group|topic|kafka")
+        records = [
+            {"key": MARKUP, "data": "a", "headers": [{"name": MARKUP, "value": MARKUP}, {"name": "", "value": None},
+                                                     {"name_base64": "/w==", "value": "v" * 2000}]},
+            {"key_base64": base64.b64encode(b"\0\xc8").decode(), "tombstone": True},
+            {"key": "k" * 1_000_000, "data": "b"},
+            {"key": "", "data": "c", "headers": [{"name": "large", "value": "v" * 60_000}]},
+            {"data": "d", "headers": [{"name": "h", "value": ""}] * 1000}]
+        for record in records:
+            self.send("POST", "/v1/records?format=jsonl", json.dumps(record).encode())
+        browser.wait(f"{RECORDS}.length === 6", "the records on the page")
+        self.assertEqual(browser.run(RECORDS), ["d", "(empty)c", "k" * 200 + "… (977 KiB)b", "\\x00\\xc8(tombstone)",
+                                                MARKUP + "a", "plain"])
+        self.assertLess(browser.run("recordsAt('last=6').then((found) => JSON.stringify(found).length)"), 200_000)
+
+        browser.set_viewport(320, 640, "light")
+        self.assertEqual(fields_of(2), [MARKUP, f"{MARKUP}: {MARKUP}", "(empty): (null)",
+                                        "\\xff: " + "v" * 1024 + "… (2 KiB)"])
+        self.assertEqual(browser.run("[document.images.length, document.documentElement.scrollWidth <= 320, "
+                                     "$('record').scrollWidth <= $('record').clientWidth]"), [0, True, True])
+        self.assertEqual(fields_of(3), ["\\x00\\xc8"])
+        self.assertRegex(browser.run("$('meta').textContent"), "tombstone$")
+        self.assertEqual(fields_of(4), ["k" * 1024 + "… (977 KiB)"])
+        self.assertEqual(fields_of(5), ["(empty)", "large: " + "v" * 1024 + "… (59 KiB)"])
+        self.assertEqual(fields_of(6)[49:], ["h: (empty)", "(950 more)"])
+        browser.run("showFields({headers_omitted: true})")  # only a Kafka client can append such headers
+        self.assertIn("larger than 64 KiB", browser.run("$('fields').textContent"))
+        self.assertEqual((fields_of(1), browser.run("$('record').querySelector('pre').hidden")), ([], False))
+        self.click("close")
+        self.search("onerror")
+        browser.wait(f"{RECORDS}.length === 1 && {RECORDS}[0].endsWith('>a')", "the record whose key matches")
+
+    def test_lists_searches_and_reads_topics(self):
+        browser, send, wait_for_rows = self.browser, self.send, self.wait_for_rows
         self.assertTrue(browser.run("document.getElementById('topics').hidden"))
         send("POST", "/v1/records?topic=mail", b"hi")
         send("POST", "/v1/records?topic=shop/orders&format=lines", "".join(f"Job {i}\n" for i in range(1, 61)).encode())
@@ -274,6 +344,30 @@ class Dashboard(unittest.TestCase):
         browser.press("Escape", 27)
         browser.wait("!document.getElementById('record').open", "the dialog to close")
         self.assertTrue(browser.run("document.activeElement.matches('.lsn')"))
+
+
+class KafkaDashboard(PageTest):
+    def setUp(self):
+        self.open(KafkaCluster(1))
+
+    def test_shows_the_settings_that_a_kafka_client_gave_a_topic(self):
+        def text(value):
+            return struct.pack(">h", len(value)) + value
+
+        # CreateTopics version 2, for one topic with one partition and two settings.
+        request = (struct.pack(">hhi", 19, 2, 1) + text(b"test") + struct.pack(">i", 1) + text(b"users")
+                   + struct.pack(">ihii", 1, 1, 0, 2) + text(b"cleanup.policy") + text(b"compact,delete")
+                   + text(b"retention.ms") + text(b"172800000") + struct.pack(">i?", TIMEOUT * 1000, False))
+        self.cluster.run("wait", "healthy")
+        host, port = self.cluster.bootstrap().split(":")
+        with socket.create_connection((host, int(port)), TIMEOUT) as connection:
+            connection.sendall(struct.pack(">i", len(request)) + request)
+            self.assertEqual(connection.makefile("rb").read(25)[16:], text(b"users") + b"\0\0")
+        self.browser.run("location.hash = '#topic=users'")
+        kept = "$('about-topic').lastChild?.textContent"
+        self.browser.wait(f"{kept} === 'Kept 2 d, compacted (settings)'", "the settings")
+        self.cluster.run("retention", "set", "--topic", "u*", "--age", "7d", "--yes")
+        self.browser.wait(f"/^Kept 7 d.* .rule u. and settings.$/.test({kept})", "the rule and the settings")
 
 
 if __name__ == "__main__":
