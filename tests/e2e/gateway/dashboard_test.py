@@ -7,13 +7,14 @@ import os
 import signal
 import socket
 import struct
+import subprocess
 import time
 import unittest
 import urllib.request
 
 from tests.harness.browser import PROGRAM, Browser
 from tests.harness.cluster import TIMEOUT, Cluster, main, until
-from tests.harness.kafka import KafkaCluster
+from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.lossy_proxy import LossyProxy
 
 STATE = "document.getElementById('state').textContent"
@@ -349,6 +350,29 @@ class Dashboard(PageTest):
 class KafkaDashboard(PageTest):
     def setUp(self):
         self.open(KafkaCluster(1))
+
+    @requires_kcat
+    def test_shows_each_group_once_with_its_total_lag(self):
+        run, browser = self.cluster.run, self.browser
+        self.assertTrue(browser.run("loadGroups().then(() => groupPage.groups.length === 0 && $('groups').hidden)"))
+        run("topic", "create", "orders", "idle", "--partitions", 2)
+        run("append", "--topic", "orders", "a")
+        run("append", "--topic", "orders:1", "b", "c")
+        for partition in ("orders", "orders:1"):
+            run("cursor", "set", "kafka/billing", 1, "--topic", partition)
+        run("cursor", "set", "mailer", 4)
+        consumer = self.enterContext(subprocess.Popen(["kcat", "-b", self.cluster.bootstrap(), "-G", MARKUP, "-q",
+                                                       "idle"], stdout=subprocess.DEVNULL))
+        self.addCleanup(consumer.kill)
+        self.wait_for_rows("groups", [0, 1, 2, 3], [["billing", "empty", "0", "3"], [MARKUP, "active", "1", "0"]])
+        self.wait_for_rows("cursors", [0], [["mailer"]])
+        browser.run("document.querySelector('#groups button').click()")
+        self.wait_for_rows("cursors", [0, 2], [["kafka/billing in orders:1", "2"], ["kafka/billing in orders", "1"]])
+        browser.run("document.querySelector('#groups button').click()")
+        self.wait_for_rows("cursors", [0], [["mailer"]])
+        browser.set_viewport(320, 640, "light")
+        self.assertEqual(browser.run("[document.images.length, document.documentElement.scrollWidth <= 320]"),
+                         [0, True])
 
     def test_shows_the_settings_that_a_kafka_client_gave_a_topic(self):
         def text(value):
