@@ -80,6 +80,7 @@ public:
     /// Selects the topic `name`, which must have the ID `id` unless that is kNoTopic. The constructor is implicit, so a
     /// name can be passed wherever a Scope is expected. An empty name is invalid, and never selects the entire log.
     /// A name that ends with `*` is a pattern, which selects the topics whose names start with the rest of it.
+    /// The pattern `NAME@*` instead selects the topic NAME and its partitions.
     template <class Name>
     requires std::is_convertible_v<const Name&, std::string_view> Scope(const Name& name, TopicId id = kNoTopic)
         : name_(std::string_view(name)), id_(id), is_topic_(!name_.ends_with('*')) {}

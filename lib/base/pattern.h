@@ -13,7 +13,7 @@ namespace raftd {
 class Pattern {
 public:
     /// Parses `text`. Fails with `bad_input` if it is empty, has a `*` anywhere but at the end, or cannot match any
-    /// topic name.
+    /// topic name. Reads and cursors write the exact name NAME as `NAME@*`, which gives the same pattern.
     static Result<Pattern> parse(std::string_view text);
 
     const std::string& text() const { return text_; }
