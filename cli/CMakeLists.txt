@@ -117,6 +117,12 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
 target_link_libraries(raftd_cli PRIVATE CLI11::CLI11)
 target_compile_definitions(raftd_cli PRIVATE RAFTD_VERSION="${PROJECT_VERSION}")
 
+# These files are outside the unity batches, which keeps libcurl's macros out of other files. raftctl needs only the
+# headers of libcurl, because it loads the library on first use.
+target_sources(raftd_cli PRIVATE backup/s3_bucket.cpp backup/s3_protocol.cpp)
+target_include_directories(raftd_cli SYSTEM PRIVATE ${CURL_INCLUDE_DIRS})
+target_link_libraries(raftd_cli PRIVATE ${CMAKE_DL_LIBS})
+
 # This is the only file of the library that includes CLI11.
 set_source_files_properties(framework/flags.cpp PROPERTIES
     COMPILE_OPTIONS "${RAFTD_CLI11_OPTIONS}" SKIP_PRECOMPILE_HEADERS ON SKIP_UNITY_BUILD_INCLUSION ON)

@@ -62,7 +62,8 @@ HEAVY = {
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "view/record_json.cpp", "daemon/*", "cli/*", "examples/kv/*"],
     "openssl/": ["lib/base/sha256.cpp", "lib/io/asio/tls*", "lib/io/asio/health_probe.cpp", "cli/tls/authority.cpp",
-                 "examples/kv/checkpoint.cpp"],
+                 "cli/backup/s3_protocol.cpp", "examples/kv/checkpoint.cpp"],
+    "curl/": ["cli/backup/s3_bucket.cpp"],
     "leveldb/": ["snapshot/state/leveldb_store.cpp", "tests/*"],
     "gtest/": ["tests/*"],
 }

@@ -19,3 +19,5 @@ raftd_add_unit_tests(cli LONG BATCH_SIZE 20
         restore_test.cpp
         resume_skipper_test.cpp
     LINK raftd_cli raftd_sim)
+
+raftd_add_unit_tests(s3 SOURCES s3_test.cpp LINK raftd_cli)

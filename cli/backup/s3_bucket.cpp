@@ -1,0 +1,383 @@
+// Sends the requests of an S3 bucket with libcurl's multi interface, which runs them in parallel on the calling thread
+// and keeps the connections open between calls.
+//
+// libcurl is loaded on first use. It depends on about 30 libraries, so linking it would add 7 ms of CPU time to every
+// raftctl command.
+#include "cli/backup/s3_bucket.h"
+
+#include <curl/curl.h>
+#include <dlfcn.h>
+
+#include <algorithm>
+#include <ctime>
+#include <list>
+
+#include "base/check.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "cli/backup/s3_protocol.h"
+#include "cli/framework/command.h"
+#include "cli/framework/deadline.h"
+
+namespace raftd::cli {
+namespace {
+
+constexpr size_t kS3TransfersMax = 16;
+constexpr size_t kS3ErrorBytesMax = 64 << 10;
+constexpr size_t kS3PageBytesMax = 8 << 20;  // A page has 1,000 keys of at most 3 KiB each when encoded.
+constexpr int kS3EmptyPagesMax = 1000;       // Pages can be empty if a bucket has many delete markers.
+
+/// The functions of libcurl.
+struct Libcurl {
+    void* library = ::dlopen("libcurl.so.4", RTLD_NOW);
+    bool is_complete = library != nullptr;
+    void* find(const char* name) {
+        void* function = is_complete ? ::dlsym(library, name) : nullptr;
+        is_complete = function != nullptr;
+        return function;
+    }
+#define CURL_FUNCTION(name) decltype(&curl_##name) name = reinterpret_cast<decltype(&curl_##name)>(find("curl_" #name))
+    CURL_FUNCTION(easy_init);
+    CURL_FUNCTION(easy_setopt);
+    CURL_FUNCTION(easy_getinfo);
+    CURL_FUNCTION(easy_header);
+    CURL_FUNCTION(easy_strerror);
+    CURL_FUNCTION(easy_cleanup);
+    CURL_FUNCTION(slist_append);
+    CURL_FUNCTION(slist_free_all);
+    CURL_FUNCTION(multi_init);
+    CURL_FUNCTION(multi_setopt);
+    CURL_FUNCTION(multi_add_handle);
+    CURL_FUNCTION(multi_perform);
+    CURL_FUNCTION(multi_poll);
+    CURL_FUNCTION(multi_info_read);
+    CURL_FUNCTION(multi_remove_handle);
+    CURL_FUNCTION(multi_cleanup);
+#undef CURL_FUNCTION
+};
+
+const Libcurl& libcurl() {
+    static const Libcurl functions;
+    return functions;
+}
+
+/// A request and, once it has succeeded, its result.
+struct S3Request {
+    S3RequestHead head;
+    std::string key;                // for a listing, the prefix of the keys
+    std::string_view body;          // owned by the caller
+    size_t response_bytes_max = 0;  // The rest of a successful response is discarded.
+    bool is_done = false;
+    std::optional<std::string> content;  // of an object that exists
+    S3Page page;
+
+    bool is_listing() const { return !head.query.empty(); }
+};
+
+/// One attempt to send a request. The destructor aborts the attempt.
+struct S3Transfer {
+    CURLM* multi;
+    S3Request& request;
+    CURL* easy = libcurl().easy_init();
+    curl_slist* headers = nullptr;
+    std::string response;
+    bool is_cut = false;  // The response exceeded its limit.
+    char failure[CURL_ERROR_SIZE] = "";
+
+    S3Transfer(CURLM* owner, S3Request& sent, const S3Config& config, Duration stall) : multi(owner), request(sent) {
+        CHECK(easy != nullptr);
+        S3RequestHead& head = request.head;
+        if (!head.headers.contains("x-amz-content-sha256")) add_body_hashes(head, request.body);
+        for (const auto& [name, value] : sign_s3_request(head, config, ::time(nullptr)))
+            headers = libcurl().slist_append(headers, (name + ": " + value).c_str());
+        const auto set = [&](CURLoption option, auto value) { libcurl().easy_setopt(easy, option, value); };
+        const std::string url = config.scheme + "://" + config.host + head.path;
+        set(CURLOPT_URL, (head.query.empty() ? url : url + "?" + head.query).c_str());
+        set(CURLOPT_PATH_AS_IS, 1L);
+        set(CURLOPT_CUSTOMREQUEST, head.method.c_str());
+        set(CURLOPT_HTTPHEADER, headers);
+        set(CURLOPT_HTTP_VERSION, long{CURL_HTTP_VERSION_1_1});  // HTTP/2 would share one TCP connection.
+        if (head.method == "PUT") {
+            set(CURLOPT_POSTFIELDSIZE_LARGE, static_cast<curl_off_t>(request.body.size()));
+            set(CURLOPT_POSTFIELDS, request.body.data());
+        }
+        if (!config.ca_bundle.empty()) {
+            set(CURLOPT_CAINFO, config.ca_bundle.c_str());
+            set(CURLOPT_CAPATH, static_cast<const char*>(nullptr));
+        }
+        set(CURLOPT_WRITEFUNCTION, &S3Transfer::receive);
+        set(CURLOPT_WRITEDATA, this);
+        set(CURLOPT_ERRORBUFFER, failure);
+        set(CURLOPT_BUFFERSIZE, 256L << 10);  // Larger buffers need fewer system calls.
+        set(CURLOPT_UPLOAD_BUFFERSIZE, 256L << 10);
+        const long stall_seconds = stall.ns / seconds(1).ns;
+        set(CURLOPT_CONNECTTIMEOUT, stall_seconds);
+        set(CURLOPT_LOW_SPEED_TIME, stall_seconds);
+        set(CURLOPT_LOW_SPEED_LIMIT, 1024L);  // bytes per second
+        set(CURLOPT_NOSIGNAL, 1L);
+        set(CURLOPT_QUICK_EXIT, 1L);  // Otherwise, aborting the attempt would wait for a DNS lookup.
+        CHECK(libcurl().multi_add_handle(multi, easy) == CURLM_OK);
+    }
+    S3Transfer(const S3Transfer&) = delete;
+    ~S3Transfer() {
+        libcurl().multi_remove_handle(multi, easy);
+        libcurl().easy_cleanup(easy);
+        libcurl().slist_free_all(headers);
+    }
+
+    /// Returns the HTTP status, or 0 if none has arrived.
+    long status() const {
+        long code = 0;
+        libcurl().easy_getinfo(easy, CURLINFO_RESPONSE_CODE, &code);
+        return code;
+    }
+
+    static size_t receive(char* data, size_t, size_t bytes, void* self) {
+        S3Transfer& transfer = *static_cast<S3Transfer*>(self);
+        const size_t limit = transfer.status() < 300 ? transfer.request.response_bytes_max : kS3ErrorBytesMax;
+        curl_off_t announced = 0;
+        libcurl().easy_getinfo(transfer.easy, CURLINFO_CONTENT_LENGTH_DOWNLOAD_T, &announced);
+        transfer.response.reserve(std::min<size_t>(limit, std::clamp<curl_off_t>(announced, 0, 64 << 20)));
+        const size_t accepted = std::min(bytes, limit - transfer.response.size());
+        transfer.response.append(data, accepted);
+        transfer.is_cut = accepted < bytes;
+        return accepted;  // A short count ends the transfer.
+    }
+};
+
+class S3Bucket final : public Bucket {
+public:
+    S3Bucket(S3Config config, S3Timeouts timeouts) : config_(std::move(config)), timeouts_(timeouts) {
+        CHECK(multi_ != nullptr);
+        libcurl().multi_setopt(multi_, CURLMOPT_MAXCONNECTS, long{kS3TransfersMax});
+    }
+    S3Bucket(const S3Bucket&) = delete;
+    ~S3Bucket() override { libcurl().multi_cleanup(multi_); }
+
+    const std::string& location() const override { return config_.location; }
+
+    Result<void> put(std::span<const Upload> objects) override {
+        std::vector<S3Request> requests;
+        for (const Upload& object : objects) {
+            S3Request& request = requests.emplace_back(make_request("PUT", object.name));
+            request.head.headers["content-type"] = "application/octet-stream";
+            request.body = object.content;
+        }
+        begin_call();
+        return send(requests);
+    }
+
+    Result<std::vector<std::optional<std::string>>> get(std::span<const ObjectInfo> objects) override {
+        std::vector<S3Request> requests;
+        for (const ObjectInfo& object : objects) {
+            S3Request& request = requests.emplace_back(make_request("GET", object.name));
+            request.head.headers["range"] = fmt::format("bytes=0-{}", std::max<uint64_t>(object.bytes, 1) - 1);
+            request.response_bytes_max = object.bytes;
+        }
+        begin_call();
+        TRY_VOID(send(requests));
+        std::vector<std::optional<std::string>> contents;
+        for (S3Request& request : requests) contents.push_back(std::move(request.content));
+        return contents;
+    }
+
+    Result<void> list(std::string_view directory, std::string_view after,
+                      const std::function<bool(ObjectInfo)>& visit) override {
+        begin_call();
+        std::string last = fmt::format("{}{}{}", config_.prefix, directory, after), token;
+        for (int empty_pages = 0; empty_pages < kS3EmptyPagesMax; ++empty_pages) {
+            S3Request request = make_request("GET", directory);
+            request.response_bytes_max = kS3PageBytesMax;
+            request.head.path = config_.path.empty() ? "/" : config_.path;
+            // The keys are encoded because XML cannot represent all characters.
+            request.head.query = (token.empty() ? "" : "continuation-token=" + encode_uri(token) + "&") +
+                                 "encoding-type=url&list-type=2&prefix=" + encode_uri(request.key) +
+                                 (token.empty() && !after.empty() ? "&start-after=" + encode_uri(last) : "");
+            TRY_VOID(send({&request, 1}));
+            for (const ObjectInfo& object : request.page.objects) {
+                if (object.name <= last) continue;
+                last = object.name;
+                empty_pages = 0;
+                if (!visit({object.name.substr(config_.prefix.size()), object.bytes})) return {};
+            }
+            token = request.page.next_token;
+            if (token.empty()) return {};
+        }
+        return error(Errc::unavailable, "cannot list " + location() + ": the server's listing does not end");
+    }
+
+    Result<void> remove(std::span<const std::string> names) override {
+        std::vector<S3Request> requests;
+        for (const std::string& name : names) requests.push_back(make_request("DELETE", name));
+        begin_call();
+        return send(requests);
+    }
+
+private:
+    S3Request make_request(const char* method, std::string_view name) const {
+        S3Request request;
+        request.key = config_.prefix + std::string(name);
+        request.head.method = method;
+        request.head.path = config_.path + "/" + encode_uri(request.key, "/");
+        return request;
+    }
+
+    void begin_call() {
+        if (is_interrupted()) last_chance_.emplace(timeouts_.after_interrupt);
+    }
+
+    /// Sends `requests` until all have succeeded, one has failed permanently, or the time for retries has passed.
+    Result<void> send(std::span<S3Request> requests) {
+        Deadline retries(timeouts_.retry);
+        Duration pause{};  // Zero allows one retry, however long the first attempt took.
+        for (int64_t done = 0;;) {
+            const Result<void> sent = send_once(requests);
+            if (sent) return {};
+            Error failure = sent.error();
+            if (failure.code == Errc::denied && reload_credentials()) continue;
+            if (failure.code != Errc::unavailable) return failure;
+            if (is_interrupted()) return wrap_error(failure, Errc::failed, failure.message, failure.hint);
+            const int64_t done_before = std::exchange(done, std::ranges::count(requests, true, &S3Request::is_done));
+            retries.restart_on_progress(done);
+            if (done > done_before) pause = {};
+            if (pause.ns > 0 && retries.has_expired()) return failure;
+            pause = std::clamp(pause * 2, milliseconds(100), seconds(2));
+            sleep_interruptibly(pause);
+        }
+    }
+
+    /// Makes at most one attempt for each request that is not done. Starts no further attempt after one has failed.
+    Result<void> send_once(std::span<S3Request> requests) {
+        std::list<S3Transfer> transfers;
+        Result<void> result;
+        for (auto next = requests.begin();;) {
+            next = std::find_if(next, requests.end(), [](const S3Request& request) { return !request.is_done; });
+            const bool can_start = result && next != requests.end() && transfers.size() < kS3TransfersMax;
+            if (!can_start && transfers.empty()) return result;
+            if (last_chance_ ? last_chance_->has_expired() : is_interrupted())
+                return error(Errc::failed, "interrupted while waiting for " + location());
+            // Starting one transfer per iteration lets the others send while the next body is hashed.
+            int count = 0;
+            if (can_start)
+                transfers.emplace_back(multi_, *next++, config_, timeouts_.stall);
+            else
+                libcurl().multi_poll(multi_, nullptr, 0, 100, nullptr);
+            if (libcurl().multi_perform(multi_, &count) != CURLM_OK)
+                return error(Errc::unavailable, "libcurl cannot run the requests for " + location());
+            while (const CURLMsg* message = libcurl().multi_info_read(multi_, &count)) {
+                const auto transfer = std::ranges::find(transfers, message->easy_handle, &S3Transfer::easy);
+                if (const Result<void> finished = finish(*transfer, message->data.result); !finished) result = finished;
+                if (!result && result.error().code != Errc::unavailable) return result;
+                transfers.erase(transfer);
+            }
+        }
+    }
+
+    /// Returns true if the credentials have changed.
+    bool reload_credentials() {
+        const Result<S3Config> loaded = load_s3_config(config_.location);
+        return loaded && std::exchange(config_.credentials, loaded->credentials) != loaded->credentials;
+    }
+
+    /// Stores the result of a transfer in its request, or returns the reason why the transfer failed.
+    Result<void> finish(S3Transfer& transfer, CURLcode outcome) const {
+        S3Request& request = transfer.request;
+        const long status = transfer.status();
+        const std::string code = status >= 300 ? xml_text(transfer.response, "Code") : "";
+        // A server that rejects an upload may close the connection, so its response takes precedence.
+        if (outcome != CURLE_OK && !transfer.is_cut && code.empty()) return connection_error(transfer, outcome);
+        const bool is_download = request.head.method == "GET" && !request.is_listing();
+        if (request.is_listing() && status == 200) {
+            std::optional<S3Page> page = parse_s3_page(transfer.response, request.key);
+            if (!page || transfer.is_cut)
+                return request_error(request, Errc::unavailable, "returned an invalid listing");
+            request.page = std::move(*page);
+        } else if (is_download && (status == 200 || status == 206)) {
+            request.content = std::move(transfer.response);
+        } else if (is_download && status == 416) {  // No range of an empty object is valid.
+            request.content.emplace();
+        } else if (status == 404 && code == "NoSuchKey" && (is_download || request.head.method == "DELETE")) {
+            request.content.reset();
+        } else if (request.head.method == "GET" || (status != 200 && status != 201 && status != 204)) {
+            return response_error(transfer, code);
+        }
+        request.is_done = true;
+        return {};
+    }
+
+    Error connection_error(const S3Transfer& transfer, CURLcode outcome) const {
+        // libcurl's description of an invalid proxy can contain the proxy's password.
+        const bool has_details = transfer.failure[0] != 0 && outcome != CURLE_COULDNT_RESOLVE_PROXY;
+        const std::string what =
+            fmt::format("failed: {}", has_details ? transfer.failure : libcurl().easy_strerror(outcome));
+        if (outcome == CURLE_PEER_FAILED_VERIFICATION || outcome == CURLE_SSL_CACERT_BADFILE)
+            return request_error(
+                transfer.request, Errc::bad_input, what,
+                "set AWS_CA_BUNDLE to a file with the certificate of the server's certificate authority");
+        return request_error(transfer.request, outcome == CURLE_URL_MALFORMAT ? Errc::bad_input : Errc::unavailable,
+                             what, "check the network, the server, AWS_ENDPOINT_URL and AWS_REGION");
+    }
+
+    Error response_error(const S3Transfer& transfer, const std::string& code) const {
+        const long status = transfer.status();
+        std::string what = strip_credentials(fmt::format("returned status {} {}", status, code));
+        if (const std::string text = xml_text(transfer.response, "Message"); !text.empty())
+            what += ": " + strip_credentials(text);
+        const auto fail_with = [&](Errc errc, std::string hint) {
+            return request_error(transfer.request, errc, what, hint);
+        };
+        if (status >= 500 || status == 408 || status == 429 || code == "RequestTimeout" || code == "BadDigest" ||
+            code == "XAmzContentSHA256Mismatch" || code == "IncompleteBody" || code == "OperationAborted")
+            return fail_with(Errc::unavailable, "");
+        if (code == "RequestTimeTooSkewed") return fail_with(Errc::denied, "correct the clock of this machine");
+        if (code == "ExpiredToken" || code == "InvalidToken" || code == "TokenRefreshRequired")
+            return fail_with(Errc::denied, "renew the temporary credentials, including AWS_SESSION_TOKEN");
+        const Errc errc = status == 401 || status == 403 ? Errc::denied : Errc::bad_input;
+        std::string region = xml_text(transfer.response, "Region");
+        if (curl_header* header = nullptr;
+            libcurl().easy_header(transfer.easy, "x-amz-bucket-region", 0, CURLH_HEADER, -1, &header) == CURLHE_OK)
+            region = header->value;
+        if (!region.empty() && region != config_.region)
+            return fail_with(errc, "set AWS_REGION=" + strip_credentials(region));
+        if (errc == Errc::denied)
+            return fail_with(
+                errc, "check the access key, AWS_REGION, and that the key may list, get, put and delete objects");
+        return fail_with(errc, code == "NoSuchBucket" ? "check the bucket's name, or create the bucket"
+                                                      : "check AWS_ENDPOINT_URL and AWS_REGION");
+    }
+
+    /// Makes a server's text safe to print. Some servers quote the request's credentials.
+    std::string strip_credentials(std::string text) const {
+        for (const std::string& secret :
+             {config_.credentials.token, config_.credentials.secret, config_.credentials.id})
+            for (size_t at = 0; !secret.empty() && (at = text.find(secret, at)) != text.npos; at += secret.size())
+                text.replace(at, secret.size(), secret.size(), '*');
+        return escape_unprintable(text.substr(0, std::min<size_t>(text.find_last_not_of(' ') + 1, 300)));
+    }
+
+    Error request_error(const S3Request& request, Errc code, const std::string& what, std::string hint = {}) const {
+        return error(
+            code,
+            fmt::format("cannot access {}/{}: {} at {}://{} {}", location(),
+                        escape_unprintable(request.key.substr(config_.prefix.size())),
+                        request.is_listing() ? "LIST" : request.head.method, config_.scheme, config_.host, what),
+            std::move(hint));
+    }
+
+    S3Config config_;
+    const S3Timeouts timeouts_;
+    CURLM* const multi_ = libcurl().multi_init();
+    std::optional<Deadline> last_chance_;  // set if the current call started after SIGINT or SIGTERM
+};
+
+}  // namespace
+
+Result<std::unique_ptr<Bucket>> open_s3_bucket(std::string_view location, S3Timeouts timeouts) {
+    TRY(config, load_s3_config(location));
+    if (!libcurl().is_complete)
+        return error(Errc::bad_input, "cannot load libcurl.so.4, which is needed for S3",
+                     "install libcurl 7.87 or newer; on Debian, run: apt-get install libcurl4");
+    return std::unique_ptr<Bucket>(std::make_unique<S3Bucket>(std::move(config), timeouts));
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,60 @@
+// The parts of the S3 client that do not use the network: the lookup of the configuration, request signatures, and the
+// parsing of responses. The configuration follows the conventions of the AWS command line interface. No error contains
+// credentials. Read next: cli/backup/s3_bucket.cpp.
+#pragma once
+
+#include <map>
+
+#include "cli/backup/bucket.h"
+
+namespace raftd::cli {
+
+/// An access key. `token` is empty unless the key is temporary.
+struct S3Credentials {
+    std::string id, secret, token;
+    bool operator==(const S3Credentials&) const = default;
+};
+
+/// Everything that is needed to address and sign the requests for one location.
+struct S3Config {
+    std::string location;      // without a trailing slash
+    std::string prefix;        // empty, or ends with a slash
+    std::string scheme, host;  // `host` can include the bucket's name and a port
+    std::string path;          // the bucket's path on `host`, without a trailing slash
+    std::string region, ca_bundle;
+    S3Credentials credentials;
+};
+
+/// Reads the configuration for `location` from the AWS_* environment variables and from the AWS credentials and
+/// configuration files, in that order of precedence. Errors: bad_input.
+Result<S3Config> load_s3_config(std::string_view location);
+
+/// Percent-encodes all bytes of `text` except for the unreserved characters of RFC 3986 and the characters in `keep`.
+std::string encode_uri(std::string_view text, std::string_view keep = {});
+
+/// An HTTP request without its body.
+struct S3RequestHead {
+    std::string method;
+    std::string path, query;                     // percent-encoded; the query is sorted by parameter
+    std::map<std::string, std::string> headers;  // by lowercase name
+};
+
+/// Adds the headers that let the server verify `body`: x-amz-content-sha256 and, for a PUT, content-md5.
+void add_body_hashes(S3RequestHead& head, std::string_view body);
+/// Returns the headers of `head` plus those that authenticate it with AWS Signature Version 4 at the time
+/// `unix_seconds`. Requires: `head` has the header x-amz-content-sha256.
+std::map<std::string, std::string> sign_s3_request(S3RequestHead head, const S3Config& config, int64_t unix_seconds);
+
+/// Returns the text of the first element `name` in `xml` with its character references replaced, or an empty string.
+std::string xml_text(std::string_view xml, std::string_view name);
+
+/// One response to ListObjectsV2.
+struct S3Page {
+    std::vector<ObjectInfo> objects;  // sorted; the names are complete keys
+    std::string next_token;           // empty on the last page
+};
+
+/// Returns std::nullopt unless `xml` is a complete listing in which all keys start with `prefix`.
+std::optional<S3Page> parse_s3_page(std::string_view xml, std::string_view prefix);
+
+}  // namespace raftd::cli

@@ -1,0 +1,364 @@
+// Tests the S3 client against published signatures and a scripted HTTP server. A mistake could report a failed upload
+// as stored, a failure as a missing object or an empty listing, hang on a frozen server, or print a secret.
+#include <arpa/inet.h>
+#include <gtest/gtest.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <atomic>
+#include <csignal>
+#include <filesystem>
+#include <fstream>
+#include <mutex>
+#include <thread>
+
+#include "base/check.h"
+#include "base/format.h"
+#include "cli/backup/s3_bucket.h"
+#include "cli/backup/s3_protocol.h"
+#include "cli/framework/command.h"
+
+namespace raftd::cli {
+namespace {
+
+bool has(std::string_view text, std::string_view part) { return text.find(part) != text.npos; }
+
+/// Serves each connection on its own thread. The script returns the bytes of the response. If they lack a
+/// Content-Length of their own size, the server then closes the connection. If there are none, the server stays silent.
+class ScriptedServer {
+public:
+    using Script = std::function<std::string(const std::string& request, size_t index)>;
+
+    explicit ScriptedServer(Script script) : script_(std::move(script)) {
+        sockaddr_in address{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
+        socklen_t size = sizeof address;
+        CHECK_EQ(::bind(listener_, reinterpret_cast<sockaddr*>(&address), size), 0);
+        CHECK_EQ(::listen(listener_, 64), 0);
+        CHECK_EQ(::getsockname(listener_, reinterpret_cast<sockaddr*>(&address), &size), 0);
+        ::setenv("AWS_ENDPOINT_URL", fmt::format("http://127.0.0.1:{}", ntohs(address.sin_port)).c_str(), 1);
+        acceptor_ = std::jthread([this] {
+            std::vector<std::jthread> threads;
+            for (int fd; (fd = ::accept(listener_, nullptr, nullptr)) >= 0;) {
+                ++connections;
+                threads.emplace_back([this, fd] { serve(fd); });
+            }
+        });
+    }
+    /// Sends the responses in order, and repeats the last one.
+    explicit ScriptedServer(std::vector<std::string> responses)
+        : ScriptedServer(
+              [responses](const std::string&, size_t i) { return responses[std::min(i, responses.size() - 1)]; }) {}
+    /// Requires: the clients have closed their connections.
+    ~ScriptedServer() {
+        ::shutdown(listener_, SHUT_RDWR);
+        acceptor_.join();
+        ::close(listener_);
+    }
+    std::vector<std::string> requests() {
+        const std::lock_guard lock(mutex_);
+        return requests_;
+    }
+
+    std::atomic<size_t> connections = 0;
+
+private:
+    static bool is_complete(const std::string& message) {
+        const size_t end = message.find("\r\n\r\n"), length = message.find("Content-Length: ");
+        return end != message.npos &&
+               message.size() == end + 4 + (length < end ? std::stoul(message.substr(length + 16)) : 0);
+    }
+    void serve(int fd) {
+        std::string request;
+        char buffer[4096];
+        for (ssize_t bytes; (bytes = ::read(fd, buffer, sizeof buffer)) > 0;) {
+            if (!is_complete(request.append(buffer, bytes))) continue;
+            std::unique_lock lock(mutex_);
+            requests_.push_back(std::exchange(request, {}));
+            const std::string response = script_(requests_.back(), requests_.size() - 1);
+            lock.unlock();
+            ::send(fd, response.data(), response.size(), MSG_NOSIGNAL);
+            if (!response.empty() && !is_complete(response)) break;
+        }
+        ::close(fd);
+    }
+
+    Script script_;
+    const int listener_ = ::socket(AF_INET, SOCK_STREAM, 0);
+    std::mutex mutex_;
+    std::vector<std::string> requests_;
+    std::jthread acceptor_;
+};
+
+std::string response(int status, const std::string& body = "", const std::string& headers = "") {
+    return fmt::format("HTTP/1.1 {} X\r\n{}Content-Length: {}\r\n\r\n{}", status, headers, body.size(), body);
+}
+std::string refusal(int status, const std::string& code, const std::string& more = "") {
+    return response(status, fmt::format("<Error><Code>{}</Code>{}</Error>", code, more));
+}
+std::string page_of(const std::vector<std::string>& keys, const std::string& token = "", const std::string& more = "") {
+    std::string xml =
+        fmt::format("<ListBucketResult xmlns=\"x\"><IsTruncated>{}</IsTruncated>{}", !token.empty(), more);
+    if (!token.empty()) xml += "<NextContinuationToken>" + token + "</NextContinuationToken>";
+    for (const std::string& key : keys) xml += "<Contents><Key>" + key + "</Key><Size>7</Size></Contents>";
+    return xml + "</ListBucketResult>";
+}
+
+class S3 : public testing::Test {
+protected:
+    S3() {
+        ::clearenv();
+        std::filesystem::create_directories(home_ + "/.aws");
+        set("HOME", home_);
+        write("credentials", "[default]\naws_access_key_id = FILEKEY\naws_secret_access_key = hunter2\n");
+    }
+    ~S3() override { std::filesystem::remove_all(home_); }
+
+    static void set(const char* name, const std::string& value) { ::setenv(name, value.c_str(), 1); }
+    void write(const std::string& file, const std::string& text) const {
+        std::ofstream(home_ + "/.aws/" + file) << text;
+    }
+    static std::string url_of(std::string_view location) {
+        const S3Config config = load_s3_config(location).value();
+        return config.scheme + "://" + config.host + config.path;
+    }
+    /// By default, no time limit is reached however slow the machine is.
+    static std::unique_ptr<Bucket> open(S3Timeouts timeouts = {seconds(900), seconds(900), seconds(900)}) {
+        return open_s3_bucket("s3://bucket/a b", timeouts).value();
+    }
+    static std::unique_ptr<Bucket> open_with_one_retry() { return open({seconds(900), {}, {}}); }
+    static Result<void> put_one(Bucket& bucket) { return bucket.put(std::vector<Bucket::Upload>{{"x+y", "abc"}}); }
+    static Result<std::optional<std::string>> get_one(Bucket& bucket, uint64_t bytes = 5) {
+        TRY(contents, bucket.get(std::vector<ObjectInfo>{{"x", bytes}}));
+        return contents.at(0);
+    }
+    static Result<std::vector<std::string>> list_names(Bucket& bucket, std::string_view after = "") {
+        std::vector<std::string> names;
+        TRY_VOID(
+            bucket.list("d/", after, [&](ObjectInfo object) { return names.emplace_back(object.name) != "d/stop"; }));
+        return names;
+    }
+
+    const std::string home_ = fmt::format("/tmp/raftd-s3-test-{}", ::getpid());
+};
+
+// The examples in "Signature Calculations for the Authorization Header" of the Amazon S3 API Reference.
+TEST_F(S3, SignaturesMatchThePublishedExamples) {
+    set("AWS_ACCESS_KEY_ID", "AKIAIOSFODNN7EXAMPLE");
+    set("AWS_SECRET_ACCESS_KEY", "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY");
+    const auto sign = [](S3RequestHead head, std::string_view body = "") {
+        add_body_hashes(head, body);
+        head.headers.erase("content-md5");
+        return sign_s3_request(head, load_s3_config("s3://examplebucket").value(), 1369353600).at("authorization");
+    };
+    set("AWS_ENDPOINT_URL", "https://examplebucket.s3.amazonaws.com");
+    EXPECT_EQ(sign({"GET", "/test.txt", "", {{"range", "bytes=0-9"}}}),
+              "AWS4-HMAC-SHA256 Credential=AKIAIOSFODNN7EXAMPLE/20130524/us-east-1/s3/aws4_request,"
+              "SignedHeaders=host;range;x-amz-content-sha256;x-amz-date,"
+              "Signature=f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41");
+    S3RequestHead put{"PUT", encode_uri("/test$file.text", "/"), "", {{"date", "Fri, 24 May 2013 00:00:00 GMT"}}};
+    put.headers["x-amz-storage-class"] = "REDUCED_REDUNDANCY";
+    EXPECT_PRED2(has, sign(put, "Welcome to Amazon S3."),
+                 "=98ad721746da40c64f1a55b78f14c238d841ea1380cd77a1b5971af0ece108bd");
+    EXPECT_PRED2(has, sign({"GET", "/", "max-keys=2&prefix=J", {}}),
+                 "=34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7");
+}
+
+TEST_F(S3, VariablesOverrideTheProfile) {
+    write(
+        "config",
+        "[default]\nregion = wrong\n[profile p]\r\n# region = no\nregion=eu-west-1\r\ns3 =\n  addressing_style = path\n"
+        "  region = nested\nca_bundle = /ca\naws_access_key_id = OLD\n[p]\nregion = wrong\n");
+    write("credentials", "[p]\naws_access_key_id=ID\naws_secret_access_key = a=b\naws_session_token = T\n");
+    set("AWS_PROFILE", "p");
+    EXPECT_EQ(load_s3_config("s3://b")->credentials, (S3Credentials{"ID", "a=b", "T"}));
+    EXPECT_EQ(load_s3_config("s3://b")->ca_bundle, "/ca");
+    EXPECT_EQ(url_of("s3://b"), "https://s3.eu-west-1.amazonaws.com/b");
+    set("AWS_DEFAULT_REGION", "cn-north-1");
+    EXPECT_EQ(url_of("s3://b"), "https://s3.cn-north-1.amazonaws.com.cn/b");
+    set("AWS_REGION", "r");
+    set("AWS_CA_BUNDLE", "/other");
+    set("AWS_ACCESS_KEY_ID", "K");
+    EXPECT_FALSE(load_s3_config("s3://b"));
+    set("AWS_SECRET_ACCESS_KEY", "S\n");
+    const S3Config config = load_s3_config("s3://b/p/q/").value();
+    EXPECT_EQ(config.credentials, (S3Credentials{"K", "S", ""}));
+    EXPECT_EQ(config.region + " " + config.ca_bundle + " " + config.prefix + " " + config.location,
+              "r /other p/q/ s3://b/p/q");
+    set("AWS_PROFILE", "missing");
+    EXPECT_FALSE(load_s3_config("s3://b"));
+}
+
+TEST_F(S3, AddressingStyleDependsOnTheEndpointAndTheBucket) {
+    EXPECT_EQ(url_of("s3://b/p"), "https://b.s3.us-east-1.amazonaws.com");
+    EXPECT_EQ(url_of("s3://b.c/p"), "https://s3.us-east-1.amazonaws.com/b.c");
+    set("AWS_CONFIG_FILE", home_ + "/.aws/other");
+    write("other",
+          "[default]\nendpoint_url = http://all\nservices = s\n[services s]\ns3 =\n endpoint_url = http://s3\n");
+    EXPECT_EQ(url_of("s3://b"), "http://s3/b");
+    write("other", "[default]\nendpoint_url = http://all\ns3 =\n addressing_style = virtual\n");
+    EXPECT_EQ(url_of("s3://b"), "http://b.all");
+    write("other", "[default]\nendpoint_url = http://all\n");
+    set("AWS_ENDPOINT_URL", "http://[::1]:9000/base/");
+    EXPECT_EQ(url_of("s3://b"), "http://[::1]:9000/base/b");
+    set("AWS_ENDPOINT_URL_S3", "https://s");
+    EXPECT_EQ(url_of("s3://b"), "https://s/b");
+}
+
+TEST_F(S3, InvalidConfigurationIsRefusedWithoutPrintingSecrets) {
+    const auto expect_refused = [](const char* location) {
+        const Result<S3Config> config = load_s3_config(location);
+        ASSERT_FALSE(config) << location;
+        EXPECT_EQ(config.error().code, Errc::bad_input);
+        EXPECT_FALSE(has(config.error().message + config.error().hint, "hunter2")) << config.error().message;
+    };
+    for (const char* location :
+         {"s3://", "s3:///p", "s3://k:hunter2@b/p", "s3://k:hunter2/x@b", "s3://b//p", "s3://b/..", "s3://b/\n"})
+        expect_refused(location);
+    for (const char* endpoint : {"https://k:hunter2@host", "host:9000", "file:///x", "http://", "http://h?hunter2"}) {
+        set("AWS_ENDPOINT_URL", endpoint);
+        expect_refused("s3://b");
+    }
+    set("AWS_ENDPOINT_URL", "");
+    set("AWS_SHARED_CREDENTIALS_FILE", home_ + "/none");
+    EXPECT_PRED2(has, load_s3_config("s3://b").error().hint, "instance roles");
+    set("AWS_ACCESS_KEY_ID", "hunter2\r\nheader: x");
+    set("AWS_SECRET_ACCESS_KEY", "hunter2");
+    expect_refused("s3://b");
+}
+
+TEST_F(S3, ListedKeysAreDecodedAndSorted) {
+    const S3Page plain = parse_s3_page(page_of({"z+%41", "a&amp;lt;&#34;&#x9;&bad;&"}, "t&lt;"), "").value();
+    EXPECT_EQ(plain.objects.at(0).name, "a&lt;\"\t&bad;&");
+    EXPECT_EQ(plain.objects.at(1).name, "z+%41");
+    EXPECT_EQ(plain.objects.at(1).bytes, 7u);
+    EXPECT_EQ(plain.next_token, "t<");
+    const std::string encoded = page_of({"%4+%2B%C3%a9%zz%01"}, "", "<EncodingType>url</EncodingType>");
+    EXPECT_EQ(parse_s3_page(encoded, "").value().objects.at(0).name, "%4 +\xc3\xa9%zz\x01");
+}
+
+TEST_F(S3, IncompleteListingIsNeverAccepted) {
+    const std::string xml = page_of({"p/a", "p/b"});
+    ASSERT_TRUE(parse_s3_page(xml, "p/"));
+    for (size_t size = 0; size < xml.size(); ++size) EXPECT_FALSE(parse_s3_page(xml.substr(0, size), "p/")) << size;
+    EXPECT_FALSE(parse_s3_page(xml, "q/"));
+    for (const char* entry : {"<Contents><Key>a</Key><Size>-1</Size></Contents>", "<Contents><Size>1</Size></Contents>",
+                              "<Contents><Key>a</Key><Size>99999999999999999999</Size></Contents>", "<Contents>"})
+        EXPECT_FALSE(parse_s3_page(page_of({}, "", entry), "")) << entry;
+    EXPECT_FALSE(parse_s3_page("<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>", ""));
+    for (const std::string& answer : {response(200), response(200, "<html>"), response(200, page_of({}, "again"))}) {
+        ScriptedServer server({answer});
+        EXPECT_EQ(list_names(*open_with_one_retry()).error().code, Errc::unavailable);
+    }
+}
+
+TEST_F(S3, ListingFollowsTokensUntilTheVisitorStops) {
+    ScriptedServer server({response(200, page_of({"a b/d/0", "a b/d/2"}, "t/1=")), response(200, page_of({}, "t2")),
+                           response(200, page_of({"a b/d/2", "a b/d/stop", "a b/d/z"}, "t3"))});
+    EXPECT_EQ(list_names(*open(), "1").value(), (std::vector<std::string>{"d/2", "d/stop"}));
+    ASSERT_EQ(server.requests().size(), 3u);
+    EXPECT_PRED2(has, server.requests()[0],
+                 "/bucket?encoding-type=url&list-type=2&prefix=a%20b%2Fd%2F&start-after=a%20b%2Fd%2F1 ");
+    EXPECT_PRED2(has, server.requests()[1], "/bucket?continuation-token=t%2F1%3D&encoding-type=url&");
+    EXPECT_EQ(server.connections, 1u);
+}
+
+TEST_F(S3, UploadIsRetriedUntilItSucceeds) {
+    write("credentials", "[default]\naws_access_key_id=K\naws_secret_access_key=S\naws_session_token=T\n");
+    for (const std::string& failure : {response(500), response(429), refusal(400, "RequestTimeout"),
+                                       refusal(400, "BadDigest"), std::string("HTTP/1.1 2")}) {
+        ScriptedServer server({failure, response(200)});
+        EXPECT_TRUE(put_one(*open()));
+        ASSERT_EQ(server.requests().size(), 2u) << failure;
+        for (const char* part : {"PUT /bucket/a%20b/x%2By ", "content-md5: kAFQmDzST7DWlj99KOF/cg==\r\n", "\r\n\r\nabc",
+                                 "x-amz-security-token: T\r\n", ";x-amz-security-token,Signature="})
+            EXPECT_PRED2(has, server.requests()[1], part);
+    }
+    ScriptedServer server({refusal(503, "SlowDown")});
+    EXPECT_EQ(put_one(*open_with_one_retry()).error().code, Errc::unavailable);
+}
+
+TEST_F(S3, ParallelDownloadsKeepTheirOrderAndReuseConnections) {
+    ScriptedServer server([](const std::string& request, size_t index) {
+        return index == 20 ? response(503) : response(206, request.substr(std::strlen("GET /bucket/a%20b/"), 3));
+    });
+    std::vector<ObjectInfo> objects;
+    for (int i = 100; i < 200; ++i) objects.push_back({std::to_string(i), 3});
+    const auto contents = open()->get(objects).value();
+    for (size_t i = 0; i < objects.size(); ++i) EXPECT_EQ(contents.at(i), objects[i].name);
+    EXPECT_EQ(server.requests().size(), 101u);
+    EXPECT_LE(server.connections, 16u);
+}
+
+TEST_F(S3, DownloadReturnsAtMostTheRange) {
+    ScriptedServer server({response(200, "0123456789"), response(206, "0"), refusal(416, "InvalidRange"),
+                           "HTTP/1.1 206 X\r\nContent-Length: 5\r\n\r\n01", response(206, "012")});
+    const auto bucket = open();
+    EXPECT_EQ(get_one(*bucket).value(), "01234");
+    EXPECT_PRED2(has, server.requests()[0], "range: bytes=0-4\r\n");
+    EXPECT_EQ(get_one(*bucket, 0).value(), "");
+    EXPECT_EQ(get_one(*bucket).value(), "");
+    EXPECT_EQ(get_one(*bucket).value(), "012");
+}
+
+TEST_F(S3, OnlyNoSuchKeyIsAMissingObject) {
+    for (const std::string code : {"NoSuchKey", "NoSuchBucket", ""}) {
+        ScriptedServer server({refusal(404, code)});
+        const auto bucket = open();
+        const auto content = get_one(*bucket);
+        EXPECT_EQ(content && !*content, code == "NoSuchKey");
+        EXPECT_EQ(bucket->remove(std::vector<std::string>{"x"}).has_value(), code == "NoSuchKey");
+        EXPECT_EQ(put_one(*bucket).error().code, Errc::bad_input);
+        EXPECT_EQ(list_names(*bucket).error().code, Errc::bad_input);
+    }
+}
+
+TEST_F(S3, RefusalIsNotRetriedAndHasAHint) {
+    const std::string redirect = "Location: /elsewhere\r\nx-amz-bucket-region: eu-west-2\r\n";
+    for (const auto& [answer, code, part] : std::vector<std::tuple<std::string, Errc, std::string>>{
+             {refusal(403, "AccessDenied", "<Message>FILEKEY hunter2\n</Message>"), Errc::denied,
+              "403 AccessDenied: ******* *******\\x0a"},
+             {refusal(403, "RequestTimeTooSkewed"), Errc::denied, "clock"},
+             {refusal(400, "ExpiredToken"), Errc::denied, "AWS_SESSION_TOKEN"},
+             {refusal(400, "AuthorizationHeaderMalformed", "<Region>g</Region>"), Errc::bad_input, "AWS_REGION=g"},
+             {response(301, "", redirect), Errc::bad_input, "AWS_REGION=eu-west-2"}}) {
+        ScriptedServer server({answer, response(200)});
+        const Result<void> stored = put_one(*open());
+        ASSERT_FALSE(stored) << answer;
+        EXPECT_EQ(stored.error().code, code);
+        EXPECT_PRED2(has, stored.error().message + stored.error().hint, part);
+    }
+}
+
+TEST_F(S3, RotatedCredentialsAreUsedAfterARefusal) {
+    ScriptedServer server([](const std::string& request, size_t) {
+        return has(request, "Credential=NEW/") ? response(200) : refusal(400, "ExpiredToken");
+    });
+    const auto bucket = open();
+    write("credentials", "[default]\naws_access_key_id = NEW\naws_secret_access_key = S\n");
+    EXPECT_TRUE(put_one(*bucket));
+}
+
+TEST_F(S3, FrozenServerIsUnavailable) {
+    ScriptedServer server(std::vector<std::string>{""});
+    EXPECT_EQ(put_one(*open({seconds(1), {}, {}})).error().code, Errc::unavailable);
+}
+
+TEST_F(S3, SignalAbortsTheCallAndLaterCallsMakeOneAttempt) {
+    const auto run = [] {
+        init_process();
+        ScriptedServer server([](const std::string&, size_t index) {
+            if (index == 0) ::raise(SIGTERM);
+            return std::vector<std::string>{"", response(503), response(200), ""}.at(index);
+        });
+        const auto bucket = open();
+        CHECK(put_one(*bucket).error().code == Errc::failed);
+        CHECK(put_one(*bucket).error().code == Errc::failed);
+        CHECK(put_one(*bucket).has_value());
+        CHECK(put_one(*open({seconds(900), seconds(900), milliseconds(50)})).error().code == Errc::failed);
+        ::_exit(0);
+    };
+    EXPECT_EXIT(run(), testing::ExitedWithCode(0), "");  // A process cannot forget a signal.
+}
+
+}  // namespace
+}  // namespace raftd::cli
