@@ -57,7 +57,7 @@ struct Node::Impl {
     CursorLag cursor_lag{context, replica, applier.state(), reader, topic_index};
     RetentionRequests retention_requests{context, replica, applier.state(), clients, pending, cursor_lag, keeper};
     SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, compaction};
-    BackupRequests backup_requests{context, clients, applier.state(), compaction, reader};
+    BackupRequests backup_requests{context, replica, clients, applier.state(), compaction, reader};
     FaultRequests fault_requests{context, replica, peers, clients};
     GatewayService gateways{context, replica, applier.state(), peers, clients, pending};
     LimitMonitor limits{context, replica, applier.state(), clients};

@@ -68,6 +68,8 @@ constexpr AlarmInfo kAlarms[] = {
      "raftctl logs NAME shows the error; free up disk space, or keep less: raftctl retention show", nullptr, true},
     {AlarmKind::erasure_overdue, "still has records on disk that should have been erased by now",
      "raftctl retention show reports the progress; erasure needs a quorum, free disk space and no divergence"},
+    {AlarmKind::backup_gap, "has been told that a trim removed records before the continuous backup had saved them",
+     "raftctl snapshot inspect s3://BUCKET/PREFIX lists the restorable periods; add --hold to the saver, or keep more"},
     {AlarmKind::producers_full,
      "refused new producers: the producer limit has been reached and all existing producers were recently "
      "active",

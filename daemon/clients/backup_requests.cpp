@@ -61,7 +61,7 @@ void BackupRequests::handle_request(const Requester& from, const pb::Request& re
     const ClientConn& conn = *clients_.find(from.conn);
     const uint32_t stream = from.stream;
     if (request.has_begin_backup()) {
-        begin(conn, stream, Index{request.begin_backup().index_min()});
+        begin(conn, stream, Index{request.begin_backup().index_min()}, request.begin_backup().accepts_pruned());
     } else if (request.has_list_backup()) {
         const pb::ListBackup& params = request.list_backup();
         enqueue(params.id(), conn, {.stream = stream, .file = params.from(), .is_listing = true});
@@ -70,14 +70,68 @@ void BackupRequests::handle_request(const Requester& from, const pb::Request& re
         enqueue(params.id(), conn, {stream, params.file(), params.bytes_max(), params.offset()});
     } else {
         if (find(request.end_backup().id(), conn.id) != nullptr) end(request.end_backup().id(), "done");
-        if (request.end_backup().is_stored()) last_stored_ms_ = static_cast<uint64_t>(context_.world.clock.wall_ms());
+        on_report(request.end_backup());
         pb::Response response;
         response.mutable_backup_ended();
         send_response(clients_, from, response);
     }
 }
 
-void BackupRequests::begin(const ClientConn& conn, uint32_t stream, Index index_min) {
+void BackupRequests::on_report(const pb::EndBackup& report) {
+    const auto now_ms = static_cast<uint64_t>(context_.world.clock.wall_ms());
+    if (report.is_stored()) last_stored_ms_ = now_ms;
+    if (report.has_gap()) gap_alarm_until_ = context_.now + kGapAlarmTime;
+    if (!report.has_followed()) return;
+    // The limits keep one wrong report from hiding the lag for good.
+    const Followed known = followed_.value_or(Followed{});
+    const pb::BackupPoint& point = report.followed();
+    followed_ = {std::max(known.index, std::min(point.index(), raw(replica_.core().last()))),
+                 std::max(known.lsn, std::min(point.lsn(), raw(replica_.buffer().end().lsn_next) - 1)),
+                 std::min(std::max(known.time_ms, point.time_ms()), now_ms)};
+}
+
+void BackupRequests::add_alarms(std::vector<std::string>& alarms) const {
+    if (context_.now < gap_alarm_until_) alarms.push_back(format_alarm(AlarmKind::backup_gap));
+}
+
+void BackupRequests::fill_status(pb::Status& status) const {
+    if (!followed_) return;
+    const auto now_ms = static_cast<uint64_t>(context_.world.clock.wall_ms());
+    status.mutable_backup()->set_lsn(followed_->lsn);
+    if (followed_->index < raw(context_.committed.index))
+        status.mutable_backup()->set_lag_ms(now_ms - std::min(now_ms, followed_->time_ms));
+}
+
+void BackupRequests::handle_read_entries(const Requester& from, const pb::Request& request) {
+    const ClientConn& conn = *clients_.find(from.conn);
+    const Quota quota{clients_.count_owned_by(conn, entry_reads_), entry_reads_.size(), kBackupsMax};
+    if (!has_capacity(quota, conn.is_admin_socket) || context_.world.network.send_capacity(conn.id) == 0)
+        return send_error(clients_, from, error(Errc::unavailable, "too many backups are reading the log"));
+    const raft::Core& core = replica_.core();
+    pb::Response response;
+    pb::LogEntries& log = *response.mutable_log_entries();
+    log.set_commit_index(raw(context_.committed.index));
+    log.set_commit_chain(context_.committed.chain);
+    log.set_is_leader(core.role() == raft::Role::leader && context_.committed.term == core.term());
+    log.set_time_ms(static_cast<uint64_t>(context_.world.clock.wall_ms()));
+    log.set_genesis(context_.genesis);
+    if (compaction_.current()) log.set_snapshot_index(raw(compaction_.current()->at.index));
+    const Index after{request.read_entries().after()}, last = std::min(context_.committed.index, reader_.durable());
+    if (after >= last) return send_response(clients_, from, response);
+    entry_reads_[++last_id_] = from;
+    const auto respond = [this, id = last_id_, response](const wal::ReadResult& result) mutable {
+        const Requester to = entry_reads_.extract(id).mapped();
+        if (result.code != wal::ReadCode::ok && result.code != wal::ReadCode::discarded)
+            return send_error(clients_, to, error(Errc::unavailable, "cannot read the log: " + result.message));
+        response.mutable_log_entries()->set_is_trimmed(result.code == wal::ReadCode::discarded);
+        if (result.code == wal::ReadCode::ok)
+            response.mutable_log_entries()->set_entries(result.entries.data(), result.entries.size());
+        send_response(clients_, to, response);
+    };
+    reader_.read_from_files({.value = raw(after) + 1, .last_index = last}, ReadFrom::segments_or_archives, respond);
+}
+
+void BackupRequests::begin(const ClientConn& conn, uint32_t stream, Index index_min, bool accepts_pruned) {
     auto reject = [&](const std::string& reason, const std::string& hint) {
         send_error(clients_, {conn.id, stream}, error(Errc::unavailable, reason, hint));
     };
@@ -86,7 +140,7 @@ void BackupRequests::begin(const ClientConn& conn, uint32_t stream, Index index_
         return reject(
             fmt::format("this member has no snapshot at entry {} yet", index_min),
             compaction_.last_error().empty() ? "the snapshot is still in progress" : compaction_.last_error());
-    if (compaction_.is_pruned())
+    if (compaction_.is_pruned() && !accepts_pruned)
         return send_error(clients_, {conn.id, stream},
                           error(Errc::conflict, "the log has been trimmed since the snapshot was taken",
                                 "run raftctl snapshot save again"),
@@ -99,6 +153,7 @@ void BackupRequests::begin(const ClientConn& conn, uint32_t stream, Index index_
     Backup& backup = backups_[id];
     backup.conn = conn.id;
     backup.snapshot = std::move(snapshot);
+    if (compaction_.is_pruned()) backup.complete_at = state_.point();
     ++clients_.find(conn.id)->backups;
     backup.repair_count = compaction_.repair_count();
     backup.reading = true;
@@ -131,6 +186,11 @@ void BackupRequests::on_manifest_encoded(Backup& backup, const Job& job) {
     begun.set_member(context_.dir.identity.name);
     begun.set_files(file_count(backup));
     begun.set_bytes(bytes);
+    if (backup.complete_at) {
+        begun.mutable_complete_at()->set_index(raw(backup.complete_at->index));
+        begun.mutable_complete_at()->set_lsn(raw(backup.complete_at->lsn_next) - 1);
+        begun.mutable_complete_at()->set_time_ms(backup.complete_at->timestamp_ms);
+    }
     send_response(clients_, {backup.conn, job.read.stream}, response);
     context_.log(LogLevel::info, "backup_started")("index", raw(at.index))("bytes", bytes);
 }
@@ -213,7 +273,7 @@ void BackupRequests::on_job_done(Job& job) {
     if (job.snapshot) return on_manifest_encoded(backup, job);
     if (backup.repair_count != compaction_.repair_count())
         job.error =
-            error(Errc::conflict, "an archive was repaired during the backup", "run raftctl snapshot save again");
+            error(Errc::unavailable, "an archive was repaired during the backup", "run raftctl snapshot save again");
     backup.checker = std::move(job.checker);
     if (job.error && job.error->code == Errc::damaged) {
         reader_.corrupt_files().insert(file_of(backup, job.read.file).name);

@@ -112,6 +112,7 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kListBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
     {ControlRequest::kReadBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
     {ControlRequest::kEndBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
+    {ControlRequest::kReadEntries, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_read_entries>},
     {ControlRequest::kChain, Permission::read, RunsOn::any, dispatch<&VerifyRequests::handle_chain>},
     // Reads every file, which slows down other work.
     {ControlRequest::kVerify, Permission::admin, RunsOn::any, dispatch<&VerifyRequests::handle_verify>},

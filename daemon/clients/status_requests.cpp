@@ -125,6 +125,7 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
     pb::Response response;
     pb::Status& status = *response.mutable_status();
     fill_status(status);
+    backups_.fill_status(status);
     if (from.permissions().is_limited()) status = reduce_for_limited_client(status);
     if (request.status().with_metrics()) {
         if (!check_permission(clients_, from, Permission::any)) return;

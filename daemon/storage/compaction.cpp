@@ -371,7 +371,9 @@ void Compaction::exclude_pinned(Job& job) {
 }
 
 Compaction::PinnedManifest Compaction::pin(uint64_t holder) {
-    if (!current_ || is_replacing_manifest() || pruned_) return nullptr;
+    if (!current_ || is_replacing_manifest()) return nullptr;
+    const bool has_applied_trims = current_->log_start().index < applier_.state().first_needed_index();
+    if (pruned_ && (failures_ != 0 || current_->kept_as_of != Index{} || !has_applied_trims)) return nullptr;
     return pinned_[holder] = std::make_shared<snapshot::SnapshotManifest>(*current_);
 }
 

@@ -139,8 +139,9 @@ public:
     bool is_using(const std::string& name) const;
     using PinnedManifest = std::shared_ptr<const snapshot::SnapshotManifest>;
     /// Protects the files of the current snapshot from deletion until unpin(holder) and returns its manifest.
-    /// `holder` is an id chosen by the caller. Returns nullptr if there is no snapshot, a new manifest is
-    /// being committed, or is_pruned() is true.
+    /// `holder` is an id chosen by the caller. Returns nullptr if there is no snapshot or a new manifest is
+    /// being committed. If is_pruned() is true, also returns nullptr unless the snapshot's files and the log up to the
+    /// applied entry have everything that the applied state needs.
     PinnedManifest pin(uint64_t holder);
     /// Protects the current state file and kept files from deletion while a member fetches one of them, `name`, over
     /// the connection `holder`. Returns the file's metadata if it is a state file that `holder` has pinned.

@@ -30,6 +30,7 @@ enum class AlarmKind : uint8_t {
     retention_held,
     keeping_failed,
     erasure_overdue,
+    backup_gap,
     producers_full,
     limit_near,
     limit_reached,
@@ -63,6 +64,7 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
         case AlarmKind::retention_held: return "retention_held";
         case AlarmKind::keeping_failed: return "keeping_failed";
         case AlarmKind::erasure_overdue: return "erasure_overdue";
+        case AlarmKind::backup_gap: return "backup_gap";
         case AlarmKind::producers_full: return "producers_full";
         case AlarmKind::limit_near: return "limit_near";
         case AlarmKind::limit_reached: return "limit_reached";

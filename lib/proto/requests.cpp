@@ -81,6 +81,7 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kReadBackup:
         case Kind::kEndBackup:
         case Kind::kListBackup:
+        case Kind::kReadEntries:
         case Kind::BODY_NOT_SET: break;
     }
     return {};

@@ -175,6 +175,7 @@ const TextProbe kNativeProbes[] = {
     {kUnlimited, "list_backup {}"},
     {kUnlimited, "read_backup {}"},
     {kUnlimited, "end_backup {}"},
+    {kUnlimited, "read_entries {}"},
 };
 
 const TextProbe kHttpProbes[] = {
