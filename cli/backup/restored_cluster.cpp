@@ -151,7 +151,7 @@ bool renumber_members(conf::ClusterSpec& spec, NodeId next_id) {
 Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const RestoreSource& source,
                                                   const RestoredCluster& cluster) {
     TRY_VOID(check_restore_dirs(cluster));
-    const snapshot::RestorePlan plan = make_restore_plan(source, cluster);
+    snapshot::RestorePlan plan = make_restore_plan(source, cluster);
     TRY(retention, source.has_log_entries() ? read_source_retention(files, source) : SourceRetention{});
     TRY_VOID(create_staging_dir(files, cluster.dir, "restore", kNoOverwriteHint));
     cluster.on_staging_created();
@@ -167,6 +167,7 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
         TRY(member_genesis, create_restored_data_dir(files, data, source, plan, member.id));
         TRY(config_index, write_restored_log(files, data, source, member_genesis, cluster, member.id, retention));
         genesis = std::move(member_genesis);
+        plan.sibling_dir = data;
         spec.config_index = raw(config_index);
     }
     // Record the new config_index, because `member apply` rejects a file that names an older configuration.

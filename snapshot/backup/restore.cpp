@@ -46,23 +46,26 @@ Result<void> check_range(const BackupReader& backup, const RestoreTarget& target
 /// Copies an archive or a kept file from the backup to `dir` and syncs the copy.
 Result<void> copy_archive(io::Files& files, const BackupReader& backup, const ArchiveInfo& archive,
                           const std::string& dir, const RestorePlan& plan) {
-    const std::string from = backup.path() + "/" + archive.name(), to = dir + "/" + archive.name();
-    if (backup.has_corrupt_index(archive)) {
+    const bool has_sibling = !plan.sibling_dir.empty();
+    io::Files& source_files = has_sibling ? files : backup.files();
+    const std::string from = (has_sibling ? plan.sibling_dir + "/snapshot" : backup.path()) + "/" + archive.name();
+    const std::string to = dir + "/" + archive.name();
+    if (!has_sibling && backup.has_corrupt_index(archive)) {
         TRY(reader, backup.open_archive(archive));
         return reader.copy_with_new_index(files, to);
     }
     int err = 0;
-    const io::FileId source = backup.files().open(from, io::OpenMode::read, err);
+    const io::FileId source = source_files.open(from, io::OpenMode::read, err);
     if (source == io::kNoFile) return file_error("cannot read", from, err);
     const io::FileId file = files.open(to, io::OpenMode::create_new, err);
     if (file == io::kNoFile) {
-        backup.files().close(source);
+        source_files.close(source);
         return file_error("cannot create", to, err);
     }
     std::vector<std::byte> buffer(kCopyBufferBytes);
     bool keep_going = true;
     for (uint64_t offset = 0; err == 0 && keep_going;) {
-        const io::FileResult read_result = backup.files().read(source, offset, buffer);
+        const io::FileResult read_result = source_files.read(source, offset, buffer);
         if (read_result.error != 0 || read_result.bytes == 0) {
             err = read_result.error;
             break;
@@ -74,12 +77,12 @@ Result<void> copy_archive(io::Files& files, const BackupReader& backup, const Ar
     }
     if (err == 0 && keep_going) err = files.sync(file).error;
     files.close(file);
-    backup.files().close(source);
+    source_files.close(source);
     if (err != 0) return file_error(fmt::format("cannot copy {} to", from), to, err);
     if (!keep_going) return error(Errc::failed, "interrupted; nothing was created");
     // The source may have been truncated since it was verified. The index is at the end of an archive, so
     // opening the copy detects truncation.
-    const auto copied = ArchiveReader::open(files, to);
+    const auto copied = ArchiveReader::open(files, dir, archive);
     if (!copied && copied.error().code == Errc::io) return copied.error();
     if (!copied) return error(Errc::damaged, from + " changed while it was read");
     return {};

@@ -50,6 +50,9 @@ struct RestorePlan {
     /// Set only if the caller copies log entries after the snapshot, because the effect of their trims depends on the
     /// retention policy. The caller must then end the log with commands that turn the policy off and pause the rules.
     bool keeps_policy = false;
+    /// The data directory of another member that was restored with this plan, if any. Its archives are copied instead
+    /// of those in the backup, which may be remote.
+    std::string sibling_dir{};
     int compression_level = 1;  // zstd level for a rewritten last archive
     /// Called periodically. If the callback returns false, the restore stops with Errc::failed.
     std::function<bool()> should_continue = [] { return true; };

@@ -132,8 +132,6 @@ Error TarFiles::read_error(uint64_t offset, int err) const {
     return os_error(Errc::io, fmt::format("{} at byte {}", path_, offset), err);
 }
 
-io::FileResult TarFiles::read_only_error() { return {EROFS, 0}; }
-
 Result<std::unique_ptr<TarFiles>> TarFiles::open(io::Files& files, const std::string& path,
                                                  const SizeLimitFn& size_limit) {
     int err = 0;

@@ -7,6 +7,7 @@
 #pragma once
 
 #include <array>
+#include <cerrno>
 #include <functional>
 #include <map>
 #include <memory>
@@ -58,9 +59,21 @@ private:
     uint64_t bytes_ = 0, remaining_ = 0, padding_ = 0;
 };
 
-/// A read-only file system that exposes each file of the tar file PATH as `PATH/NAME`. Operations that would
-/// modify a file fail with EROFS.
-class TarFiles final : public io::Files {
+/// A file system in which every operation that would modify a file fails with EROFS.
+class ReadOnlyFiles : public io::Files {
+public:
+    io::FileResult write(io::FileId, uint64_t, ByteView) final { return {EROFS}; }
+    io::FileResult sync(io::FileId) final { return {EROFS}; }
+    io::FileResult sync_dir(std::string_view) final { return {EROFS}; }
+    io::FileResult rename(std::string_view, std::string_view) final { return {EROFS}; }
+    io::FileResult remove(std::string_view) final { return {EROFS}; }
+    io::FileResult create_dir(std::string_view) final { return {EROFS}; }
+    io::FileResult drop_cache(io::FileId) final { return {}; }
+    io::FileResult fill_zeros(io::FileId, uint64_t, uint64_t) final { return {EROFS}; }
+};
+
+/// Exposes each file of the tar file PATH as `PATH/NAME`.
+class TarFiles final : public ReadOnlyFiles {
 public:
     /// Returns the maximum size of the file `name`, or 0 to reject the name.
     using SizeLimitFn = std::function<uint64_t(std::string_view name)>;
@@ -83,15 +96,6 @@ public:
     io::FileResult size(io::FileId file) override;
     std::vector<std::string> list(std::string_view dir, int& error) override;
 
-    io::FileResult write(io::FileId, uint64_t, ByteView) override { return read_only_error(); }
-    io::FileResult sync(io::FileId) override { return read_only_error(); }
-    io::FileResult sync_dir(std::string_view) override { return read_only_error(); }
-    io::FileResult rename(std::string_view, std::string_view) override { return read_only_error(); }
-    io::FileResult remove(std::string_view) override { return read_only_error(); }
-    io::FileResult create_dir(std::string_view) override { return read_only_error(); }
-    io::FileResult drop_cache(io::FileId) override { return {}; }
-    io::FileResult fill_zeros(io::FileId, uint64_t, uint64_t) override { return read_only_error(); }
-
 private:
     struct Entry {
         uint64_t offset = 0, bytes = 0;
@@ -103,7 +107,6 @@ private:
     Result<void> check_end(uint64_t offset);
     Error corruption_error(uint64_t offset, std::string_view reason) const;
     Error read_error(uint64_t offset, int err) const;
-    static io::FileResult read_only_error();
 
     io::Files& files_;
     std::string path_, group_;
