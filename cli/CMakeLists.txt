@@ -2,6 +2,9 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
     SOURCES
         backup/backup_dir.cpp
         backup/backup_file.cpp
+        backup/bucket_layout.cpp
+        backup/bucket_reader.cpp
+        backup/bucket_saver.cpp
         backup/restore_source.cpp
         backup/restored_cluster.cpp
         cluster/confirm.cpp
@@ -114,7 +117,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         tls/tls_files.cpp
     LINK raftd_client_admin raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raftd_raft raftd_asio
          raftd_bootstrap raftd_proto fmt::fmt OpenSSL::Crypto)
-target_link_libraries(raftd_cli PRIVATE CLI11::CLI11)
+target_link_libraries(raftd_cli PRIVATE CLI11::CLI11 PkgConfig::ZSTD)
 target_compile_definitions(raftd_cli PRIVATE RAFTD_VERSION="${PROJECT_VERSION}")
 
 # These files are outside the unity batches, which keeps libcurl's macros out of other files. raftctl needs only the

@@ -25,7 +25,6 @@ constexpr const char* kLabelName = "BACKUP";
 constexpr std::string_view kLabelMagic = "raftd backup directory ", kLabelStart = "raftd backup directory 1\ncluster ";
 constexpr uint64_t kLabelBytesMax = 4096;
 constexpr size_t kLabelIdDigits = 32;
-constexpr const char* kOtherBackupDirHint = "choose a new or empty directory for this backup";
 
 std::string encode_label(const BackupLabel& label) {
     return fmt::format("{}{}\ntls {}\n", kLabelStart, label.cluster_id, label.has_tls ? "on" : "off");
@@ -43,12 +42,45 @@ bool has_dir_entry(io::Files& files, const std::string& dir, const std::string& 
     return file || (file.error() != ENOENT && file.error() != ENOTDIR);
 }
 
+}  // namespace
+
 Error invalid_download_error(const std::string& name) {
     return error(Errc::damaged, "the member sent an unexpected or corrupt backup file: " + name.substr(0, 100),
                  "use --member to save the backup from another member");
 }
 
-}  // namespace
+Error empty_log_error() {
+    return error(Errc::not_found, "cannot save a backup because the log is empty", "raftctl append");
+}
+
+Result<snapshot::SnapshotManifest> parse_downloaded_manifest(std::string_view current, const std::string& name,
+                                                             std::string_view text) {
+    if (current != name + " " + to_hex(checksum(as_bytes(text))) + "\n") return invalid_download_error(name);
+    return snapshot::parse_snapshot_manifest(text);
+}
+
+Result<void> check_backup_continues(const std::string& location, const snapshot::SnapshotManifest& previous,
+                                    const snapshot::SnapshotManifest& next) {
+    const LogPoint &old_end = previous.at, &new_end = next.at;
+    if (new_end.index < old_end.index)
+        return error(
+            Errc::conflict,
+            fmt::format("{} contains a newer backup: it ends at entry {} (LSN {}), but the member's "
+                        "snapshot ends at entry {} (LSN {})",
+                        location, old_end.index, raw(old_end.lsn_next) - 1, new_end.index, raw(new_end.lsn_next) - 1),
+            kOtherBackupHint);
+    // All members end their archives at the same entries (H13), so the previous backup ends at an archive
+    // boundary of the new snapshot, unless that part of the log has been trimmed.
+    const snapshot::ArchiveInfo* archive = snapshot::find_archive(next.archives, old_end.index + 1);
+    const bool is_continued = new_end.index == old_end.index ? new_end == old_end && next.state == previous.state
+                                                             : archive == nullptr || archive->before == old_end;
+    if (is_continued && next.genesis_hash == previous.genesis_hash) return {};
+    return error(Errc::conflict,
+                 fmt::format("{} contains a backup of a different history: the cluster ID is the same, but the data "
+                             "up to entry {} differs",
+                             location, old_end.index),
+                 kOtherBackupHint);
+}
 
 Result<BackupDirLock> BackupDirLock::acquire(const std::string& dir, Mode mode) {
     const bool is_writer = mode == Mode::write;
@@ -120,7 +152,7 @@ Result<void> BackupDirWriter::check_ownership(const std::optional<ClusterId>& cl
     for (const std::string& name : names)
         if (!has_label && is_raftd_file_name(name))
             return error(Errc::conflict, fmt::format("{} is not a backup directory: it contains {}", dir_, name),
-                         kOtherBackupDirHint);
+                         kOtherBackupHint);
     if (!has_label) return {};
     TRY(label, read_backup_label(files_, dir_));
     label_ = std::move(label);
@@ -132,7 +164,7 @@ Result<void> BackupDirWriter::check_cluster(const ClusterId& cluster_id) const {
     return error(Errc::conflict,
                  fmt::format("{} contains a backup of another cluster: its ID is {}, but this cluster's ID is {}", dir_,
                              label_->cluster_id, to_hex(cluster_id)),
-                 kOtherBackupDirHint);
+                 kOtherBackupHint);
 }
 
 Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
@@ -194,37 +226,12 @@ Result<void> BackupDirWriter::write(ByteView bytes) {
     return {};
 }
 
-/// Checks that the new snapshot is the previous snapshot or a later snapshot of the same log.
-Result<void> BackupDirWriter::check_continues_previous() const {
-    const LogPoint &old_end = previous_->at, &new_end = manifest_->at;
-    if (new_end.index < old_end.index)
-        return error(
-            Errc::conflict,
-            fmt::format("{} contains a newer backup: it ends at entry {} (LSN {}), but the member's "
-                        "snapshot ends at entry {} (LSN {})",
-                        dir_, old_end.index, raw(old_end.lsn_next) - 1, new_end.index, raw(new_end.lsn_next) - 1),
-            kOtherBackupDirHint);
-    // All members end their archives at the same entries (H13), so the previous backup ends at an archive
-    // boundary of the new snapshot, unless that part of the log has been trimmed.
-    const snapshot::ArchiveInfo* next = snapshot::find_archive(manifest_->archives, old_end.index + 1);
-    const bool is_continued = new_end.index == old_end.index
-                                  ? new_end == old_end && manifest_->state == previous_->state
-                                  : next == nullptr || next->before == old_end;
-    if (is_continued && manifest_->genesis_hash == previous_->genesis_hash) return {};
-    return error(Errc::conflict,
-                 fmt::format("{} contains a backup of a different history: the cluster ID is the same, but the data "
-                             "up to entry {} differs",
-                             dir_, old_end.index),
-                 kOtherBackupDirHint);
-}
-
 /// Decides whether the save may proceed. The manifest is the first file, so nothing has been written yet.
 Result<void> BackupDirWriter::accept_manifest() {
-    if (current_line_ != name_ + " " + to_hex(checksum(as_bytes(text_))) + "\n") return invalid_download_error(name_);
-    TRY(manifest, snapshot::parse_snapshot_manifest(text_));
+    TRY(manifest, parse_downloaded_manifest(current_line_, name_, text_));
     manifest_ = std::move(manifest);
     TRY_VOID(check_cluster(manifest_->cluster_id));
-    if (previous_) TRY_VOID(check_continues_previous());
+    if (previous_) TRY_VOID(check_backup_continues(dir_, *previous_, *manifest_));
     uint64_t bytes = text_.size() + manifest_->state.bytes;
     for (size_t i = 0; i < manifest_->file_count(); ++i)
         if (!has_file(manifest_->file(i).name())) bytes += manifest_->file(i).file_bytes;

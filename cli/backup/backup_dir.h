@@ -18,6 +18,23 @@
 
 namespace raftd::cli {
 
+// --- The checks that a save to a bucket shares.
+
+inline constexpr const char* kOtherBackupHint = "choose a new or empty directory for this backup";
+/// Returns the error for the unexpected or corrupt file `name` from a member.
+Error invalid_download_error(const std::string& name);
+/// Returns the error for a cluster that has no snapshot, because nothing has been appended.
+Error empty_log_error();
+/// Parses the manifest `name` that a member has sent with the CURRENT file `current`. Errors: damaged, too_new.
+Result<snapshot::SnapshotManifest> parse_downloaded_manifest(std::string_view current, const std::string& name,
+                                                             std::string_view text);
+/// Checks that `next` is the snapshot `previous`, which is stored in `location`, or a later snapshot of the same log.
+/// Errors: conflict.
+Result<void> check_backup_continues(const std::string& location, const snapshot::SnapshotManifest& previous,
+                                    const snapshot::SnapshotManifest& next);
+
+// --- Backup directories.
+
 /// Holds a flock() on the file LOCK of a backup directory. The lock never modifies an existing file.
 class BackupDirLock {
 public:
@@ -92,7 +109,6 @@ public:
 
 private:
     Result<void> check_cluster(const ClusterId& cluster_id) const;
-    Result<void> check_continues_previous() const;
     Result<void> accept_manifest();
     Result<void> accept_genesis();
     Result<void> accept_data_file();

@@ -29,24 +29,34 @@ Result<wal::OfflineReader> open_member_log(io::Files& files, const snapshot::Dat
     return wal::OfflineReader::open(files, options);
 }
 
-/// Sets `source.config` to the newest configuration and `source.next_id` above every member ID in the log.
-Result<void> load_membership(const wal::RecoveryResult& log, RestoreSource& source) {
-    source.config = snapshot::cluster_config_at(source.dir.current, source.dir.base.index);
-    NodeId highest = source.dir.identity.id;
-    auto track_ids = [&](const snapshot::ClusterConfig& config) {
-        for (const auto& [id, info] : config.infos) highest = std::max(highest, id);
-    };
-    track_ids(source.config);
-    for (const auto& entry : log.configs) {
-        auto config = snapshot::decode_cluster_config(entry.index, entry.body);
-        if (!config)
-            return error(Errc::damaged, fmt::format("{}: cannot decode the membership entry at index {}",
-                                                    source.dir.path, entry.index));
-        track_ids(*config);
-        if (config->index >= source.config.index) source.config = std::move(*config);
-    }
-    source.next_id = highest + 1;
+/// Makes `source.config` the newest configuration, and raises `source.next_id` above the IDs in `config`.
+void add_config(snapshot::ClusterConfig config, RestoreSource& source) {
+    for (const auto& [id, info] : config.infos) source.next_id = std::max(source.next_id, id + 1);
+    if (config.index >= source.config.index) source.config = std::move(config);
+}
+
+Result<void> add_config(Index index, ByteView body, RestoreSource& source) {
+    auto config = snapshot::decode_cluster_config(index, body);
+    if (!config)
+        return error(Errc::damaged, fmt::format("{}: cannot decode the membership entry at index {}",
+                                                source.bucket ? source.backup->path() : source.dir.path, index));
+    add_config(std::move(*config), source);
     return {};
+}
+
+Result<void> load_membership(const wal::RecoveryResult& log, RestoreSource& source) {
+    source.next_id = source.dir.identity.id + 1;
+    add_config(snapshot::cluster_config_at(source.dir.current, source.dir.base.index), source);
+    for (const auto& entry : log.configs) TRY_VOID(add_config(entry.index, entry.body, source));
+    return {};
+}
+
+RestoreSource describe_backup(const snapshot::BackupReader& backup) {
+    RestoreSource source;
+    source.dir.genesis = backup.genesis();
+    source.dir.base = source.last = backup.snapshot().at;
+    source.config.membership = backup.snapshot().configs.back().membership;
+    return source;
 }
 
 Result<void> check_still_member(const RestoreSource& member) {
@@ -152,16 +162,33 @@ void track_retention(const EntryHeader& header, ByteView body, SourceRetention& 
 Result<RestoreSource> open_backup_source(io::Files& files, const std::string& path) {
     const bool is_dir = is_backup_dir(files, path);
     TRY(backup, is_dir ? open_backup_dir(files, path) : snapshot::BackupReader::open(files, path));
-    RestoreSource source;
+    RestoreSource source = describe_backup(backup);
     source.backup_has_tls = backup.has_tls();
     if (is_dir) {
         TRY(label, read_backup_label(files, path));
         source.backup_has_tls = label.has_tls;
     }
-    source.dir.genesis = backup.genesis();
-    source.last = backup.snapshot().at;
-    source.config.membership = backup.snapshot().configs.back().membership;
     TRY_VOID(attach_backup(std::move(backup), source));
+    return source;
+}
+
+Result<RestoreSource> open_bucket_source(BucketReader& bucket, const std::optional<snapshot::RestoreTarget>& upto) {
+    TRY(selection, bucket.select(upto));
+    RestoreSource source = describe_backup(selection.backup);
+    source.bucket = &bucket;
+    source.backup_has_tls = selection.has_tls;
+    source.complete_at = selection.complete_at;
+    source.warnings = std::move(selection.warnings);
+    TRY_VOID(attach_backup(std::move(selection.backup), source));
+    source.has_log = selection.last != source.last.index;
+    const auto scan = [&](ByteView entries) -> Result<void> {
+        for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
+            source.last = point_after(*header);
+            if (header->kind == EntryKind::membership) TRY_VOID(add_config(source.last.index, cursor.body(), source));
+        }
+        return {};
+    };
+    TRY_VOID(bucket.read_log(source.last, selection.last, scan));
     return source;
 }
 
@@ -181,6 +208,7 @@ Result<RestoreSource> open_member_source(io::Files& files, const std::string& da
 Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
                                 const std::function<Result<void>(ByteView entries)>& visit) {
     if (!source.has_log_entries()) return {};
+    if (source.bucket != nullptr) return source.bucket->read_log(source.dir.base, source.last.index, visit);
     TRY(walk, open_member_log(files, source.dir));
     walk.seek_after(source.dir.base.index);  // earlier entries are in the archives
     walk.set_last_index(source.last.index);
@@ -222,7 +250,7 @@ Result<void> verify_source(io::Files& files, RestoreSource& source,
 }
 
 Result<void> truncate_source(io::Files& files, RestoreSource& source, const snapshot::RestoreTarget& upto) {
-    if (source.has_log && source.backup) {
+    if (source.has_log && source.backup && source.bucket == nullptr) {
         // Checking the first record is not enough, because an archive may have been kept only for a
         // checkpoint.
         if (source.backup->has_trimmed_archives())
@@ -240,15 +268,17 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
     // A target after the member's snapshot keeps that snapshot, even if it keeps no later entry.
     const LogPoint& base = source.dir.base;
     std::optional<LogPoint> last_kept;
-    if (source.has_log && (!source.backup || upto.value >= (is_lsn ? raw(base.lsn_next) : base.timestamp_ms)))
+    if ((source.has_log || source.bucket != nullptr) &&
+        (!source.backup || upto.value >= (is_lsn ? raw(base.lsn_next) : base.timestamp_ms)))
         last_kept = base;
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
         EntryCursor cursor(entries);
         while (const EntryHeader* header = cursor.next())
-            if (snapshot::is_within_target(upto, *header)) last_kept = point_after(*header);
+            if (snapshot::is_within_target(upto, *header) || Index{header->index} <= source.complete_at)
+                last_kept = point_after(*header);
         return Result<void>();
     }));
-    if (last_kept && last_kept->lsn_next <= source.first_lsn)
+    if (last_kept && last_kept->lsn_next <= source.first_lsn && source.bucket == nullptr)
         return error(Errc::not_found,
                      fmt::format("no complete batch ends at or before the restore target; the first record in the "
                                  "member's log is {}",

@@ -9,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "cli/backup/bucket_reader.h"
 #include "snapshot/backup/restore.h"
 #include "snapshot/datadir/cluster_config.h"
 #include "snapshot/state/state_format.h"
@@ -18,12 +19,14 @@ namespace raftd::cli {
 
 /// The data from which a new cluster is restored: a snapshot, a member's log, or both.
 struct RestoreSource {
-    snapshot::DataDir dir;  // the stopped member's directory; for a backup, only `genesis` is set
+    snapshot::DataDir dir;  // the stopped member's directory; for a backup, only `genesis` and `base` are set
     /// The archives and the state at their end. Unset if the source has only a log.
     std::optional<snapshot::BackupReader> backup;
     std::optional<bool> backup_has_tls;                // whether the saved cluster used TLS, if the backup records that
     std::optional<snapshot::RestorePoint> truncation;  // set if the restore ends within the archives
-    bool has_log = false;                              // the member's log continues after the archives
+    bool has_log = false;                              // a log continues after the archives
+    BucketReader* bucket = nullptr;                    // set if the archives and the log are in a bucket
+    Index complete_at{};                               // a restore from a bucket must include the log up to this entry
     LogPoint last;                                     // the point after the last entry to restore
     snapshot::ClusterConfig config;                    // the newest configuration, committed or not
     Lsn first_lsn{};                                   // the LSN of the oldest available record
@@ -38,6 +41,9 @@ struct RestoreSource {
 /// Opens the backup file or backup directory at `path` as a restore source. Returns any error of
 /// BackupReader::open() or open_backup_dir().
 Result<RestoreSource> open_backup_source(io::Files& files, const std::string& path);
+/// Opens the part of the backup in `bucket` that a restore to `upto` needs, and verifies its log. `bucket` must outlive
+/// the result. Returns any error of BucketReader::select().
+Result<RestoreSource> open_bucket_source(BucketReader& bucket, const std::optional<snapshot::RestoreTarget>& upto);
 /// Opens the data directory of a stopped member as a restore source.
 ///
 /// Errors: conflict if the directory is incomplete or mixes files of different members, if the member was
@@ -82,7 +88,7 @@ struct SourceRetention {
 Result<SourceRetention> read_source_retention(
     io::Files& files, const RestoreSource& source, const std::function<bool()>& should_continue = [] { return true; });
 
-/// Calls `visit` with successive chunks of complete entries from the member's log, from the end of the
+/// Calls `visit` with successive chunks of complete entries from the source's log, from the end of the
 /// archives through `source.last`. Stops at the first error and returns it.
 Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
                                 const std::function<Result<void>(ByteView entries)>& visit);

@@ -7,6 +7,8 @@
 #include "base/format.h"
 #include "base/uuid.h"
 #include "cli/backup/backup_dir.h"
+#include "cli/backup/bucket_reader.h"
+#include "cli/backup/s3_bucket.h"
 #include "cli/cluster/snapshots.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
@@ -196,7 +198,53 @@ ExitCode report_inspections(const Context& context, const std::vector<Inspection
     return finish_output(ExitCode::success);
 }
 
+Json period_to_json(const RestorablePeriod& period) {
+    return Json::object()
+        .add("first_lsn", period.first_lsn)
+        .add("last_lsn", period.last_lsn)
+        .add("first_time_ms", period.first_time_ms)
+        .add("last_time_ms", period.last_time_ms);
+}
+
+Result<ExitCode> inspect_bucket(const Context& context, const std::string& location, bool verify_contents) {
+    TRY(bucket, open_s3_bucket(location));
+    TRY(reader, BucketReader::open(*bucket));
+    reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
+    if (verify_contents) TRY_VOID(reader->verify());
+    TRY(newest, reader->newest_snapshot());
+    TRY(periods, reader->periods());
+    if (periods.empty()) return reader->select(std::nullopt).error();
+    uint64_t objects = 0, bytes = 0;
+    for (const auto* list : {&reader->catalog().manifests(), &reader->catalog().parts(), &reader->log()}) {
+        objects += list->size();
+        for (const BackupObject& object : *list) bytes += object.info.bytes;
+    }
+    const uint64_t snapshots = reader->catalog().manifests().size();
+    const Inspection inspection{bucket->location(), ArchiveInfo{}, newest.current.snapshot};
+    std::string text = fmt::format("{}{}\n  cluster     {} ({})\n  content     {}, {}, {}\n", bucket->location(),
+                                   verify_contents ? "  good" : "", escape_unprintable(inspection.backup->cluster_name),
+                                   to_hex(inspection.backup->cluster_id), format_count(snapshots, "snapshot"),
+                                   format_count(objects, "object"), format_bytes(bytes));
+    Json list = Json::array();
+    for (const RestorablePeriod& period : periods) {
+        list.add(period_to_json(period));
+        text += "  restorable  " + format_period(period) + "\n";
+    }
+    Json file = inspection_to_json(inspection);
+    file.add("snapshots", snapshots).add("objects", objects).add("bytes", bytes).add("periods", list);
+    if (context.output == Output::text)
+        write_text(text);
+    else
+        print_json(Json::object().add("ok", true).add("files", Json::array().add(file)));
+    return finish_output(ExitCode::success);
+}
+
 Result<ExitCode> run_inspection(const Context& context, const SnapshotFilesOptions& options, bool verify_contents) {
+    if (std::ranges::any_of(options.files, is_bucket_location)) {
+        if (options.files.size() > 1) return error(Errc::bad_input, "an S3 location must be the only argument");
+        const Result<ExitCode> result = inspect_bucket(context, options.files.front(), verify_contents);
+        return result ? *result : fail_interruptible(context, result.error());
+    }
     TRY(inspections, inspect_all(context, options, verify_contents));
     return report_inspections(context, inspections, verify_contents);
 }
@@ -217,7 +265,8 @@ void add_snapshot_files(Command& snapshot) {
          .summary = "show the metadata of archives and backups",
          .examples = "raftctl snapshot inspect\nraftctl snapshot inspect n1/data/snapshot/*.zst"});
     inspect.add_string("FILE", inspect.set_handler(snapshot_inspect).files,
-                       "archives, backup files or directories, data directories or member names; default: all members "
+                       "archives, backup files, directories or s3:// locations, data directories or member names; "
+                       "default: all members "
                        "on this machine");
     Command& verify = snapshot.add_subcommand(
         {.name = "verify",
@@ -225,7 +274,7 @@ void add_snapshot_files(Command& snapshot) {
          .examples = "raftctl snapshot verify backup.tar\nraftctl snapshot verify n1/data/snapshot/*.zst"});
     verify
         .add_string("FILE", verify.set_handler(snapshot_verify).files,
-                    "backup files, backup directories or archives; for a data directory, use fsck")
+                    "backup files, backup directories, archives or an s3:// location; for a data directory, use fsck")
         .required();
 }
 

@@ -13,6 +13,7 @@
 #include "base/uuid.h"
 #include "cli/backup/backup_dir.h"
 #include "cli/backup/restored_cluster.h"
+#include "cli/backup/s3_bucket.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/directory_builder.h"
@@ -102,7 +103,7 @@ std::optional<bool> source_uses_tls(const RestoreSource& source) {
 /// Returns the settings of the new members. They are based on those of the stopped member, if there is one.
 conf::NodeSettings make_restored_settings(const RestoreSource& source, const RestoreOptions& options) {
     conf::NodeSettings settings;
-    if (source.has_log)
+    if (source.has_log && source.bucket == nullptr)
         if (auto old = load_member_settings(source)) settings = std::move(*old);
     if (!options.is_single_member()) {
         settings.listen_peer.clear();
@@ -458,7 +459,8 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
                                         upto->value, last));
     else if (upto)
         print_note(context, fmt::format("the last restored record is LSN {}", last));
-    if (retention.last_deletion) warn_about_deletion(context, source, *retention.last_deletion);
+    if (retention.last_deletion && source.bucket == nullptr)
+        warn_about_deletion(context, source, *retention.last_deletion);
     source.first_lsn = std::max(source.first_lsn, Lsn{retention.state.first_lsn});
     suspended.feature_level = retention.feature_level;
     // Until the first token command, the tokens of a cluster with TLS are in files.
@@ -591,15 +593,20 @@ Result<void> verify_with_progress(const Context& context, io::Files& files, Rest
     });
 }
 
-Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& options) {
+/// Restores from `bucket` if that is set, and otherwise from `options.from`.
+Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& options, BucketReader* bucket) {
     TRY(upto, parse_restore_limit(options));
     io::asio::FileTable table;
     OwnerFiles files(table);
     StdinCopy stdin_copy(table);
     std::optional<io::asio::DirectoryLock> lock;
     std::optional<BackupDirLock> backup_lock;
-    TRY(source, options.is_from_stdin() ? open_stdin_source(options, stdin_copy)
-                                        : open_restore_source(options, files, lock, backup_lock));
+    const auto open_source = [&] {
+        if (bucket != nullptr) return open_bucket_source(*bucket, upto);
+        if (options.is_from_stdin()) return open_stdin_source(options, stdin_copy);
+        return open_restore_source(options, files, lock, backup_lock);
+    };
+    TRY(source, open_source());
     if (lock) TRY_VOID(check_cluster_is_lost(context, source));
     if (backup_lock && normalize_restore_path(options.dir).starts_with(normalize_restore_path(options.from) + "/"))
         return error(Errc::bad_input, fmt::format("cannot restore to {}: it is inside the backup", options.dir),
@@ -609,18 +616,18 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
         TRY(planned, plan_restore(source, options));
         cluster = std::move(planned);
     }
-    if (upto && upto->by == RestoreTarget::By::lsn) ignore_log_after(files, source, Lsn{upto->value});
-    TRY_VOID(verify_with_progress(context, files, source));
+    if (lock && upto && upto->by == RestoreTarget::By::lsn) ignore_log_after(files, source, Lsn{upto->value});
+    // A bucket verifies each object as the restore copies it, which saves a second download.
+    if (bucket == nullptr || options.dry_run) TRY_VOID(verify_with_progress(context, files, source));
     for (const std::string& warning : source.warnings) warn_about_restore(context, warning);
-    const Lsn source_end = source.last.lsn_next;
+    const Lsn source_end = bucket != nullptr ? bucket->end_lsn_next() : source.last.lsn_next;
     TRY(retention, select_restored_log(context, files, source, upto));
     if (options.dry_run) warn_about_retention(context, retention);
     if (lock)
         if (auto exit = confirm_recovery(context, source, options, cluster.dir, retention)) return *exit;
     if (options.dry_run) {
-        const std::string loss = !upto ? ""
-                                       : fmt::format("omit {} and all of the backup's producers and cursors",
-                                                     format_count(source_end - source.last.lsn_next, "record"));
+        std::string loss = upto ? "omit " + format_count(source_end - source.last.lsn_next, "record") : "";
+        if (upto && (bucket == nullptr || source.truncation)) loss += " and all of the backup's producers and cursors";
         return *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y",
                         add_retention_json(Json::object().add("lsn", raw(source.last.lsn_next) - 1), retention));
     }
@@ -639,13 +646,29 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     return finish_output(ExitCode::success);
 }
 
+/// Starts over after an object has turned out to be missing or corrupt. The next attempt then either uses other objects
+/// or names the newest restorable point.
+Result<ExitCode> restore_from_bucket(const Context& context, const RestoreOptions& options) {
+    if (options.dir.empty()) return error(Errc::bad_input, "the directory name is empty");
+    TRY(bucket, open_s3_bucket(options.from));
+    TRY(reader, BucketReader::open(*bucket));
+    reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
+    for (;;) {
+        const size_t lost = reader->lost_objects();
+        const Result<ExitCode> result = execute_restore(context, options, reader.get());
+        if (result) return result;
+        if (reader->lost_objects() == lost || is_interrupted()) return reader->explain(result.error());
+    }
+}
+
 Result<ExitCode> snapshot_restore(const Context& context, const RestoreOptions& given) {
     RestoreOptions options = given;
-    if (!given.is_from_stdin()) {
+    const bool is_bucket = !given.recover && is_bucket_location(given.from);
+    if (!given.is_from_stdin() && !is_bucket) {
         TRY(from, resolve_data_path(context, given.from));
         options.from = from;
     }
-    auto result = execute_restore(context, options);
+    auto result = is_bucket ? restore_from_bucket(context, options) : execute_restore(context, options, nullptr);
     return result ? *result : fail_interruptible(context, result.error());
 }
 
@@ -656,9 +679,10 @@ void add_restore_flags(Command& command, RestoreOptions& options, const std::str
         .add_string("--config FILE", options.config,
                     "cluster.toml for the new cluster; only its data keys may differ between machines")
         .excludes(nodes);
-    command.add_string("--to LOCATION", options.to,
-                       "restore only complete batches up to an LSN, @TIME or -2h, and drop a backup's producers and "
-                       "cursors; end restores everything");
+    command.add_string(
+        "--to LOCATION", options.to,
+        "restore only complete batches up to an LSN, @TIME or -2h; a point inside a snapshot drops producers and "
+        "cursors; end restores everything");
     command.add_number("--base-port N", options.base_port, "first port to try for --nodes", {1024, 32000});
     command.add_flag("--yes", options.yes, "do not ask for confirmation");
 }
@@ -674,8 +698,9 @@ void add_snapshot_restore(Command& snapshot) {
                                              "--to @2026-11-20T10:00Z"});
     RestoreOptions& options = restore.set_handler(snapshot_restore);
     restore
-        .add_string("FILE", options.from,
-                    "a backup file or directory, `-` for standard input, or a stopped member's data directory")
+        .add_string(
+            "FILE", options.from,
+            "a backup file, directory or s3:// location, `-` for standard input, or a stopped member's data directory")
         .required();
     restore.add_string("DIR", options.dir, "new or empty directory for the cluster").required();
     restore.add_flag("--dry-run", options.dry_run, "only verify FILE; for a stopped member, also summarize its log");

@@ -1,5 +1,5 @@
 // `raftctl snapshot save`: downloads a snapshot of all committed entries from one member into a backup file, or
-// updates a backup directory with the files that the directory lacks.
+// updates a backup directory or a bucket with the files that it lacks. With --follow, also uploads the log.
 #include <unistd.h>
 
 #include <bit>
@@ -10,6 +10,8 @@
 #include "base/uuid.h"
 #include "cli/backup/backup_dir.h"
 #include "cli/backup/backup_file.h"
+#include "cli/backup/bucket_saver.h"
+#include "cli/backup/s3_bucket.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/snapshots.h"
 #include "cli/files/directory_builder.h"
@@ -18,7 +20,9 @@
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
+#include "client/asio_runner.h"
 #include "client/member_call.h"
+#include "conf/units.h"
 #include "proto/errors.h"
 #include "snapshot/archive.h"
 #include "snapshot/backup/backup_reader.h"
@@ -28,12 +32,18 @@ namespace {
 
 struct SaveOptions {
     std::string file;  // `-` selects standard output
-    std::string dir;   // the backup directory; set instead of `file`
+    std::string dir;   // the backup directory or an S3 location; set instead of `file`
     std::string node;  // member to download from; empty selects any available member
     bool force = false;
+    // Only for a bucket:
+    bool follow = false;
+    Duration keep{};              // 0 keeps everything
+    std::string hold{};           // the name of a cursor
+    uint64_t hold_bytes_max = 0;  // 0 for no limit
 };
 
 constexpr Duration kBackupPollInterval = milliseconds(100), kFirstBackupTimeout = seconds(2);
+constexpr Duration kFollowRetryDelay = seconds(2);
 
 /// Returns the client address of `node`, or all endpoints if `node` is empty.
 Result<std::vector<std::string>> backup_endpoints(const Context& context, const LocatedCluster& cluster,
@@ -43,12 +53,11 @@ Result<std::vector<std::string>> backup_endpoints(const Context& context, const 
     return std::vector{address};
 }
 
-/// Waits up to `timeout` for the member to have a snapshot at `index` or later, and pins that snapshot for
-/// download.
-Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConnection& connection, uint64_t index,
-                                       const std::string& node, Duration timeout) {
+/// Waits up to `timeout` for the member to have the requested snapshot, and pins that snapshot for download.
+Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConnection& connection,
+                                       const pb::BeginBackup& params, const std::string& node, Duration timeout) {
     pb::Request request;
-    request.mutable_begin_backup()->set_index_min(index);
+    *request.mutable_begin_backup() = params;
     const Deadline deadline(timeout);
     for (;;) {
         TRY(response, query_member(connection, request));
@@ -71,15 +80,15 @@ struct BackupSession {
 
 /// Starts a backup on the first member that is ready. A healthy member has the snapshot almost immediately,
 /// so the first pass uses a short timeout to skip unhealthy members.
-Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedCluster& cluster, uint64_t index,
-                                          const std::string& node) {
+Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedCluster& cluster,
+                                          const pb::BeginBackup& params, const std::string& node) {
     TRY(endpoints, backup_endpoints(context, cluster, node));
     const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     Error last_error;
     for (const Duration timeout : {std::min(context.timeout, kFirstBackupTimeout), context.timeout})
         for (const std::string& endpoint : endpoints) {
             auto connection = connect_to_member(endpoint, cluster_id, timeout);
-            auto info = connection ? begin_backup(cluster, *connection, index, node, timeout) : connection.error();
+            auto info = connection ? begin_backup(cluster, *connection, params, node, timeout) : connection.error();
             if (info) return BackupSession{std::move(*connection), std::move(*info)};
             last_error = info.error();
             const bool is_retryable = last_error.code == Errc::unavailable || last_error.code == Errc::unreachable;
@@ -101,8 +110,10 @@ Result<void> check_backup_member_reachable(const Context& context, const Located
 Result<BackupSession> begin_current_backup(const Context& context, const LocatedCluster& cluster,
                                            const std::string& node) {
     TRY(index, begin_snapshot(context, cluster));
-    if (index == 0) return error(Errc::not_found, "cannot save a backup because the log is empty", "raftctl append");
-    return begin_backup_on_any(context, cluster, index, node);
+    if (index == 0) return empty_log_error();
+    pb::BeginBackup params;
+    params.set_index_min(index);
+    return begin_backup_on_any(context, cluster, params, node);
 }
 
 /// Records whether the cluster uses TLS. Queries the member, because a client on the admin socket needs no
@@ -154,10 +165,9 @@ Json backup_to_json(const std::string& path, const pb::BackupStarted& info, uint
     return json.add("archives", count_backup_archives(info)).add("bytes", bytes);
 }
 
-std::string format_backup(const std::string& path, const client::BackupFetcher& fetcher, uint64_t bytes) {
-    const pb::BackupStarted& info = fetcher.info();
+std::string format_backup(const std::string& path, const pb::BackupStarted& info, uint64_t kept_files, uint64_t bytes) {
     std::string archives = format_count(count_backup_archives(info), "archive");
-    if (fetcher.kept_files() != 0) archives += " including " + format_count(fetcher.kept_files(), "kept file");
+    if (kept_files != 0) archives += " including " + format_count(kept_files, "kept file");
     return fmt::format("{}: {}, index {}, {}, {}, from {}", path, format_record_range(info.first_lsn(), info.lsn() + 1),
                        info.index(), archives, format_bytes(bytes), info.member());
 }
@@ -169,7 +179,8 @@ void print_backup_result(const Context& context, const std::string& path, const 
         print_json(backup_to_json(path, fetcher.info(), file.bytes()).add("sha256", digest));
         return;
     }
-    for (const std::string& line : {format_backup(path, fetcher, file.bytes()), "sha256 " + digest})
+    for (const std::string& line :
+         {format_backup(path, fetcher.info(), fetcher.kept_files(), file.bytes()), "sha256 " + digest})
         if (path == "-")
             print_note(context, line);
         else
@@ -186,8 +197,9 @@ void print_backup_dir_result(const Context& context, const std::string& path, co
         return;
     }
     write_summary(
-        context, fmt::format("{}\nfetched {}, wrote {}\n", format_backup(path, fetcher, info.bytes()),
-                             format_count(writer.fetched_archives(), "archive"), format_bytes(writer.written_bytes())));
+        context,
+        fmt::format("{}\nfetched {}, wrote {}\n", format_backup(path, info, fetcher.kept_files(), info.bytes()),
+                    format_count(writer.fetched_archives(), "archive"), format_bytes(writer.written_bytes())));
 }
 
 /// Durably creates the directory `argument` unless it exists, and returns its path without symbolic links.
@@ -234,15 +246,202 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     return {};
 }
 
-Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& options) {
-    TRY(cluster, find_cluster(context));
-    if (options.dir == "-")
-        return error(Errc::bad_input, "--into requires a directory",
-                     "use raftctl snapshot save - to write to standard output");
-    if (!options.dir.empty()) {
-        const Result<void> saved = save_into_dir(context, cluster, options);
-        return saved ? finish_output(ExitCode::success) : fail_interruptible(context, saved.error());
+/// Gives a saver access to a running cluster, and publishes its progress.
+class ClusterOrigin final : public BackupOrigin {
+public:
+    ClusterOrigin(const Context& context, LocatedCluster cluster, const SaveOptions& options, std::string location)
+        : context_(context), cluster_(std::move(cluster)), options_(options), location_(std::move(location)) {}
+
+    Result<pb::LogEntries> read_entries(Index after) override {
+        if (!reader_) TRY_VOID(connect());
+        pb::Request request;
+        request.mutable_read_entries()->set_after(raw(after));
+        Result<pb::Response> response = query_member(*reader_, request);
+        if (!response || !response->log_entries().is_leader()) reader_.reset();  // the next read looks for the leader
+        if (!response) return response.error();
+        if (response->has_log_entries()) return std::move(*response->mutable_log_entries());
+        const Error failure = decode_error(response->error());
+        if (failure.code == Errc::unavailable || failure.code == Errc::denied) return failure;
+        return error(Errc::too_new, cluster_.endpoints.front() + " does not support backups to S3",
+                     "upgrade all members to version 0.3.0 or later");
     }
+
+    Result<Index> take_snapshot() override {
+        TRY(index, begin_snapshot(context_, cluster_));
+        return Index{index};
+    }
+
+    Result<pb::BackupStarted> begin_backup(Index index_min) override {
+        pb::BeginBackup params;
+        params.set_index_min(raw(index_min));
+        params.set_accepts_pruned(true);
+        TRY(session, begin_backup_on_any(context_, cluster_, params, options_.node));
+        TRY_VOID(record_tls_usage(session.connection, *this));
+        return session_.emplace(std::move(session)).info;
+    }
+
+    Result<void> download(client::BackupFetcher& fetcher) override {
+        Result<void> result = download_backup(context_, session_->connection, fetcher);
+        session_.reset();
+        return result;
+    }
+
+    void record_tls(bool has_tls) { has_tls_ = has_tls; }
+    bool has_tls() const override { return has_tls_; }
+
+    Result<void> report(const SaverProgress& progress) override {
+        pb::EndBackup report;
+        report.set_has_gap(progress.has_gap);
+        report.set_is_stored(progress.restorable.has_value());
+        if (progress.restorable) *report.mutable_followed() = *progress.restorable;
+        if (progress.has_gap && !had_gap_)
+            warn("a trim has removed records before they were saved; the backup continues from a new snapshot");
+        had_gap_ = progress.has_gap;
+        if (progress.restorable &&
+            std::exchange(printed_lsn_, progress.restorable->lsn()) != progress.restorable->lsn())
+            print_restorable(*progress.restorable);
+        tell_members(report);
+        return options_.hold.empty() ? Result<void>() : move_hold(progress.saved_lsn_next);
+    }
+
+    /// A failure does not affect the backup.
+    void tell_members(const pb::EndBackup& report) {
+        pb::Request request;
+        *request.mutable_end_backup() = report;
+        query_each(cluster_.endpoints, request, kFirstBackupTimeout, known_cluster_id(cluster_));
+    }
+
+    /// Prints a warning even with -q, unless it repeats the previous one and nothing has been saved since.
+    void warn(const std::string& warning) {
+        Context unquiet = context_;
+        unquiet.quiet = false;
+        if (std::exchange(warning_, warning) != warning) print_note(unquiet, "warning: " + warning);
+    }
+
+    /// Makes the next read find the current members and their leader.
+    void disconnect() { reader_.reset(); }
+
+private:
+    /// Chooses the leader, or else the member that has committed the most.
+    Result<void> connect() {
+        const ClusterView view = observe(cluster_, std::min(context_.timeout, kFirstBackupTimeout));
+        TRY_VOID(check_status_allowed());
+        const MemberView* best = view.leader;
+        for (const MemberView& member : view.members)
+            if (!view.leader && member.status &&
+                (!best || member.status->commit_index() > best->status->commit_index()))
+                best = &member;
+        if (!options_.node.empty()) best = view.find(options_.node);
+        if (best == nullptr && !options_.node.empty() && view.count_up() != 0)
+            return unknown_member_error(view, options_.node);
+        if (best == nullptr || !best->status) {
+            const Errc code = cluster_error_code(view);
+            const bool is_fatal = code == Errc::denied || code == Errc::conflict;
+            return error(is_fatal ? code : Errc::unreachable,
+                         best ? best->name + ": " + best->failure : format_summary(view),
+                         next_step_hint(view, cluster_));
+        }
+        first_lsn_ = Lsn{best->status->first_lsn()};
+        // Keeps the given endpoints, which may be the only ones that this machine can reach.
+        std::vector<std::string>& endpoints = cluster_.endpoints;
+        for (const MemberView& member : view.members)
+            if (member.status && std::ranges::count(endpoints, member.client) == 0) endpoints.push_back(member.client);
+        std::ranges::stable_partition(endpoints, [&](const std::string& each) { return each == best->client; });
+        TRY(connection, connect_to_member(endpoints.front(), known_cluster_id(cluster_), kChangeQueryTimeout));
+        reader_.emplace(std::move(connection));
+        return {};
+    }
+
+    /// Holds the last saved record, because the entries that follow it need not have records.
+    Result<void> move_hold(Lsn saved_lsn_next) {
+        const Lsn lsn = std::max(saved_lsn_next - 1, first_lsn_);
+        if (lsn == held_lsn_) return {};
+        pb::Request request;
+        pb::CursorChange& change = *request.mutable_change_cursor();
+        change.set_name(options_.hold);
+        change.set_lsn(raw(lsn));
+        change.set_hold(true);
+        change.set_hold_bytes_max(options_.hold_bytes_max);
+        const auto response = send_to_leader(cluster_.endpoints, request, kFirstBackupTimeout,
+                                             known_cluster_id(cluster_), [] { return false; });
+        if (response && !response->has_error()) held_lsn_ = lsn;
+        if (lsn == held_lsn_) return {};
+        Error failure = response ? decode_error(response->error()) : response.error();
+        failure.message = "cannot move the hold: " + failure.message;
+        if (failure.code == Errc::denied || failure.code == Errc::bad_input) return failure;
+        warn(failure.message);
+        return {};
+    }
+
+    void print_restorable(const pb::BackupPoint& point) {
+        warning_.clear();
+        if (context_.output == Output::text)
+            write_summary(context_, fmt::format("{}: restorable up to LSN {}\n", location_, point.lsn()));
+        else
+            print_json(Json::object().add("file", location_).add("index", point.index()).add("lsn", point.lsn()));
+    }
+
+    const Context& context_;
+    LocatedCluster cluster_;  // the member that is read comes first
+    const SaveOptions& options_;
+    const std::string location_;
+    std::optional<MemberConnection> reader_;
+    std::optional<BackupSession> session_;
+    bool has_tls_ = false, had_gap_ = false;
+    Lsn first_lsn_{}, held_lsn_{};
+    std::optional<uint64_t> printed_lsn_;
+    std::string warning_;
+};
+
+/// Runs until an error that no retry can resolve, or until a signal, after which it uploads the remaining entries.
+Result<void> follow_log_into(BucketSaver& saver, ClusterOrigin& origin) {
+    while (!is_interrupted()) {
+        const Result<Duration> wait = saver.follow();
+        if (is_interrupted()) break;
+        if (!wait) {
+            const Error& failure = wait.error();
+            if (failure.code == Errc::denied || failure.code == Errc::conflict || failure.code == Errc::bad_input ||
+                failure.code == Errc::too_new)
+                return failure;
+            origin.warn(failure.message + "; retrying");
+        }
+        if (wait && *wait == Duration{}) continue;
+        origin.disconnect();
+        sleep_interruptibly(wait ? *wait : kFollowRetryDelay);
+    }
+    clear_interrupt();
+    origin.disconnect();
+    // A cluster that has stopped first is no reason to fail.
+    if (const Result<void> flushed = saver.flush(); !flushed)
+        origin.warn("the newest entries may be missing from the backup: " + flushed.error().message);
+    return {};
+}
+
+Result<void> save_into_bucket(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
+    TRY(bucket, open_s3_bucket(options.dir));
+    const auto runner = client::make_asio_runner({});
+    ClusterOrigin origin(context, cluster, options, bucket->location());
+    BucketSaver saver(*bucket, origin, runner->clock(),
+                      {.keep = options.keep == Duration{} ? std::nullopt : std::optional(options.keep)});
+    if (options.follow) return follow_log_into(saver, origin);
+    TRY(saved, saver.save());
+    pb::EndBackup report;
+    report.set_is_stored(true);
+    origin.tell_members(report);
+    Json json = backup_to_json(bucket->location(), saved.info, saved.info.bytes());
+    json.add("fetched_archives", saved.fetched_archives).add("written_bytes", saver.written_bytes());
+    if (context.output != Output::text)
+        print_json(json.add("deleted_objects", saver.deleted_objects()));
+    else
+        write_summary(context,
+                      fmt::format("{}\nfetched {}, wrote {}, deleted {}\n",
+                                  format_backup(bucket->location(), saved.info, saved.kept_files, saved.info.bytes()),
+                                  format_count(saved.fetched_archives, "archive"), format_bytes(saver.written_bytes()),
+                                  format_count(saver.deleted_objects(), "object")));
+    return {};
+}
+
+Result<ExitCode> save_to_file(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     const bool to_stdout = options.file == "-";
     if (to_stdout && ::isatty(STDOUT_FILENO) != 0)
         return error(Errc::bad_input, "cannot write a backup to a terminal", "raftctl snapshot save FILE");
@@ -292,21 +491,52 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
     return finish_output(ExitCode::success);
 }
 
+Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& options) {
+    if (is_bucket_location(options.file))
+        return error(Errc::bad_input, "an S3 location needs --into", "raftctl snapshot save --into s3://BUCKET/PREFIX");
+    const bool is_bucket = is_bucket_location(options.dir);
+    if (!is_bucket && (options.follow || options.keep != Duration{}))
+        return error(Errc::bad_input, "--follow and --keep need an S3 location",
+                     "raftctl snapshot save --into s3://BUCKET/PREFIX --follow --keep 7d");
+    TRY(cluster, find_cluster(context));
+    if (options.dir == "-")
+        return error(Errc::bad_input, "--into requires a directory",
+                     "use raftctl snapshot save - to write to standard output");
+    if (!options.dir.empty()) {
+        const Result<void> saved = (is_bucket ? save_into_bucket : save_into_dir)(context, cluster, options);
+        return saved ? finish_output(ExitCode::success) : fail_interruptible(context, saved.error());
+    }
+    return save_to_file(context, cluster, options);
+}
+
 }  // namespace
 
 void add_snapshot_save(Command& snapshot) {
     Command& info =
         snapshot.add_subcommand({.name = "save",
-                                 .summary = "back up a running cluster to a tar file or a directory",
+                                 .summary = "back up a running cluster to a tar file, a directory or S3",
                                  .examples = "raftctl snapshot save backup.tar\n"
-                                             "raftctl snapshot save - --member n2 | ssh vault 'cat > backup.tar'"});
+                                             "raftctl snapshot save --into s3://backups/demo --follow --keep 7d"});
     SaveOptions& options = info.set_handler(snapshot_save);
     const Flag file = info.add_string("FILE", options.file, "file to create, or `-` for standard output");
-    const Flag into = info.add_string("--into DIR", options.dir,
-                                      "create or update the backup in this directory, fetching only missing archives");
+    const Flag into = info.add_string(
+        "--into DIR", options.dir,
+        "create or update the backup in this directory or in s3://BUCKET/PREFIX, fetching only missing archives");
     info.require_one_of(file.excludes(into), into);
     info.add_string("--member MEMBER", options.node, "member to download from; default: any up-to-date member");
     info.add_flag("--force", options.force, "replace an existing FILE after the new backup is complete").excludes(into);
+    const Flag follow = info.add_flag("--follow", options.follow, "keep uploading new records to S3, every 5 seconds");
+    info.add_duration("--keep DURATION", options.keep,
+                      "delete from S3 what no restore within this period needs; default: keep everything", seconds(1));
+    const Flag hold =
+        info.add_string("--hold CURSOR", options.hold, "protect unsaved records from trims with this cursor")
+            .needs(follow);
+    info.add_custom("--hold-max SIZE", "let the hold expire when it retains more than this",
+                    [&options](const std::string& text) {
+                        options.hold_bytes_max = conf::parse_bytes(text).value_or(0);
+                        return options.hold_bytes_max != 0 ? "" : "expected a size, such as 10GiB";
+                    })
+        .needs(hold);
 }
 
 }  // namespace raftd::cli

@@ -238,6 +238,10 @@ short stdout_hangup_events() {
 
 bool is_interrupted() { return interrupt_signal != 0; }
 int interrupt_fd() { return interrupt_pipe[0]; }
+void clear_interrupt() {
+    for (char byte = 0; ::read(interrupt_pipe[0], &byte, 1) > 0;) continue;
+    interrupt_signal = 0;
+}
 void reraise_interrupt() {
     ::signal(interrupt_signal, SIG_DFL);
     ::raise(interrupt_signal);

@@ -112,6 +112,8 @@ private:
 bool is_interrupted();
 /// Returns a file descriptor, for use with poll(), that becomes readable when SIGINT or SIGTERM is received.
 int interrupt_fd();
+/// Forgets the signal, so that a command can complete a last step. Another signal interrupts that step.
+void clear_interrupt();
 /// Terminates the process with the signal that interrupted it. Call this after all cleanup. A shell aborts a
 /// loop when its child dies from SIGINT, but would continue after a plain exit code 130.
 void reraise_interrupt();
