@@ -60,6 +60,6 @@ raftd_e2e_programs(kafka confluent_kafka group_command kafka_clients kafka_frame
     kafka_requests kcat)
 raftd_e2e_programs(security external_ca malformed_input names ownership sharing tenants tls tls_files)
 raftd_e2e_programs(gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
-    python_retention python_sharing python_topics examples openapi tokens)
+    python_combining python_retention python_sharing python_topics examples openapi tokens)
 raftd_e2e_programs(faults chaos disk_fault failover fault_command full_disk hung_disk kafka kafka_net kill net pause
     power_loss topic_counters)

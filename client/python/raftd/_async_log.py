@@ -11,6 +11,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine
 from types import EllipsisType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
+from ._appends import Append, AppendQueue
 from ._log import Log
 from ._types import Record, Refused, Topic
 
@@ -25,6 +26,8 @@ def _in_thread(method: Callable[Concatenate[Log, _P], _T],
     async def run(self, *arguments, **options):
         self._log._get_producer()  # raises ValueError if the log is closed
         starts = self._starts.copy() if is_ordered else ()
+        if is_ordered:
+            self._appends = None  # Later appends must not join the appends that precede this call.
 
         def call():
             if concurrent.futures.wait(starts, self._log._timeout).not_done:
@@ -34,6 +37,39 @@ def _in_thread(method: Callable[Concatenate[Log, _P], _T],
         return await asyncio.get_running_loop().run_in_executor(self._writer if is_ordered else None, call)
 
     return run
+
+
+def _combined(method: Callable[Concatenate[Log, _P], _T]
+              ) -> Callable[Concatenate["AsyncLog", _P], Coroutine[Any, Any, _T]]:
+    """Converts Log.append() to an ordered coroutine method whose consecutive calls can share a request."""
+    run_separately = _in_thread(method, is_ordered=True)
+
+    @functools.wraps(method)
+    async def run(self, *arguments, **options):
+        if self._starts or self._log._needs_lookup(options.get("topic")):  # Another request has to finish first.
+            return await run_separately(self, *arguments, **options)
+        producer, append = self._log._get_own_producer(), Append(*arguments, **options)
+        append.waiter = asyncio.get_running_loop().create_future()
+        self._appends = self._appends or AppendQueue(producer, self._log._timeout, self._writer.submit, _wake_tasks)
+        try:
+            self._appends.add(append)
+            await append.waiter
+        except BaseException:
+            append.is_canceled = True
+            raise
+        return append.get_result()
+
+    return run
+
+
+def _wake_tasks(appends):
+    def wake():
+        for append in appends:
+            if not append.waiter.done():
+                append.waiter.set_result(None)
+
+    with contextlib.suppress(RuntimeError):  # The event loop may be closed.
+        appends[-1].waiter.get_loop().call_soon_threadsafe(wake)
 
 
 def _start_daemon(action: Callable[[], _T]) -> concurrent.futures.Future[_T]:
@@ -62,10 +98,11 @@ class AsyncLog:
     def __init__(self, *urls: str, **options: Any) -> None:
         self._log = Log(*urls, **options)
         self._writer = concurrent.futures.ThreadPoolExecutor(1)
+        self._appends: AppendQueue | None = None  # the appends since the last other ordered call
         self._readers: set[Log] = set()
         self._starts: set[concurrent.futures.Future[Any]] = set()  # the calls of Log.tail() that have not returned
 
-    append = _in_thread(Log.append, is_ordered=True)
+    append = _combined(Log.append)
     resolve = _in_thread(Log.resolve, is_ordered=True)
     take_over = _in_thread(Log.take_over, is_ordered=True)
     get = _in_thread(Log.get)

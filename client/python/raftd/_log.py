@@ -17,11 +17,12 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from types import EllipsisType
 from typing import Any, Self, TypeVar
 
+from ._appends import Append, BlockingAppendQueue
 from ._arguments import (check_location, check_number, check_seconds, check_text, check_topic_name, choose_location,
                          condition_query)
 from ._consumer import Consumer
-from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, Gateways, TlsContext, change_error, parse_record, parse_url, read_bytes,
-                    refusal_from, stream)
+from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, TEMPORARY_CODES, Gateways, TlsContext, change_error, parse_record,
+                    parse_url, read_bytes, refusal_from, stream)
 from ._producer import Producer, encode_records, to_bytes
 from ._retention import RetentionMethods
 from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, position_of, topic_path, topic_query, unit_of
@@ -29,7 +30,6 @@ from ._types import (Checkpoint, CheckpointData, Committed, Cursor, Data, Error,
                      Topic, Unknown)
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
-_TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "unknown_outcome")
 
 _Path = str | os.PathLike[str]
 _DataT = TypeVar("_DataT", bound=Data | Record | NewRecord)
@@ -51,10 +51,10 @@ def _checkpoint(document):
 class Log(RetentionMethods):
     """A client for one cluster.
 
-    Threads can share a Log, and their appends are sent one at a time. A forked child gets its own connections and its
-    own anonymous producer. Appending raises RuntimeError in a child whose parent has used the named producer, and in a
-    signal handler that interrupted an append. An append that is interrupted, for example by KeyboardInterrupt, is
-    committed before the next append or not at all.
+    Threads can share a Log, which combines the appends that are waiting into one request. A forked child gets its own
+    connections and its own anonymous producer. Appending raises RuntimeError in a child whose parent has used the named
+    producer, and in a signal handler that interrupted an append. An append that is interrupted, for example by
+    KeyboardInterrupt, is committed before the next append or not at all.
 
     Args:
         *urls: One or more gateways of the cluster. `user:password@` in a URL is sent as Basic auth, for a proxy.
@@ -105,6 +105,7 @@ class Log(RetentionMethods):
         self._shared = {"cluster": cluster[:8]} if cluster else {}
         self._state = set()  # contains "closed" after close()
         self._producers = {}  # by process ID
+        self._queues = {}  # by process ID
         self._topic_ids = TopicIds()
 
     def close(self) -> None:
@@ -130,7 +131,7 @@ class Log(RetentionMethods):
     def _create_reader(self):
         """Returns a Log for the same cluster that has no producer name and can be closed separately."""
         reader = copy.copy(self)
-        reader._name, reader._state, reader._producers = None, set(self._state), {}
+        reader._name, reader._state, reader._producers, reader._queues = None, set(self._state), {}, {}
         return reader
 
     def _get_producer(self, allow_closed=False):
@@ -141,14 +142,20 @@ class Log(RetentionMethods):
         return self._producers.get(pid) or self._producers.setdefault(
             pid, Producer(Gateways(self._targets, self._tls, self._shared, self._state), self._name, self._topic_ids))
 
-    def _with_producer(self, action):
-        """Returns action(producer, deadline), which runs under the producer's lock."""
-        end = time.monotonic() + self._timeout
+    def _get_own_producer(self):
+        """Like _get_producer(), but raises RuntimeError if this thread must not use the producer."""
         producer = self._get_producer()
         if self._name and self._shared.setdefault("producer_pid", os.getpid()) != os.getpid():
             raise RuntimeError(f"producer {self._name} belongs to the parent process; create a Log with another name")
-        if producer.lock._is_owned():
+        queue = self._queues.get(os.getpid())
+        if producer.lock._is_owned() or (queue and queue.has_current_thread()):
             raise RuntimeError("the Log was called while this thread was appending, for example by a signal handler")
+        return producer
+
+    def _with_producer(self, action):
+        """Returns action(producer, deadline), which runs under the producer's lock."""
+        end = time.monotonic() + self._timeout
+        producer = self._get_own_producer()
         with producer.lock:
             if producer.gateways.is_closed:
                 raise ValueError("the Log is closed")
@@ -179,37 +186,17 @@ class Log(RetentionMethods):
                 match.
             Unknown: The records may have been committed. Call resolve() to find out.
         """
-        if len(records) == 1 and isinstance(records[0], list | tuple):
-            records = records[0]
-        if key is not None or headers or tombstone:
-            if len(records) != (0 if tombstone else 1) or any(isinstance(item, Record) for item in records):
-                raise ValueError("key and headers apply to the data of one record, or to a tombstone without data; "
-                                 "pass a NewRecord for each of several records")
-            records = (NewRecord(to_bytes(records[0]) if records else b"", key, headers, tombstone),)
-        if not records:
-            raise ValueError("cannot append an empty batch: pass at least one record")
-        options = condition_query(topic, expect_lsn, expect_position)
-        if expect_lsn == 0:
-            raise ValueError("expect_lsn is 0, but LSNs start at 1: pass 1 to append only to an empty log, "
-                             "or None to append without a condition")
-        if expect_position == 0:
-            raise ValueError("expect_position is 0, but positions start at 1: pass 1 to append only to an empty topic, "
-                             "or None to append without a condition")
-        # The gateway does not compare the ID of a numbered append with the name, and IDs differ between clusters.
-        if isinstance(topic, Topic) and not self._topic_ids.has_seen(topic):
+        append = Append(*records, expect_lsn=expect_lsn, topic=topic, expect_position=expect_position, key=key,
+                        headers=headers, tombstone=tombstone)
+        if self._needs_lookup(topic):
             self._find_last(topic)
-        # Sending the ID also keeps the retry of a committed batch from recreating a topic that was deleted meanwhile.
-        body, pinned = encode_records(records), self._topic_ids.pin(options)
+        producer, pid = self._get_own_producer(), os.getpid()
+        queue = self._queues.get(pid) or self._queues.setdefault(pid, BlockingAppendQueue(producer, self._timeout))
+        return queue.run(append)
 
-        def send(producer, end):
-            try:
-                return producer.append(body, pinned, end)
-            except Refused as refusal:
-                if refusal.code != "no_topic" or pinned == options or (expect_position or 1) > 1:
-                    raise
-            return producer.append(body, options, end)
-
-        return self._with_producer(send)
+    def _needs_lookup(self, topic):
+        # The gateway does not compare the ID of a numbered append with the name, and IDs differ between clusters.
+        return isinstance(topic, Topic) and not self._topic_ids.has_seen(topic)
 
     def resolve(self, unknown: Unknown) -> Committed:
         """Returns Committed if the append that raised `unknown` was committed.
@@ -457,7 +444,7 @@ class Log(RetentionMethods):
             try:
                 return action()
             except Error as error:
-                if error.code not in _TEMPORARY_CODES:
+                if error.code not in TEMPORARY_CODES:
                     raise
                 if time.monotonic() >= end:
                     raise TimeoutError(f"the cluster did not respond in time: {error}") from error

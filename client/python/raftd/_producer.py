@@ -66,6 +66,13 @@ def _committed(document):
     return Committed(lsn, lsn + count - 1 if lsn else None, count, position, position + count - 1 if position else None)
 
 
+def select_records(batch, offset, count):
+    """Returns the part of the Committed `batch` that has `count` records and starts after `offset` records."""
+    lsn, position = batch.first_lsn, batch.first_position
+    return Committed(lsn and lsn + offset, lsn and lsn + offset + count - 1, count,
+                     position and position + offset, position and position + offset + count - 1)
+
+
 class Producer:
     """Numbers the batches of one process. Callers hold `lock`, except for send().
 
@@ -91,6 +98,16 @@ class Producer:
         return self.gateways.call("POST", "/v1/records", query, end, body[1])
 
     def append(self, body, options, end):
+        # Sending the ID also keeps the retry of a committed batch from recreating a topic that was deleted meanwhile.
+        pinned = self._topic_ids.pin(options)
+        try:
+            return self._append(body, pinned, end)
+        except Refused as refusal:
+            if refusal.code != "no_topic" or pinned == options or options.get("expect_position", 1) > 1:
+                raise
+        return self._append(body, options, end)
+
+    def _append(self, body, options, end):
         while True:
             if not self._is_open:
                 self._open(end)
@@ -130,7 +147,7 @@ class Producer:
     def resolve(self, unknown, end):
         reason = None
         try:
-            if unknown.is_committed is None and unknown is self._unresolved:
+            if unknown.is_committed is None and self._unresolved and unknown._batch is self._unresolved._batch:
                 self._open(end)
             found = unknown.is_committed and self.gateways.get(f"/v1/producers/{unknown.details['producer']}",
                                                          {"sequence": unknown.details["sequence"]}, end)
@@ -140,7 +157,7 @@ class Producer:
             raise Refused("aborted", "the append was not committed and never will be")
         if unknown.is_committed is None or reason:
             raise unknown from reason
-        return _committed(found)
+        return select_records(_committed(found), *unknown._records) if unknown._records else _committed(found)
 
     def take_over(self, end):
         """Opens the producer, even if another Log has its name, and returns its state."""

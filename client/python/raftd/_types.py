@@ -250,4 +250,14 @@ class Unknown(Error):
     def __init__(self, why: str, producer: int, sequence: int, hint: str = "call Log.resolve()"):
         super().__init__("unknown_outcome", f"the outcome of the append is unknown: {why}", hint,
                          {"producer": producer, "sequence": sequence})
-        self.is_committed: bool | None = None  # whether the append was committed, once that is known
+        self._batch: dict[str, bool] = {}  # shared by the copies for all appends that were combined into the batch
+        self._records: tuple[int, int] | None = None  # the offset and the number of this append's records in the batch
+
+    @property
+    def is_committed(self) -> bool | None:
+        """Whether the append was committed, or None until that is known."""
+        return self._batch.get("is_committed")
+
+    @is_committed.setter
+    def is_committed(self, value: bool) -> None:
+        self._batch["is_committed"] = value

@@ -60,7 +60,7 @@ class Sharing(OneMember):
 
         def trace(frame, event, _):
             # The interpreter delivers no signal between the end of a `with` block and the release of its lock.
-            if event == "line" and frame.f_code.co_name != "_with_producer" and next(lines) == line:
+            if event == "line" and frame.f_code.co_name != "_send_directly" and next(lines) == line:
                 callback()
             return trace if frame.f_code.co_filename.startswith(raftd.__path__[0]) else None
 
@@ -89,6 +89,33 @@ class Sharing(OneMember):
         self.assertEqual({texts.count(f"interrupt {i}") for i in range(line)}, {1, 2})
         self.assertEqual([text for text in texts if text.endswith("end")], [f"interrupt {i} end" for i in range(line)])
 
+    def test_an_interrupt_at_any_line_of_a_waiting_append_does_not_affect_others(self):
+        def interrupt():
+            if queue._is_scheduled:  # Another thread relies on the worker that this thread has announced.
+                others.append(threads.submit(log.append, "bystander"))
+                until(lambda: others[-1].done() or any(b"bystander" in each.body for each in queue._waiting.copy()),
+                      "the other append is queued")
+            raise KeyboardInterrupt
+
+        log, others = self.log(), []
+        log.append("x")
+        queue = log._queues[os.getpid()]
+        queue._callers.add(None)  # makes every append wait for a worker
+        with concurrent.futures.ThreadPoolExecutor(1) as threads:
+            for line in itertools.count():
+                try:
+                    self.run_with_callback(lambda: log.append(f"waiting {line} a"), line, interrupt)
+                    break
+                except KeyboardInterrupt:
+                    stalled = concurrent.futures.wait(others, TIMEOUT / 2).not_done
+                    log.append(f"waiting {line} b")
+                    self.assertFalse(stalled)
+        texts = self.texts("waiting")
+        self.assertEqual(texts, sorted(set(texts), key=lambda text: (int(text.split()[1]), text)))
+        self.assertEqual(sum(text.endswith("b") for text in texts), line)
+        self.assertEqual(len(self.texts("bystander")), len(others))
+        self.assertTrue(others)
+
     def test_a_signal_handler_cannot_append_during_an_append(self):
         log, outcomes = self.log(), set()
 
@@ -98,7 +125,7 @@ class Sharing(OneMember):
             except RuntimeError:
                 outcomes.add(RuntimeError)
 
-        for line in range(0, 60, 6):
+        for line in range(0, 150, 15):
             self.run_with_callback(lambda: log.append("handled"), line, handler)
         self.assertEqual(outcomes, {raftd.Committed, RuntimeError})
         self.assertEqual(len(self.texts("handled")), 10)
