@@ -2,6 +2,7 @@ raftd_add_library(raftd_view PCH raftd_daemon_pch
     SOURCES
         advice.cpp
         alarms.cpp
+        backup.cpp
         cluster.cpp
         diagnosis.cpp
         errors.cpp

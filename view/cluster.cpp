@@ -6,6 +6,7 @@
 
 #include "base/format.h"
 #include "base/uuid.h"
+#include "view/backup.h"
 #include "view/limits.h"
 #include "view/text.h"
 
@@ -558,6 +559,8 @@ Json to_json(const ClusterView& view) {
     if (!view.non_members.empty()) json.add("others", others);
     if (!view.gateways.empty()) json.add("gateways", to_json(view.gateways));
     if (view.are_gateways_stale) json.add("gateways_stale", true);
+    if (const auto backup = find_backup_progress(view))
+        json.add("backup", Json::object().add("lsn", backup->lsn).add("lag_ms", backup->lag_ms));
     return json;
 }
 

@@ -38,6 +38,8 @@ struct LocalProcessInfo {
     bool is_container = false;
 };
 
+/// The cause of a finding that is not an alarm, but that `raftctl status --check -q` also prints.
+inline constexpr const char* kBackupBehindCause = "backup_behind";
 /// The hint to show when the configured addresses belong to a different cluster.
 inline constexpr const char* kWrongClusterHint = "correct the id or the addresses in cluster.toml";
 /// Returns advice for the user after a connection was denied for `reason`: to renew an expired certificate,

@@ -8,6 +8,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "view/backup.h"
 #include "view/limits.h"
 #include "view/text.h"
 
@@ -145,11 +146,13 @@ public:
             return member.status ? std::optional<double>(value(*member.status)) : std::nullopt;
         });
     }
-    /// Adds a gauge that describes the entire cluster.
-    void add_for_cluster(std::string name, std::string help, double value) {
-        families_.push_back({std::move(name), std::move(help), false, {{{{"cluster", view_.name}}, value}}});
+    /// Adds a gauge that describes the entire cluster. The gauge has no sample if `value` is std::nullopt.
+    void add_for_cluster(std::string name, std::string help, std::optional<double> value) {
+        families_.push_back({std::move(name), std::move(help), false, {}});
+        if (value) families_.back().samples.push_back({{{"cluster", view_.name}}, *value});
     }
     void add_gateways();
+    void add_backups();
     void add_build_info();
     void add_alarms();
     /// Adds a gauge with the label `limit`.
@@ -221,6 +224,20 @@ void MetricsBuilder::add_gateways() {
     add_for_cluster("raftd_kafka_coordinator_up",
                     "1 if consumer groups have a coordinator on every listener, otherwise 0.",
                     view_.kafka->can_coordinate ? 1 : 0);
+}
+
+void MetricsBuilder::add_backups() {
+    using Value = std::optional<double>;
+    add("raftd_backup_timestamp_seconds", "Unix time of the last backup from this process, or 0.",
+        [](const MemberView& m) -> Value {
+            if (!m.status || !m.status->has_backup_time_ms()) return {};
+            return to_double(m.status->backup_time_ms() / 1000);
+        });
+    const std::optional<BackupProgress> backup = find_backup_progress(view_);
+    add_for_cluster("raftd_backup_lsn", "Last restorable LSN of the continuous backup, if a saver has reported.",
+                    backup ? Value(to_double(backup->lsn)) : Value());
+    add_for_cluster("raftd_backup_lag_seconds", "Maximum age of what the continuous backup lacks. Absent if unknown.",
+                    backup && backup->lag_ms ? Value(ms_to_seconds(to_double(*backup->lag_ms))) : Value());
 }
 
 void MetricsBuilder::add_per_limit(std::string name, std::string help, uint64_t (pb::LimitStatus::*value)() const) {
@@ -335,11 +352,7 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
     for (const StatusGauge& gauge : kStatusGauges) metrics.add_from_status(gauge.name, gauge.help, gauge.value);
     metrics.add_per_limit("raftd_limit_used", "Current use of the limit.", &pb::LimitStatus::used);
     metrics.add_per_limit("raftd_limit_max", "Use of the limit at which requests fail.", &pb::LimitStatus::max);
-    metrics.add("raftd_backup_timestamp_seconds", "Unix time of the last backup from this process, or 0.",
-                [](const MemberView& m) -> Value {
-                    if (!m.status || !m.status->has_backup_time_ms()) return {};
-                    return to_double(m.status->backup_time_ms() / 1000);
-                });
+    metrics.add_backups();
     using CursorRef = const pb::CursorInfo&;
     metrics.add_per_cursor("raftd_cursor_lag_records", "Number of records at or after the cursor.",
                            [](CursorRef c) -> Value { return to_double(c.lag_records()); });

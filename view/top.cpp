@@ -5,6 +5,7 @@
 
 #include "base/format.h"
 #include "conf/gateway.h"
+#include "view/backup.h"
 #include "view/text.h"
 
 namespace raftd::view {
@@ -170,6 +171,10 @@ std::string format_other_processes(const ClusterView& view, bool color) {
                                                fmt::join(addresses, ","))) +
                 "\n";
     text += coordinator;
+    if (const auto backup = find_backup_progress(view)) {
+        const Highlight tone = color && backup->is_behind() ? Highlight::warning : Highlight::none;
+        others += "backup: " + colorize(format_backup_progress(*backup), tone) + "\n";
+    }
     if (!view.kafka) return text + others;
     for (const KafkaProblem& problem : view.kafka->problems)
         text += colorize("warning", color ? Highlight::warning : Highlight::none) + ": " +

@@ -29,7 +29,7 @@ private:
 /// Returns one character of " ▁▂▃▄▅▆▇█" per value, scaled from 0 to the largest value.
 std::string format_sparkline(const std::deque<double>& values);
 /// Returns the lines below a table of members: one for each running non-member, one for all gateways that are
-/// up, and one for each other gateway whose member is up.
+/// up, one for each other gateway whose member is up, and one for the continuous backup.
 std::string format_other_processes(const ClusterView& view, bool color);
 /// Formats a cursor's lag in time, such as "1.5 s". Returns "trimmed" if the record at the cursor was trimmed,
 /// and "unknown" if `lag_ms` is empty for another reason.

@@ -87,7 +87,7 @@ ExitCode status_exit_code(const ClusterView& view, bool check) {
 void print_alarm_warnings(Context context, const ClusterView& view) {
     context.quiet = false;
     for (const Finding& finding : diagnose(view, {}, 0))
-        if (find_alarm(finding.cause) != nullptr)
+        if (find_alarm(finding.cause) != nullptr || finding.cause == view::kBackupBehindCause)
             print_note(context, "warning: " + finding.message + "; " + finding.hint);
     print_kafka_warnings(context, view);
 }

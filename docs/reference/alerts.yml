@@ -61,7 +61,7 @@ groups:
           summary: "{{ $labels.cluster }} has no Kafka broker, or no coordinator for some consumer groups"
           description: "Run `raftctl why` for an explanation and a suggested fix."
       - alert: RaftdAlarm
-        expr: max by (cluster, member, name) (raftd_alarm{name!="limit_near", limit!="producer_names"}) > 0
+        expr: max by (cluster, member, name) (raftd_alarm{name!~"limit_near|backup_gap", limit!="producer_names"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -83,7 +83,31 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }} has no backup from the last 26 hours"
-          description: "Run `systemctl status 'raftd-backup@*'` on the machine that takes the backups."
+          description: "Run `systemctl status 'raftd-backup@*' 'raftd-saver@*'` on the machine that takes the backups."
+      - alert: RaftdBackupLag
+        # Each machine reports an upper bound. The bound is too high on a machine that the saver cannot reach.
+        expr: min by (cluster) (raftd_backup_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup of {{ $labels.cluster }} is {{ $value }} s behind"
+          description: "Check that `raftctl snapshot save --follow` is running, and read its output."
+      - alert: RaftdBackupStopped
+        # Members forget the saver when they restart. RaftdNoBackup fires before the earlier samples are too old.
+        expr: >-
+          (group by (cluster) (last_over_time(raftd_backup_lsn[28h])) unless on (cluster) raftd_backup_lag_seconds)
+          and on (cluster) raftd_connected == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup of {{ $labels.cluster }} no longer reports to the members"
+          description: "Check that `raftctl snapshot save --follow` is running, and read its output."
+      - alert: RaftdBackupGap
+        expr: group by (cluster) (raftd_alarm{name="backup_gap"})
+        labels: {severity: warning}
+        annotations:
+          summary: "Records of {{ $labels.cluster }} were trimmed before the continuous backup had saved them"
+          description: "Run `raftctl snapshot inspect` on the backup to list the restorable periods. Use `--hold`."
       - alert: RaftdMemberBehind
         expr: max by (cluster, member) (raftd_lag_records) > 100000
         for: 5m

@@ -324,6 +324,11 @@ const ObjectSchema kGatewaySchema{
      {"version", kString, R"("0.2.0")", "The gateway's version, if it has registered.", kNullable},
      {"kafka", kObject, "", "Present if the gateway has registered a Kafka listener.", kOptional, &kKafkaSchema}}};
 
+const ObjectSchema kBackupSchema{
+    "Backup",
+    {{"lsn", kInteger, "3", "The last LSN that can be restored."},
+     {"lag_ms", kInteger, "0", "The maximum age of what the backup lacks, or null if unknown.", kNullable}}};
+
 const FieldSchema kClusterStateField{"state", kString, R"("healthy")",
                                      "`healthy`, `degraded`, `unavailable` or `unknown`."};
 
@@ -347,7 +352,8 @@ const ObjectSchema kStatusSchema{
      {"appends_refused", kString, "", "The error code with which appends currently fail.", kOptional},
      {"others", kObjects, "", "Processes that responded but are not members.", kOptional, &kNonMemberSchema},
      {"gateways", kObjects, "", "The configured and the registered gateways.", kOptional, &kGatewaySchema},
-     {"gateways_stale", kBoolean, "", "True if `gateways` may be stale because there is no leader.", kOptional}}};
+     {"gateways_stale", kBoolean, "", "True if `gateways` may be stale because there is no leader.", kOptional},
+     {"backup", kObject, "", "The continuous backup, if a saver has reported.", kOptional, &kBackupSchema}}};
 
 const ObjectSchema kFindingSchema{
     "Finding",

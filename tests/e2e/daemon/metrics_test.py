@@ -109,6 +109,9 @@ class Rules(unittest.TestCase):
             "RaftdLimit": series("raftd_alarm", "_ _ 1x30", name="limit_near", limit="cursors"),
             "RaftdGatewayUnregistered": series("raftgate_lease_missing", "0 0 1x30"),
             "RaftdKafkaUnavailable": series("raftd_kafka_coordinator_up", "1 1 0x30"),
+            "RaftdBackupLag": series("raftd_backup_lag_seconds", "5+60x30"),
+            "RaftdBackupStopped": series("raftd_backup_lsn", "7 7 stale"),
+            "RaftdBackupGap": series("raftd_alarm", "_ _ 1x30", name="backup_gap"),
             "RaftdMemberBehind": series("raftd_lag_records", "0 200000x30"),
             "RaftdConsumerLag": series("raftd_cursor_lag_seconds", "0+60x30", cursor="c"),
             "RaftdConsumerBacklog": series("raftd_cursor_lag_records", "0 2000000x30", cursor="c"),
@@ -126,6 +129,16 @@ class Rules(unittest.TestCase):
         self.check([series("raftd_commit_lsn", "5x999"), series("raftd_backup_timestamp_seconds", "0x999"),
                     series("raftd_backup_timestamp_seconds", "0x11 3600 0x999", member="n2")],
                    {"26h": [], "29h": ["RaftdNoBackup"]}, interval="5m")
+
+    def test_dead_saver_is_reported_after_the_members_have_forgotten_it(self):
+        self.check([series("raftd_commit_lsn", "5x999"), series("raftd_backup_timestamp_seconds", "0+300x12 0x999"),
+                    series("raftd_backup_lsn", "5x12 stale"), series("raftd_backup_lag_seconds", "3x12 stale")],
+                   {"1h": [], "80m": ["RaftdBackupStopped"], "26h": ["RaftdBackupStopped"],
+                    "1710m": ["RaftdBackupStopped", "RaftdNoBackup"], "30h": ["RaftdNoBackup"]}, interval="5m")
+
+    def test_machine_that_the_saver_cannot_reach_causes_no_alert(self):
+        self.check([series("raftd_backup_lsn", "5x30"), series("raftd_backup_lag_seconds", "4x30", instance="m1"),
+                    series("raftd_backup_lag_seconds", "0+60x30", instance="m2")], {"20m": []})
 
     def test_isolated_machine_does_not_blame_the_others(self):
         def reports(member, *values):

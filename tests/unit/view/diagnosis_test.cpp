@@ -3,6 +3,11 @@
 
 #include <gtest/gtest.h>
 
+#include <cstring>
+
+#include "view/metrics.h"
+#include "view/top.h"
+
 namespace raftd::view {
 namespace {
 
@@ -90,6 +95,58 @@ TEST(Diagnosis, HealthyClusterHasNoFindings) {
     EXPECT_EQ(summarize_causes(diagnose_responses(
                   {status_from(1, "leader"), status_from(2, "follower"), status_from(3, "follower")})),
               "");
+}
+
+/// Returns the status of a member with the commit index `commit` to which a saver has reported.
+MemberResponse with_backup(uint64_t id, const char* role, uint64_t commit, uint64_t lsn, uint64_t lag_ms) {
+    MemberResponse response = status_from(id, role);
+    pb::Status& status = *response.response->mutable_status();
+    status.set_commit_index(commit);
+    if (lsn == 0) return response;  // the member has restarted since the last report
+    status.mutable_backup()->set_lsn(lsn);
+    status.mutable_backup()->set_lag_ms(lag_ms);
+    return response;
+}
+
+// A member with outdated information must neither hide a lag nor cause a false alert.
+TEST(BackupStatus, UsesTheBestInformationThatIsCertain) {
+    const auto line = [](const std::vector<MemberResponse>& responses) {
+        return format_other_processes(build_cluster_view(responses, three_member_spec()), false);
+    };
+    const MemberResponse restarted = with_backup(1, "leader", 9, 0, 0), isolated = with_backup(3, "follower", 4, 2, 0);
+    EXPECT_EQ(line({restarted}), "");
+    EXPECT_EQ(line({restarted, with_backup(2, "follower", 9, 5, 0)}), "backup: restorable up to LSN 5, up to date\n");
+    EXPECT_EQ(line({with_backup(1, "leader", 9, 4, 300), with_backup(2, "follower", 9, 2, 900'000), isolated}),
+              "backup: restorable up to LSN 4, lag 300 ms\n");
+    EXPECT_EQ(line({with_backup(1, "leader", 9, 2, 900'000), isolated}),
+              "backup: FAR BEHIND by " + format_duration(seconds(900)) + ", restorable up to LSN 2\n");
+    for (const auto& responses : {std::vector{restarted, isolated}, std::vector{isolated}})
+        EXPECT_EQ(line(responses), "backup: restorable up to LSN 2, lag unknown\n");
+}
+
+TEST(BackupStatus, AppearsInJsonMetricsAndDiagnosis) {
+    const auto expect = [](const MemberResponse& first, const char* json, const char* samples, const char* causes) {
+        const ClusterView view =
+            build_cluster_view({first, status_from(2, "follower"), status_from(3, "follower")}, three_member_spec());
+        const std::string line = to_json(view).to_line();
+        EXPECT_EQ(line.substr(std::min(line.find(R"("backup")"), line.size())).substr(0, std::strlen(json) + 1),
+                  *json == 0 ? "" : json + std::string("}"));
+        std::string found;
+        for (const MetricFamily& family : collect_metrics(view, "n2"))
+            for (const MetricSample& sample : family.samples)
+                if (family.name.starts_with("raftd_backup_"))
+                    found += family.name + " " + std::to_string(static_cast<int>(sample.value)) + ";";
+        EXPECT_EQ(found, samples);
+        if (view.leader != nullptr) {
+            EXPECT_EQ(summarize_causes(diagnose(view, {}, 0)), causes);
+        }
+    };
+    expect(status_from(1, "leader"), "", "", "");
+    expect(with_backup(1, "leader", 9, 4, 60'000), R"("backup":{"lsn":4,"lag_ms":60000})",
+           "raftd_backup_lsn 4;raftd_backup_lag_seconds 60;", "");
+    expect(with_backup(1, "leader", 9, 4, 61'000), R"("backup":{"lsn":4,"lag_ms":61000})",
+           "raftd_backup_lsn 4;raftd_backup_lag_seconds 61;", "backup_behind");
+    expect(with_backup(1, "follower", 9, 4, 0), R"("backup":{"lsn":4,"lag_ms":null})", "raftd_backup_lsn 4;", "");
 }
 
 TEST(Diagnosis, ReportsThatNoMemberResponds) {
