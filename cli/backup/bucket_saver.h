@@ -1,5 +1,5 @@
 // Saves a cluster's snapshots and log to a bucket, and deletes the objects that are no longer needed
-// (docs/decisions/0050-bucket-backups.md).
+// (P7; docs/decisions/0050-bucket-backups.md).
 //
 // A saver keeps no state outside the bucket and takes no lock. It can be killed at any time, and several savers can
 // share a bucket. All calls block. Not thread-safe. Read next: cli/backup/bucket_reader.h.

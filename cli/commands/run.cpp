@@ -1,7 +1,7 @@
 // `raftctl run`: runs one member and its gateway in the foreground, typically in a container. The command either
 // follows the files of a directory that another command has created, or configures a volume from its environment:
 //
-//     settings (cli/run/environment.h) -> volume (cli/run/volume.h) -> bootstrap or recovery -> raftd and raftgate
+//     settings (cli/run/environment.h) -> volume (cli/run/volume.h) -> bootstrap, restore or recovery -> the member
 //
 // cli/run/supervisor.h handles the processes, and cli/commands/probe.cpp checks them.
 #include <unistd.h>
@@ -170,8 +170,8 @@ Result<void> check_named_files(const RunSettings& settings) {
     return {};
 }
 
-/// Forms or joins a cluster. Also succeeds if the command is interrupted.
-Result<void> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
+/// Forms or joins a cluster, unless the command is interrupted. Returns true if the volume must restore the cluster.
+Result<bool> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
     const RunSettings& settings = volume.settings();
     const ScopedImpersonation as_owner(volume.member().dir);
     TRY(keys, load_run_keys(settings));
@@ -185,11 +185,13 @@ Result<void> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
                                                .listen_address = settings.node.listen_peer,
                                                .cluster_id = volume.pinned_cluster_id(),
                                                .survivor = settings.survivor,
-                                               .recover_from = settings.recover_from});
+                                               .recover_from = settings.recover_from,
+                                               .has_backup = !settings.restore_from.empty()});
     TRY_VOID(bootstrap.start());
     for (Instant reload_at{}; !is_interrupted(); supervisor.wait(kBootstrapTurnInterval, loop.wait_descriptor())) {
         loop.turn(bootstrap, Instant{});
-        if (bootstrap.result()) return *bootstrap.result();
+        if (const auto& result = bootstrap.result())
+            return *result ? Result<bool>(bootstrap.must_restore()) : result->error();
         Error reason = bootstrap.waiting_reason();
         reason.message = fmt::format("{} has not joined a cluster yet: {}", settings.self.name, reason.message);
         supervisor.set_waiting_reason(volume.dir(), std::move(reason));
@@ -198,25 +200,64 @@ Result<void> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
             if (auto renewed = load_run_keys(settings)) loop.set_tls_keys(std::move(*renewed));
         }
     }
+    return false;
+}
+
+/// Runs raftctl with `args` as a child, so that this process can respond to probes with `activity` while a large log
+/// is copied. Returns `failure` if the child fails. Also succeeds if the command is interrupted.
+Result<void> run_raftctl_child(Supervisor& supervisor, const Volume& volume, std::vector<std::string> args,
+                               const std::string& activity, Error failure) {
+    supervisor.set_waiting_reason(volume.dir(),
+                                  error(Errc::unavailable, volume.member().spec.name + " is " + activity));
+    TRY(raftctl, find_program("raftctl"));
+    args.insert(args.begin(), raftctl);
+    TRY_VOID(supervisor.start(supervisor.daemon(), std::move(args)));
+    while (supervisor.daemon().pid != 0 && !is_interrupted()) supervisor.wait(kRunCheckInterval);
+    supervisor.stop_children();
+    if (is_interrupted() || supervisor.daemon().exit_code == 0) return {};
+    if (supervisor.daemon().exit_code == static_cast<int>(ExitCode::conflict)) failure.code = Errc::conflict;
+    failure.message += "; the preceding line has the reason";
+    return failure;
+}
+
+/// Turns a blank volume into a restored cluster of one. Also succeeds if the command is interrupted.
+Result<void> restore_volume(Supervisor& supervisor, Volume& volume) {
+    const RunSettings& settings = volume.settings();
+    TRY(config, volume.write_restore_config());
+    TRY_VOID(
+        run_raftctl_child(supervisor, volume,
+                          {"snapshot", "restore", settings.restore_from, volume.recovery_dir(), "--config", config,
+                           "--to", settings.restore_to.empty() ? "end" : settings.restore_to, "--yes"},
+                          "restoring a backup",
+                          error(Errc::failed, "RAFTD_RESTORE: cannot restore the backup",
+                                "correct RAFTD_RESTORE, RAFTD_RESTORE_TO or the AWS_* variables, and start again")));
+    if (is_interrupted()) return {};
+    TRY_VOID(volume.install_restore());
+    TRY_VOID(volume.finish());
+    LogLine(supervisor, LogLevel::warn, "cluster_restored")("cluster", to_hex(volume.identity()->cluster_id))(
+        "hint", "ignore any advice to run raftctl start or tls init; replace RAFTD_RESTORE with RAFTD_CLUSTER_ID");
     return {};
 }
 
-/// Turns the volume into a new cluster of one. Also succeeds if the command is interrupted. `raftctl recover` runs as a
-/// child, so that this process can respond to probes while a large log is copied.
+/// Gives a blank volume a data directory. Also succeeds if the command is interrupted.
+Result<void> fill_volume(Supervisor& supervisor, Volume& volume) {
+    const RunSettings& settings = volume.settings();
+    if (settings.initial_members.empty())
+        return settings.restore_from.empty() ? volume.create_single_member() : restore_volume(supervisor, volume);
+    TRY(must_restore, bootstrap_volume(supervisor, volume));
+    return must_restore ? restore_volume(supervisor, volume) : Result<void>();
+}
+
+/// Turns the volume into a new cluster of one. Also succeeds if the command is interrupted.
 Result<void> recover_volume(Supervisor& supervisor, Volume& volume) {
     const std::string old_id = to_hex(volume.identity()->cluster_id);
-    supervisor.set_waiting_reason(
-        volume.dir(), error(Errc::unavailable, volume.member().spec.name + " is recovering cluster " + old_id));
-    TRY(raftctl, find_program("raftctl"));
-    TRY_VOID(supervisor.start(supervisor.daemon(), {raftctl, "recover", "--force-new-cluster", volume.member().data_dir,
-                                                    "--into", volume.recovery_dir(), "--yes"}));
-    while (supervisor.daemon().pid != 0 && !is_interrupted()) supervisor.wait(kRunCheckInterval);
-    supervisor.stop_children();
+    TRY_VOID(run_raftctl_child(
+        supervisor, volume,
+        {"recover", "--force-new-cluster", volume.member().data_dir, "--into", volume.recovery_dir(), "--yes"},
+        "recovering cluster " + old_id,
+        error(Errc::failed, "RAFTD_RECOVER: cannot recover cluster " + old_id,
+              "unset RAFTD_RECOVER to start the member with its unchanged data")));
     if (is_interrupted()) return {};
-    if (const int code = supervisor.daemon().exit_code; code != 0)
-        return error(code == static_cast<int>(ExitCode::conflict) ? Errc::conflict : Errc::failed,
-                     "RAFTD_RECOVER: cannot recover cluster " + old_id + "; the preceding line has the reason",
-                     "unset RAFTD_RECOVER to start the member with its unchanged data");
     TRY(old_dir, volume.install_recovery());
     TRY_VOID(volume.finish());
     LogLine(supervisor, LogLevel::warn, "cluster_recovered")("old_cluster", old_id)(
@@ -250,8 +291,7 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
     const RunSettings& settings = volume.settings();
     const LocalMember& member = volume.member();
     if (!volume.identity()) {
-        TRY_VOID(settings.initial_members.empty() ? volume.create_single_member()
-                                                  : bootstrap_volume(supervisor, volume));
+        TRY_VOID(fill_volume(supervisor, volume));
     } else if (volume.identity()->cluster_id == settings.recover_from) {
         TRY_VOID(recover_volume(supervisor, volume));
     }

@@ -10,6 +10,7 @@
 #include "base/format.h"
 #include "base/principal.h"
 #include "base/uuid.h"
+#include "cli/backup/bucket.h"
 #include "cli/files/initial_members.h"
 #include "cli/local/supervision.h"
 #include "conf/gateway.h"
@@ -87,6 +88,7 @@ public:
         TRY_VOID(parse_initial_members());
         TRY_VOID(parse_self(host_name));
         TRY_VOID(parse_cluster());
+        TRY_VOID(parse_restore());
         TRY_VOID(choose_bind_host());
         const std::string member_dir = cluster_dir + "/" + settings_.self.name;
         TRY_VOID(parse_node_settings(member_dir));
@@ -195,6 +197,15 @@ private:
         if (old_id != settings_.cluster_id) return {};
         return variable_error("RAFTD_RECOVER", "a recovery changes the cluster's ID, which RAFTD_CLUSTER_ID forbids",
                               "unset RAFTD_CLUSTER_ID on all members, and set it to the new ID after the recovery");
+    }
+
+    Result<void> parse_restore() {
+        const std::string from = read("RAFTD_RESTORE");
+        settings_.restore_from =
+            from.empty() || is_bucket_location(from) ? from : std::filesystem::absolute(from).string();
+        settings_.restore_to = read("RAFTD_RESTORE_TO");
+        if (!from.empty() || settings_.restore_to.empty()) return {};
+        return variable_error("RAFTD_RESTORE_TO", "RAFTD_RESTORE is not set");
     }
 
     Result<void> choose_bind_host() {

@@ -184,9 +184,22 @@ Result<std::string> Volume::install_recovery() {
     return old_dir;
 }
 
-/// Completes a recovery that has moved the old data directory aside, and discards any other.
+Result<std::string> Volume::write_restore_config() {
+    conf::ClusterSpec spec{settings_.cluster_name, {random_number(), random_number()}, 0, {member_.spec}};
+    spec.members.front().id = NodeId{1};
+    TRY_VOID(replace_file(restore_config(), conf::render_cluster_toml(spec)));
+    return restore_config();
+}
+
+Result<void> Volume::install_restore() {
+    TRY_VOID(rename_durably(recovered_data_dir(), member_.data_dir));  // also replaces an empty directory
+    return finish_recovery();
+}
+
+/// Installs a complete restore, or a recovery that has moved the old data directory aside. Discards any other.
 Result<void> Volume::finish_recovery() {
-    const std::string recovered = fmt::format("{}/{}/data", recovery_dir(), member_.spec.name);
+    remove_file(restore_config());
+    const std::string recovered = recovered_data_dir();
     if (may_exist(recovered) && !may_exist(member_.data_dir)) TRY_VOID(rename_durably(recovered, member_.data_dir));
     // The rename ensures that an interrupted removal never leaves a part of a data directory at `recovered`.
     const std::string staging = staging_dir_path(recovery_dir());

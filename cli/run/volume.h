@@ -37,10 +37,14 @@ public:
     Result<void> open();
     /// Gives a blank volume the data directory of a new cluster of one. Errors: io.
     Result<void> create_single_member();
-    /// Returns the directory in which `raftctl recover` must create the new cluster.
+    /// Returns the directory in which `raftctl recover` or `snapshot restore` must create the new cluster.
     std::string recovery_dir() const { return member_.dir + "/recovery"; }
     /// Replaces the data directory with the one in recovery_dir(), and returns the new path of the old one. Errors: io.
     Result<std::string> install_recovery();
+    /// Describes a new cluster of only this member for `snapshot restore --config`, and returns the path. Errors: io.
+    Result<std::string> write_restore_config();
+    /// Gives a blank volume the data directory in recovery_dir(). Errors: io.
+    Result<void> install_restore();
     /// Reads the identity and creates or corrects cluster.toml. Call this once there is a data directory.
     Result<void> finish();
     /// Makes cluster.toml describe the membership in the local member's `status`. Errors: io; denied; bad_input.
@@ -52,6 +56,8 @@ private:
     Result<void> check_blank() const;
     Result<void> check_identity() const;
     Result<void> save_user_files();
+    std::string recovered_data_dir() const { return recovery_dir() + "/" + member_.spec.name + "/data"; }
+    std::string restore_config() const { return member_.dir + "/restore.toml"; }
     Result<void> finish_recovery();
     Result<void> rename_durably(const std::string& from, const std::string& to);
     Result<void> write_cluster_file(conf::ClusterSpec spec);

@@ -284,8 +284,8 @@ void Bootstrap::end_turn(Instant now) {
     world_.clock.wake_at(round_deadline_);
 }
 
-/// Acts on the responses of a round. Succeeds if it has created the data directory. Any error other than io is a reason
-/// to wait.
+/// Acts on the responses of a round. Succeeds if it has created the data directory or has set `must_restore_`. Any
+/// error other than io is a reason to wait.
 Result<void> Bootstrap::evaluate_round() {
     cluster_to_join_.reset();
     if (const auto& first = queries_.front().response) first_member_seen_ = proto::get_id(first->incarnation());
@@ -403,6 +403,8 @@ Result<void> Bootstrap::create_genesis() {
         genesis.members.push_back({NodeId{genesis.members.size() + 1}, member.name, member.peer, member.client,
                                    proto::get_id(response.incarnation())});
     }
+    must_restore_ = options_.has_backup;
+    if (must_restore_) return {};
     TRY_VOID(store_volume(snapshot::encode_genesis(genesis)));
     return keep_waiting("waiting until all initial members have recorded cluster " + to_hex(genesis.cluster_id));
 }

@@ -3,8 +3,9 @@
 //
 // Guarantee: unless every initial member has lost its volume, at most one cluster ever starts. A cluster starts only
 // after a volume of each initial member has pledged itself to that cluster, and a volume changes its pledge only in
-// favor of a cluster that has already started. See docs/decisions/0044-bootstrap.md, and daemon/clients/join_service.h
-// for the side of the running members.
+// favor of a cluster that has already started. A restored cluster starts earlier, with only the first member, and the
+// guarantee holds once another initial member has found it. See docs/decisions/0044-bootstrap.md, and
+// daemon/clients/join_service.h for the side of the running members.
 #pragma once
 
 #include <map>
@@ -34,6 +35,7 @@ struct BootstrapOptions {
     /// The member that was told to recover its volume. If set, no cluster is created, and `peer` is also asked.
     std::optional<conf::MemberSpec> survivor;
     std::optional<ClusterId> recover_from;  // set only if `self` is the survivor; that cluster is not joined
+    bool has_backup = false;                // the caller restores a backup instead of creating an empty cluster
     uint64_t first_segment_bytes = 2u << 20;
 };
 
@@ -63,6 +65,9 @@ public:
     /// Returns a success once the data directory is complete, an io error if it cannot be written, and std::nullopt
     /// until then. The caller must then close the listener, call is_blank_volume() and start the member.
     const std::optional<Result<void>>& result() const { return result_; }
+    /// Returns true if the bootstrap has succeeded without a data directory, because this volume must create the
+    /// cluster and BootstrapOptions::has_backup is set. The caller must then restore a cluster of one.
+    bool must_restore() const { return must_restore_; }
     /// Returns why the last round did not finish the bootstrap, with a hint if an operator may have to act. Each
     /// change is logged as `join_waiting`.
     const Error& waiting_reason() const { return waiting_reason_; }
@@ -120,6 +125,7 @@ private:
     std::map<io::ConnId, Instant> accepted_;  // connections that have not sent their request, with their deadlines
     Error waiting_reason_;
     std::optional<Result<void>> result_;
+    bool must_restore_ = false;
 };
 
 }  // namespace raftd::daemon

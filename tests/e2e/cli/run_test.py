@@ -546,6 +546,51 @@ class Recovery(RunTest):
             self.assertIn("delete nothing", done.stderr)
 
 
+class Restore(RunTest):
+    def setUp(self):
+        super().setUp()
+        self.backup = self.work / "backup"
+        with Cluster(1, gateways=0) as cluster:
+            for record in ("one", "two", "three"):
+                cluster.run("append", record)
+            cluster.run("snapshot", "save", "--into", self.backup)
+
+    def test_only_a_new_installation_restores_the_backup(self):
+        n1, n2, n3 = (self.member(name, RESTORE="../backup", RESTORE_TO=2, HTTP="off") for name in ("n1", "n2", "n3"))
+        n1.start(), n2.start()
+        n1.wait_for("ready", f"waiting for {address('n3')}")  # n3 may have the data of a cluster.
+        self.assert_healthy(n1, n2, n3.start())
+        self.assertEqual(["cluster_restored" in member.log() for member in (n1, n2, n3)], [True, False, False])
+        cluster_id = n1.status()["cluster_id"]
+        n2.run("append", "new")
+        n1.wipe()
+        self.assert_healthy(n1.start(), n2, n3)
+        self.assertEqual((n1.status()["cluster_id"], n1.records("n1")),
+                         (cluster_id, [(1, "one"), (2, "two"), (3, "new")]))
+
+        n1.wipe(), n2.wipe()  # One volume is enough to prevent a second restore.
+        n1.start(), n2.start()
+        n1.wait_for("ready", "lost its quorum")
+        n1.wipe(), n2.wipe(), n3.wipe()
+        for member in (n1, n2, n3):
+            member.start(CLUSTER_ID=cluster_id)
+        n1.wait_for("ready", "no initial member has data")
+
+    def test_a_failed_restore_creates_no_cluster(self):
+        one = self.container("n1", RESTORE=self.backup, HTTP="off")
+        self.assertIn("RAFTD_RESTORE is not set", one.refusal(2, RESTORE="", RESTORE_TO=1))
+        for settings, reason in (({"RESTORE": "missing"}, "missing"), ({"RESTORE_TO": 9}, "beyond the end"),
+                                 ({"RESTORE_TO": "-1h"}, "relative time")):
+            self.assertRegex(one.refusal(1, **settings), f"(?s){reason}.*RAFTD_RESTORE: cannot restore")
+        (one.dir / "n1/recovery.unfinished/n1").mkdir(parents=True)  # from a kill during the copy
+        (one.dir / "n1/data").mkdir()
+        self.assertEqual(one.start().ready().run("append", "four").stdout, "4\n")
+        self.assertEqual([path.name for path in (one.dir / "n1").glob("re*")], [])
+        one.stop()
+        shutil.rmtree(self.backup)
+        self.assertEqual(len(one.start().ready().records("n1")), 4)
+
+
 class OwnFiles(RunTest):
     def test_follows_the_files_of_init(self):
         def serves(url):
