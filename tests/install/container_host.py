@@ -4,15 +4,12 @@ Container runtimes change firewall rules, control groups and mounts, so they run
 that they store is in memory and disappears with the system. kubernetes.py adds a Kubernetes cluster."""
 
 import contextlib
-import ctypes
-import os
 import pathlib
 import platform
 import re
 import shutil
 import subprocess
 
-from tests.harness.namespaces import CLONE_NEWNET
 from tests.install.own_system import OwnSystem, Unavailable
 
 TREE = pathlib.Path(__file__).resolve().parents[2]
@@ -148,6 +145,4 @@ class ContainerHost(OwnSystem):
     def connect(self):
         """Gives the system an address, and moves the calling thread and its future threads into its network."""
         self.shell(CONNECT)
-        with open(f"/proc/{self.manager}/ns/net", "rb") as namespace:
-            if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), CLONE_NEWNET) != 0:
-                raise OSError(ctypes.get_errno(), "setns")
+        self.join_network()

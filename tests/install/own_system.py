@@ -2,6 +2,7 @@
 all changes and is discarded afterward, so packages that a test installs do not affect the host."""
 
 import contextlib
+import ctypes
 import os
 import pathlib
 import shutil
@@ -9,6 +10,8 @@ import signal
 import subprocess
 import tempfile
 import time
+
+from tests.harness.namespaces import CLONE_NEWNET
 
 TIMEOUT_SECONDS = 60
 
@@ -135,6 +138,12 @@ class OwnSystem:
         # The removal fails until all processes have exited, and always if this machine cannot boot a system.
         until(lambda: remove_remains(self.directory) or not self.manager, "the system's control group is removed")
         shutil.rmtree(self.directory, ignore_errors=True)
+
+    def join_network(self):
+        """Moves the calling thread, and its future threads and processes, into the system's network."""
+        with open(f"/proc/{self.manager}/ns/net", "rb") as namespace:
+            if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), CLONE_NEWNET) != 0:
+                raise OSError(ctypes.get_errno(), "setns")
 
     def run(self, *command, check=True, uses_host_network=False):
         """Runs a command as root inside the system. Standard error is merged into standard output."""

@@ -12,10 +12,11 @@ import sys
 import tempfile
 import time
 
+from tests.harness.s3_server import Garage, find_program
 from tests.install.own_system import OwnSystem, Unavailable, until
 
 TREE, PRESET = pathlib.Path(sys.argv[1]).resolve(), sys.argv[2]
-UNIT, GATEWAY, BACKUP = (TREE / "debian" / f"raftd@.{name}service" for name in ("", "raftgate.", "raftd-backup."))
+UNIT = TREE / "debian/raftd@.service"
 HOME = "/var/lib/raftd/demo"
 # The end-to-end tests that run in the unit's sandbox. In other tests, raftctl performs operations that the sandbox
 # forbids, such as changing a file's owner.
@@ -33,7 +34,7 @@ def package(into):
 
 
 def check_units():
-    for unit in (UNIT, GATEWAY, BACKUP):
+    for unit in TREE.glob("debian/*.service"):
         exposure = subprocess.run(["systemd-analyze", "security", "--offline=yes", "--threshold=15", unit], text=True,
                                   stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
         assert exposure.returncode == 0, exposure.stdout
@@ -151,6 +152,44 @@ def check_library(system):
     assert "3" in system.run(program, "127.0.0.1:7201", "from C++").stdout
 
 
+def check_saver(members):
+    if not all(map(find_program, Garage.programs)):
+        print("NOT TESTED: the saver's unit (needs Garage and nginx)")
+        return
+    system, unit, settings = members.system, "raftd-saver@demo", "/etc/raftd/saver-demo.env"
+
+    def has_state(name, state):
+        return lambda: system.run("systemctl", "show", "-P", name, unit).stdout.strip() == state
+
+    step("the saver's unit backs up a cluster with TLS")
+    for words in (["stop"], ["tls", "init"], ["start"]):
+        members.raftctl(*words)
+    system.join_network()
+    with Garage() as server:
+        members.write("/etc/raftd/ca.crt", pathlib.Path(server.environment["AWS_CA_BUNDLE"]).read_text())
+        page = (TREE / "docs/guides/running.md").read_text()
+        script = re.search(r"^```sh test=saver\n(.*?)^```", page, re.M | re.S)[1].replace("sudo ", "")
+        variables = {**server.environment, "AWS_CA_BUNDLE": "/etc/raftd/ca.crt"}
+        assignments = "".join(f"{name}={value}\n" for name, value in variables.items() if "FILE" not in name)
+        system.run("sh", "-exc", re.sub(r"(^AWS_.*\n)+", assignments, script, flags=re.M))
+        assert system.run("stat", "-c", "%U %a", settings).stdout == "root 600\n"
+        lsn = members.raftctl("append", "saved").strip()
+        until(lambda: f"backup: restorable up to LSN {lsn}, up to date\n" in members.raftctl("status"),
+              "the saver reports the record")
+        assert f'raftd_backup_lsn{{cluster="demo"}} {lsn}\n' in members.raftctl("debug", "metrics")
+        until(lambda: "backup" in members.raftctl("cursor", "list"), "the saver has set its hold")
+        until(lambda: f"up to LSN {lsn}" in system.run("journalctl", "--unit", unit).stdout, "the journal has the LSN")
+
+        step("systemd restarts the saver after a crash, but not with invalid settings")
+        system.run("systemctl", "kill", "--signal", "KILL", unit)
+        until(has_state("SubState", "auto-restart"), "the saver waits for its restart")
+        system.run("sed", "-i", "s/--keep/--nonsense/", settings)
+        system.run("systemctl", "restart", unit)
+        until(has_state("ActiveState", "failed"), "the unit fails")
+        system.run("sed", "-i", "s/--nonsense/--keep/", settings)
+        system.run("systemctl", "start", unit)  # check_removal() finds the unit running.
+
+
 def check_sandbox(system):
     """Runs end-to-end tests with the sandbox settings of raftd@.service."""
     system.run("mkdir", "-p", "/srv/raftd/tests")
@@ -178,7 +217,7 @@ def check_removal(members):
     system.run("sh", "-c", "raftctl init /root/manual --nodes 1 --base-port 8101 && cd /root/manual && raftctl start")
     output = system.run("dpkg", "--purge", "raftd").stdout
     assert f"{HOME}/n1" in output and f"{HOME}/n3" in output and f"stopping {members.unit(3)}" in output, output
-    running = system.run("pgrep", "-x", "raftd|raftgate").stdout.split()
+    running = system.run("pgrep", "-x", "raftd|raftgate|raftctl").stdout.split()
     assert len(running) == 2 and sorted(re.findall(r"kill (\d+)", output)) == sorted(running), (running, output)
     assert system.run("find", "/etc/systemd/system", "-name", "raft*").stdout == ""
     system.run("test", "-e", f"{HOME}/n1/data/identity.toml")
@@ -214,6 +253,7 @@ def main():
                 step("an application with the shared library")
                 check_library(system)
                 check_sandbox(system)
+                check_saver(members)
                 check_removal(members)
         except Unavailable as reason:
             print(f"NOT TESTED: members as services ({reason})")
