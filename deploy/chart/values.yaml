@@ -51,6 +51,41 @@ storage:
   # The default is the default storage class.
   className: ""
 
+# Access to the bucket, for `backup` and `restore`.
+s3:
+  # A Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  secretName: ""
+  # The URL of the server. The default is Amazon S3.
+  endpoint: ""
+  region: ""
+  # A Secret whose key `ca.crt` has the server's certificate authority, if that is not a public one.
+  caSecretName: ""
+
+# A continuous backup, which one more pod uploads.
+backup:
+  # s3://BUCKET/PREFIX. Each cluster needs its own prefix, including a restored or recovered one.
+  into: ""
+  # How long each point stays restorable, such as 7d. By default, nothing is deleted.
+  keep: ""
+  # The name of a cursor that protects unsaved records from trims, and the size at which it gives up, such as 5GiB.
+  hold: ""
+  holdMax: ""
+  # A Secret like tls.secretName, for a client in tls.clients. By default, the pod has the members' certificate.
+  tlsSecretName: ""
+  resources:
+    requests:
+      cpu: 50m
+      memory: 128Mi
+    limits:
+      memory: 256Mi
+
+# Starts a new installation from a backup. It has no effect while any initial member has data.
+restore:
+  # s3://BUCKET/PREFIX
+  from: ""
+  # An LSN, or a time with a time zone, such as "@2026-11-20T10:00Z". The default is the newest point.
+  to: ""
+
 # More environment variables, such as {RAFTD_LOGGING_FORMAT: json}. They override those that the chart sets. A map is
 # used as `valueFrom`.
 env: {}

@@ -55,13 +55,13 @@ class S3Server:
     key_id = "GK" + "0123456789ab" * 2  # Garage requires these formats.
     secret = "5ec2e7" * 10 + "abcd"
 
-    def __init__(self, port):
-        self.port = port
+    def __init__(self, port, host="127.0.0.1"):
+        self.host, self.port = host, port
         self.dir = pathlib.Path(tempfile.mkdtemp(prefix="raftd-s3-"))
         self.processes = []
         self.environment = {
-            "AWS_ENDPOINT_URL": f"{self.scheme}://127.0.0.1:{port}", "AWS_REGION": self.region,
-            "AWS_ACCESS_KEY_ID": self.key_id, "AWS_SECRET_ACCESS_KEY": self.secret, "no_proxy": "127.0.0.1",
+            "AWS_ENDPOINT_URL": f"{self.scheme}://{host}:{port}", "AWS_REGION": self.region,
+            "AWS_ACCESS_KEY_ID": self.key_id, "AWS_SECRET_ACCESS_KEY": self.secret, "no_proxy": host,
             "AWS_CONFIG_FILE": str(self.dir / "none"), "AWS_SHARED_CREDENTIALS_FILE": str(self.dir / "none")}
 
     def __enter__(self):
@@ -136,7 +136,7 @@ class S3Server:
         path = urllib.parse.quote(f"/{self.bucket}/{key}" if key else f"/{self.bucket}")
         query = urllib.parse.urlencode(sorted((query or {}).items()), quote_via=urllib.parse.quote)
         now, digest = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), hashlib.sha256(body).hexdigest()
-        headers = {"host": f"127.0.0.1:{self.port}", "x-amz-content-sha256": digest, "x-amz-date": now}
+        headers = {"host": f"{self.host}:{self.port}", "x-amz-content-sha256": digest, "x-amz-date": now}
         names, scope = ";".join(headers), f"{now[:8]}/{self.region}/s3/aws4_request"
         canonical = "\n".join([method, path, query, *map(":".join, headers.items()), "", names, digest])
         text = "\n".join(["AWS4-HMAC-SHA256", now, scope, hashlib.sha256(canonical.encode()).hexdigest()])
@@ -154,7 +154,7 @@ class S3Server:
         return content
 
     def _connect(self):
-        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT)
+        return http.client.HTTPConnection(self.host, self.port, timeout=TIMEOUT)
 
     def _spawn(self, program, *arguments):
         with (self.dir / "log").open("ab") as log:
@@ -216,17 +216,17 @@ class Garage(S3Server):
     scheme = "https"
     region = "garage"
 
-    def __init__(self, port=BASE_PORT + 290):
-        super().__init__(port)
+    def __init__(self, port=BASE_PORT + 290, host="127.0.0.1"):
+        super().__init__(port, host)
         self.environment["AWS_CA_BUNDLE"] = str(self.dir / "ca.crt")
 
     def _connect(self):
         context = ssl.create_default_context(cafile=self.dir / "ca.crt")
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=TIMEOUT, context=context)
+        return http.client.HTTPSConnection(self.host, self.port, timeout=TIMEOUT, context=context)
 
     def _create(self):
-        for name, text in Authority(self.dir).issue("IP:127.0.0.1").items():
+        for name, text in Authority(self.dir).issue(f"IP:{self.host}").items():
             (self.dir / name).write_text(text)
         (self.dir / "garage.toml").write_text(f"""
             metadata_dir = "{self.dir}/meta"
@@ -247,7 +247,7 @@ class Garage(S3Server):
             http {{
                 access_log off; client_max_body_size 0; {temporary}
                 server {{
-                    listen 127.0.0.1:{self.port} ssl; ssl_certificate tls.crt; ssl_certificate_key tls.key;
+                    listen {self.host}:{self.port} ssl; ssl_certificate tls.crt; ssl_certificate_key tls.key;
                     location / {{
                         proxy_pass http://127.0.0.1:{self.port + 1}; proxy_set_header Host $http_host;
                         proxy_http_version 1.1; proxy_request_buffering off; proxy_buffering off;

@@ -3,11 +3,13 @@
 import contextlib
 import http.client
 import json
+import pathlib
 import re
 import socket
 import ssl
 import time
 
+from tests.harness.s3_server import Garage, find_program
 from tests.install.checked_load import CheckedLoad
 from tests.install.container_host import ADDRESS, CLONE
 from tests.install.kubernetes import Kubernetes, has_condition
@@ -18,6 +20,7 @@ SERVICE = "raftd.default.svc.cluster.local"
 ONE_NODE = {"helm install raftd deploy/chart": "helm install raftd deploy/chart --set antiAffinity=preferred"}
 PLAIN = f"--set image.repository={IMAGE},unencrypted=true"
 ID = "a" * 32
+WITH_S3 = f"{PLAIN},s3.secretName=key"
 # Arguments that the chart must refuse, with a part of the error message.
 INVALID_VALUES = {
     "--set unencrypted=true": "image.repository is not set",
@@ -32,6 +35,15 @@ INVALID_VALUES = {
     f"{PLAIN},recover=n1:{ID}": "the name of a pod",
     f"{PLAIN},recover=raftd-0:{ID},clusterId={ID}": "clear clusterId",
     f"{PLAIN} --set 'kafka.external.addresses={{a:1,b:1}}'": "each of the 3 replicas",
+    f"{PLAIN},backup.into=s3://a/b": "require s3.secretName",
+    f"{PLAIN},restore.from=s3://a/b": "require s3.secretName",
+    f"{WITH_S3},backup.into=/backup": "into",
+    f"{WITH_S3},backup.holdMax=1GiB": "requires backup.hold",
+    f"{WITH_S3},backup.tlsSecretName=a": "backup.tlsSecretName has no effect",
+    f"{WITH_S3},restore.to=5": "requires restore.from",
+    f"{WITH_S3},restore.from=s3://a/b,restore.to=-2h": "pattern",
+    f"{WITH_S3},restore.from=s3://a/b,clusterId={ID}": "clear clusterId",
+    f"{WITH_S3},restore.from=s3://a/b,backup.into=s3://a/b/": "needs a new prefix",
 }
 
 
@@ -76,7 +88,7 @@ class Chart(Scenarios):
             if self.is_full:
                 scenarios += [self.roll_out, self.evict, self.freeze, self.renew_certificate, self.scale,
                               self.wipe_two_volumes, self.restore]
-            for scenario in scenarios:
+            for scenario in [*scenarios, self.restore_from_s3]:
                 step(scenario.__name__.replace("_", " "))
                 scenario()
                 self.verify()
@@ -92,6 +104,9 @@ class Chart(Scenarios):
         assert "requiredDuringScheduling" in output
         output = self.shell(f"helm template raftd deploy/chart {PLAIN} --set 'hosts={{a.test,b.test}}'")
         assert f'{SERVICE},a.test,b.test"' in output, output
+        values = f"{WITH_S3},backup.into=s3://a/new,restore.from=s3://a/old,restore.to=33554432"
+        output = self.shell(f"helm lint --strict deploy/chart {values} && helm template raftd deploy/chart {values}")
+        assert '{name: RAFTD_RESTORE_TO, value: "33554432"}' in output and '"--into=s3://a/new"' in output, output
 
     # --- helpers
 
@@ -99,7 +114,8 @@ class Chart(Scenarios):
         return self.shell(f"kubectl exec {pod} -- raftctl {words}", check)
 
     def pods(self):
-        return self.kubernetes.list("pods")
+        """Returns the members' pods."""
+        return {name: pod for name, pod in self.kubernetes.list("pods").items() if "-saver-" not in name}
 
     def ready_pods(self):
         return {name for name, pod in self.pods().items()
@@ -281,3 +297,41 @@ class Chart(Scenarios):
         self.uninstall()
         self.follow("restore")
         self.load.resume()
+
+    def restore_from_s3(self):
+        if not all(map(find_program, Garage.programs)):
+            print("NOT TESTED: the chart's backup and restore (needs Garage and nginx)")
+            return
+
+        def is_saved():
+            status = self.status()
+            return status.get("backup") == {"lsn": status["commit_lsn"], "lag_ms": 0}
+
+        with Garage(host=ADDRESS) as server:
+            settings = server.environment
+            self.host.write(f"{CLONE}/s3.env", f"AWS_ACCESS_KEY_ID={server.key_id}\n"
+                                               f"AWS_SECRET_ACCESS_KEY={server.secret}\n")
+            self.host.write(f"{CLONE}/s3.crt", pathlib.Path(settings["AWS_CA_BUNDLE"]).read_text())
+            self.shell("kubectl create secret generic s3-ca --from-file ca.crt=s3.crt")
+            before, old_id = self.containers(), self.status()["cluster_id"]
+            self.follow("s3-backup", {"s3.region=eu-west-1": f"s3.region={server.region},s3.caSecretName=s3-ca,"
+                                                             f"s3.endpoint={settings['AWS_ENDPOINT_URL']}"})
+            wait(lambda: "backup" in self.status(), "the saver has saved a snapshot")
+            self.load.verify()
+            self.load.pause()
+            wait(is_saved, "the saver has saved all records")
+            assert self.containers() == before, "enabling the backup restarted a member"
+            self.shell("helm get values raftd -o yaml >values.yaml")
+            self.uninstall()
+            self.follow("s3-restore")
+            wait(is_saved, "the restored cluster has its own backup")
+            new_id = self.status()["cluster_id"]
+            assert new_id != old_id
+            self.load.resume()
+            if self.is_full:
+                self.verify()
+                with self.replacing("raftd-0"):
+                    self.follow("wipe", {"raftd-1": "raftd-0"})
+                self.verify()
+                assert self.status()["cluster_id"] == new_id
+                self.follow("s3-restored")

@@ -39,6 +39,8 @@ RAFTD_DOMAIN: {{ include "raftd.domain" . }}
 RAFTD_CLUSTER_NAME: {{ $name }}
 RAFTD_CLUSTER_ID: {{ quote .Values.clusterId }}
 RAFTD_RECOVER: {{ quote .Values.recover }}
+RAFTD_RESTORE: {{ quote .Values.restore.from }}
+RAFTD_RESTORE_TO: {{ toJson .Values.restore.to }}
 RAFTD_KAFKA: {{ ternary "9092" "off" .Values.kafka.enabled | quote }}
 {{- $external := list }}
 {{- range $i, $address := .Values.kafka.external.addresses }}
@@ -59,6 +61,53 @@ RAFTD_LISTEN_EXPOSURE: unencrypted
 {{- $hosts := printf "%s,%s.svc,%s.svc.%s" $service $service $service .Values.clusterDomain }}
 RAFTD_GATEWAY_HOSTS: {{ prepend (.Values.hosts | default list) $hosts | join "," | quote }}
 {{- end }}
+{{- end }}
+
+{{/* The fields that the members' pods and the saver's pod have in common. */}}
+{{- define "raftd.pod" -}}
+# A Service named raftd would otherwise define variables such as RAFTD_PORT, which look like settings.
+enableServiceLinks: false
+automountServiceAccountToken: false
+terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with index $.Values $key }}
+{{ $key }}: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "raftd.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* The last items of a container's `env`, and its `envFrom`, for access to the bucket. */}}
+{{- define "raftd.s3Env" -}}
+{{- $ca := and .Values.s3.caSecretName "/etc/raftd/s3/ca.crt" }}
+{{- range $variable, $value := dict "AWS_ENDPOINT_URL" .Values.s3.endpoint "AWS_REGION" .Values.s3.region "AWS_CA_BUNDLE" $ca }}
+{{- if $value }}
+  - {name: {{ $variable }}, value: {{ quote $value }}}
+{{- end }}
+{{- end }}
+envFrom:
+  - secretRef: {name: {{ quote .Values.s3.secretName }}}
+{{- end }}
+
+{{- define "raftd.s3Volume" -}}
+- name: s3
+  secret: {secretName: {{ quote .Values.s3.caSecretName }}, items: [{key: ca.crt, path: ca.crt}]}
 {{- end }}
 
 {{/* Rejects the combinations of values that values.schema.json cannot explain. */}}
@@ -102,6 +151,24 @@ RAFTD_GATEWAY_HOSTS: {{ prepend (.Values.hosts | default list) $hosts | join ","
 {{- end }}
 {{- if and .Values.clusterId (hasSuffix .Values.clusterId .Values.recover) }}
   {{- fail "recover replaces the cluster that clusterId names; clear clusterId, and set it to the new ID afterward" }}
+{{- end }}
+{{- if and (or .Values.backup.into .Values.restore.from) (not .Values.s3.secretName) }}
+  {{- fail "backup.into and restore.from require s3.secretName" }}
+{{- end }}
+{{- if and .Values.backup.holdMax (not .Values.backup.hold) }}
+  {{- fail "backup.holdMax requires backup.hold" }}
+{{- end }}
+{{- if and .Values.backup.tlsSecretName .Values.unencrypted }}
+  {{- fail "backup.tlsSecretName has no effect with unencrypted=true" }}
+{{- end }}
+{{- if and .Values.restore.to (not .Values.restore.from) }}
+  {{- fail "restore.to requires restore.from; after a restore, clear both" }}
+{{- end }}
+{{- if and .Values.restore.from .Values.clusterId }}
+  {{- fail "a restore creates a cluster with a new ID; clear clusterId before a restore, or restore.from after it" }}
+{{- end }}
+{{- if and .Values.restore.from (eq (trimSuffix "/" .Values.restore.from) (trimSuffix "/" .Values.backup.into)) }}
+  {{- fail "backup.into must differ from restore.from, because a restored cluster needs a new prefix" }}
 {{- end }}
 {{- if and $external (not .Values.kafka.enabled) }}
   {{- fail "kafka.external.addresses requires kafka.enabled=true" }}

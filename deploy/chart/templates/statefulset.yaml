@@ -1,4 +1,5 @@
 {{- include "raftd.validate" . }}
+{{- $hasS3Ca := and .Values.restore.from .Values.s3.caSecretName }}
 {{- $name := include "raftd.name" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -20,21 +21,9 @@ spec:
       labels: {{- merge (include "raftd.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
       annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
     spec:
-      # A Service named raftd would otherwise define variables such as RAFTD_PORT, which look like settings.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range $key := list "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
-      {{- with index $.Values $key }}
-      {{ $key }}: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
+      {{- include "raftd.pod" . | nindent 6 }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{- toYaml . | nindent 8 }}
       {{- end }}
       affinity:
         podAntiAffinity:
@@ -49,8 +38,7 @@ spec:
           {{- end }}
       containers:
         - name: raftd
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "raftd.container" . | nindent 10 }}
           env:
             {{- range $variable, $value := mergeOverwrite (include "raftd.env" . | fromYaml) .Values.env }}
             {{- if kindIs "map" $value }}
@@ -65,6 +53,9 @@ spec:
             - {name: {{ $variable }}, value: {{ toJson $value | quote }}}
             {{- end }}
             {{- end }}
+          {{- if .Values.restore.from }}
+          {{- include "raftd.s3Env" . | nindent 10 }}
+          {{- end }}
           ports:
             - {name: peer, containerPort: 7101}
             {{- include "raftd.clientPorts" . | replace "port:" "containerPort:" | nindent 12 }}
@@ -88,19 +79,22 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 2
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - {name: data, mountPath: /var/lib/raftd}
             {{- if .Values.tls.secretName }}
             - {name: tls, mountPath: /etc/raftd/tls, readOnly: true}
             - {name: signing, mountPath: /etc/raftd/signing, readOnly: true}
             {{- end }}
-      {{- if .Values.tls.secretName }}
+            {{- if $hasS3Ca }}
+            - {name: s3, mountPath: /etc/raftd/s3, readOnly: true}
+            {{- end }}
+      {{- if or .Values.tls.secretName $hasS3Ca }}
       volumes:
+      {{- end }}
+      {{- if $hasS3Ca }}
+        {{- include "raftd.s3Volume" . | nindent 8 }}
+      {{- end }}
+      {{- if .Values.tls.secretName }}
         - name: tls
           secret: {secretName: {{ quote .Values.tls.secretName }}, defaultMode: 0440}
         - name: signing
