@@ -163,7 +163,6 @@ public:
             request.head.headers["content-type"] = "application/octet-stream";
             request.body = object.content;
         }
-        begin_call();
         return send(requests);
     }
 
@@ -174,7 +173,6 @@ public:
             request.head.headers["range"] = fmt::format("bytes=0-{}", std::max<uint64_t>(object.bytes, 1) - 1);
             request.response_bytes_max = object.bytes;
         }
-        begin_call();
         TRY_VOID(send(requests));
         std::vector<std::optional<std::string>> contents;
         for (S3Request& request : requests) contents.push_back(std::move(request.content));
@@ -183,7 +181,6 @@ public:
 
     Result<void> list(std::string_view directory, std::string_view after,
                       const std::function<bool(ObjectInfo)>& visit) override {
-        begin_call();
         std::string last = fmt::format("{}{}{}", config_.prefix, directory, after), token;
         for (int empty_pages = 0; empty_pages < kS3EmptyPagesMax; ++empty_pages) {
             S3Request request = make_request("GET", directory);
@@ -209,7 +206,6 @@ public:
     Result<void> remove(std::span<const std::string> names) override {
         std::vector<S3Request> requests;
         for (const std::string& name : names) requests.push_back(make_request("DELETE", name));
-        begin_call();
         return send(requests);
     }
 
@@ -222,10 +218,6 @@ private:
         return request;
     }
 
-    void begin_call() {
-        if (is_interrupted()) last_chance_.emplace(timeouts_.after_interrupt);
-    }
-
     /// Sends `requests` until all have succeeded, one has failed permanently, or the time for retries has passed.
     Result<void> send(std::span<S3Request> requests) {
         Deadline retries(timeouts_.retry);
@@ -236,7 +228,6 @@ private:
             Error failure = sent.error();
             if (failure.code == Errc::denied && reload_credentials()) continue;
             if (failure.code != Errc::unavailable) return failure;
-            if (is_interrupted()) return wrap_error(failure, Errc::failed, failure.message, failure.hint);
             const int64_t done_before = std::exchange(done, std::ranges::count(requests, true, &S3Request::is_done));
             retries.restart_on_progress(done);
             if (done > done_before) pause = {};
@@ -254,8 +245,7 @@ private:
             next = std::find_if(next, requests.end(), [](const S3Request& request) { return !request.is_done; });
             const bool can_start = result && next != requests.end() && transfers.size() < kS3TransfersMax;
             if (!can_start && transfers.empty()) return result;
-            if (last_chance_ ? last_chance_->has_expired() : is_interrupted())
-                return error(Errc::failed, "interrupted while waiting for " + location());
+            if (is_interrupted()) return error(Errc::failed, "interrupted while waiting for " + location());
             // Starting one transfer per iteration lets the others send while the next body is hashed.
             int count = 0;
             if (can_start)
@@ -367,7 +357,6 @@ private:
     S3Config config_;
     const S3Timeouts timeouts_;
     CURLM* const multi_ = libcurl().multi_init();
-    std::optional<Deadline> last_chance_;  // set if the current call started after SIGINT or SIGTERM
 };
 
 }  // namespace

@@ -122,10 +122,10 @@ protected:
         return config.scheme + "://" + config.host + config.path;
     }
     /// By default, no time limit is reached however slow the machine is.
-    static std::unique_ptr<Bucket> open(S3Timeouts timeouts = {seconds(900), seconds(900), seconds(900)}) {
+    static std::unique_ptr<Bucket> open(S3Timeouts timeouts = {seconds(900), seconds(900)}) {
         return open_s3_bucket("s3://bucket/a b", timeouts).value();
     }
-    static std::unique_ptr<Bucket> open_with_one_retry() { return open({seconds(900), {}, {}}); }
+    static std::unique_ptr<Bucket> open_with_one_retry() { return open({seconds(900), {}}); }
     static Result<void> put_one(Bucket& bucket) { return bucket.put(std::vector<Bucket::Upload>{{"x+y", "abc"}}); }
     static Result<std::optional<std::string>> get_one(Bucket& bucket, uint64_t bytes = 5) {
         TRY(contents, bucket.get(std::vector<ObjectInfo>{{"x", bytes}}));
@@ -340,24 +340,24 @@ TEST_F(S3, RotatedCredentialsAreUsedAfterARefusal) {
 
 TEST_F(S3, FrozenServerIsUnavailable) {
     ScriptedServer server(std::vector<std::string>{""});
-    EXPECT_EQ(put_one(*open({seconds(1), {}, {}})).error().code, Errc::unavailable);
+    EXPECT_EQ(put_one(*open({seconds(1), {}})).error().code, Errc::unavailable);
 }
 
-TEST_F(S3, SignalAbortsTheCallAndLaterCallsMakeOneAttempt) {
+TEST_F(S3, SignalAbortsAllCallsUntilItIsCleared) {
     const auto run = [] {
         init_process();
         ScriptedServer server([](const std::string&, size_t index) {
             if (index == 0) ::raise(SIGTERM);
-            return std::vector<std::string>{"", response(503), response(200), ""}.at(index);
+            return std::vector<std::string>{"", response(503), response(200)}.at(index);
         });
         const auto bucket = open();
         CHECK(put_one(*bucket).error().code == Errc::failed);
         CHECK(put_one(*bucket).error().code == Errc::failed);
+        clear_interrupt();
         CHECK(put_one(*bucket).has_value());
-        CHECK(put_one(*open({seconds(900), seconds(900), milliseconds(50)})).error().code == Errc::failed);
         ::_exit(0);
     };
-    EXPECT_EXIT(run(), testing::ExitedWithCode(0), "");  // A process cannot forget a signal.
+    EXPECT_EXIT(run(), testing::ExitedWithCode(0), "");  // init_process() cannot be undone.
 }
 
 }  // namespace
