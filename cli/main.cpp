@@ -95,16 +95,34 @@ static void add_commands(Command& raftctl, const std::function<bool(std::string_
     ADD(help);
 }
 
-/// Registers only the command `name` at first, because declaring all commands takes longer than running most of them.
-/// Registers all commands if `name` is not a command, or is one that describes the others.
-static void add_needed_commands(Command& raftctl, const std::string& name) {
-    const auto is_needed = [name](std::string_view command) { return command == name || command == "version"; };
+static bool is_command(Command& raftctl, const std::string& name) {
     bool exists = false;
     add_commands(raftctl, [&](std::string_view command) {
         exists |= command == name;
         return false;
     });
-    if (!exists || name == "help" || name == "completion") return add_commands(raftctl, [](auto) { return true; });
+    return exists;
+}
+
+/// Returns true if a command for backups has an argument of the form SCHEME://KEY:SECRET@HOST. This is checked before
+/// parsing, because errors and hints quote their arguments.
+static bool has_url_credentials(Command& raftctl, const std::vector<std::string>& args) {
+    const auto command = std::ranges::find_if(args, [&](const std::string& arg) { return is_command(raftctl, arg); });
+    if (command == args.end() || (*command != "snapshot" && *command != "recover")) return false;
+    return std::ranges::any_of(args, [](const std::string& arg) {
+        const size_t scheme_end = arg.find("://");
+        if (scheme_end == arg.npos) return false;
+        const size_t separator = arg.find_first_of(":@/", scheme_end + 3);  // a secret can contain slashes
+        return arg.find('@', separator) != arg.npos && arg[separator] != '/';
+    });
+}
+
+/// Registers only the command `name` at first, because declaring all commands takes longer than running most of them.
+/// Registers all commands if `name` is not a command, or is one that describes the others.
+static void add_needed_commands(Command& raftctl, const std::string& name) {
+    const auto is_needed = [name](std::string_view command) { return command == name || command == "version"; };
+    if (!is_command(raftctl, name) || name == "help" || name == "completion")
+        return add_commands(raftctl, [](auto) { return true; });
     add_commands(raftctl, is_needed);
     raftctl.before_nested_run([&raftctl, is_needed] { add_commands(raftctl, std::not_fn(is_needed)); });
 }
@@ -117,6 +135,9 @@ static ExitCode run_raftctl(std::vector<std::string> args) {
     context.raftctl = &raftctl;
     context.output = detect_output_format(args);
     if (auto raised = io::asio::raise_descriptor_limit(); !raised) return fail(context, raised.error());
+    if (has_url_credentials(raftctl, args) && args.front() != "__complete")
+        return fail(context, error(Errc::bad_input, "a location must not contain credentials",
+                                   "use s3://BUCKET/PREFIX, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
     context.command_line = "raftctl";
     for (const std::string& arg : args) context.command_line += " " + shell_quote(arg);
     add_global_flags(raftctl, context);

@@ -20,7 +20,7 @@ namespace raftd::cli {
 
 // --- The checks that a save to a bucket shares.
 
-inline constexpr const char* kOtherBackupHint = "choose a new or empty directory for this backup";
+inline constexpr const char* kOtherBackupHint = "choose a new or empty directory or S3 prefix for this backup";
 /// Returns the error for the unexpected or corrupt file `name` from a member.
 Error invalid_download_error(const std::string& name);
 /// Returns the error for a cluster that has no snapshot, because nothing has been appended.

@@ -210,32 +210,41 @@ Result<ExitCode> inspect_bucket(const Context& context, const std::string& locat
     TRY(bucket, open_s3_bucket(location));
     TRY(reader, BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
-    if (verify_contents) TRY_VOID(reader->verify());
-    TRY(newest, reader->newest_snapshot());
+    Result<void> checked = verify_contents ? reader->verify() : Result<void>();
+    if (!checked && checked.error().code != Errc::damaged) return checked.error();
     TRY(periods, reader->periods());
-    if (periods.empty()) return reader->select(std::nullopt).error();
-    uint64_t objects = 0, bytes = 0;
-    for (const auto* list : {&reader->catalog().manifests(), &reader->catalog().parts(), &reader->log()}) {
-        objects += list->size();
-        for (const BackupObject& object : *list) bytes += object.info.bytes;
+    if (checked && periods.empty()) checked = reader->select(std::nullopt).error();
+    Json file = Json::object(), list = Json::array();
+    for (const RestorablePeriod& period : periods) list.add(period_to_json(period));
+    file.add("file", bucket->location()).add("ok", checked.has_value()).add("periods", list);
+    if (!checked && context.output == Output::text) return checked.error();
+    if (!checked) {
+        file.add("error", checked.error().message);
+        print_json(Json::object().add("ok", false).add("files", Json::array().add(file)));
+        return finish_output(to_exit_code(checked.error().code));
     }
+    TRY(newest, reader->newest_snapshot());
+    const snapshot::SnapshotManifest& manifest = *newest.current.snapshot;
     const uint64_t snapshots = reader->catalog().manifests().size();
-    const Inspection inspection{bucket->location(), ArchiveInfo{}, newest.current.snapshot};
-    std::string text = fmt::format("{}{}\n  cluster     {} ({})\n  content     {}, {}, {}\n", bucket->location(),
-                                   verify_contents ? "  good" : "", escape_unprintable(inspection.backup->cluster_name),
-                                   to_hex(inspection.backup->cluster_id), format_count(snapshots, "snapshot"),
-                                   format_count(objects, "object"), format_bytes(bytes));
-    Json list = Json::array();
-    for (const RestorablePeriod& period : periods) {
-        list.add(period_to_json(period));
-        text += "  restorable  " + format_period(period) + "\n";
+    uint64_t objects = 0, bytes = 0;
+    for (const auto* kind : {&reader->catalog().manifests(), &reader->catalog().parts(), &reader->log()}) {
+        objects += kind->size();
+        for (const BackupObject& object : *kind) bytes += object.info.bytes;
     }
-    Json file = inspection_to_json(inspection);
-    file.add("snapshots", snapshots).add("objects", objects).add("bytes", bytes).add("periods", list);
-    if (context.output == Output::text)
-        write_text(text);
-    else
+    if (context.output != Output::text) {
+        file.add("cluster", manifest.cluster_name).add("cluster_id", to_hex(manifest.cluster_id));
+        file.add("lsn", periods.back().last_lsn)
+            .add("snapshots", snapshots)
+            .add("objects", objects)
+            .add("bytes", bytes);
         print_json(Json::object().add("ok", true).add("files", Json::array().add(file)));
+        return finish_output(ExitCode::success);
+    }
+    write_text(fmt::format("{}{}\n  cluster     {} ({})\n  content     {}, {}, {}\n", bucket->location(),
+                           verify_contents ? "  good" : "", escape_unprintable(manifest.cluster_name),
+                           to_hex(manifest.cluster_id), format_count(snapshots, "snapshot"),
+                           format_count(objects, "object"), format_bytes(bytes)));
+    for (const RestorablePeriod& period : periods) write_text("  restorable  " + format_period(period) + "\n");
     return finish_output(ExitCode::success);
 }
 
@@ -260,14 +269,13 @@ Result<ExitCode> snapshot_verify(const Context& context, const SnapshotFilesOpti
 }  // namespace
 
 void add_snapshot_files(Command& snapshot) {
-    Command& inspect = snapshot.add_subcommand(
-        {.name = "inspect",
-         .summary = "show the metadata of archives and backups",
-         .examples = "raftctl snapshot inspect\nraftctl snapshot inspect n1/data/snapshot/*.zst"});
+    Command& inspect =
+        snapshot.add_subcommand({.name = "inspect",
+                                 .summary = "show the metadata of archives and backups",
+                                 .examples = "raftctl snapshot inspect\nraftctl snapshot inspect s3://backups/demo"});
     inspect.add_string("FILE", inspect.set_handler(snapshot_inspect).files,
                        "archives, backup files, directories or s3:// locations, data directories or member names; "
-                       "default: all members "
-                       "on this machine");
+                       "default: all members on this machine");
     Command& verify = snapshot.add_subcommand(
         {.name = "verify",
          .summary = "verify every entry, chain and hash of backups and archives",

@@ -631,6 +631,8 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
         return *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y",
                         add_retention_json(Json::object().add("lsn", raw(source.last.lsn_next) - 1), retention));
     }
+    if (bucket != nullptr && source.truncation)
+        print_note(context, "warning: this point is inside a snapshot, so the new cluster has no producers or cursors");
     if (!lock && !retention.incomplete_topics.empty())
         if (auto exit = confirm(context, LocatedCluster{}, {options.yes}, "restore these topics without such records"))
             return *exit;
@@ -662,6 +664,9 @@ Result<ExitCode> restore_from_bucket(const Context& context, const RestoreOption
 }
 
 Result<ExitCode> snapshot_restore(const Context& context, const RestoreOptions& given) {
+    if (is_bucket_location(given.dir))
+        return error(Errc::bad_input, "the new cluster needs a local directory, not an S3 location",
+                     "raftctl snapshot restore s3://BUCKET/PREFIX DIR");
     RestoreOptions options = given;
     const bool is_bucket = !given.recover && is_bucket_location(given.from);
     if (!given.is_from_stdin() && !is_bucket) {
@@ -694,7 +699,7 @@ void add_snapshot_restore(Command& snapshot) {
         snapshot.add_subcommand({.name = "restore",
                                  .summary = "create a new cluster from a backup or a stopped member",
                                  .examples = "raftctl snapshot restore backup.tar fresh\n"
-                                             "raftctl snapshot restore backup.tar fresh --config cluster.toml "
+                                             "raftctl snapshot restore s3://backups/demo fresh --config cluster.toml "
                                              "--to @2026-11-20T10:00Z"});
     RestoreOptions& options = restore.set_handler(snapshot_restore);
     restore

@@ -137,7 +137,7 @@ Result<void> download_backup(const Context& context, MemberConnection& connectio
         const uint64_t total_bytes = fetch.bytes_total();
         if (is_progress_enabled(context) && fetch.bytes_received() - reported_bytes > total_bytes / 100) {
             reported_bytes = fetch.bytes_received();
-            print_note(context, fmt::format("{} of {}", format_bytes(reported_bytes), format_bytes(total_bytes)));
+            print_progress(context, fmt::format("{} of {}", format_bytes(reported_bytes), format_bytes(total_bytes)));
         }
     }
     pb::Request end;
@@ -401,7 +401,7 @@ Result<void> follow_log_into(BucketSaver& saver, ClusterOrigin& origin) {
         if (!wait) {
             const Error& failure = wait.error();
             if (failure.code == Errc::denied || failure.code == Errc::conflict || failure.code == Errc::bad_input ||
-                failure.code == Errc::too_new)
+                failure.code == Errc::too_new || failure.reason == Reason::unknown_member)
                 return failure;
             origin.warn(failure.message + "; retrying");
         }
@@ -495,6 +495,9 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
     if (is_bucket_location(options.file))
         return error(Errc::bad_input, "an S3 location needs --into", "raftctl snapshot save --into s3://BUCKET/PREFIX");
     const bool is_bucket = is_bucket_location(options.dir);
+    if (!is_bucket && options.dir.find("://") != std::string::npos)
+        return error(Errc::bad_input, "--into needs a directory or a location of the form s3://BUCKET/PREFIX",
+                     "set AWS_ENDPOINT_URL to the address of an S3 server other than Amazon's");
     if (!is_bucket && (options.follow || options.keep != Duration{}))
         return error(Errc::bad_input, "--follow and --keep need an S3 location",
                      "raftctl snapshot save --into s3://BUCKET/PREFIX --follow --keep 7d");
