@@ -3,8 +3,8 @@
 
 # All cases of these programs belong to the long tier.
 set(long_programs bounded catch_up chaos churn confluent_kafka dashboard disk_fault full_disk kafka kafka_clients
-    kafka_frameworks kafka_limits kafka_net kafka_requests kv net power_loss proxy python_topics running timeline tokens
-    topic_counters)
+    kafka_frameworks kafka_limits kafka_net kafka_requests kv net power_loss proxy python_topics running s3_follow
+    s3_kill timeline tokens topic_counters)
 
 function(raftd_e2e_test name module labels)
     raftd_add_test(e2e.${name} LABELS ${labels} COMMAND ${Python3_EXECUTABLE} -B -m ${module})
@@ -53,8 +53,8 @@ raftd_e2e_programs(records checkpoint consumer data exactly_once keys kv lag loc
     retention tail time topic_retention topics)
 raftd_e2e_programs(membership apply churn feature member member_change member_limits member_mistakes readdress
     recover)
-raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck kept_files repair restore snapshot state
-    verify)
+raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck kept_files repair restore s3
+    s3_follow snapshot state verify)
 raftd_e2e_programs(daemon bounded graceful_stop hostnames limit_alarms limits metrics reload service)
 raftd_e2e_programs(kafka confluent_kafka group_command kafka_clients kafka_frameworks kafka_limits kafka_listeners
     kafka_requests kcat)
@@ -62,4 +62,4 @@ raftd_e2e_programs(security external_ca malformed_input names ownership sharing 
 raftd_e2e_programs(gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
     python_combining python_retention python_sharing python_topics examples openapi tokens)
 raftd_e2e_programs(faults chaos disk_fault failover fault_command full_disk hung_disk kafka kafka_net kill net pause
-    power_loss topic_counters)
+    power_loss s3_kill topic_counters)

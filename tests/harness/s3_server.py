@@ -12,6 +12,7 @@ import contextlib
 import hashlib
 import hmac
 import http.client
+import http.server
 import json
 import os
 import pathlib
@@ -20,6 +21,7 @@ import signal
 import ssl
 import subprocess
 import tempfile
+import threading
 import time
 import unittest
 import unittest.mock
@@ -270,3 +272,52 @@ class Garage(S3Server):
     def _launch(self):
         self._spawn("garage", "-c", "garage.toml", "server")
         self._spawn("nginx", "-p", self.dir, "-c", "nginx.conf", "-e", "stderr")
+
+
+class StubServer(S3Server):
+    """Keeps the objects in this process, for the fast tier. Checks no signatures, and cannot be paused or restarted.
+
+    While `refusal` is a status and an error code, every request fails with them."""
+
+    def __init__(self, port=BASE_PORT + 290):
+        super().__init__(port)
+        self.objects, self.refusal, self.server = {}, None, None
+
+    def kill(self):
+        if self.server:
+            self.server.shutdown()
+            self.server.server_close()
+
+    def _create(self):
+        respond = self._respond
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_GET(self):
+                status, body = respond(self.command, urllib.parse.urlsplit(self.path),
+                                       self.rfile.read(int(self.headers["content-length"] or 0)))
+                self.send_response_only(status)
+                self.send_header("content-length", len(body))
+                self.end_headers()
+                self.wfile.write(body)
+
+            do_PUT = do_DELETE = do_GET
+
+        self.server = http.server.HTTPServer(("127.0.0.1", self.port), Handler)
+        self.server.socket.listen(64)  # raftctl opens 16 connections at once
+        threading.Thread(target=self.server.serve_forever, args=[0.05], daemon=True).start()
+
+    def _respond(self, method, url, body):
+        key = urllib.parse.unquote(url.path).removeprefix(f"/{self.bucket}/")
+        if self.refusal or (method == "GET" and not url.query and key not in self.objects):
+            status, code = self.refusal or (404, "NoSuchKey")
+            return status, f"<Error><Code>{code}</Code></Error>".encode()
+        if query := dict(urllib.parse.parse_qsl(url.query)):
+            listed = "".join(f"<Contents><Key>{key}</Key><Size>{len(content)}</Size></Contents>"
+                             for key, content in sorted(self.objects.items())
+                             if key.startswith(query.get("prefix", "")) and key > query.get("start-after", ""))
+            return 200, f"<ListBucketResult><IsTruncated>false</IsTruncated>{listed}</ListBucketResult>".encode()
+        if method == "PUT":
+            self.objects[key] = body
+        elif method == "DELETE":
+            self.objects.pop(key, None)
+        return 200, self.objects[key] if method == "GET" else b""

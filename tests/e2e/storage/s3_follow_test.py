@@ -1,0 +1,165 @@
+"""Tests continuous backups against Garage over TLS: restore points, trims, expiry, kept files and certificates."""
+
+import re
+import unittest
+
+from tests.harness.cluster import Cluster, main, until
+from tests.harness.s3_server import Garage, requires
+from tests.harness.saver import LOCATION, Saver, append, cursors, document, periods, start_restored
+
+
+def erase_all(cluster, **options):
+    return cluster.run("trim", "--before", "end", "--erase", "--yes", "--timeout", "60s", **options)
+
+
+def lsn_ranges(cluster):
+    return [(period["first_lsn"], period["last_lsn"]) for period in periods(cluster)]
+
+
+@requires(Garage)
+class Follow(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.server = cls.enterClassContext(Garage())
+        cls.enterClassContext(cls.server.configured())
+
+    def tearDown(self):
+        for key in self.server.list():
+            self.server.delete(key)
+
+    def test_restores_any_point_without_forcing_snapshots(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a", "b")
+            with Saver(cluster) as saver:
+                saver.wait_for(2)
+                first = document(cluster, "snapshot", "list", "n1")
+                cluster.run("cursor", "set", "reader", 2)
+                saver.wait_for(append(cluster, "c", "d"))
+                time_ms = periods(cluster)[0]["last_time_ms"]
+                cluster.run("cursor", "set", "reader", 4)
+                append(cluster, "e")
+                self.assertEqual(saver.stop(), 5)
+            self.assertEqual(document(cluster, "snapshot", "list", "n1")["archives"], first["archives"])
+            self.assertEqual((lsn_ranges(cluster), len(self.server.list("demo/snapshots/"))), ([(1, 5)], 1))
+            for point in 6, "@2020-01-01T00:00Z", "-0s":
+                refused = cluster.run("snapshot", "restore", LOCATION, "../new", "--to", point, check=6).stderr
+                self.assertRegex(refused, "is in no restorable period.*the newest restorable point is LSN 5")
+            inside = cluster.run("snapshot", "restore", LOCATION, "../new", "--to", 1).stderr
+            self.assertIn("has no producers or cursors", inside)
+            for point, records, expected in [(f"@{time_ms // 1000}.{time_ms % 1000:03}", "abcd", {"reader": 2}),
+                                             (3, "abc", {"reader": 2}), (1, "a", {}), ("end", "abcde", {"reader": 4})]:
+                self.assertEqual(start_restored(cluster, "--to", point), dict(enumerate(records, 1)))
+                self.assertEqual(cursors(cluster), expected)
+
+    def test_hold_protects_unsaved_records(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a", "b")
+            with Saver(cluster, "--hold", "backup", "--hold-max", "1GiB") as saver:
+                until(lambda: cursors(cluster) == {"backup": 2}, "the hold")
+                saver.pause()
+                append(cluster, "c", "d")
+                cluster.run("snapshot", "take")
+                self.assertIn("backup", erase_all(cluster, check=7).stderr)
+                saver.resume()
+                until(lambda: cursors(cluster) == {"backup": 4}, "the hold follows the backup")
+                self.assertNotIn("a trim has removed", saver.errors())
+            self.assertEqual(start_restored(cluster), {2: "b", 3: "c", 4: "d"})
+
+    def test_trim_that_overtakes_the_saver_raises_an_alarm_and_splits_the_period(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            with Saver(cluster) as saver:
+                saver.wait_for(1)
+                saver.pause()
+                append(cluster, "lost", "lost")
+                erase_all(cluster)
+                append(cluster, "d")
+                self.assertEqual(cluster.status()["members"][0]["alarms"], [])
+                saver.resume()
+                saver.wait_for(4)
+                until(lambda: "backup_gap" in cluster.status()["members"][0]["alarms"], "the alarm")
+                self.assertIn("a trim has removed records before they were saved", saver.errors())
+            self.assertEqual(lsn_ranges(cluster), [(1, 1), (4, 4)])
+            cluster.run("snapshot", "verify", LOCATION)
+            cluster.run("snapshot", "restore", LOCATION, "../new", "--to", 2, check=6)
+            self.assertEqual(start_restored(cluster), {4: "d"})
+            self.assertEqual(start_restored(cluster, "--to", 1), {1: "a"})
+
+    def test_keep_deletes_only_expired_objects(self):
+        def save(*flags):
+            return document(cluster, "snapshot", "save", "--into", LOCATION, *flags)["deleted_objects"]
+
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "erased")
+            save()
+            [erased] = [key for key in self.server.list() if ".zst/" in key]
+            erase_all(cluster)
+            append(cluster, "b")
+            self.assertEqual((save(), save("--keep", "1d")), (0, 0))
+            self.assertEqual(lsn_ranges(cluster)[0][0], 1)
+            until(lambda: save("--keep", "1s") and erased not in self.server.list(), "the expiry")
+            self.assertEqual(lsn_ranges(cluster), [(2, 2)])
+            cluster.run("snapshot", "verify", LOCATION)
+            self.assertEqual(start_restored(cluster), {2: "b"})
+
+    def test_missing_object_names_the_newest_point(self):
+        with Cluster(1, gateways=0) as cluster:
+            for record in "ab":
+                append(cluster, record)
+                cluster.run("snapshot", "save", "--into", LOCATION)
+            self.server.delete(missing := max(key for key in self.server.list() if ".zst/" in key))
+            for command in ("verify", LOCATION), ("restore", LOCATION, "../new"):
+                refused = cluster.run("snapshot", *command, check=8).stderr
+                self.assertIn(f"{missing} is missing or corrupt; the newest restorable point is LSN 1", refused)
+            self.assertEqual(start_restored(cluster, *re.search(r"(--to) (\S+),", refused).groups()), {1: "a"})
+
+    def test_two_savers_copy_kept_files_and_a_compacted_topic(self):
+        def read_topics():
+            return [cluster.run("tail", "--topic", topic, "--from", "first", "--with-position").stdout
+                    for topic in ("audit", "table")]
+
+        with Cluster(1, gateways=0) as cluster:
+            cluster.run("retention", "set", "--topic", "audit", "--forever")
+            cluster.run("retention", "set", "--topic", "table", "--compact")
+            append(cluster, "--topic", "audit", "one", "two")
+            append(cluster, "--topic", "table", "--key-separator", "=", "b=1", *(f"a={n}" for n in range(2, 21)))
+            erase_all(cluster)
+            with Saver(cluster, "--keep", "1s") as first, Saver(cluster, "--keep", "1s") as second:
+                for saver in first, second:
+                    saver.wait_for(22)
+                append(cluster, "--topic", "audit", "three")
+                cluster.run("snapshot", "take")
+                lsn = append(cluster, "--topic", "table", "--key", "a", "21")
+                for saver in first, second:
+                    saver.wait_for(lsn)
+                    saver.stop()
+            self.assertTrue(any(".kept.zst/" in key for key in self.server.list()))
+            cluster.run("snapshot", "verify", LOCATION)
+            start_restored(cluster)
+            self.assertEqual(read_topics(), ["1\tone\n2\ttwo\n3\tthree\n", "1\t1\n20\t20\n21\t21\n"])
+
+    def test_read_only_certificate_suffices_except_for_a_hold(self):
+        with Cluster(1, flags=["--tls"], gateways=0) as cluster:
+            append(cluster, "a")
+            cluster.run("tls", "client", "saver", "--permissions", "read", "--into", cluster.work / "saver")
+            endpoint = document(cluster, "member", "list")["members"][0]["client"]
+            remote = "--credentials", "saver", "--endpoint", endpoint
+            with Saver(cluster, *remote, cwd=cluster.work) as saver:
+                saver.wait_for(1)
+                append(cluster, "b")
+                self.assertEqual(saver.stop(), 2)
+            with Saver(cluster, *remote, "--hold", "backup", cwd=cluster.work) as saver:
+                self.assertEqual(saver.wait(), 9)
+                self.assertIn("cannot move the hold", saver.errors())
+            cluster.run("stop")
+            cluster.dir = cluster.work  # outside of the cluster, only the backup tells that it used TLS
+            self.assertIn("original cluster used TLS", cluster.run("snapshot", "restore", LOCATION, "new").stderr)
+            cluster.dir = cluster.work / "new"
+            cluster.run("tls", "init")
+            cluster.run("start")
+            self.assertEqual(cursors(cluster), {})
+            self.assertEqual(cluster.records("n1"), [(1, "a"), (2, "b")])
+
+
+if __name__ == "__main__":
+    main()

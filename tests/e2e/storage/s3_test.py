@@ -1,0 +1,88 @@
+"""Tests the commands for backups in S3 against a stub server. s3_follow_test.py uses a real one."""
+
+import os
+import re
+import unittest
+
+from tests.harness.cluster import Cluster, main, raftctl, until
+from tests.harness.s3_server import StubServer
+from tests.harness.saver import LOCATION, Saver, append, cursors, document, start_restored
+
+
+class Commands(unittest.TestCase):
+    def setUp(self):
+        self.server = self.enterContext(StubServer())
+        self.enterContext(self.server.configured())
+
+    def test_save_uploads_only_new_archives_and_restore_has_all_records(self):
+        with Cluster(1, gateways=0) as cluster:
+            self.assertIn("the log is empty", cluster.run("snapshot", "save", "--into", LOCATION, check=6).stderr)
+            self.assertIn("does not contain", cluster.run("snapshot", "inspect", LOCATION, check=6).stderr)
+            for archives, record in enumerate("ab", 1):
+                append(cluster, record)
+                saved = document(cluster, "snapshot", "save", "--into", LOCATION)
+                self.assertEqual((saved["archives"], saved["fetched_archives"]), (archives, 1))
+            self.assertRegex(cluster.run("snapshot", "verify", LOCATION).stdout,
+                             r"(?s)demo  good\n.*2 snapshots.*restorable  2 records \(LSN 1 to 2\)")
+            self.assertEqual(start_restored(cluster), {1: "a", 2: "b"})
+
+            before = dict(self.server.objects)
+            refused = cluster.run("snapshot", "save", "--into", LOCATION, "--follow", "--keep", "1s", check=7)
+            self.assertRegex(refused.stderr, "another cluster.*\nhint: .*prefix")
+            self.assertEqual(self.server.objects, before)
+
+    def test_sigterm_uploads_the_rest_and_corruption_names_the_newest_point(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            for record in "bc":
+                with Saver(cluster) as saver:
+                    saver.wait_for(1)
+                    cluster.run("cursor", "set", record, 1)
+                    lsn = append(cluster, record)
+                    self.assertEqual(saver.stop(), lsn)
+            self.assertEqual(document(cluster, "snapshot", "verify", LOCATION)["files"][0]["lsn"], 3)
+
+            self.server.corrupt(newest := max(self.server.list("demo/log/")))
+            [found] = document(cluster, "snapshot", "verify", LOCATION, check=8)["files"]
+            self.assertEqual((found["ok"], found["periods"][-1]["last_lsn"]), (False, 2))
+            refused = cluster.run("snapshot", "restore", LOCATION, "../new", check=8).stderr
+            for message in found["error"], refused:
+                self.assertIn(f"{newest} is missing or corrupt; the newest restorable point is LSN 2", message)
+            self.assertEqual(os.listdir(cluster.work), ["demo"])
+            self.assertEqual(start_restored(cluster, *re.search(r"(--to) (\S+),", refused).groups()), {1: "a", 2: "b"})
+            self.assertEqual(cursors(cluster)["b"], 1)
+
+    def test_saver_waits_for_the_cluster_but_exits_if_retrying_cannot_help(self):
+        with Cluster(1, start=False, gateways=0) as cluster, Saver(cluster) as saver:
+            until(lambda: "retrying" in saver.errors(), "the warning")
+            self.server.refusal = 403, "AccessDenied"
+            cluster.run("start")
+            self.assertEqual(saver.wait(), 9)
+            self.assertIn("status 403 AccessDenied", saver.errors())
+            self.assertNotIn(self.server.secret, saver.errors())
+            follow = "snapshot", "save", "--into", LOCATION, "--follow"
+            self.assertIn("no member is named", cluster.run(*follow, "--member", "n9", check=6).stderr)
+            self.server.refusal = 404, "NoSuchBucket"
+            self.assertIn("create the bucket", cluster.run(*follow, check=2).stderr)
+
+    def test_usage_errors(self):
+        for command, message in [(f"save {LOCATION}", "needs --into"), ("save --into dir --follow", "need an S3"),
+                                 ("save file --keep 1d", "need an S3"), ("save --into https://host/b", "s3://BUCKET"),
+                                 (f"save --into {LOCATION} --hold h", "requires --follow"),
+                                 (f"save --into {LOCATION} --follow --hold h --hold-max 0", "expected a size"),
+                                 (f"restore file {LOCATION}", "local directory"),
+                                 (f"verify file {LOCATION}", "only argument")]:
+            self.assertIn(message, raftctl("snapshot", *command.split(), check=2).stderr, command)
+
+    def test_credentials_in_a_location_are_never_printed(self):
+        for command in ("snapshot save --into {}", "snapshot save file {}", "snapshot save --int={}", "snapshot {}",
+                        "-o json snapshot restore file {}", "recover --force-new-cluster {}"):
+            for location in "s3://key:sec/ret@bucket/prefix", "https://key:secret@host":
+                done = raftctl(*command.format(location).split(), check=2)
+                self.assertIn("must not contain credentials", done.stdout + done.stderr)
+                self.assertNotIn("key:", done.stdout + done.stderr)
+        self.assertIn("does not contain", raftctl("snapshot", "inspect", "s3://backups/a:b@c", check=6).stderr)
+
+
+if __name__ == "__main__":
+    main()
