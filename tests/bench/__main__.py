@@ -21,6 +21,7 @@ Subcommands, each with its own --help:
   retention measure the cost of keeping topics longer than the log
   kafka     compare a Kafka client with the native client
   python    compare many threads or asyncio tasks that share one Python client with a single thread
+  s3        measure the loss window, the memory and the rates of backups to S3
 """
 
 import argparse
@@ -31,13 +32,14 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.bench import (appends, build_time, kafka_clients, python_client, readers, restart, retention, scale, state,
-                         topics)
+from tests.bench import (appends, build_time, kafka_clients, python_client, readers, restart, retention, s3, scale,
+                         state, topics)
 from tests.bench.common import ROOT, fail
 
 # Each module defines PROGRAMS (the targets to build), add_arguments(), measure() and report().
 SUBCOMMANDS = {"restart": restart, "scale": scale, "build": build_time, "readers": readers, "topics": topics,
-               "kafka": kafka_clients, "state": state, "retention": retention, "python": python_client}
+               "kafka": kafka_clients, "state": state, "retention": retention, "python": python_client,
+               "s3": s3}
 
 
 def find_programs(names, directory):
