@@ -346,54 +346,58 @@ Result<void> BucketSaver::prepare_log(const LogPoint& at, Index complete_at) {
     return {};
 }
 
-// Nothing here depends on what a listing omits. The bound proves that every snapshot from the base on, listed or not,
-// lacks the deleted files and does not need the deleted entries. See find_expiry_bound().
+// Nothing here depends on what a listing omits. Every snapshot from the base on, listed or not, lacks the deleted files
+// and does not need the deleted entries.
 Result<void> BucketSaver::delete_expired() {
     if (!options_.keep) return {};
     TRY(catalog, BucketCatalog::load(bucket_, member_.genesis()));
-    TRY(bound, find_expiry_bound(catalog));
-    if (!bound) return {};
-    const Index at = bound->object.after;
-    const auto files = bound->manifest.files();
-    // Manifests go first, so that an interruption leaves none without its parts.
+    TRY(expiry, find_expiry(catalog));
+    if (!expiry) return {};
+    // Manifests go first and in order, so that an interruption leaves none without its parts or its successor.
     std::vector<std::string> manifests, others;
     for (const BackupObject& manifest : catalog.manifests())
-        if (manifest.after < at) manifests.push_back(manifest.info.name);
+        if (manifest.after < expiry->base) manifests.push_back(manifest.info.name);
+    const auto files = expiry->bound.manifest.files();
     for (const BackupObject& part : catalog.parts())
-        if (part.after < at && !files.contains(part.file())) others.push_back(part.info.name);
-    TRY(log, catalog.list_log(Index{}, at + 1, kDeletionsMax));
+        if (part.after < expiry->bound.object.after && !files.contains(part.file())) others.push_back(part.info.name);
+    TRY(log, catalog.list_log(Index{}, expiry->base + 1, kDeletionsMax));
     for (const BackupObject& object : log)
-        if (object.last <= at) others.push_back(object.info.name);
-    for (std::span<const std::string> names : {std::span(manifests), std::span(others)})
-        for (size_t count = 0; !names.empty(); names = names.subspan(count)) {
-            count = std::min(names.size(), kDeletionsPerCall);
-            TRY_VOID(bucket_.remove(names.first(count)));
-            deleted_objects_ += count;
-            TRY_VOID(keep_up());
-        }
-    return {};
+        if (object.last <= expiry->base) others.push_back(object.info.name);
+    TRY_VOID(remove(manifests, 1));
+    return remove(others, kDeletionsPerCall);
 }
 
-/// Finds the *base*, which is the newest complete backup that is older than the period to keep. Returns the newest
-/// manifest that is complete at or before the base's snapshot. That is the base itself unless the base is pruned. A
-/// file of an earlier snapshot that this manifest lacks was gone from the cluster by the base's snapshot, and never
-/// returns.
-Result<std::optional<SavedSnapshot>> BucketSaver::find_expiry_bound(BucketCatalog& catalog) {
+/// Finds the *base*, which is the newest complete backup that is older than the period to keep, and the *bound*, which
+/// is the newest manifest that is complete at or before the base's snapshot. That is the base itself unless the base is
+/// pruned. A file of an earlier snapshot that the bound lacks was gone from the cluster by the base's snapshot.
+Result<std::optional<BucketSaver::Expiry>> BucketSaver::find_expiry(BucketCatalog& catalog) {
     const uint64_t now_ms =
         std::min(member_.time_ms(), static_cast<uint64_t>(clock_.wall_ms()));  // either may be wrong
+    const uint64_t cutoff_ms = now_ms - std::min(now_ms, to_millis(*options_.keep));
     std::optional<Index> base;
     for (size_t i = catalog.manifests().size(); i-- > 0;) {
         const BackupObject& object = catalog.manifests()[i];
-        if (base ? object.last > *base : object.time_ms + to_millis(*options_.keep) > now_ms) continue;
+        if (base ? object.last > *base : object.time_ms > cutoff_ms) continue;
         Result<SavedSnapshot> saved = catalog.read_snapshot(object);
         if (!saved && saved.error().code != Errc::damaged) return saved.error();
         if (!saved || catalog.find_missing(saved->manifest.parts) != nullptr) continue;
-        if (base || object.last == object.after) return std::optional(std::move(*saved));
+        if (base || object.last == object.after)
+            return std::optional(Expiry{base.value_or(object.after), std::move(*saved)});
         TRY(log, catalog.list_log(object.after, object.last));
         const std::vector<const BackupObject*> objects = follow_log(log, object.after);
         if (!objects.empty() && objects.back()->last >= object.last) base = object.after;
     }
-    return std::optional<SavedSnapshot>();
+    return std::optional<Expiry>();
+}
+
+Result<void> BucketSaver::remove(std::span<const std::string> names, size_t count_per_call) {
+    for (size_t count = 0; !names.empty(); names = names.subspan(count)) {
+        count = std::min(names.size(), count_per_call);
+        TRY_VOID(bucket_.remove(names.first(count)));
+        deleted_objects_ += count;
+        TRY_VOID(keep_up());
+    }
+    return {};
 }
 
 Result<void> BucketSaver::put(std::span<const Bucket::Upload> objects) {

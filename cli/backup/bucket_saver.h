@@ -82,6 +82,11 @@ private:
         BucketCatalog catalog;
         std::optional<SavedSnapshot> newest{};
     };
+    /// What may be deleted. See find_expiry().
+    struct Expiry {
+        Index base;  // the index of the base's snapshot
+        SavedSnapshot bound;
+    };
 
     Result<Contents> load();
     Result<LogPoint> find_log_end(BucketCatalog& catalog, const LogPoint& from);
@@ -93,7 +98,8 @@ private:
     Result<Summary> save_snapshot(const Contents& contents, Index index_min);
     Result<void> prepare_log(const LogPoint& at, Index complete_at);
     Result<void> delete_expired();
-    Result<std::optional<SavedSnapshot>> find_expiry_bound(BucketCatalog& catalog);
+    Result<std::optional<Expiry>> find_expiry(BucketCatalog& catalog);
+    Result<void> remove(std::span<const std::string> names, size_t count_per_call);
     Result<void> put(std::span<const Bucket::Upload> objects);
 
     Bucket& bucket_;
