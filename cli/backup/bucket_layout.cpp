@@ -223,11 +223,11 @@ Result<std::vector<BackupObject>> BucketCatalog::list_log(Index after, Index las
     return log;
 }
 
-const BackupObject* BucketCatalog::find_copy(const BackupObject& part) const {
+const BackupObject* BucketCatalog::find_copy(const BackupObject& part, Index since) const {
     const std::string_view directory = std::string_view(part.info.name).substr(0, part.info.name.rfind('/') + 1);
     auto copy = std::ranges::partition_point(parts_, [&](const auto& each) { return each.info.name < directory; });
     for (; copy != parts_.end() && copy->info.name.starts_with(directory); ++copy)
-        if (copy->hash() == part.hash() && copy->info.bytes == part.info.bytes) return &*copy;
+        if (copy->after >= since && copy->hash() == part.hash() && copy->info.bytes == part.info.bytes) return &*copy;
     return nullptr;
 }
 

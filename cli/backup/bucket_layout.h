@@ -84,8 +84,9 @@ public:
     const std::vector<BackupObject>& manifests() const { return manifests_; }
     /// Returns the parts, ordered by name.
     const std::vector<BackupObject>& parts() const { return parts_; }
-    /// Returns a listed part that has the file, size and content of `part`, or nullptr if there is none.
-    const BackupObject* find_copy(const BackupObject& part) const;
+    /// Returns a listed part that has the file, size and content of `part` and was uploaded for a snapshot at `since`
+    /// or later, or nullptr if there is none.
+    const BackupObject* find_copy(const BackupObject& part, Index since) const;
     /// Returns the first of `parts` that is not listed with its size, or nullptr if all are.
     const BackupObject* find_missing(std::span<const BackupObject> parts) const;
 

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "cli/backup/backup_dir.h"
+#include "snapshot/file_names.h"
 
 namespace raftd::cli {
 namespace {
@@ -107,15 +108,26 @@ private:
         return saver_.prepare_log(at, object_.last);
     }
 
-    /// An interrupted save may have uploaded the part already.
+    /// Returns the earlier object for `part` from the newest manifest or from an interrupted save, or else nullptr.
+    /// Older copies may expire, because a kept file can leave the cluster and return if a compaction is undone.
+    const BackupObject* find_earlier(const BackupObject& part) const {
+        if (const auto file = previous_files_.find(name_); file != previous_files_.end())
+            for (const BackupObject& earlier : file->second)
+                if (earlier.hash() == part.hash()) return &earlier;
+        return contents_.catalog.find_copy(part, contents_.newest ? contents_.newest->object.after : Index{});
+    }
+
+    /// A lost part is uploaded under its earlier name, which also repairs the earlier snapshots.
     Result<void> end_part() {
         BackupObject part{.after = object_.after, .history = object_.history};
         if (!snapshot_) return invalid_download_error(name_);
         part.set_content(part_, name_);
-        const BackupObject* copy = contents_.catalog.find_copy(part);
-        files_[name_].push_back(copy != nullptr ? *copy : part);
+        if (const BackupObject* earlier = find_earlier(part)) part = *earlier;
+        files_[name_].push_back(part);
         queued_bytes_ += part_.size();
-        if (copy == nullptr) queued_.push_back({part.info.name, std::move(part_)});
+        const bool may_be_corrupt = contents_.has_unreadable && snapshot::is_manifest_name(name_);
+        if (may_be_corrupt || contents_.catalog.find_missing({&part, 1}) != nullptr)
+            queued_.push_back({part.info.name, std::move(part_)});
         part_.clear();
         return queued_bytes_ + kPartBytes > kTransferBytes || queued_.size() >= kTransferObjects ? upload_parts()
                                                                                                  : Result<void>();
@@ -183,6 +195,7 @@ Result<BucketSaver::Contents> BucketSaver::load() {
     for (size_t i = contents.catalog.manifests().size(); i-- > 0 && !contents.newest;) {
         Result<SavedSnapshot> saved = contents.catalog.read_snapshot(contents.catalog.manifests()[i]);
         if (!saved && saved.error().code != Errc::damaged) return saved.error();
+        contents.has_unreadable |= !saved;
         if (saved) contents.newest = std::move(*saved);
     }
     if (!contents.newest && is_based_) {  // the backup was deleted

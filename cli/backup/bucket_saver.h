@@ -81,6 +81,7 @@ private:
     struct Contents {
         BucketCatalog catalog;
         std::optional<SavedSnapshot> newest{};
+        bool has_unreadable = false;  // a later manifest, or its snapshot manifest or genesis, is missing or corrupt
     };
     /// What may be deleted. See find_expiry().
     struct Expiry {
