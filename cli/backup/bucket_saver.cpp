@@ -164,6 +164,11 @@ Result<BucketSaver::Summary> BucketSaver::save() {
 
 Result<Duration> BucketSaver::follow() {
     is_following_ = true;
+    if (!position_ && empty_at_) {  // the bucket is not polled for a cluster that has nothing to save
+        TRY(member, origin_.read_entries(Index{UINT64_MAX}));
+        if (Index{member.commit_index()} == *empty_at_) return options_.log_interval;
+    }
+    empty_at_.reset();
     if (!position_) TRY_VOID(load());
     if (position_ && !is_overtaken_) TRY_VOID(save_entries());
     // Until the log has reached the member's snapshot, saving that snapshot would leave a gap.
@@ -300,7 +305,8 @@ Result<void> BucketSaver::report(uint64_t time_ms) {
 
 /// Saves the cluster's snapshot if the bucket needs one or has an older one, and deletes expired objects.
 Result<void> BucketSaver::maintain() {
-    retry_at_ = clock_.now() + kMaintenanceRetryDelay;
+    const Duration interval = std::min(options_.snapshot_interval, options_.keep.value_or(Duration{INT64_MAX}) / 4);
+    retry_at_ = clock_.now() + std::min(interval, kMaintenanceRetryDelay);
     {
         TRY(contents, load());  // another saver may have done the work
         const SavedSnapshot* newest = contents.newest ? &*contents.newest : nullptr;
@@ -314,14 +320,16 @@ Result<void> BucketSaver::maintain() {
             TRY(taken, origin_.take_snapshot());
             offered = taken;
         }
-        if (offered == Index{} && newest == nullptr) return {};  // the log is empty
+        if (offered == Index{} && newest == nullptr) {
+            empty_at_ = Index{member_.commit_index()};
+            return {};
+        }
         if (is_needed || offered > saved) TRY_VOID(save_snapshot(contents, std::max(offered, saved)));
         if (!is_needed && offered <= saved) log_bytes_ = 0;
     }
     TRY_VOID(delete_expired());
     retry_at_ = {};
-    const Duration interval = options_.snapshot_interval;
-    maintenance_due_at_ = clock_.now() + (options_.keep ? std::min(interval, *options_.keep / 4) : interval);
+    maintenance_due_at_ = clock_.now() + interval;
     return {};
 }
 

@@ -117,6 +117,7 @@ private:
     bool is_based_ = false;
     bool is_overtaken_ = false;  // the cluster has trimmed the entry after `position_`
 
+    std::optional<Index> empty_at_;  // a commit index up to which the log has nothing to save
     std::optional<pb::BackupPoint> restorable_;
     uint64_t log_bytes_ = 0;     // uploaded since the last snapshot
     uint32_t shorter_logs_ = 0;  // consecutive responses from a leader whose log ends before `position_`
