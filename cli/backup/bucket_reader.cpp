@@ -27,9 +27,15 @@ bool reaches_target(const BackupObject& object, const RestoreTarget& target) {
     return target.by == RestoreTarget::By::lsn ? target.value < raw(object.lsn_next) : target.value <= object.time_ms;
 }
 
-/// Returns the period that starts where `first` ends, and ends with `last`.
+/// Returns the period that starts where `first` ends, and ends with `last`. It includes the last LSN of `first`, even
+/// if that record is trimmed, because a saver reports that LSN as restorable.
 RestorablePeriod make_period(const BackupObject& first, const BackupObject& last) {
-    return {raw(first.lsn_next), raw(last.lsn_next) - 1, first.time_ms, last.time_ms};
+    return {std::max<uint64_t>(raw(first.lsn_next) - 1, 1), raw(last.lsn_next) - 1, first.time_ms, last.time_ms};
+}
+
+/// Returns true if `period` starts no later than the first point that `manifest` can restore by replaying the log.
+bool starts_by(const RestorablePeriod& period, const BackupObject& manifest) {
+    return period.first_time_ms <= manifest.time_ms && period.first_lsn <= make_period(manifest, manifest).first_lsn;
 }
 
 }  // namespace
@@ -97,11 +103,11 @@ snapshot::BackupReader BucketReader::mounted_backup() {
     return snapshot::BackupReader::of_directory(*this, bucket_.location(), mounted_->current);
 }
 
-/// Returns the period of `manifest`, which must be mounted. Unless the snapshot is pruned, the period starts with its
-/// first record.
-Result<RestorablePeriod> BucketReader::find_period(const BackupObject& manifest) {
-    RestorablePeriod period = make_period(manifest, log_end(manifest));
-    if (manifest.last != manifest.after) return period;
+/// Returns the period of `manifest`, which must be mounted, from the first record of its snapshot on. Returns
+/// std::nullopt if the snapshot cannot be rolled back, because it is pruned or has no records.
+Result<std::optional<RestorablePeriod>> BucketReader::find_archived_period(const BackupObject& manifest) {
+    if (manifest.last != manifest.after) return std::optional<RestorablePeriod>();
+    const RestorablePeriod period = make_period(manifest, log_end(manifest));
     const snapshot::BackupReader backup = mounted_backup();
     const Result<Lsn> first = snapshot::read_first_lsn(backup);
     if (!first) return explain(first.error());
@@ -115,9 +121,10 @@ Result<RestorablePeriod> BucketReader::find_period(const BackupObject& manifest)
         if (!entries) return explain(entries.error());
         for (EntryCursor cursor(*entries); const EntryHeader* header = cursor.next();)
             if (point_after(*header).lsn_next > *first)
-                return RestorablePeriod{raw(*first), period.last_lsn, header->timestamp_ms, period.last_time_ms};
+                return std::optional(
+                    RestorablePeriod{raw(*first), period.last_lsn, header->timestamp_ms, period.last_time_ms});
     }
-    return period;
+    return std::optional<RestorablePeriod>();
 }
 
 Result<std::vector<RestorablePeriod>> BucketReader::periods() {
@@ -126,20 +133,21 @@ Result<std::vector<RestorablePeriod>> BucketReader::periods() {
     bool is_extended = false;  // the last period starts with the first record of a snapshot
     for (const BackupObject& manifest : catalog_.manifests()) {
         const bool is_pruned = manifest.last != manifest.after, is_covered = end && manifest.last <= *end;
-        if (is_covered && (is_extended || is_pruned)) continue;
+        if (is_covered && (is_extended || is_pruned) && starts_by(periods.back(), manifest)) continue;
         TRY(is_usable, mount(manifest));
         if (!is_usable) continue;
-        Result<RestorablePeriod> period = find_period(manifest);
-        if (!period && period.error().code != Errc::damaged) return period.error();
+        const Result<std::optional<RestorablePeriod>> archived = find_archived_period(manifest);
+        if (!archived && archived.error().code != Errc::damaged) return archived.error();
         failure_.reset();
-        if (!period) continue;
-        for (; !periods.empty() && period->first_time_ms <= periods.back().last_time_ms &&
-               period->first_lsn <= periods.back().last_lsn + 1;
+        if (!archived) continue;
+        RestorablePeriod period = archived->value_or(make_period(manifest, log_end(manifest)));
+        for (; !periods.empty() && period.first_time_ms <= periods.back().last_time_ms &&
+               period.first_lsn <= periods.back().last_lsn + 1;
              periods.pop_back()) {
-            period->first_lsn = std::min(period->first_lsn, periods.back().first_lsn);
-            period->first_time_ms = std::min(period->first_time_ms, periods.back().first_time_ms);
+            period.first_lsn = std::min(period.first_lsn, periods.back().first_lsn);
+            period.first_time_ms = std::min(period.first_time_ms, periods.back().first_time_ms);
         }
-        periods.push_back(*period);
+        periods.push_back(period);
         end = log_end(manifest).last;
         is_extended = !is_pruned;
     }
@@ -147,10 +155,14 @@ Result<std::vector<RestorablePeriod>> BucketReader::periods() {
 }
 
 /// Selects the newest snapshot from which the log leads to `target`. Such a restore has the exact state of that point.
-Result<std::optional<BucketReader::Selection>> BucketReader::try_replay(const std::optional<RestoreTarget>& target) {
+/// The last LSN of a manifest qualifies only if `accepts_last_lsn` is true, because later entries may have trimmed it.
+Result<std::optional<BucketReader::Selection>> BucketReader::try_replay(const std::optional<RestoreTarget>& target,
+                                                                        bool accepts_last_lsn) {
     for (size_t i = catalog_.manifests().size(); i-- > 0;) {
         const BackupObject& manifest = catalog_.manifests()[i];
         if (target && is_before_period(*target, make_period(manifest, manifest))) continue;
+        if (target && target->by == RestoreTarget::By::lsn && reaches_target(manifest, *target) && !accepts_last_lsn)
+            continue;
         const BackupObject& end = log_end(manifest);
         if (end.last >= manifest.last && (target ? !reaches_target(end, *target) : end.last < end_)) continue;
         TRY(is_usable, mount(manifest));
@@ -166,16 +178,20 @@ Result<std::optional<BucketReader::Selection>> BucketReader::try_replay(const st
 
 Result<BucketReader::Selection> BucketReader::select(const std::optional<RestoreTarget>& target) {
     failure_.reset();
-    TRY(selection, try_replay(target));
+    TRY(selection, try_replay(target, false));
     // Otherwise the oldest snapshot after the target is rolled back, because it has lost the fewest records to trims.
     for (const BackupObject& manifest : catalog_.manifests()) {
         if (selection || !target) break;
         if (manifest.last != manifest.after || !reaches_target(manifest, *target)) continue;
         TRY(is_usable, mount(manifest));
         if (!is_usable) continue;
-        TRY(period, find_period(manifest));
-        if (is_before_period(*target, period)) break;
-        selection = Selection{mounted_backup(), mounted_->manifest.has_tls, manifest.after, manifest.after};
+        TRY(period, find_archived_period(manifest));
+        if (!period || is_before_period(*target, *period)) break;
+        selection = Selection{mounted_backup(), mounted_->manifest.has_tls, Index{}, manifest.after};
+    }
+    if (!selection && target) {
+        TRY(last_choice, try_replay(target, true));
+        selection = std::move(last_choice);
     }
     if (!selection && !target && damage_.empty()) damage_ = find_log_gap(catalog_.manifests().back().after);
     if (!selection) return unrestorable_error(target, std::string(damage_));
@@ -209,7 +225,7 @@ Error BucketReader::unrestorable_error(const std::optional<RestoreTarget>& targe
     const std::string inspect = "raftctl snapshot inspect " + shell_quote(bucket_.location());
     const std::string point = fmt::format("the newest restorable point is LSN {} at {}", newest.last_lsn,
                                           format_log_time(newest.last_time_ms));
-    if (!damage.empty())
+    if (!damage.empty() || !target)
         return error(Errc::damaged, damage + "; " + point,
                      fmt::format("restore with --to @{}, or list all restorable periods with {}",
                                  format_log_time(newest.last_time_ms), inspect));

@@ -30,8 +30,8 @@ public:
     struct Selection {
         snapshot::BackupReader backup;
         bool has_tls = false;
-        /// The restore must include the log up to `complete_at`, and needs none after `last`. Both are the snapshot's
-        /// index if the target precedes the snapshot.
+        /// The restore must include the log up to `complete_at`, and needs none after `last`. If the snapshot
+        /// must be rolled back to the target, `complete_at` is 0.
         Index complete_at{}, last{};
         std::vector<std::string> warnings{};
     };
@@ -67,8 +67,8 @@ private:
     const BackupObject& log_end(const BackupObject& manifest) const;
     Result<bool> mount(const BackupObject& manifest);
     snapshot::BackupReader mounted_backup();
-    Result<RestorablePeriod> find_period(const BackupObject& manifest);
-    Result<std::optional<Selection>> try_replay(const std::optional<snapshot::RestoreTarget>& target);
+    Result<std::optional<RestorablePeriod>> find_archived_period(const BackupObject& manifest);
+    Result<std::optional<Selection>> try_replay(const std::optional<snapshot::RestoreTarget>& target, bool accepts_last_lsn);
     Result<void> verify_snapshot(const BackupObject& manifest, std::set<std::string>& verified);
     std::string find_log_gap(Index from) const;
     Error unrestorable_error(const std::optional<snapshot::RestoreTarget>& target, const std::string& damage);

@@ -268,8 +268,8 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
     // A target after the member's snapshot keeps that snapshot, even if it keeps no later entry.
     const LogPoint& base = source.dir.base;
     std::optional<LogPoint> last_kept;
-    if ((source.has_log || source.bucket != nullptr) &&
-        (!source.backup || upto.value >= (is_lsn ? raw(base.lsn_next) : base.timestamp_ms)))
+    if (source.complete_at != Index{} ||
+        (source.has_log && (!source.backup || upto.value >= (is_lsn ? raw(base.lsn_next) : base.timestamp_ms))))
         last_kept = base;
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
         EntryCursor cursor(entries);
