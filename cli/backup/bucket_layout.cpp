@@ -110,6 +110,8 @@ std::optional<BackupObject> parse_object(ObjectInfo info) {
     if (text.size() != kObjectHashDigits || text.find_first_not_of("0123456789abcdef") != text.npos ||
         format_object_name(object, file, text) != object.info.name || bytes_max == 0)
         return std::nullopt;
+    if (object.kind != ObjectKind::part && (object.last < object.after || object.lsn_next == Lsn{}))
+        return std::nullopt;
     // An object of an impossible size counts as corrupt, and must not exhaust the reader's memory.
     object.info.bytes = std::clamp<uint64_t>(object.info.bytes, 1, bytes_max + 1);
     return object;
@@ -244,7 +246,7 @@ Result<std::string> BucketCatalog::read_parts(std::span<const BackupObject> part
     std::string text;
     for (const BackupObject& part : parts) {
         TRY(contents, fetch_objects(*bucket_, std::array{&part}));
-        if (!contents.front()) return lost_error(part);
+        if (!contents.front() || text.size() > snapshot::kManifestBytesMax) return lost_error(part);
         text += *contents.front();
     }
     return text;
@@ -263,7 +265,9 @@ Result<SavedSnapshot> BucketCatalog::read_snapshot(const BackupObject& object) {
     TRY(saved, snapshot::parse_snapshot_manifest(snapshot_text));
     TRY(genesis_text, read_parts(files[saved.genesis_name]));
     TRY(genesis, snapshot::parse_genesis(genesis_text));
-    if (snapshot::genesis_hash(genesis) != object.history || saved.at.index != object.after ||
+    const bool has_valid_end = object.last != object.after ||
+                               (object.lsn_next == saved.at.lsn_next && object.time_ms == saved.at.timestamp_ms);
+    if (snapshot::genesis_hash(genesis) != object.history || saved.at.index != object.after || !has_valid_end ||
         !files.contains(saved.state.name))
         return lost_error(object);
     // A reused archive may come from a member that compressed it differently.

@@ -68,7 +68,8 @@ private:
     Result<bool> mount(const BackupObject& manifest);
     snapshot::BackupReader mounted_backup();
     Result<std::optional<RestorablePeriod>> find_archived_period(const BackupObject& manifest);
-    Result<std::optional<Selection>> try_replay(const std::optional<snapshot::RestoreTarget>& target, bool accepts_last_lsn);
+    Result<std::optional<Selection>> try_replay(const std::optional<snapshot::RestoreTarget>& target,
+                                                bool accepts_last_lsn);
     Result<void> verify_snapshot(const BackupObject& manifest, std::set<std::string>& verified);
     std::string find_log_gap(Index from) const;
     Error unrestorable_error(const std::optional<snapshot::RestoreTarget>& target, const std::string& damage);
