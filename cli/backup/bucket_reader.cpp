@@ -193,7 +193,7 @@ Result<BucketReader::Selection> BucketReader::select(const std::optional<Restore
         TRY(last_choice, try_replay(target, true));
         selection = std::move(last_choice);
     }
-    if (!selection && !target && damage_.empty()) damage_ = find_log_gap(catalog_.manifests().back().after);
+    if (!selection && damage_.empty()) damage_ = find_log_gap(target);
     if (!selection) return unrestorable_error(target, std::string(damage_));
     if (!damage_.empty()) selection->warnings.push_back(damage_ + "; the restore does not need that object");
     if (!target && !log_.empty() && log_.back().last > selection->last)
@@ -203,11 +203,21 @@ Result<BucketReader::Selection> BucketReader::select(const std::optional<Restore
     return std::move(*selection);
 }
 
+/// Describes the first gap in the log after the newest snapshot that precedes `target`, if a saver has passed `target`.
+std::string BucketReader::find_log_gap(const std::optional<RestoreTarget>& target) const {
+    const auto is_beyond = [&](const BackupObject& object) { return target && reaches_target(object, *target); };
+    const auto later = std::ranges::find_if(catalog_.manifests(), is_beyond);
+    if (later == catalog_.manifests().begin() || (target && std::ranges::none_of(log_, is_beyond))) return {};
+    return find_log_gap(std::prev(later)->after);
+}
+
 /// Describes the first log object after the entry `from` that was restorable when it was written, but no longer is.
 std::string BucketReader::find_log_gap(Index from) const {
     auto manifest = catalog_.manifests().begin();
     for (const BackupObject& object : log_) {
-        for (; manifest != catalog_.manifests().end() && manifest->after < object.last; ++manifest)
+        // Only an object that was written before its manifest can begin before that snapshot.
+        const Index end = object.is_based ? object.after + 1 : object.last;
+        for (; manifest != catalog_.manifests().end() && manifest->after < end; ++manifest)
             if (manifest->after >= object.after) from = std::max(from, manifest->after);
         if (object.after <= from)
             from = std::max(from, object.last);

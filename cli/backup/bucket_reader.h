@@ -71,6 +71,7 @@ private:
     Result<std::optional<Selection>> try_replay(const std::optional<snapshot::RestoreTarget>& target,
                                                 bool accepts_last_lsn);
     Result<void> verify_snapshot(const BackupObject& manifest, std::set<std::string>& verified);
+    std::string find_log_gap(const std::optional<snapshot::RestoreTarget>& target) const;
     std::string find_log_gap(Index from) const;
     Error unrestorable_error(const std::optional<snapshot::RestoreTarget>& target, const std::string& damage);
     Result<const std::string*> fetch(std::span<const BackupObject* const> objects);
