@@ -251,6 +251,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
         if (!find_version(at, point->chain)) {
             const Slice entry = node.log_entry(Index{at});
             entry_bytes_max_ = std::max<uint64_t>(entry_bytes_max_, entry.size());
+            if (on_created) on_created(entry.view());
             if (topics) topics->on_created(entry.view());
             if (retention) retention->on_created(number, entry.view());
         }

@@ -94,6 +94,8 @@ public:
     std::function<void(uint32_t member, bool vote)> on_promise;
     /// If set, called with the payload of each control request that a client sends.
     std::function<void(uint32_t from, ByteView payload)> on_request;
+    /// If set, called with each encoded entry that a leader creates. commit_chain() tells which ones are committed.
+    std::function<void(ByteView entry)> on_created;
     /// If set, called after each turn in which a member has applied entries.
     std::function<void(const daemon::State& state)> on_applied;
     /// Throws Violation if recovering with the hard state `hard` and a log that ends at `last` would lose a

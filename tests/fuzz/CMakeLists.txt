@@ -1,7 +1,7 @@
 # Every decoder of untrusted input has a fuzz target, NAME_fuzz.cpp. With RAFTD_FUZZ, each target becomes a libFuzzer
 # program for scripts/fuzz. Otherwise, the program fuzz_replay replays each corpus with every byte corrupted. The
 # following targets are in fuzz_replay_long instead, which only the long tier compiles and runs.
-set(long_targets kafka save)
+set(long_targets bucket kafka save)
 
 # Defines the fuzz target `name`, which links the libraries that follow `name`.
 function(raftd_add_fuzz_test name)
@@ -38,6 +38,9 @@ if(RAFTD_FUZZ)
     set(sources file_image.cpp files.cpp storage.cpp)
     list(TRANSFORM sources PREPEND ${PROJECT_SOURCE_DIR}/sim/world/)
     raftd_add_library(raftd_sim_disk EXCLUDE_FROM_ALL PCH raftd_fmt_pch SOURCES ${sources} LINK raftd_io fmt::fmt)
+    raftd_add_library(raftd_bucket_layout EXCLUDE_FROM_ALL PCH raftd_fmt_pch
+        SOURCES ${PROJECT_SOURCE_DIR}/cli/backup/bucket_layout.cpp
+        LINK raftd_snapshot PkgConfig::ZSTD fmt::fmt)
     add_library(raftd_http_parser STATIC EXCLUDE_FROM_ALL ${PROJECT_SOURCE_DIR}/lib/io/asio/http_parser.cpp)
     target_link_libraries(raftd_http_parser PUBLIC raftd_io Boost::headers)
     target_compile_options(raftd_http_parser PRIVATE -O0)  # Optimizing instrumented Beast code is slow.
@@ -53,6 +56,7 @@ raftd_add_fuzz_test(archive raftd_snapshot raftd_sim_disk)
 raftd_add_fuzz_test(snapshot raftd_snapshot raftd_sim_disk)
 raftd_add_fuzz_test(save raftd_snapshot raftd_sim_disk)
 raftd_add_fuzz_test(restore raftd_snapshot raftd_sim_disk)
+raftd_add_fuzz_test(bucket raftd_bucket_layout)
 raftd_add_fuzz_test(http raftd_gateway raftd_http_parser)
 raftd_add_fuzz_test(kafka raftd_gateway)
 
@@ -66,4 +70,5 @@ if(NOT RAFTD_FUZZ)
         target_precompile_headers(${program} REUSE_FROM raftd_daemon_pch)
         target_compile_options(${program} PRIVATE -fPIC)  # The flags must match those of the precompiled header.
     endforeach()
+    target_link_libraries(fuzz_replay_long PRIVATE raftd_cli)
 endif()

@@ -268,6 +268,24 @@ def kafka_inputs():
     }
 
 
+def bucket_inputs():
+    """Returns the names and the content of objects in a bucket. The log object is a zstd frame with one raw block."""
+    suffix = "-" + "0" * 16 + "-" + "a" * 32
+    manifest = f"snapshots/{9:020}-{12:020}-5-1700000000000{suffix}"
+    noop = bytearray(entry(2, b"", 0, 1))
+    struct.pack_into("<Q", noop, 64, 0x2D06800538D394C2)  # the checksum of an empty body
+    parts = [f"files/{name}/{9:020}{suffix}" for name in ("manifest-9.json", "1-9-" + "b" * 32 + ".kept.zst")]
+    lines = ["raftd bucket manifest 1", "predecessor " + manifest, "tls on"] + [part + " 100" for part in parts]
+    return {
+        "bucket/part_name": parts[1].encode(),
+        "bucket/manifest_name": manifest.encode(),
+        "bucket/log_name": f"log/{12:020}-9-5-1700000000000-1{suffix}".encode(),
+        "bucket/manifest": "".join(line + "\n" for line in lines).encode(),
+        "bucket/entries": noop,
+        "bucket/log": struct.pack("<IBBHB", 0xFD2FB528, 0x20, len(noop), len(noop) << 3 | 1, 0) + noop,
+    }
+
+
 def main():
     body, count = batch(b"hello", b"", b"world")
     draft = entry(1, body, count, 0)
@@ -338,7 +356,7 @@ def main():
         "http/query": b"GET /v1/records?from=@2026-11-20T10:00%2B01:00&to=-2h&follow&data=base64 HTTP/1.0\r\n"
                       b"Host: x\r\nConnection: keep-alive\r\nLast-Event-ID: 6f1c0000-17\r\n\r\n",
     }
-    for name, data in (files | kafka_inputs()).items():
+    for name, data in (files | kafka_inputs() | bucket_inputs()).items():
         file = CORPUS / name
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_bytes(data)

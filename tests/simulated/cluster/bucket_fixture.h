@@ -1,0 +1,346 @@
+// Connects a BucketSaver to a simulated cluster, and checks restores from its bucket against the committed log. The
+// saver's blocking calls advance the simulation.
+#pragma once
+
+#include "cli/backup/bucket_saver.h"
+#include "cli/backup/restored_cluster.h"
+#include "proto/errors.h"
+#include "sim/actors/control_client.h"
+#include "tests/support/raw_client.h"
+#include "tests/support/sim_bucket.h"
+#include "tests/support/sim_fixture.h"
+
+namespace raftd::sim {
+
+using cli::BackupObject;
+using cli::BucketReader;
+using snapshot::RestoreTarget;
+
+/// A member that runs alone, in its own world, on a disk that has a restored cluster.
+class RestoredMember {
+public:
+    static constexpr const char* kDir = "/new";
+
+    RestoredMember(SimStorage& storage, daemon::NodeOptions options, Instant started_at)
+        : options_(std::move(options)), machine_(world_.kernel, storage, disk_, clock_, world_.network, 1, 1) {
+        world_.kernel.run_until(started_at);
+        options_.settings.data_dir = std::string(kDir) + "/n1/data";
+        options_.settings.name = "n1";
+        options_.settings.listen_peer = {};
+        options_.store_factory = &store_;
+        machine_.run([&] {
+            node_ = std::move(daemon::Node::open(machine_.io(), options_).value());
+            node_->start().value();
+            machine_.set_handler(node_.get());
+        });
+        run_until(
+            [&] { return node_->state().point().term == node_->core().term() && node_->core().accepts_proposals(); });
+        client_.restart({"n1:7002"});
+    }
+    const daemon::State& state() const { return node_->state(); }
+
+    /// Returns the LSNs of all records in `scope`, and has `oracle` check them unless it is null.
+    std::set<Lsn> read(const Scope& scope, ClientOracle* oracle) {
+        std::set<Lsn> lsns;
+        const client::TailId id = client_.session().open_tail({.scope = scope, .with_topic_names = true});
+        run_until([&] {
+            client::TailStream& tail = client_.session().tail(id);
+            for (client::StreamRecord record; tail.next({&record, 1}) != 0; lsns.insert(record.lsn))
+                if (oracle != nullptr) oracle->on_delivered(record);
+            if (tail.failure()) fail_run("cannot read from the restored member: {}", tail.failure()->message);
+            return tail.has_ended();
+        });
+        return lsns;
+    }
+    /// Waits for a snapshot of the entire log. The member must first write the kept files that the backup lacks.
+    void take_snapshot() {
+        pb::Request request;
+        request.mutable_take_snapshot();
+        pb::SnapshotStarted started;
+        do {
+            world_.kernel.run_until(world_.kernel.now() + milliseconds(static_cast<int64_t>(started.wait_ms())));
+            client_.send(request);
+            run_until([&] { return !client_.is_pending(); });
+            started = client_.take_response().value().snapshot_started();
+        } while (started.wait_ms() != 0);
+        run_until([&] { return raw(node_->snapshot()->at.index) >= started.index(); });
+    }
+
+private:
+    void run_until(const std::function<bool()>& is_done) {
+        for (const Instant end = world_.kernel.now() + seconds(200);;) {
+            if (machine_.exit_status()) fail_run("the restored member has exited: {}", machine_.exit_status()->message);
+            if (is_done()) return;
+            if (world_.kernel.now() > end) fail_run("the restored member is stuck: {}", node_->dump());
+            world_.kernel.run_until(world_.kernel.now() + milliseconds(20));
+        }
+    }
+
+    SimContext world_{1};
+    DiskModel disk_;
+    ClockModel clock_;
+    SimStoreDisk store_disk_;
+    SimStoreFactory store_{store_disk_};
+    daemon::NodeOptions options_;
+    Machine machine_;
+    std::unique_ptr<daemon::Node> node_;
+    ControlClient client_{world_.kernel, world_.network, 190};
+};
+
+struct BucketFixture : SimFixture, io::Clock {
+    SimBucket::Objects objects;
+    SimBucket bucket{objects, kernel.random.next()};  // for savers
+    SimBucket reliable{objects};                      // for checks
+    /// Lets time pass for a blocking call.
+    std::function<void(Duration)> advance = [this](Duration time) { run_for(time); };
+    std::map<std::string, uint64_t> reached;  // how often each interesting case has occurred
+
+    BucketFixture(uint64_t seed, const ClusterOptions& options) : SimFixture(seed, options) {
+        trace.enabled = std::getenv("RAFTD_TRACE") != nullptr;
+        cluster.checker().on_created = [this](ByteView entry) {
+            EntryCursor cursor(entry);
+            entries_[cursor.next()->chain] = as_text(entry);
+        };
+    }
+
+    Instant now() override { return kernel.now(); }
+    int64_t wall_ms() override { return kWallStartMs + kernel.now().ns / 1'000'000; }
+    void wake_at(Instant) override {}
+
+    Index committed() { return Index{cluster.checker().committed()}; }
+    /// Returns the committed entry `index`.
+    const std::string& entry(Index index) { return entries_.at(cluster.checker().commit_chain(raw(index))); }
+    LogPoint point(Index index) {
+        EntryCursor cursor(as_bytes(entry(index)));
+        return point_after(*cursor.next());
+    }
+    /// Returns the objects of one kind, in the order of their names.
+    std::vector<BackupObject> stored(BackupObject::Kind kind) const {
+        std::vector<BackupObject> found;
+        for (const auto& [name, content] : objects)
+            if (auto object = cli::parse_object({name, content.size()}); object && object->kind == kind)
+                found.push_back(std::move(*object));
+        return found;
+    }
+    std::unique_ptr<BucketReader> open_reader() { return std::move(BucketReader::open(reliable).value()); }
+
+    /// Restores as raftctl does, checks the result, and returns its end. If `starts_member` is true, also checks what
+    /// the new member serves.
+    Result<LogPoint> restore(const std::optional<RestoreTarget>& target = {}, bool starts_member = false) {
+        TRY(reader, BucketReader::open(reliable));
+        for (;;) {
+            const size_t lost = reader->lost_objects();
+            const Result<LogPoint> end = try_restore(*reader, target, starts_member);
+            if (end) return end;
+            if (reader->lost_objects() == lost) return reader->explain(end.error());
+        }
+    }
+
+private:
+    Result<LogPoint> try_restore(BucketReader& reader, const std::optional<RestoreTarget>& target, bool starts_member) {
+        SimStorage storage;
+        SimFiles files(storage);
+        TRY(source, cli::open_bucket_source(reader, target));
+        if (target) TRY_VOID(cli::truncate_source(files, source, *target));
+        cli::RestoredCluster fresh;
+        fresh.dir = RestoredMember::kDir;
+        fresh.spec.name = "fresh";
+        fresh.spec.id = {7, 8};
+        fresh.spec.members = {
+            {.id = source.next_id, .name = "n1", .peer = "n1:7001", .client = "n1:7002", .data = "n1"}};
+        TRY_VOID(cli::create_restored_cluster(files, source, fresh));
+        const LogPoint end = source.last;
+        check_restored_files(files, end);
+        if (target) check_end(end, *target);
+        const bool is_pruned = source.complete_at > source.dir.base.index;
+        reached["restore of a pruned snapshot"] += is_pruned;
+        reached["restore by rollback"] += source.truncation.has_value();
+        if (!starts_member) return end;
+        RestoredMember member(storage, cluster.node_options(1), kernel.now());
+        if (!source.truncation) check_cursors(member, source.dir.genesis, end.index);
+        check_records(member, source);
+        member.take_snapshot();
+        check_records(member, source);
+        const std::optional<RetentionChecker>& model = cluster.checker().retention;
+        const bool has_other_files =
+            model && !source.truncation && model->files(end.index) != source.backup->snapshot().kept;
+        reached["start with later kept files"] += has_other_files;
+        reached["start from a pruned snapshot with later kept files"] += has_other_files && is_pruned;
+        return end;
+    }
+
+    /// Requires that the archives and the log of the new member have the committed entries up to `end`.
+    void check_restored_files(io::Files& files, const LogPoint& end) {
+        if (end.index > committed() || end != point(end.index)) fail_run("entry {} is not committed", end.index);
+        const auto member = std::move(cli::open_member_source(files, "/new/n1/data").value());
+        Index last = member.backup->snapshot().log_start().index;
+        const auto compare = [&](ByteView entries) {
+            for (EntryCursor cursor(entries); last < end.index && cursor.next(); last = last + 1)
+                if (as_text(cursor.entry()) != entry(last + 1)) fail_run("the restored entry {} differs", last + 1);
+            return Result<void>();
+        };
+        for (const snapshot::ArchiveInfo& info : member.backup->snapshot().archives) {
+            auto archive = std::move(member.backup->open_archive(info).value());
+            for (size_t frame = 0; frame < archive.frames().size(); ++frame)
+                (void)compare(archive.read_frame(frame).value());
+        }
+        cli::for_each_log_chunk(files, member, compare).value();
+        if (last != end.index || member.last.lsn_next != end.lsn_next)
+            fail_run("the restored log ends at entry {} instead of {}", last, end.index);
+    }
+
+    /// Requires that `end` is the last point within `target`. A period may end within a millisecond.
+    void check_end(const LogPoint& end, const RestoreTarget& target) {
+        const auto position = [&](const LogPoint& at) {
+            return target.by == RestoreTarget::By::lsn ? raw(at.lsn_next) - 1 : at.timestamp_ms;
+        };
+        Index next = end.index + 1;
+        while (next <= committed() && position(point(next)) == position(end)) next = next + 1;
+        if (position(end) > target.value ||
+            (position(end) < target.value && (next > committed() || position(point(next)) <= target.value)))
+            fail_run("a restore to {} ends at {}, with entry {}", target.value, position(end), end.index);
+    }
+
+    void check_cursors(RestoredMember& member, const snapshot::Genesis& genesis, Index end) {
+        daemon::State expected(member.state().limits(), snapshot::genesis_point(genesis), genesis.feature_level,
+                               daemon::genesis_config(genesis));
+        while (expected.applied() < end) {
+            EntryCursor cursor(as_bytes(entry(expected.applied() + 1)));
+            const EntryHeader& header = *cursor.next();
+            expected.apply(header, cursor.body());
+        }
+        if (member.state().retention().all_cursors() != expected.retention().all_cursors() ||
+            member.state().first_lsn() != expected.first_lsn())
+            fail_run("the cursors or the trim point differ from those at entry {}", end);
+        reached["start with cursors"] += expected.retention().cursor_count() != 0;
+    }
+
+    /// Requires that the member serves exactly the records that were live at the end of `source`. The simulator's
+    /// profile `restored` checks the topics after a rollback.
+    void check_records(RestoredMember& member, const cli::RestoreSource& source) {
+        const LogPoint& end = source.last;
+        const std::set<Lsn> log = member.read({}, cluster.checker().topics ? &oracle : nullptr);
+        if (log.size() != end.lsn_next - member.state().first_lsn() ||
+            (!log.empty() && *log.rbegin() + 1 != end.lsn_next))
+            fail_run("a member that was restored to entry {} serves {} records", end.index, log.size());
+        const std::optional<RetentionChecker>& model = cluster.checker().retention;
+        if (!model || source.truncation) return;
+        const std::set<Lsn> served = member.read("*", &oracle);
+        for (Lsn lsn{1}; lsn < end.lsn_next; lsn = lsn + 1) {
+            const CompactionChecker::Record& record = model->compaction().at(lsn);
+            const bool may_be_compacted =
+                lsn < model->first_lsn(end.index) &&
+                (record.expired_after_ms != 0 || (record.is_superseded && record.next < end.lsn_next));
+            if (model->is_live(lsn, end.index) ? !served.contains(lsn) && !may_be_compacted : served.contains(lsn))
+                fail_run("a member that was restored to entry {} wrongly serves or omits LSN {}", end.index, lsn);
+            reached["compacted record"] += model->is_live(lsn, end.index) && !served.contains(lsn);
+            reached["kept record"] += lsn < model->first_lsn(end.index) && served.contains(lsn);
+        }
+    }
+
+    std::map<uint64_t, std::string> entries_;  // all entries that leaders have created, by chain value
+};
+
+/// The cluster as one saver process sees it. Each number uses two network hosts.
+class SimOrigin final : public cli::BackupOrigin {
+public:
+    SimOrigin(BucketFixture& fixture, uint32_t number) : fixture_(fixture), host_(150 + 2 * number) {}
+
+    double follower_chance = 0;   // that a read does not go to the leader
+    cli::SaverProgress progress;  // the latest report
+    std::function<void()> on_report = [] {};
+
+    /// Sends `request` to `member`, or to the leader if that is 0.
+    Result<pb::Response> call(const pb::Request& request, uint32_t member = 0) {
+        return call(reader_, host_, member != 0 ? member : fixture_.leader(), request);
+    }
+
+    Result<pb::LogEntries> read_entries(Index after) override {
+        pb::Request request;
+        request.mutable_read_entries()->set_after(raw(after));
+        const uint32_t other = random_member();
+        const daemon::Node* node = fixture_.cluster.node(other);
+        const bool is_follower = node != nullptr && node->core().role() != raft::Role::leader;
+        TRY(response, call(request, is_follower && fixture_.kernel.random.chance(follower_chance) ? other : 0));
+        return response.log_entries();
+    }
+    Result<Index> take_snapshot() override {
+        pb::Request request;
+        request.mutable_take_snapshot();
+        TRY(response, call(request));
+        if (response.snapshot_started().wait_ms() != 0) return error(Errc::unavailable, "too many snapshots");
+        return Index{response.snapshot_started().index()};
+    }
+    Result<pb::BackupStarted> begin_backup(Index index_min) override {
+        pb::Request request;
+        request.mutable_begin_backup()->set_index_min(raw(index_min));
+        request.mutable_begin_backup()->set_accepts_pruned(true);
+        for (int attempt = 0;; ++attempt, fixture_.advance(milliseconds(20))) {
+            const Result<pb::Response> response = call(session_, host_ + 1, random_member(), request);
+            if (response) return response->backup_started();
+            if (attempt == 30) return response.error();
+        }
+    }
+    Result<void> download(client::BackupFetcher& fetcher) override {
+        Connection session = std::exchange(session_, {});  // closing the connection ends the backup
+        TRY_VOID(fetcher.start());
+        while (!fetcher.is_done()) {
+            TRY(response, call(session, host_ + 1, session.member, fetcher.next_request().value()));
+            TRY_VOID(fetcher.on_response(response));
+        }
+        return {};
+    }
+    bool has_tls() const override { return false; }
+    Result<void> report(const cli::SaverProgress& latest) override {
+        progress = latest;
+        on_report();
+        return {};
+    }
+
+private:
+    struct Connection {
+        uint32_t member = 0;
+        std::unique_ptr<RawClient> client;
+    };
+    uint32_t random_member() {
+        const std::vector<uint32_t> machines = fixture_.cluster.machines();
+        return machines[fixture_.kernel.random.below(machines.size())];
+    }
+    Result<pb::Response> call(Connection& connection, uint32_t host, uint32_t member, const pb::Request& request) {
+        if (member == 0 || !fixture_.cluster.is_up(member)) return error(Errc::unreachable, "the member is down");
+        if (connection.member != member) {
+            connection = {};
+            connection = {member, std::make_unique<RawClient>(fixture_.kernel, fixture_.network, host)};
+            connection.client->connect_to(Cluster::name_of(member));
+        }
+        std::map<uint32_t, pb::Response>& responses = connection.client->responses.control;
+        const uint32_t stream = connection.client->send_request(request);
+        for (const Instant end = fixture_.now() + milliseconds(500); !responses.contains(stream);) {
+            fixture_.advance(milliseconds(1));
+            if (fixture_.now() < end) continue;
+            connection = {};
+            return error(Errc::unreachable, "the member has not responded");
+        }
+        pb::Response response = std::move(responses.extract(stream).mapped());
+        if (response.has_error()) return decode_error(response.error());
+        return response;
+    }
+
+    BucketFixture& fixture_;
+    const uint32_t host_;
+    Connection reader_, session_;
+};
+
+/// A process that saves the cluster of a fixture. Destroying the object kills the process.
+struct SaverProcess {
+    SaverProcess(BucketFixture& fixture, const cli::SaverOptions& options, uint32_t number = 0)
+        : origin(fixture, number), saver(fixture.bucket, origin, fixture, options) {}
+    SimOrigin origin;
+    cli::BucketSaver saver;
+
+    Index restorable() const { return Index{origin.progress.restorable ? origin.progress.restorable->index() : 0}; }
+};
+/// The exception with which a test kills a saver inside a call.
+struct SaverKilled {};
+
+}  // namespace raftd::sim

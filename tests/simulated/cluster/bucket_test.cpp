@@ -1,0 +1,451 @@
+// Tests backups to a bucket under chosen faults, and the requests with which a member serves them. Without these tests,
+// damage that random runs do not cause could yield a wrong restore or an error that names no way out.
+#include <gtest/gtest.h>
+
+#include "daemon/clients/backup_requests.h"
+#include "tests/simulated/cluster/bucket_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+using StoredKind = BackupObject::Kind;
+
+template <class T>
+Errc code_of(const Result<T>& result) {
+    return result ? Errc::ok : result.error().code;
+}
+
+struct BucketCluster : BucketFixture {
+    cli::SaverOptions options{.keep = {}, .snapshot_interval = seconds(10), .part_bytes = 1024};
+    SimOrigin admin{*this, 5};
+    RawClient appender{kernel, network, 170};
+    std::optional<SaverProcess> process;
+
+    explicit BucketCluster(const ClusterOptions& cluster_options = no_log_kept(), bool has_rules = false)
+        : BucketFixture(66, cluster_options) {
+        if (has_rules) {
+            cluster.checker().topics.emplace(100);
+            cluster.add_retention_checker();
+        }
+        start_all();
+        appender.connect_to(Cluster::name_of(leader()));
+    }
+    void append(int batches, const std::string& record = "record") {
+        for (int i = 0; i < batches; ++i) {
+            const uint32_t stream = appender.send_append(AppendDraft::of({record}));
+            run_until([&] { return appender.responses.appends.contains(stream); });
+        }
+        run_for(milliseconds(500));
+    }
+    /// Trims all records but the last one.
+    void trim() {
+        pb::Request request;
+        request.mutable_trim()->set_before(raw(point(committed()).lsn_next) - 1);
+        admin.call(request).value();
+        run_for(seconds(2));
+    }
+    Result<cli::BucketSaver::Summary> save() { return SaverProcess(*this, options, 1).saver.save(); }
+    Result<Duration> follow() {
+        if (!process) process.emplace(*this, options);
+        return process->saver.follow();
+    }
+    /// Appends, and saves the entries and the cluster's snapshot.
+    void append_and_follow(int batches) {
+        append(batches);
+        run_for(options.snapshot_interval);
+        follow().value();
+        if (process->restorable() < committed()) follow().value();  // the saver has started over from the snapshot
+        ASSERT_EQ(process->restorable(), committed());
+    }
+    pb::Status status() {
+        pb::Request request;
+        request.mutable_status();
+        return admin.call(request).value().status();
+    }
+};
+struct BucketBackup : BucketCluster, testing::Test {};
+
+// Each object is deleted, corrupted and truncated in turn.
+TEST_F(BucketBackup, DamageCausesAFallbackOrNamesTheNewestPoint) {
+    for (const int batches : {70, 70, 5, 5, 5}) append_and_follow(batches);
+    ASSERT_EQ(stored(StoredKind::manifest).size(), 2u);
+    const SimBucket::Objects intact = objects;
+    const BackupObject newest_log = stored(StoredKind::log).back();
+    const std::string newest_manifest = stored(StoredKind::manifest).back().info.name;
+    const std::string oldest_manifest = stored(StoredKind::manifest).front().info.name;
+    std::map<std::string, int> outcomes;
+    for (const auto& [name, content] : intact)
+        for (const std::string damage : {"missing", "corrupt", "short"}) {
+            SCOPED_TRACE(name + " is " + damage);
+            objects = intact;
+            objects[name][content.size() / 2] ^= 1;
+            if (damage == "short") objects[name] = content.substr(0, content.size() - 1);
+            if (damage == "missing") objects.erase(name);
+            // Nothing refers to these objects.
+            const bool is_unnoticed = damage == "missing" && (name == newest_log.info.name || name == newest_manifest ||
+                                                              name == oldest_manifest);
+            EXPECT_EQ(code_of(open_reader()->verify()), is_unnoticed ? Errc::ok : Errc::damaged);
+            const Result<LogPoint> end = restore();
+            if (end) {
+                EXPECT_EQ(end->index, is_unnoticed && name == newest_log.info.name ? newest_log.after : committed());
+                ++outcomes["fallback"];
+                continue;
+            }
+            ASSERT_EQ(end.error().code, Errc::damaged) << end.error().message;
+            const std::string &message = end.error().message, prefix = "the newest restorable point is LSN ";
+            if (message.ends_with("no point can be restored")) {
+                EXPECT_TRUE(name.starts_with("files/manifest-0.json/") || name.starts_with("files/1-"));
+                ++outcomes["nothing"];
+                continue;
+            }
+            const uint64_t lsn = std::stoull(message.substr(message.find(prefix) + prefix.size()));
+            EXPECT_EQ(code_of(restore(RestoreTarget{.value = lsn})), Errc::ok) << message;
+            EXPECT_EQ(code_of(restore(RestoreTarget{.value = lsn + 1})), Errc::damaged) << message;
+            ++outcomes["earlier point"];
+        }
+    EXPECT_EQ(outcomes.size(), 3u);
+}
+
+// Only the hash in the name protects the settings in a manifest.
+TEST_F(BucketBackup, ObjectThatDoesNotMatchItsNameIsNotUsed) {
+    append(5);
+    save().value();
+    save().value();
+    for (const BackupObject& manifest : stored(StoredKind::manifest)) {
+        std::string& content = objects.at(manifest.info.name);
+        if (const size_t at = content.find("snapshots/"); at != content.npos)
+            content[at] = 'S';
+        else
+            objects.erase(manifest.info.name);
+    }
+    EXPECT_EQ(code_of(restore()), Errc::damaged);
+}
+
+TEST_F(BucketBackup, SaverReplacesLostParts) {
+    for (const int batches : {70, 70}) append_and_follow(batches);
+    for (const BackupObject& part : stored(StoredKind::part))
+        if (part.file().starts_with("1-")) objects.erase(part.info.name);
+    append_and_follow(1);
+    open_reader()->verify().value();
+    for (auto& [name, content] : objects)
+        if (name.starts_with("files/manifest-0.json/")) content[0] ^= 1;
+    append_and_follow(1);
+    open_reader()->verify().value();
+    objects.clear();
+    append_and_follow(1);
+    EXPECT_EQ(restore().value().index, committed());
+}
+
+TEST_F(BucketBackup, InvalidNamesAreIgnoredAndNeverDeleted) {
+    options.keep = seconds(1);
+    append_and_follow(70);
+    const BackupObject manifest = stored(StoredKind::manifest).front();
+    const std::string suffix = manifest.info.name.substr(manifest.info.name.size() - 50), one(19, '0');
+    const std::string names[] = {"files/",
+                                 "files/../" + one + "1" + suffix,
+                                 "files/CURRENT\n/" + one + "1" + suffix,
+                                 "files/a/b/" + one + "1" + suffix,
+                                 "log/1-0-1-1-1" + suffix,
+                                 "log/" + one + "1-2-1-1-1" + suffix,
+                                 "log/" + one + "2-1-0-1-1" + suffix,
+                                 "log/99999999999999999999-0-1-1-1" + suffix,
+                                 "snapshots/" + one + "2-" + one + "1-1-1" + suffix,
+                                 "snapshots/\xff" + std::string(1000, '-'),
+                                 manifest.info.name + ".tmp"};
+    for (const std::string& name : names) objects[name] = objects.at(manifest.info.name);
+    append_and_follow(70);
+    EXPECT_FALSE(objects.contains(manifest.info.name));
+    for (const std::string& name : names) EXPECT_TRUE(objects.contains(name)) << name;
+    open_reader()->verify().value();
+    EXPECT_EQ(restore().value().index, committed());
+}
+
+// A copy of the newest manifest under an old time would make everything else expire.
+TEST_F(BucketBackup, RenamedManifestIsNoBase) {
+    options.keep = seconds(1000);
+    for (const int batches : {70, 70}) append_and_follow(batches);
+    BackupObject copy = stored(StoredKind::manifest).back();
+    const std::string content = objects.at(copy.info.name);
+    copy.time_ms = 1;
+    copy.set_content(content);
+    objects[copy.info.name] = content;
+    append_and_follow(1);
+    EXPECT_EQ(bucket.counts.deletes, 0u);
+}
+
+// Two clusters that are created from one cluster file have the same genesis.
+TEST_F(BucketBackup, OtherClusterAndOtherHistoryAreRefused) {
+    for (const int batches : {70, 10}) append_and_follow(batches);
+    for (const auto& [members, batches] : {std::pair(1u, 100), {3, 20}, {3, 80}, {3, 200}}) {
+        SCOPED_TRACE(batches);
+        ClusterOptions other_options = no_log_kept();
+        other_options.members = members;
+        BucketCluster other(other_options);
+        other.append(batches, "other");
+        other.objects = objects;
+        EXPECT_EQ(code_of(other.save()), Errc::conflict);
+        for (int attempt = 0; attempt < 2; ++attempt) EXPECT_FALSE(other.follow());
+        EXPECT_EQ(code_of(other.follow()), Errc::conflict);
+        EXPECT_TRUE(other.objects == objects);
+        if (members == 3) continue;
+        other.objects.clear();
+        other.save().value();
+        other.objects.insert(objects.begin(), objects.end());
+        EXPECT_EQ(code_of(BucketReader::open(other.reliable)), Errc::conflict);
+    }
+}
+
+TEST_F(BucketBackup, InterruptedSaveLeavesTheEarlierBackupAndResumes) {
+    append(70);
+    const Index earlier{save().value().info.index()};
+    append(600);
+    const SimBucket::Objects before = objects;
+    for (int calls = 0;; ++calls) {
+        SCOPED_TRACE(calls);
+        objects = before;
+        int remaining = calls;
+        bucket.interfere = [&] {
+            if (remaining-- == 0) throw SaverKilled();
+        };
+        try {
+            save().value();
+            break;
+        } catch (const SaverKilled&) {
+        }
+        open_reader()->verify().value();
+        const bool is_complete = stored(StoredKind::manifest).size() == 2;
+        EXPECT_EQ(restore().value().index, is_complete ? committed() : earlier);
+        reached["some parts"] += !is_complete && objects.size() > before.size();
+        const SimBucket::Objects interrupted = objects;
+        bucket.on_changed = [&](const std::string& name, bool) { EXPECT_FALSE(interrupted.contains(name)) << name; };
+        save().value();
+        bucket.on_changed = [](const std::string&, bool) {};
+        EXPECT_EQ(restore().value().index, committed());
+    }
+    EXPECT_GE(reached["some parts"], 3u);
+}
+
+TEST_F(BucketBackup, TrimThatOvertakesTheSaverStartsANewPeriod) {
+    append_and_follow(70);
+    const LogPoint before = point(committed());
+    append(300);
+    trim();
+    follow().value();
+    EXPECT_TRUE(process->origin.progress.has_gap);
+    const std::vector<cli::RestorablePeriod> periods = open_reader()->periods().value();
+    ASSERT_EQ(periods.size(), 2u);
+    EXPECT_EQ(periods[0].last_lsn + 1, raw(before.lsn_next));
+    EXPECT_EQ(code_of(restore(RestoreTarget{.value = raw(before.lsn_next)})), Errc::not_found);
+    // The snapshot is pruned, and no record follows the trim.
+    EXPECT_EQ(stored(StoredKind::manifest).back().last, committed());
+    const RestoreTarget reported{.value = process->origin.progress.restorable->lsn()};
+    EXPECT_EQ(restore(reported, true).value().index, committed());
+    open_reader()->verify().value();
+}
+
+// Two savers have saved one snapshot, before and after a trim. The first copy has archives that the base lacks.
+TEST_F(BucketBackup, PrunedBaseIsNotItsOwnBound) {
+    append_and_follow(200);
+    append_and_follow(70);
+    const BackupObject complete = stored(StoredKind::manifest).back();
+    const auto unlisted = objects.extract(complete.info.name);
+    trim();
+    options.keep = seconds(1);
+    process.reset();
+    append_and_follow(0);
+    ASSERT_EQ(stored(StoredKind::manifest).size(), 1u);
+    ASSERT_EQ(stored(StoredKind::manifest).front().after, complete.after);
+    objects[unlisted.key()] = unlisted.mapped();
+    open_reader()->verify().value();
+}
+
+// The log names kept files that the backup lacks, so the new member must write them again from their sources.
+TEST(BucketKeptFiles, AreRebuiltAfterARestoreOfAPrunedSnapshot) {
+    ClusterOptions options = no_log_kept();
+    options.wal_keep_bytes = 1u << 30;
+    options.state.keep.snapshot_delay_ms = 100;
+    BucketCluster run(options, true);
+    run.options.snapshot_interval = seconds(3600);
+    run.oracle.foreign_prefix = "record";
+    pb::Request rule, erase;
+    rule.mutable_change_rule()->set_pattern("t*");
+    run.admin.call(rule).value();
+    run.start_writer({.appends_per_second = 50, .reads_per_second = 0, .topics = 2, .has_keys = true});
+    const auto write_topics = [&] {
+        run.writer->set_appending(true);
+        run.run_for(seconds(3));
+        run.writer->set_appending(false);
+        run.run_for(seconds(1));
+    };
+    write_topics();
+    for (int i = 0; i < 3; ++i) run.append(150), run.trim();
+    run.follow().value();
+    write_topics();
+    rule.mutable_change_rule()->set_tombstone_ms(1000);
+    run.admin.call(rule).value();
+    run.trim();
+    run.follow().value();  // the erasure would overtake the saver
+    erase.mutable_erase();
+    run.admin.call(erase).value();
+    run.run_for(seconds(15));
+    run.follow().value();
+    EXPECT_NE(run.coverage[CoveragePoint::compacted], 0u);
+    EXPECT_FALSE(run.open_reader()->newest_snapshot().value().current.snapshot->kept.empty());
+    EXPECT_EQ(run.restore({}, true).value().index, run.committed());
+    EXPECT_EQ(run.reached["start from a pruned snapshot with later kept files"], 1u);
+}
+
+// Under a retention policy, every snapshot is pruned.
+TEST_F(BucketBackup, BucketStaysBoundedIfEverySnapshotIsPruned) {
+    options.keep = seconds(40);
+    pb::Request request;
+    request.mutable_change_retention()->set_records(100);
+    admin.call(request).value();
+    size_t steady_size = 0;
+    for (int round = 0; round < 24; ++round) {
+        for (int i = 0; i < 2; ++i) append(35), follow().value();
+        append_and_follow(0);
+        open_reader()->verify().value();
+        if (round == 11) steady_size = objects.size();
+    }
+    for (const BackupObject& manifest : stored(StoredKind::manifest)) EXPECT_NE(manifest.last, manifest.after);
+    EXPECT_LT(objects.size(), steady_size * 3 / 2);
+    EXPECT_EQ(restore({}, true).value().index, committed());
+}
+
+TEST_F(BucketBackup, IdleSaverMakesNoRequestsBetweenRoundsOfMaintenance) {
+    options.snapshot_interval = seconds(100);
+    for (const int batches : {0, 10}) {
+        append(batches);
+        follow().value();
+        EXPECT_EQ(objects.empty(), batches == 0);
+        bucket.counts = {};
+        for (const Instant end = now() + seconds(90); now() < end;) run_for(follow().value());
+        EXPECT_EQ(bucket.counts.total(), 0u);
+    }
+}
+
+// Prints the requests of a saver with the default options, from the last four of ten hours.
+TEST(BucketRequests, StayWithinTheirBudgetPerDay) {
+    for (const bool is_busy : {false, true})
+        for (const bool has_keep : {false, true}) {
+            ClusterOptions cluster_options{.members = 1, .heartbeat = seconds(1), .election_timeout = seconds(10)};
+            cluster_options.state.archive.entries = 600;  // about one archive per hour
+            BucketCluster run(cluster_options);
+            run.options = {.keep = has_keep ? std::optional(seconds(4 * 3600)) : std::nullopt};
+            run.append(1);
+            for (const int64_t hours : {6, 4}) {
+                run.bucket.counts = {};
+                for (const Instant end = run.now() + seconds(hours * 3600); run.now() < end;) {
+                    const Duration wait = run.follow().value();
+                    if (is_busy) run.appender.send_append(AppendDraft::of({"record"}));
+                    run.run_for(wait);
+                }
+            }
+            const SimBucket::Counts& counts = run.bucket.counts;
+            std::printf("%s, %s: %zu PUT, %zu GET, %zu LIST, %zu DELETE\n", is_busy ? "busy" : "idle",
+                        has_keep ? "--keep" : "no --keep", counts.puts * 6, counts.gets * 6, counts.lists * 6,
+                        counts.deletes * 6);
+            EXPECT_LE((counts.gets + counts.lists) * 6, 400u);
+            EXPECT_LE(std::max(counts.puts, counts.deletes) * 6, is_busy ? 19'000u : 0u);
+        }
+}
+
+// The requests that a member serves
+
+TEST_F(BucketBackup, MemberServesOnlyCommittedEntries) {
+    append(3);
+    const uint32_t member = leader();
+    const Index end = committed();
+    isolate(member, true);
+    appender.send_append(AppendDraft::of({"uncommitted"}));
+    run_until([&] { return cluster.node(member)->core().status().durable > end; });
+    const pb::LogEntries log = admin.read_entries(end - 2).value();
+    EXPECT_EQ(log.entries(), entry(end - 1) + entry(end));
+    EXPECT_EQ(log.commit_chain(), point(end).chain);
+    for (const Index after : {end, end + 1, Index{UINT64_MAX}})
+        EXPECT_EQ(admin.read_entries(after).value().entries(), "");
+}
+
+TEST_F(BucketBackup, MemberReportsTrimmedEntries) {
+    append(300);
+    EXPECT_TRUE(admin.read_entries(Index{}).value().entries().starts_with(entry(Index{1})));
+    trim();
+    const pb::LogEntries log = admin.read_entries(Index{}).value();
+    EXPECT_TRUE(log.is_trimmed() && log.entries().empty());
+    const Index start = cluster.node(leader())->snapshot()->log_start().index;
+    EXPECT_TRUE(admin.read_entries(start).value().entries().starts_with(entry(start + 1)));
+}
+
+TEST_F(BucketBackup, OneClientCannotUseAllReadsOfTheLog) {
+    append(3);
+    cluster.disk(leader()).hung_until = now() + milliseconds(200);
+    pb::Request request;
+    request.mutable_read_entries();
+    for (int i = 0; i < 10; ++i) appender.send_request(request);
+    run_until([&] { return appender.responses.control.size() == 10 - daemon::BackupRequests::kBackupsMax / 2; });
+    for (const auto& [stream, response] : appender.responses.control)
+        EXPECT_EQ(static_cast<Errc>(response.error().code()), Errc::unavailable);
+    EXPECT_NE(admin.read_entries(Index{}).value().entries(), "");
+    run_until([&] { return appender.responses.control.size() == 10; });
+    const uint32_t stream = appender.send_request(request);
+    run_until([&] { return appender.responses.control.contains(stream); });
+    EXPECT_TRUE(appender.responses.control.at(stream).has_log_entries());
+}
+
+TEST(BucketLargeEntry, IsSavedFromTheLogAndFromAnArchive) {
+    constexpr uint64_t kLimit = 8u << 20;
+    ClusterOptions options{.members = 1, .segment_bytes = kLimit, .buffer_bytes = kLimit, .batch_bytes_max = kLimit};
+    for (const bool is_archived : {false, true}) {
+        options.archives_first = is_archived;
+        BucketCluster run(options);
+        run.append_and_follow(1);
+        run.append(1, std::string(conf::NodeSettings().log.record_bytes_max, 'x'));
+        run.append(1);
+        run.follow().value();
+        EXPECT_EQ(run.restore().value().lsn_next, Lsn{4});
+    }
+}
+
+TEST_F(BucketBackup, PrunedSnapshotStaysPinnedAndNeedsConsent) {
+    append(200);
+    trim();
+    pb::Request request;
+    request.mutable_begin_backup();
+    EXPECT_EQ(code_of(admin.call(request)), Errc::conflict);
+    const Index pruned_at = committed();
+    bucket.on_changed = [&](const std::string& name, bool) {  // replaces the snapshot during its download
+        if (name.starts_with("files/") && committed() == pruned_at) append(200), trim();
+    };
+    options.part_bytes = 16;
+    follow().value();
+    EXPECT_GT(committed(), pruned_at);
+    EXPECT_EQ(stored(StoredKind::manifest).at(0).last, pruned_at);
+    EXPECT_EQ(restore({}, true).value().index, pruned_at);
+}
+
+TEST_F(BucketBackup, StatusShowsTheLagAndTheGapAlarmClears) {
+    append(3);
+    EXPECT_FALSE(status().has_backup());
+    pb::Request request;
+    pb::BackupPoint& followed = *request.mutable_end_backup()->mutable_followed();
+    followed.set_index(UINT64_MAX), followed.set_lsn(UINT64_MAX), followed.set_time_ms(UINT64_MAX);
+    request.mutable_end_backup()->set_has_gap(true);
+    admin.call(request).value();
+    const auto reported_ms = static_cast<uint64_t>(wall_ms());
+    run_for(seconds(30));
+    EXPECT_EQ(status().backup().lag_ms(), 0u);
+    append(1);
+    followed.Clear();  // a slower saver does not move the point back
+    admin.call(request).value();
+    const pb::Status lagging = status();
+    EXPECT_EQ(lagging.backup().lsn(), 3u);
+    EXPECT_NEAR(static_cast<double>(lagging.backup().lag_ms()),
+                static_cast<double>(static_cast<uint64_t>(wall_ms()) - reported_ms), 10);
+    EXPECT_EQ(std::ranges::count(lagging.alarms(), "backup_gap"), 1);
+    run_for(daemon::BackupRequests::kGapAlarmTime);
+    EXPECT_EQ(status().alarms_size(), 0);
+}
+
+}  // namespace
+}  // namespace raftd::sim

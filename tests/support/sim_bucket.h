@@ -1,0 +1,110 @@
+// A bucket in memory that can be as weak as cli/backup/bucket.h allows: a call that fails may have processed any of its
+// objects or may process them much later, and a listing may be outdated and incomplete.
+#pragma once
+
+#include <map>
+
+#include "base/random.h"
+#include "cli/backup/bucket.h"
+
+namespace raftd::sim {
+
+class SimBucket final : public cli::Bucket {
+public:
+    using Objects = std::map<std::string, std::string>;  // the content, by name
+    /// The requests that a real server would receive, if it had no request for deleting several objects.
+    struct Counts {
+        uint64_t puts = 0, gets = 0, lists = 0, deletes = 0;
+        uint64_t total() const { return puts + gets + lists + deletes; }
+    };
+
+    explicit SimBucket(Objects& objects, uint64_t seed = 0) : objects_(objects), random_(seed) {}
+
+    double failure_chance = 0;                // of a call
+    double late_chance = 0;                   // of each change in a failed call
+    double omit_chance = 0;                   // that a listing omits objects
+    std::function<void()> interfere = [] {};  // is called before and after each call takes effect
+    /// Is called after an object has been stored or deleted.
+    std::function<void(const std::string& name, bool is_late)> on_changed = [](const std::string&, bool) {};
+    Counts counts;
+
+    /// Applies a random change of an earlier call that has failed. Returns false if there is none.
+    bool apply_late_change() {
+        if (late_.empty()) return false;
+        std::swap(late_[random_.below(late_.size())], late_.back());
+        apply(late_.back(), true);
+        late_.pop_back();
+        return true;
+    }
+
+    const std::string& location() const override { return location_; }
+    Result<void> put(std::span<const Upload> objects) override {
+        std::vector<Change> changes;
+        for (const Upload& object : objects) changes.emplace_back(object.name, object.content);
+        counts.puts += changes.size();
+        return change(std::move(changes));
+    }
+    Result<void> remove(std::span<const std::string> names) override {
+        std::vector<Change> changes;
+        for (const std::string& name : names) changes.emplace_back(name, std::nullopt);
+        counts.deletes += changes.size();
+        return change(std::move(changes));
+    }
+    Result<std::vector<std::optional<std::string>>> get(std::span<const cli::ObjectInfo> objects) override {
+        counts.gets += objects.size();
+        interfere();
+        std::vector<std::optional<std::string>> contents(objects.size());
+        for (size_t i = 0; i < objects.size(); ++i)
+            if (const auto found = objects_.find(objects[i].name); found != objects_.end())
+                contents[i] = found->second.substr(0, objects[i].bytes);
+        TRY_VOID(respond(random_.chance(failure_chance)));
+        return contents;
+    }
+    Result<void> list(std::string_view directory, std::string_view after,
+                      const std::function<bool(cli::ObjectInfo)>& visit) override {
+        interfere();
+        const double omitted_share = random_.chance(omit_chance) ? 1.0 / static_cast<double>(random_.between(1, 8)) : 0;
+        std::vector<cli::ObjectInfo> listed;
+        for (auto each = objects_.upper_bound(std::string(directory).append(after));
+             each != objects_.end() && each->first.starts_with(directory); ++each)
+            if (!random_.chance(omitted_share)) listed.push_back({each->first, each->second.size()});
+        ++counts.lists;
+        TRY_VOID(respond(random_.chance(failure_chance)));
+        for (size_t i = 0; i < listed.size() && visit(listed[i]); ++i) counts.lists += i % kPageSize == kPageSize - 1;
+        return {};
+    }
+
+private:
+    static constexpr size_t kPageSize = 1000;
+    using Change = std::pair<std::string, std::optional<std::string>>;  // the content is unset for a deletion
+
+    Result<void> change(std::vector<Change> changes) {
+        interfere();
+        const bool fails = random_.chance(failure_chance);
+        for (Change& each : changes)
+            if (fails && random_.chance(late_chance))
+                late_.push_back(std::move(each));
+            else if (!fails || random_.chance(0.5))
+                apply(each, false);
+        return respond(fails);
+    }
+    void apply(const Change& change, bool is_late) {
+        if (change.second)
+            objects_[change.first] = *change.second;
+        else if (objects_.erase(change.first) == 0)
+            return;
+        on_changed(change.first, is_late);
+    }
+    Result<void> respond(bool fails) {
+        interfere();
+        if (fails) return error(Errc::unavailable, "the request has timed out");
+        return {};
+    }
+
+    Objects& objects_;
+    Random random_;
+    std::vector<Change> late_;
+    const std::string location_ = "s3://simulated";
+};
+
+}  // namespace raftd::sim
