@@ -10,7 +10,6 @@ namespace {
 using Settings = pb::TopicSettings;
 
 constexpr uint64_t kDefaultDeleteRetentionMs = 86'400'000;  // the members' default tombstone time
-constexpr const char* kRecordLimitName = "raftd.retention.records";
 static_assert(Settings::COMPACT_AND_DELETE == (Settings::COMPACT | Settings::DELETE));
 
 /// The settings of Kafka 2.3 to 4.2 that have no effect, and the types that are checked for them.
@@ -136,8 +135,6 @@ std::optional<ConfigType> type_of_setting(std::string_view name) {
 
 Failure apply_edit(const ConfigEdit& edit, const TopicConfig& config, Settings& change) {
     const std::string& name = edit.name;
-    // MirrorMaker resets every setting that its source reports as a default.
-    if (name == kRecordLimitName && edit.operation == ConfigEdit::Operation::remove) return {};
     const std::optional<ConfigType> type = type_of_setting(name);
     if (!type) return {ErrorCode::invalid_config, "Kafka has no topic setting " + to_kafka_string(name, 100)};
     if (edit.operation < ConfigEdit::Operation::set || edit.operation > ConfigEdit::Operation::subtract)
@@ -240,7 +237,7 @@ std::vector<ConfigEntry> describe_retention(const TopicConfig& config, const pb:
         add("retention.ms", age_ms == 0 || age_ms == UINT64_MAX ? "-1" : to_kafka_number(age_ms),
             own.retention_ms() != 0);
     if (limits.records() != 0)
-        entries.push_back({kRecordLimitName, to_kafka_number(limits.records()), ConfigType::int64});
+        entries.push_back({"raftd.retention.records", to_kafka_number(limits.records()), ConfigType::int64});
     return entries;
 }
 

@@ -95,9 +95,10 @@ class Frameworks(unittest.TestCase):
         return len(self.call("Metadata", [[topic]], False, False, False, allowed=[UNKNOWN_TOPIC])[3][0][3])
 
     def describe(self, topic):
-        """Returns the name and the value of each setting, and whether the topic has set it."""
+        """Returns the name and the value of each setting that is not read-only, and whether the topic has set it."""
         entries = self.call("DescribeConfigs", [(TOPIC, topic, None)], False, False)[0][0][4]
-        return [(name, value, source == SOURCE_TOPIC) for name, value, _, source, *_ in entries]
+        return [(name, value, source == SOURCE_TOPIC) for name, value, is_read_only, source, *_ in entries
+                if not is_read_only]
 
     def own_settings(self, topic):
         return {name: value for name, value, is_own in self.describe(topic) if is_own}
