@@ -91,16 +91,15 @@ Result<void> check_output_flags(const Context& context, const TailFlags& options
     TRY_VOID(check_data_flag(context, options.data, "raftctl tail"));
     if (context.output != Output::text && options.framing != Framing::lines)
         return error(Errc::bad_input, "--format cannot be used with JSON output", "omit --format or -o");
-    if (context.output == Output::text && options.with_lsn && options.framing == Framing::length)
-        return error(Errc::bad_input, "--with-lsn cannot be used with --format length", "raftctl tail -o jsonl");
-    if (context.output == Output::text && options.with_position && options.framing == Framing::length)
-        return error(Errc::bad_input, "--with-position cannot be used with --format length", "raftctl tail -o jsonl");
-    if (context.output == Output::text && options.with_time && options.framing == Framing::length)
-        return error(Errc::bad_input, "--with-time cannot be used with --format length", "raftctl tail -o jsonl");
-    if (context.output == Output::text && (options.columns.key || options.columns.headers) &&
-        options.framing == Framing::length)
-        return error(Errc::bad_input, "--with-key and --with-headers cannot be used with --format length",
-                     "raftctl tail -o jsonl");
+    const std::pair<const char*, bool> columns[] = {
+        {"--with-lsn", options.with_lsn},
+        {"--with-position", options.with_position},
+        {"--with-time", options.with_time},
+        {"--with-key and --with-headers", options.columns.key || options.columns.headers}};
+    for (const auto& [flags, is_set] : columns)
+        if (is_set && options.framing == Framing::length)
+            return error(Errc::bad_input, std::string(flags) + " cannot be used with --format length",
+                         "raftctl tail -o jsonl");
     if (context.output != Output::text && !options.exec.empty())
         return error(Errc::bad_input, "--exec cannot be used with JSON output", "omit -o");
     return {};
