@@ -78,16 +78,13 @@ bool may_read_configs(const Exchange& exchange, Subject subject) {
     return exchange.may(Permission::read, subject) || exchange.may(Permission::admin, subject);
 }
 
-std::string batch_bytes_text(const Exchange& exchange) {
-    return std::to_string(exchange.backend.session.pool().limits().batch_bytes_max);
-}
-
 std::vector<ConfigEntry> list_topic_configs(const Exchange& exchange, const TopicConfig& config,
                                             const pb::RetentionInfo& log) {
+    const uint64_t batch_bytes_max = exchange.backend.session.pool().limits().batch_bytes_max;
     std::vector<ConfigEntry> entries = describe_retention(config, log);
     entries.insert(entries.end(),
                    {{"compression.type", "uncompressed"},
-                    {"max.message.bytes", batch_bytes_text(exchange), ConfigType::int32},
+                    {"max.message.bytes", std::to_string(batch_bytes_max), ConfigType::int32},
                     {"message.timestamp.type", "CreateTime"},
                     {"min.insync.replicas", std::to_string(count_members(exchange) / 2 + 1), ConfigType::int32}});
     return entries;
