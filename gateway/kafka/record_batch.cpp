@@ -115,9 +115,6 @@ std::optional<DecodedBatch> convert_records(const BatchHeader& header, std::stri
 
 uint64_t zigzag_bytes(int64_t value) { return (static_cast<uint64_t>(std::bit_width(to_zigzag(value) | 1)) + 6) / 7; }
 
-/// Timestamps come from clients, so their sums and differences may overflow.
-int64_t wrapping_add(int64_t a, uint64_t b) { return static_cast<int64_t>(static_cast<uint64_t>(a) + b); }
-
 }  // namespace
 
 uint64_t decoded_bytes_max(std::string_view encoded, const client::Limits& limits) {
@@ -171,7 +168,9 @@ bool RecordBatchWriter::try_add(const client::StreamRecord& record, int64_t offs
     if (bytes_.empty()) header_ = {.base_offset = offset, .base_time_ms = time_ms};
     const int64_t offset_delta = offset - header_.base_offset;
     if (offset_delta > kOffsetDeltaMax) return false;
-    const int64_t time_delta = wrapping_add(time_ms, 0 - static_cast<uint64_t>(header_.base_time_ms));
+    // Timestamps come from clients, so their difference may overflow.
+    const auto time_delta =
+        static_cast<int64_t>(static_cast<uint64_t>(time_ms) - static_cast<uint64_t>(header_.base_time_ms));
     const std::string_view key = metadata.key.value_or(""), value = as_text(record.data);
     const int64_t key_length = metadata.key ? std::ssize(key) : -1;
     const int64_t value_length = metadata.is_null && value.empty() ? -1 : std::ssize(value);
