@@ -257,8 +257,7 @@ private:
     std::map<uint64_t, PinnedManifest> pinned_;  // by holder
     std::map<Index, uint64_t> digests_;          // see state_digests()
     uint64_t repair_count_ = 0;
-    uint64_t replication_checked_ =
-        0;  // the LogReader::kept_version() that stop_replicating_kept_entries() has handled
+    uint64_t replication_checked_ = 0;  // a LogReader::kept_version(); see stop_replicating_kept_entries()
 
     // The next snapshots
     std::optional<Target> target_;  // the snapshot in progress

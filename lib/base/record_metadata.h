@@ -1,6 +1,6 @@
 // Record metadata: the key, headers, null marker and producer timestamp of a record (docs/internals/formats.md).
-// Members interpret it only for compaction by key. The encoding is never larger than Kafka's, so a Kafka batch that
-// fits the size limit is still within the limit after its conversion. All functions are pure.
+// Members use it only for compaction and time searches. The encoding is never larger than Kafka's, so a Kafka batch
+// that fits the size limit is still within the limit after its conversion. All functions are pure.
 #pragma once
 
 #include <cstdint>
