@@ -414,7 +414,11 @@ private:
     bool is_at_end(const Error& failure, Position nearest) const {
         // All records up to the --to time have been trimmed.
         if (range_.counts_back_from_to && range_.to_ms != UINT64_MAX && failure.code == Errc::not_found) return true;
-        return (has_cursor() || has_skipped_) && failure.code == Errc::not_found && range_.from.number() == nearest + 1;
+        // A pattern starts at LSN 1 by default, which is the end of an empty log.
+        const bool is_default_start =
+            range_.scope.is_pattern() && options_.from.empty() && failure.reason != Reason::trimmed;
+        return (has_cursor() || has_skipped_ || is_default_start) && failure.code == Errc::not_found &&
+               range_.from.number() == nearest + 1;
     }
 
     /// If the start of the range was trimmed, moves the start to `first`, the oldest available record, and

@@ -62,6 +62,8 @@ class Partitions(unittest.TestCase):
 
     def test_tail_reads_all_partitions_and_nothing_else(self):
         self.run_line("topic create t --partitions 3")
+        done = self.run_line("tail --topic t --all-partitions")
+        self.assertEqual((done.stdout, done.stderr), ("", ""))
         for name in ("t:2", *SIMILAR, "t", "t:1"):
             self.run_line(f"append --topic {name} {name}")
         done = self.run_line("tail --topic t")
