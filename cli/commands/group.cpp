@@ -234,12 +234,13 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
 }
 
 Result<ExitCode> group_reset(const Context& context, const GroupOptions& options) {
-    TRY(location, parse_location_argument(options.location, "raftctl group reset"));
-    if (location.number())
-        return error(Errc::bad_input, "a group can be reset only to first, end or a time",
+    const auto location = parse_location_argument(options.location, "raftctl group reset");
+    if (!location || location->number())
+        return error(Errc::bad_input,
+                     "a group can be reset only to first, end or a time such as @2026-11-20T10:00 or -2h",
                      "raftctl cursor set kafka/GROUP POSITION --topic PARTITION moves it in one partition");
     TRY(connection, connect(context));
-    const auto plan = plan_reset(connection.client, options, location);
+    const auto plan = plan_reset(connection.client, options, *location);
     if (!plan) return fail_with_cluster(context, connection, plan.error());
     const Json json = Json::object().add("name", options.name).add("offsets", plan->offsets);
     if (context.output == Output::text) write_summary(context, plan->table);

@@ -74,7 +74,8 @@ class Groups(GroupTest):
         self.assertIn("set 4 offsets of group billing, which skips 0 records and repeats 4",
                       run("group", "reset", "billing", "first", "--dry-run").stdout)
         self.assertIn("--yes", run("group", "reset", "billing", "first", check=2).stderr)
-        run("group", "reset", "billing", 1, "--yes", check=2)
+        for location in (1, 0, "earliest"):
+            self.assertIn("only to first, end", run("group", "reset", "billing", location, "--yes", check=2).stderr)
         run("group", "reset", "billing", "end", "--topic", "missing", "--yes", check=6)
         self.assertEqual(self.offsets("billing"), before)
 
