@@ -146,7 +146,9 @@ public:
             parsed.has("producer") + parsed.has("epoch") + parsed.has("sequence") + parsed.has("key");
         if (producer_params != 0 && producer_params != 4)
             error_ = bad_request("`producer`, `key`, `epoch` and `sequence` must be given together",
-                                 "POST /v1/producers returns the producer ID, key and epoch");
+                                 producer_params == 1 && parsed.has("key")
+                                     ? "use `record_key` for the key of the record"
+                                     : "POST /v1/producers returns the producer ID, key and epoch");
         if (parsed.number("epoch") > UINT32_MAX)
             error_ = bad_request("invalid value for `epoch`: " + parsed.text("epoch"),
                                  "use the epoch that POST /v1/producers returned");

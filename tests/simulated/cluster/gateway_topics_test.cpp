@@ -520,6 +520,7 @@ TEST_F(SimGatewayTopics, RecordsWithMetadataAreReadBackAndCanBeAppendedAgain) {
     };
     gate.append("topic=t&record_key=%FF&header=a=b=c&header=a&header=e=", "v");
     gate.append("topic=t&record_key=&tombstone", "");
+    EXPECT_NE(gate.append("topic=t&key=alice", "v").body.find("record_key"), std::string::npos);
     gate.append("topic=t&format=jsonl", "{\"data\":\"plain\"}\n{\"key\":\"k\",\"data_base64\":\"/w==\"}");
     EXPECT_EQ(read_fields("t"),
               R"("position":1,"key_base64":"/w==","headers":[{"name":"a","value":"b=c"},{"name":"a","value":null},)"
