@@ -92,6 +92,9 @@ private:
         if (place_ == Place::headers) return stop("a header must be a JSON object");
         if (field_ == "size" || field_ == "key_size" || field_ == "headers_omitted")
             return stop("the record was truncated when it was read");
+        if (find_bytes() != nullptr) return stop(fmt::format("field {} must be a string", quote_json(field_)));
+        if (place_ == Place::record && field_ == "headers")
+            return stop(R"(field "headers" must be an array such as [{"name":"a","value":"b"}])");
         return stop(fmt::format("field {} is unknown or has the wrong type", quote_json(field_.substr(0, 64))));
     }
     bool stop(std::string problem) {

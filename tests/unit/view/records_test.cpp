@@ -136,5 +136,11 @@ TEST(RecordJson, RejectsInputThatWouldLoseInformation) {
         EXPECT_FALSE(parse_record_json(json)) << json;
 }
 
+TEST(RecordJson, ErrorNamesTheExpectedType) {
+    EXPECT_EQ(parse_record_json(R"({"data":{"plan":1}})").error().message, R"(field "data" must be a string)");
+    EXPECT_TRUE(parse_record_json(R"({"data":"","headers":{"a":"b"}})").error().message.find("must be an array") !=
+                std::string::npos);
+}
+
 }  // namespace
 }  // namespace raftd::view
