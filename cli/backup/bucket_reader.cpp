@@ -48,8 +48,9 @@ std::string format_period(const RestorablePeriod& period) {
 Result<std::unique_ptr<BucketReader>> BucketReader::open(Bucket& bucket) {
     TRY(catalog, BucketCatalog::load(bucket, std::nullopt));
     if (catalog.manifests().empty())
-        return error(Errc::not_found, bucket.location() + " does not contain a complete backup",
-                     "raftctl snapshot save --into " + shell_quote(bucket.location()));
+        return error(
+            Errc::not_found, bucket.location() + " does not contain a complete backup",
+            "check the prefix, or create a backup with raftctl snapshot save --into " + shell_quote(bucket.location()));
     TRY(log, catalog.list_log(catalog.manifests().front().after));
     return std::unique_ptr<BucketReader>(new BucketReader(bucket, std::move(catalog), std::move(log)));
 }
@@ -241,9 +242,15 @@ Error BucketReader::unrestorable_error(const std::optional<RestoreTarget>& targe
                                  format_log_time(newest.last_time_ms), inspect));
     const std::string what =
         target->by == RestoreTarget::By::lsn ? fmt::format("LSN {}", target->value) : format_log_time(target->value);
+    // For a target in a gap, the newest point would include the trim that the restore may be meant to undo.
+    std::string advice = "omit --to for the newest point";
+    for (const RestorablePeriod& period : *found)
+        if (is_before_period(*target, newest) && !is_before_period(*target, period))
+            advice = fmt::format("use --to @{} for the closest earlier point (LSN {})",
+                                 format_log_time(period.last_time_ms), period.last_lsn);
     return error(Errc::not_found,
                  fmt::format("{} is in no restorable period of {}; {}", what, bucket_.location(), point),
-                 "omit --to for the newest point, or list the periods with " + inspect);
+                 advice + ", or list the periods with " + inspect);
 }
 
 Result<void> BucketReader::read_log(LogPoint point, Index last, const EntryVisitor& visit) {

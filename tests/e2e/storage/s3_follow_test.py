@@ -81,7 +81,8 @@ class Follow(unittest.TestCase):
                 self.assertIn("a trim has removed records before they were saved", saver.errors())
             self.assertEqual(lsn_ranges(cluster), [(1, 1), (4, 4)])
             cluster.run("snapshot", "verify", LOCATION)
-            cluster.run("snapshot", "restore", LOCATION, "../new", "--to", 2, check=6)
+            refused = cluster.run("snapshot", "restore", LOCATION, "../new", "--to", 2, check=6).stderr
+            self.assertIn("for the closest earlier point (LSN 1)", refused)
             self.assertEqual(start_restored(cluster), {4: "d"})
             self.assertEqual(start_restored(cluster, "--to", 1), {1: "a"})
 
