@@ -79,7 +79,7 @@ class Follow(unittest.TestCase):
                 saver.wait_for(4)
                 until(lambda: "backup_gap" in cluster.status()["members"][0]["alarms"], "the alarm")
                 self.assertIn("a trim has removed records before they were saved", saver.errors())
-            self.assertEqual(lsn_ranges(cluster), [(1, 1), (4, 4)])
+            self.assertEqual(lsn_ranges(cluster), [(1, 1), (3, 4)])  # a period includes the last LSN of its snapshot
             cluster.run("snapshot", "verify", LOCATION)
             refused = cluster.run("snapshot", "restore", LOCATION, "../new", "--to", 2, check=6).stderr
             self.assertIn("for the closest earlier point (LSN 1)", refused)
