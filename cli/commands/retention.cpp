@@ -102,8 +102,8 @@ Result<std::chrono::milliseconds> parse_age_limit(const std::string& text, const
 
 Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
     if (options.resume) return ProposedRule{ProposedRule::Op::resume};
-    TRY_VOID(Pattern::parse(options.topic));
-    ProposedRule change{options.remove ? ProposedRule::Op::remove : ProposedRule::Op::set, {options.topic}};
+    TRY(pattern, Pattern::parse(options.topic));  // the cluster stores the rule for NAME@* as NAME
+    ProposedRule change{options.remove ? ProposedRule::Op::remove : ProposedRule::Op::set, {pattern.text()}};
     change.rule.compact = options.compact;
     if (options.compact)
         change.rule.tombstone_age = options.tombstone_age == Duration{}
@@ -228,7 +228,7 @@ Result<ExitCode> retention_set_rule(const Context& context, const RetentionOptio
     if (!retention) return fail_with_cluster(context, connection, retention.error());
     if (context.output != Output::text || !context.quiet) print_retention(context, *retention, details);
     if (context.output == Output::text && loss && !loss->empty()) print_note(context, "this will " + *loss);
-    note_ineffective_rule(context, *retention, options.topic);
+    note_ineffective_rule(context, *retention, change.rule.pattern);
     return finish_output(ExitCode::success);
 }
 

@@ -30,6 +30,7 @@ public:
         TRY(topics, client_.topics(pattern.literal()));
         Lsn end{};
         for (const TopicInfo& topic : topics) {
+            if (!pattern.covers(topic.name)) continue;
             TRY(topic_end, find_end(topic));
             end = std::max(end, topic_end);
         }

@@ -85,6 +85,22 @@ class Partitions(unittest.TestCase):
         for pattern in ("@*", "t*@*", "t@*@*", "t:1@*"):
             self.run_line("tail --topic " + pattern, check=2)
 
+    def test_shortening_a_rule_needs_confirmation_under_both_spellings(self):
+        self.run_line("topic create t --partitions 2")
+        self.run_line("retention set --topic t --age 7y")
+        for change in ("--age 1s", "--compact", "--remove"):
+            self.assertIn("2 topics sooner", self.run_line("retention set --topic t@* " + change, check=2).stderr)
+
+    def test_trimming_a_similar_topic_does_not_overtake_a_cursor(self):
+        self.run_line("retention set --topic t --forever")
+        for name in ("t", "t2"):
+            self.run_line(f"append --topic {name} x")
+        self.run_line("cursor set c 1 --topic t@*")
+        self.assertNotIn("overtake", self.run_line("trim --before end --dry-run").stdout)
+        self.run_line("append --topic u x")
+        self.run_line("cursor set d 1 --topic u@*")
+        self.assertIn("overtake 1 cursor: d", self.run_line("trim --before end --dry-run").stdout)
+
     def test_delete_removes_all_partitions_only_with_the_flag(self):
         self.run_line("topic create t u --partitions 3")
         self.cluster.run("topic", "create", *SIMILAR)
