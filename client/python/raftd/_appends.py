@@ -121,6 +121,7 @@ class AppendQueue:
         body = batch[0].format, b"".join([append.body for append in batch])
         outcome = _attempt(self._producer.append, body, batch[0].options, batch[0].end)
         if isinstance(outcome, Refused) and len(batch) > 1 and outcome.code not in TEMPORARY_CODES + _PRODUCER_CODES:
+            self._restart_timeouts(batch)
             return batch
         while isinstance(outcome, Refused | Unknown) and not self._producer.gateways.is_closed:
             end = max(batch[0].end, time.monotonic())
@@ -133,6 +134,11 @@ class AppendQueue:
                 return batch
         self._finish(batch, outcome)
         return []
+
+    def _restart_timeouts(self, appends):
+        """Keeps the requests for other parts of a refused batch from using up the timeouts of `appends`."""
+        for append in appends:
+            append.end = None
 
     def _finish(self, appends, outcome):
         for append in appends:
@@ -184,6 +190,9 @@ class BlockingAppendQueue(AppendQueue):
             while count < (count := len(self._waiting)) < len(self._callers):
                 time.sleep(0)
             super()._work()
+
+    def _restart_timeouts(self, appends):
+        """Does nothing, because the timeout of a thread includes the time that it waits for other appends."""
 
     def _send_directly(self, append):
         with self._producer.lock:

@@ -130,6 +130,25 @@ class Combining(OneMember):
             committed = log.append("no thread")
         self.assertEqual(self.read(committed), ["no thread"])
 
+    def test_tasks_do_not_time_out_while_a_refused_batch_is_halved(self):
+        def take_half_the_timeout(*_):
+            clock.monotonic.return_value += TIMEOUT / 2
+            return unittest.mock.DEFAULT  # sends the request
+
+        async def run():
+            async with raftd.AsyncLog(self.url, timeout=TIMEOUT) as log:
+                self.spy(log._log).side_effect = take_half_the_timeout
+                is_queued = threading.Event()
+                log._writer.submit(is_queued.wait, TIMEOUT)
+                tasks = [asyncio.create_task(log.append("x", topic="invalid name")) for _ in range(8)]
+                await asyncio.sleep(0)
+                is_queued.set()
+                return await asyncio.gather(*tasks, return_exceptions=True)
+
+        clock = self.enterContext(unittest.mock.patch.object(raftd._appends, "time"))
+        clock.monotonic.return_value = time.monotonic()
+        self.assertEqual([error.code for error in asyncio.run(run())], ["bad_input"] * 8)
+
     def test_tasks_keep_their_order_and_can_be_canceled(self):
         def wait_for_cancellation(*_):
             is_sent.set()
