@@ -120,6 +120,8 @@ Group::Member* Group::find(const std::string& member_id, const std::optional<std
 ErrorCode Group::check_member(const MemberIdentity& sender, Instant now, Member*& member) {
     member = find(sender.member_id, sender.instance_id);
     if (member == nullptr || member->is_pending()) return ErrorCode::unknown_member_id;
+    // librdkafka clears its member ID when it considers its session expired, and then commits. Fencing would be fatal.
+    if (sender.member_id.empty()) return ErrorCode::unknown_member_id;
     if (member->id_hash != hash_of(sender.member_id)) return ErrorCode::fenced_instance_id;
     // The generation must be the current one. A restored group also accepts later generations, because the previous
     // coordinator may have started them without distributing assignments.

@@ -267,6 +267,8 @@ TEST_F(SimKafka, RestartedStaticMemberKeepsItsAssignmentAndFencesItsPredecessor)
     const MemberIdentity restarted{"g", 1, client.call(kJoinGroupInTwoSteps, request).member_id, "worker"};
     EXPECT_EQ(client.call(kSyncGroup, {restarted}).assignment.data, "0");
     EXPECT_EQ(client.commit(old, "t", 1), fenced_instance_id);
+    const MemberIdentity timed_out{"g", 1, "", "worker"};  // has no successor, and must be able to join again
+    EXPECT_EQ(client.commit(timed_out, "t", 1), unknown_member_id);
 }
 
 TEST_F(SimKafka, StaticMemberThatRestartsWithOtherTopicsGetsANewAssignment) {
