@@ -246,6 +246,17 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     return {};
 }
 
+/// A clock for code that runs no event loop. A loop's own clock would report the same wall time forever.
+class UncachedClock final : public io::Clock {
+public:
+    Instant now() override { return runner_->clock().now(); }
+    int64_t wall_ms() override { return client::make_asio_runner({})->clock().wall_ms(); }
+    void wake_at(Instant) override {}
+
+private:
+    const std::unique_ptr<client::Runner> runner_ = client::make_asio_runner({});
+};
+
 /// Gives a saver access to a running cluster, and publishes its progress.
 class ClusterOrigin final : public BackupOrigin {
 public:
@@ -419,9 +430,9 @@ Result<void> follow_log_into(BucketSaver& saver, ClusterOrigin& origin) {
 
 Result<void> save_into_bucket(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     TRY(bucket, open_s3_bucket(options.dir));
-    const auto runner = client::make_asio_runner({});
+    UncachedClock clock;
     ClusterOrigin origin(context, cluster, options, bucket->location());
-    BucketSaver saver(*bucket, origin, runner->clock(),
+    BucketSaver saver(*bucket, origin, clock,
                       {.keep = options.keep == Duration{} ? std::nullopt : std::optional(options.keep)});
     if (options.follow) return follow_log_into(saver, origin);
     TRY(saved, saver.save());

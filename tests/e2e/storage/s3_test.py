@@ -65,6 +65,17 @@ class Commands(unittest.TestCase):
             self.server.refusal = 404, "NoSuchBucket"
             self.assertIn("create the bucket", cluster.run(*follow, check=2).stderr)
 
+    def test_running_saver_deletes_what_expires_after_its_start(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            cluster.run("snapshot", "save", "--into", LOCATION)
+            [first] = self.server.list("demo/snapshots/")
+            with Saver(cluster, "--keep", "1s") as saver:
+                saver.wait_for(1)
+                append(cluster, "b")
+                cluster.run("snapshot", "take")
+                until(lambda: first not in self.server.objects, "the expiry")
+
     def test_usage_errors(self):
         for command, message in [(f"save {LOCATION}", "needs --into"), ("save --into dir --follow", "need an S3"),
                                  ("save file --keep 1d", "need an S3"), ("save --into https://host/b", "s3://BUCKET"),
