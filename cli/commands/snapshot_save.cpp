@@ -329,6 +329,8 @@ public:
         if (std::exchange(warning_, warning) != warning) print_note(unquiet, "warning: " + warning);
     }
 
+    bool has_restorable_point() const { return printed_lsn_.has_value(); }
+
     /// Makes the next read find the current members and their leader.
     void disconnect() { reader_.reset(); }
 
@@ -406,12 +408,16 @@ private:
 
 /// Runs until an error that no retry can resolve, or until a signal, after which it uploads the remaining entries.
 Result<void> follow_log_into(BucketSaver& saver, ClusterOrigin& origin) {
+    bool has_valid_settings = false;
     while (!is_interrupted()) {
         const Result<Duration> wait = saver.follow();
         if (is_interrupted()) break;
+        has_valid_settings |= wait && origin.has_restorable_point();
         if (!wait) {
             const Error& failure = wait.error();
-            if (failure.code == Errc::denied || failure.code == Errc::conflict || failure.code == Errc::bad_input ||
+            // Settings that have worked are not at fault if a proxy returns 404 or the server's certificate expires.
+            const bool is_misconfigured = failure.code == Errc::bad_input && !has_valid_settings;
+            if (failure.code == Errc::denied || failure.code == Errc::conflict || is_misconfigured ||
                 failure.code == Errc::too_new || failure.reason == Reason::unknown_member)
                 return failure;
             origin.warn(failure.message + "; retrying");

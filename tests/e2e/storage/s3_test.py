@@ -76,6 +76,17 @@ class Commands(unittest.TestCase):
                 cluster.run("snapshot", "take")
                 until(lambda: first not in self.server.objects, "the expiry")
 
+    def test_saver_that_has_worked_outlasts_a_proxy_without_a_route(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            with Saver(cluster) as saver:
+                saver.wait_for(1)
+                self.server.refusal = 404, ""
+                append(cluster, "b")
+                until(lambda: "status 404" in saver.errors() or saver.process.poll(), "the failure")
+                self.server.refusal = None
+                saver.wait_for(2)
+
     def test_usage_errors(self):
         for command, message in [(f"save {LOCATION}", "needs --into"), ("save --into dir --follow", "need an S3"),
                                  ("save file --keep 1d", "need an S3"), ("save --into https://host/b", "s3://BUCKET"),
