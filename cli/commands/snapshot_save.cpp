@@ -348,13 +348,18 @@ private:
         if (best == nullptr && !options_.node.empty() && view.count_up() != 0)
             return unknown_member_error(view, options_.node);
         if (best == nullptr || !best->status) {
-            const Errc code = cluster_error_code(view);
+            const bool is_replaced =
+                view.members.empty() && cluster_.spec &&
+                query_status(cluster_.endpoints.front(), kFirstBackupTimeout, cluster_.spec->id).is_wrong_cluster;
+            const Errc code = is_replaced ? Errc::conflict : cluster_error_code(view);
             const bool is_fatal = code == Errc::denied || code == Errc::conflict;
             return error(is_fatal ? code : Errc::unreachable,
                          best ? best->name + ": " + best->failure : format_summary(view),
                          next_step_hint(view, cluster_));
         }
         first_lsn_ = Lsn{best->status->first_lsn()};
+        // Another cluster may take over the address of a removed member, and must not get the reports or the hold.
+        if (!cluster_.spec && view.id) cluster_.spec = conf::ClusterSpec{view.name, *view.id, 0, {}};
         // Keeps the given endpoints, which may be the only ones that this machine can reach.
         std::vector<std::string>& endpoints = cluster_.endpoints;
         for (const MemberView& member : view.members)

@@ -3,7 +3,7 @@
 import re
 import unittest
 
-from tests.harness.cluster import Cluster, main, until
+from tests.harness.cluster import Cluster, main, raftctl, until
 from tests.harness.s3_server import Garage, requires
 from tests.harness.saver import LOCATION, Saver, append, cursors, document, periods, start_restored
 
@@ -138,6 +138,23 @@ class Follow(unittest.TestCase):
             cluster.run("snapshot", "verify", LOCATION)
             start_restored(cluster)
             self.assertEqual(read_topics(), ["1\tone\n2\ttwo\n3\tthree\n", "1\t1\n20\t20\n21\t21\n"])
+
+    def test_other_cluster_at_the_address_of_a_removed_member_is_ignored(self):
+        with Cluster(2, gateways=0) as cluster:
+            append(cluster, "a")
+            removed = document(cluster, "member", "list")["members"][0]
+            with Saver(cluster, "--endpoint", removed["client"], cwd=cluster.work) as saver:
+                saver.wait_for(1)
+                cluster.run("member", "remove", "n1", "--yes")
+                raftctl("init", "other", "--no-http", "--member", f"o1={removed['peer']}", cwd=cluster.work)
+                raftctl("start", cwd=cluster.work / "other")
+                for record in "bc":  # The saver reports to the members after it has printed the LSN.
+                    saver.wait_for(append(cluster, record))
+                self.assertNotIn("backup:", raftctl("status", cwd=cluster.work / "other").stdout)
+                cluster.run("stop")
+                until(lambda: "retrying" in saver.errors() or saver.process.poll(), "the saver notices the outage")
+                cluster.run("start")
+                saver.wait_for(append(cluster, "d"))
 
     def test_read_only_certificate_suffices_except_for_a_hold(self):
         with Cluster(1, flags=["--tls"], gateways=0) as cluster:
