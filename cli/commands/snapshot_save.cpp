@@ -365,7 +365,8 @@ private:
         for (const MemberView& member : view.members)
             if (member.status && std::ranges::count(endpoints, member.client) == 0) endpoints.push_back(member.client);
         std::ranges::stable_partition(endpoints, [&](const std::string& each) { return each == best->client; });
-        TRY(connection, connect_to_member(endpoints.front(), known_cluster_id(cluster_), kChangeQueryTimeout));
+        // The timeout covers an entire response, which can have a batch of 16 MiB.
+        TRY(connection, connect_to_member(endpoints.front(), known_cluster_id(cluster_), context_.timeout));
         reader_.emplace(std::move(connection));
         return {};
     }
