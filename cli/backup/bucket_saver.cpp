@@ -351,7 +351,7 @@ Result<void> BucketSaver::prepare_log(const LogPoint& at, Index complete_at) {
     const bool can_continue = position_ && !is_overtaken_ && at.index >= log_start_ &&
                               (at.index <= position_->index || (is_following_ && is_based_));
     if (!can_continue) {
-        if (is_overtaken_ && at.index > position_->index) gap_until_ = clock_.now() + kGapReportTime;
+        if (is_overtaken_ && at.lsn_next > position_->lsn_next) gap_until_ = clock_.now() + kGapReportTime;
         position_ = at;
         log_start_ = at.index;
         is_based_ = is_overtaken_ = false;

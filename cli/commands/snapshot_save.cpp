@@ -43,7 +43,7 @@ struct SaveOptions {
 };
 
 constexpr Duration kBackupPollInterval = milliseconds(100), kFirstBackupTimeout = seconds(2);
-constexpr Duration kFollowRetryDelay = seconds(2);
+constexpr Duration kFollowRetryDelay = seconds(2), kLastRecordHoldTime = seconds(30);
 
 /// Returns the client address of `node`, or all endpoints if `node` is empty.
 Result<std::vector<std::string>> backup_endpoints(const Context& context, const LocatedCluster& cluster,
@@ -371,9 +371,11 @@ private:
         return {};
     }
 
-    /// Holds the last saved record, because the entries that follow it need not have records.
+    /// Holds the last saved record, because the entries that follow it need not have records. Releases that record if
+    /// no other follows, because an idle cluster could otherwise never delete it.
     Result<void> move_hold(Lsn saved_lsn_next) {
-        const Lsn lsn = std::max(saved_lsn_next - 1, first_lsn_);
+        last_record_held_.restart_on_progress(raw(saved_lsn_next));
+        const Lsn lsn = std::max(last_record_held_.has_expired() ? saved_lsn_next : saved_lsn_next - 1, first_lsn_);
         if (lsn == held_lsn_) return {};
         pb::Request request;
         pb::CursorChange& change = *request.mutable_change_cursor();
@@ -408,6 +410,7 @@ private:
     std::optional<BackupSession> session_;
     bool has_tls_ = false, had_gap_ = false;
     Lsn first_lsn_{}, held_lsn_{};
+    Deadline last_record_held_{kLastRecordHoldTime};
     std::optional<uint64_t> printed_lsn_;
     std::string warning_;
 };

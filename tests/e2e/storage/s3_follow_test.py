@@ -65,6 +65,18 @@ class Follow(unittest.TestCase):
                 self.assertNotIn("a trim has removed", saver.errors())
             self.assertEqual(start_restored(cluster), {2: "b", 3: "c", 4: "d"})
 
+    def test_idle_cluster_can_erase_all_saved_records_without_an_alarm(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "erased")
+            with Saver(cluster, "--hold", "backup") as saver:
+                until(lambda: cursors(cluster) == {"backup": 2}, "the hold releases the last record")
+                saver.pause()
+                erase_all(cluster)
+                saver.resume()
+                saver.wait_for(append(cluster, "b"))
+                self.assertNotIn("a trim has removed", saver.errors())
+                self.assertEqual(cluster.status()["members"][0]["alarms"], [])
+
     def test_trim_that_overtakes_the_saver_raises_an_alarm_and_splits_the_period(self):
         with Cluster(1, gateways=0) as cluster:
             append(cluster, "a")
