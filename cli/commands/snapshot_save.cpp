@@ -348,10 +348,11 @@ private:
         if (best == nullptr && !options_.node.empty() && view.count_up() != 0)
             return unknown_member_error(view, options_.node);
         if (best == nullptr || !best->status) {
-            const bool is_replaced =
-                view.members.empty() && cluster_.spec &&
-                query_status(cluster_.endpoints.front(), kFirstBackupTimeout, cluster_.spec->id).is_wrong_cluster;
-            const Errc code = is_replaced ? Errc::conflict : cluster_error_code(view);
+            // A view without members lacks the cause, such as a rejected certificate or another cluster.
+            if (view.members.empty())
+                TRY_VOID(
+                    connect_to_member(cluster_.endpoints.front(), known_cluster_id(cluster_), kFirstBackupTimeout));
+            const Errc code = cluster_error_code(view);
             const bool is_fatal = code == Errc::denied || code == Errc::conflict;
             return error(is_fatal ? code : Errc::unreachable,
                          best ? best->name + ": " + best->failure : format_summary(view),

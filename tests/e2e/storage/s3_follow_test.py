@@ -178,6 +178,8 @@ class Follow(unittest.TestCase):
                 saver.wait_for(1)
                 append(cluster, "b")
                 self.assertEqual(saver.stop(), 2)
+            with Saver(cluster, "--endpoint", endpoint, cwd=cluster.work) as saver:
+                self.assertEqual(saver.wait(), 9)
             with Saver(cluster, *remote, "--hold", "backup", cwd=cluster.work) as saver:
                 self.assertEqual(saver.wait(), 9)
                 self.assertIn("cannot move the hold", saver.errors())
