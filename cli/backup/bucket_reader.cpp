@@ -310,7 +310,10 @@ Result<void> BucketReader::verify() {
         const Error cause = explain(result.error());
         failure_.reset();
         if (cause.code != Errc::damaged) return cause;
-        if (damage.empty()) damage = cause.message;
+        // Expiry deletes a manifest before the objects that only this manifest needs.
+        TRY(stored, bucket_.get({&manifest.info, 1}));
+        const bool has_expired = !stored.front() && &manifest != &catalog_.manifests().back();
+        if (damage.empty() && !has_expired) damage = cause.message;
     }
     return damage.empty() ? Result<void>() : unrestorable_error(std::nullopt, damage);
 }

@@ -46,7 +46,8 @@ public:
     Result<Selection> select(const std::optional<snapshot::RestoreTarget>& target);
     /// Calls `visit` with the verified entries after `point` up to the entry `last`. Errors: damaged.
     Result<void> read_log(LogPoint point, Index last, const EntryVisitor& visit);
-    /// Downloads and verifies every snapshot and the log. Errors: damaged, naming the newest restorable point.
+    /// Downloads and verifies every snapshot and the log, but skips the snapshots that expire meanwhile. Errors:
+    /// damaged, naming the newest restorable point.
     Result<void> verify();
 
     /// Returns the LSN after the last record that a saver has reported as restorable.

@@ -76,6 +76,21 @@ class Commands(unittest.TestCase):
                 cluster.run("snapshot", "take")
                 until(lambda: first not in self.server.objects, "the expiry")
 
+    def test_verify_skips_a_snapshot_that_expires_after_the_listing(self):
+        class ListedEarlier(dict):
+            def items(self):
+                return listed.items()
+
+        with Cluster(1, gateways=0) as cluster:
+            for record in "ab":
+                append(cluster, record)
+                cluster.run("snapshot", "save", "--into", LOCATION)
+            listed = dict(self.server.objects)
+            until(lambda: document(cluster, "snapshot", "save", "--into", LOCATION, "--keep", "1s")["deleted_objects"],
+                  "the expiry")
+            self.server.objects = ListedEarlier(self.server.objects)
+            cluster.run("snapshot", "verify", LOCATION)
+
     def test_saver_that_has_worked_outlasts_a_proxy_without_a_route(self):
         with Cluster(1, gateways=0) as cluster:
             append(cluster, "a")
