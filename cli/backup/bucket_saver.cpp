@@ -421,8 +421,20 @@ Result<void> BucketSaver::remove(std::span<const std::string> names, size_t coun
     return {};
 }
 
+/// Deletes the expired objects after a failed upload, because maintenance never gets that far in a full bucket.
+void BucketSaver::free_space() {
+    if (!is_based_ || clock_.now() < std::max(maintenance_due_at_, free_space_at_)) return;
+    free_space_at_ = clock_.now() + kMaintenanceRetryDelay;
+    const Instant log_due_at = std::exchange(log_due_at_, kNever);  // prevents uploads between the deletions
+    (void)delete_expired();                                         // the caller reports the failed upload instead
+    log_due_at_ = log_due_at;
+}
+
 Result<void> BucketSaver::put(std::span<const Bucket::Upload> objects) {
-    TRY_VOID(bucket_.put(objects));
+    if (Result<void> stored = bucket_.put(objects); !stored) {
+        free_space();
+        return stored;
+    }
     for (const Bucket::Upload& object : objects) written_bytes_ += object.content.size();
     return {};
 }

@@ -101,6 +101,7 @@ private:
     Result<void> delete_expired();
     Result<std::optional<Expiry>> find_expiry(BucketCatalog& catalog);
     Result<void> remove(std::span<const std::string> names, size_t count_per_call);
+    void free_space();
     Result<void> put(std::span<const Bucket::Upload> objects);
 
     Bucket& bucket_;
@@ -121,7 +122,7 @@ private:
     std::optional<pb::BackupPoint> restorable_;
     uint64_t log_bytes_ = 0;     // uploaded since the last snapshot
     uint32_t shorter_logs_ = 0;  // consecutive responses from a leader whose log ends before `position_`
-    Instant log_due_at_{}, maintenance_due_at_{}, retry_at_{}, gap_until_{};
+    Instant log_due_at_{}, maintenance_due_at_{}, retry_at_{}, free_space_at_{}, gap_until_{};
     uint64_t written_bytes_ = 0, deleted_objects_ = 0;
 };
 

@@ -277,11 +277,12 @@ class Garage(S3Server):
 class StubServer(S3Server):
     """Keeps the objects in this process, for the fast tier. Checks no signatures, and cannot be paused or restarted.
 
-    While `refusal` is a status and an error code, every request fails with them."""
+    While `refusal` is a status and an error code, every request fails with them. While `is_full` is true,
+    uploads fail."""
 
     def __init__(self, port=BASE_PORT + 290):
         super().__init__(port)
-        self.objects, self.refusal, self.server = {}, None, None
+        self.objects, self.refusal, self.is_full, self.server = {}, None, False, None
 
     def kill(self):
         if self.server:
@@ -316,6 +317,8 @@ class StubServer(S3Server):
                              for key, content in sorted(self.objects.items())
                              if key.startswith(query.get("prefix", "")) and key > query.get("start-after", ""))
             return 200, f"<ListBucketResult><IsTruncated>false</IsTruncated>{listed}</ListBucketResult>".encode()
+        if method == "PUT" and self.is_full:
+            return 400, b"<Error><Code>QuotaExceeded</Code></Error>"
         if method == "PUT":
             self.objects[key] = body
         elif method == "DELETE":

@@ -76,6 +76,18 @@ class Commands(unittest.TestCase):
                 cluster.run("snapshot", "take")
                 until(lambda: first not in self.server.objects, "the expiry")
 
+    def test_keep_frees_space_in_a_full_bucket(self):
+        with Cluster(1, gateways=0) as cluster:
+            for record in "ab":
+                append(cluster, record)
+                cluster.run("snapshot", "save", "--into", LOCATION)
+            first = min(self.server.list("demo/snapshots/"))
+            append(cluster, "c")
+            self.server.is_full = True
+            follow = "snapshot", "save", "--into", LOCATION, "--follow", "--keep", "1s"
+            until(lambda: cluster.run(*follow, check=2) and first not in self.server.objects, "the expiry")
+            cluster.run("snapshot", "verify", LOCATION)
+
     def test_verify_skips_a_snapshot_that_expires_after_the_listing(self):
         class ListedEarlier(dict):
             def items(self):
