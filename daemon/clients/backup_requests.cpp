@@ -82,6 +82,7 @@ void BackupRequests::on_report(const pb::EndBackup& report) {
     if (report.is_stored()) last_stored_ms_ = now_ms;
     if (report.has_gap()) gap_alarm_until_ = context_.now + kGapAlarmTime;
     if (!report.has_followed()) return;
+    followed_at_ = context_.now;
     // The limits keep one wrong report from hiding the lag for good.
     const Followed known = followed_.value_or(Followed{});
     const pb::BackupPoint& point = report.followed();
@@ -98,8 +99,10 @@ void BackupRequests::fill_status(pb::Status& status) const {
     if (!followed_) return;
     const auto now_ms = static_cast<uint64_t>(context_.world.clock.wall_ms());
     status.mutable_backup()->set_lsn(followed_->lsn);
-    if (followed_->index < raw(context_.committed.index))
-        status.mutable_backup()->set_lag_ms(now_ms - std::min(now_ms, followed_->time_ms));
+    if (followed_->index >= raw(context_.committed.index)) return;
+    // The time since the last report keeps a wall clock that was set back from hiding the lag.
+    const auto silence_ms = static_cast<uint64_t>((context_.now - followed_at_).ns / 1'000'000);
+    status.mutable_backup()->set_lag_ms(std::max(now_ms - std::min(now_ms, followed_->time_ms), silence_ms));
 }
 
 void BackupRequests::handle_read_entries(const Requester& from, const pb::Request& request) {

@@ -110,6 +110,7 @@ private:
     std::map<uint64_t, Requester> entry_reads_;
     uint64_t last_id_ = 0;
     std::optional<Followed> followed_;
+    Instant followed_at_{};  // of the last report
     Instant gap_alarm_until_{};
     uint64_t last_stored_ms_ = 0;
 };

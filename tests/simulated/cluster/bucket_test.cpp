@@ -445,6 +445,8 @@ TEST_F(BucketBackup, StatusShowsTheLagAndTheGapAlarmClears) {
     EXPECT_EQ(std::ranges::count(lagging.alarms(), "backup_gap"), 1);
     run_for(daemon::BackupRequests::kGapAlarmTime);
     EXPECT_EQ(status().alarms_size(), 0);
+    cluster.clock(leader()).set_wall_offset(kernel.now(), -3'600'000);
+    EXPECT_GT(status().backup().lag_ms(), 60'000u);
 }
 
 }  // namespace
