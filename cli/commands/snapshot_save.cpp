@@ -44,6 +44,7 @@ struct SaveOptions {
 
 constexpr Duration kBackupPollInterval = milliseconds(100), kFirstBackupTimeout = seconds(2);
 constexpr Duration kFollowRetryDelay = seconds(2), kLastRecordHoldTime = seconds(30);
+constexpr Duration kBusyMemberRetryTime = milliseconds(500);
 
 /// Returns the client address of `node`, or all endpoints if `node` is empty.
 Result<std::vector<std::string>> backup_endpoints(const Context& context, const LocatedCluster& cluster,
@@ -79,16 +80,18 @@ struct BackupSession {
 };
 
 /// Starts a backup on the first member that is ready. A healthy member has the snapshot almost immediately,
-/// so the first pass uses a short timeout to skip unhealthy members.
+/// so the first pass uses a short timeout to skip unhealthy members. A member that refuses is asked again for at most
+/// `retry_time`.
 Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedCluster& cluster,
-                                          const pb::BeginBackup& params, const std::string& node) {
+                                          const pb::BeginBackup& params, const std::string& node, Duration retry_time) {
     TRY(endpoints, backup_endpoints(context, cluster, node));
     const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     Error last_error;
     for (const Duration timeout : {std::min(context.timeout, kFirstBackupTimeout), context.timeout})
         for (const std::string& endpoint : endpoints) {
             auto connection = connect_to_member(endpoint, cluster_id, timeout);
-            auto info = connection ? begin_backup(cluster, *connection, params, node, timeout) : connection.error();
+            auto info = connection ? begin_backup(cluster, *connection, params, node, std::min(timeout, retry_time))
+                                   : connection.error();
             if (info) return BackupSession{std::move(*connection), std::move(*info)};
             last_error = info.error();
             const bool is_retryable = last_error.code == Errc::unavailable || last_error.code == Errc::unreachable;
@@ -113,7 +116,7 @@ Result<BackupSession> begin_current_backup(const Context& context, const Located
     if (index == 0) return empty_log_error();
     pb::BeginBackup params;
     params.set_index_min(index);
-    return begin_backup_on_any(context, cluster, params, node);
+    return begin_backup_on_any(context, cluster, params, node, context.timeout);
 }
 
 /// Records whether the cluster uses TLS. Queries the member, because a client on the admin socket needs no
@@ -279,14 +282,17 @@ public:
 
     Result<Index> take_snapshot() override {
         TRY(index, begin_snapshot(context_, cluster_));
-        return Index{index};
+        requested_snapshot_ = Index{index};
+        return requested_snapshot_;
     }
 
     Result<pb::BackupStarted> begin_backup(Index index_min) override {
         pb::BeginBackup params;
         params.set_index_min(raw(index_min));
         params.set_accepts_pruned(true);
-        TRY(session, begin_backup_on_any(context_, cluster_, params, options_.node));
+        // No entries are uploaded meanwhile, so only a snapshot that is still being taken is worth a long wait.
+        const Duration retry_time = index_min == requested_snapshot_ ? context_.timeout : kBusyMemberRetryTime;
+        TRY(session, begin_backup_on_any(context_, cluster_, params, options_.node, retry_time));
         TRY_VOID(record_tls_usage(session.connection, *this));
         return session_.emplace(std::move(session)).info;
     }
@@ -410,6 +416,7 @@ private:
     std::optional<MemberConnection> reader_;
     std::optional<BackupSession> session_;
     bool has_tls_ = false, had_gap_ = false;
+    Index requested_snapshot_{};
     Lsn first_lsn_{}, held_lsn_{};
     Deadline last_record_held_{kLastRecordHoldTime};
     std::optional<uint64_t> printed_lsn_;

@@ -2,9 +2,11 @@
 
 import os
 import re
+import struct
 import unittest
 
-from tests.harness.cluster import Cluster, main, raftctl, until
+from tests.harness import wire
+from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl, until
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver, append, cursors, document, start_restored
 
@@ -102,6 +104,21 @@ class Commands(unittest.TestCase):
                   "the expiry")
             self.server.objects = ListedEarlier(self.server.objects)
             cluster.run("snapshot", "verify", LOCATION)
+
+    def test_saver_uploads_the_log_while_other_backups_occupy_the_member(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            with Saver(cluster, "--keep", "1s", "--timeout", "1h") as saver:
+                saver.wait_for(1)
+                begin_backup = wire.frame(40, 1, struct.pack("<I", 7) + bytes.fromhex("e20800"))
+                for _ in range(4):
+                    connection = self.enterContext(wire.handshake(("127.0.0.1", BASE_PORT + 100)))
+                    connection.sendall(begin_backup)
+                    wire.receive(connection)
+                append(cluster, "b")
+                cluster.run("snapshot", "take")
+                until(lambda: "too many backups" in saver.errors(), "the saver postpones the snapshot")
+                saver.wait_for(append(cluster, "c"))
 
     def test_saver_that_has_worked_outlasts_a_proxy_without_a_route(self):
         with Cluster(1, gateways=0) as cluster:
