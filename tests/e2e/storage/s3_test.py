@@ -6,7 +6,7 @@ import struct
 import unittest
 
 from tests.harness import wire
-from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, Cluster, long_tier, main, raftctl, until
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver, append, cursors, document, start_restored
 
@@ -105,6 +105,7 @@ class Commands(unittest.TestCase):
             self.server.objects = ListedEarlier(self.server.objects)
             cluster.run("snapshot", "verify", LOCATION)
 
+    @long_tier
     def test_saver_uploads_the_log_while_other_backups_occupy_the_member(self):
         with Cluster(1, gateways=0) as cluster:
             append(cluster, "a")
@@ -120,6 +121,7 @@ class Commands(unittest.TestCase):
                 until(lambda: "too many backups" in saver.errors(), "the saver postpones the snapshot")
                 saver.wait_for(append(cluster, "c"))
 
+    @long_tier
     def test_saver_that_has_worked_outlasts_a_proxy_without_a_route(self):
         with Cluster(1, gateways=0) as cluster:
             append(cluster, "a")
