@@ -87,7 +87,7 @@ struct ConfigsRequest {
     struct Item {
         ResourceType type = ResourceType::topic;
         std::string name = {};
-        std::vector<Config> configs = {};
+        std::vector<Config> configs;  // GCC 12 crashes on an initializer here.
         void describe(Codec& codec) { codec(type, name, configs); }
     };
     std::vector<Item> resources = {};

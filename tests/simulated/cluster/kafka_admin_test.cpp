@@ -106,7 +106,7 @@ TEST_F(SimKafkaAdmin, IncrementalChangesAreAtomicAndWriteOnlyWhatIsNew) {
     EXPECT_EQ(alter("t", {{"retention.ms", "5"}, {"flush.ms", {}, Operation::remove}}), none);
     EXPECT_EQ(alter("missing", {}), unknown_topic_or_partition);
     EXPECT_EQ(alter("__all", {}), invalid_topic);
-    EXPECT_EQ(client.call(kAlterConfigs, {{{ResourceType::broker, "1"}}}).results.at(0).error, invalid_request);
+    EXPECT_EQ(client.call(kAlterConfigs, {{{ResourceType::broker, "1", {}}}}).results.at(0).error, invalid_request);
     EXPECT_EQ(state(leader()).applied(), applied);
     EXPECT_EQ(alter("t", {{"cleanup.policy", {}, Operation::remove}}), none);
     EXPECT_EQ(stored("t:1"), snapshot::TopicSettings{5});

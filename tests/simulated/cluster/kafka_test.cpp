@@ -555,9 +555,12 @@ TEST_F(SimKafka, EachRequestNeedsItsPermission) {
          [](TestClient& c) {
              return TestClient::only(c.call(kDeleteRecords, {{{"t", {{0, 0}}}}})).error;
          }},
-        {admin, kTopic, [](TestClient& c) { return c.call(kAlterConfigs, {{{.name = "t"}}}).results.at(0).error; }},
         {admin, kTopic,
-         [](TestClient& c) { return c.call(kIncrementalAlterConfigs, {{{.name = "t"}}}).results.at(0).error; }},
+         [](TestClient& c) { return c.call(kAlterConfigs, {{{.name = "t", .configs = {}}}}).results.at(0).error; }},
+        {admin, kTopic,
+         [](TestClient& c) {
+             return c.call(kIncrementalAlterConfigs, {{{.name = "t", .configs = {}}}}).results.at(0).error;
+         }},
         // The following requests omit their results instead of failing.
         {read, kTopic, [](TestClient& c) { return c.call(kDescribeLogDirs, {}).results.empty() ? kTopic : none; }},
         {read, kGroup, [](TestClient& c) { return c.call(kListGroups, {}).groups.empty() ? kGroup : none; }},
