@@ -67,7 +67,8 @@ class Follow(unittest.TestCase):
 
     def test_idle_cluster_can_erase_all_saved_records_without_an_alarm(self):
         with Cluster(1, gateways=0) as cluster:
-            append(cluster, "erased")
+            cluster.run("retention", "set", "--topic", "kept", "--forever")  # makes the erasure take several snapshots
+            append(cluster, "--topic", "kept", "a")
             with Saver(cluster, "--hold", "backup") as saver:
                 until(lambda: cursors(cluster) == {"backup": 2}, "the hold releases the last record")
                 saver.pause()
