@@ -133,7 +133,7 @@ class ConfluentKafka(unittest.TestCase):
                          list(self.cluster.brokers().values()))
         self.assertEqual({index: item.replicas for index, item in metadata.topics["managed"].partitions.items()},
                          {index: [1, 2, 3] for index in range(3)})
-        self.assertIn("managed:2", self.cluster.run("topic", "list").stdout)
+        self.assertRegex(self.cluster.run("topic", "list").stdout, r"(?m)^managed +3 ")
         self.assert_error("TOPIC_ALREADY_EXISTS", lambda: self.create("managed"))
 
         def describe():
