@@ -371,7 +371,8 @@ private:
         std::vector<std::string>& endpoints = cluster_.endpoints;
         for (const MemberView& member : view.members)
             if (member.status && std::ranges::count(endpoints, member.client) == 0) endpoints.push_back(member.client);
-        std::ranges::stable_partition(endpoints, [&](const std::string& each) { return each == best->client; });
+        std::stable_partition(endpoints.begin(), endpoints.end(),
+                              [&](const std::string& each) { return each == best->client; });
         // The timeout covers an entire response, which can have a batch of 16 MiB.
         TRY(connection, connect_to_member(endpoints.front(), known_cluster_id(cluster_), context_.timeout));
         reader_.emplace(std::move(connection));
