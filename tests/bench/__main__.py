@@ -12,16 +12,17 @@ Exits with code 1 if the results are invalid: a member lacks an acknowledged rec
 append was faster than a sync.
 
 Subcommands, each with its own --help:
-  restart   measure how long a member takes to rebuild its state after a restart
-  state     measure how long applying entries blocks the event loop, with every table at its limit
-  scale     compare a member that has a very long log with one that has an empty log
-  build     measure full and incremental build times
-  readers   measure how quickly a gateway delivers new records to many HTTP readers
-  topics    compare appends and reads with and without topics
-  retention measure the cost of keeping topics longer than the log
-  kafka     compare a Kafka client with the native client
-  python    compare many threads or asyncio tasks that share one Python client with a single thread
-  s3        measure the loss window, the memory and the rates of backups to S3
+  restart     measure how long a member takes to rebuild its state after a restart
+  state       measure how long applying entries blocks the event loop, with every table at its limit
+  scale       compare a member that has a very long log with one that has an empty log
+  build       measure full and incremental build times
+  readers     measure how quickly a gateway delivers new records to many HTTP readers
+  topics      compare appends and reads with and without topics
+  retention   measure the cost of keeping topics longer than the log
+  transports  compare HTTP and TLS with the native protocol
+  kafka       compare a Kafka client with the native client
+  python      compare many threads or asyncio tasks that share one Python client with a single thread
+  s3          measure the loss window, the memory and the rates of backups to S3
 """
 
 import argparse
@@ -33,13 +34,13 @@ import tempfile
 from pathlib import Path
 
 from tests.bench import (appends, build_time, kafka_clients, python_client, readers, restart, retention, s3, scale,
-                         state, topics)
+                         state, topics, transports)
 from tests.bench.common import ROOT, fail
 
 # Each module defines PROGRAMS (the targets to build), add_arguments(), measure() and report().
 SUBCOMMANDS = {"restart": restart, "scale": scale, "build": build_time, "readers": readers, "topics": topics,
                "kafka": kafka_clients, "state": state, "retention": retention, "python": python_client,
-               "s3": s3}
+               "s3": s3, "transports": transports}
 
 
 def find_programs(names, directory):

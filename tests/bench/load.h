@@ -12,7 +12,7 @@ namespace raftd::bench {
 struct LoadOptions {
     std::string address;  // 127.0.0.1:PORT
     // "wire" implements raftd's protocol directly and sends one batch per record. "client" and "unbatched" use one
-    // instance of the C++ client, with and without automatic batching. "etcd" and "nats" are in peer_protocols.h.
+    // instance of the C++ client, with and without automatic batching. The others are in peer_protocols.h.
     std::string protocol = "wire";
     bool hello = true;       // perform the handshake; bench_baseline has none
     uint32_t in_flight = 1;  // appends in flight; in an open loop, the maximum

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <charconv>
+#include <deque>
 #include <iterator>
 #include <unordered_map>
 
@@ -126,11 +127,34 @@ private:
     const std::string inbox_;
 };
 
+/// Posts each record to raftd's HTTP gateway. Responses arrive in the order of the requests.
+class HttpProtocol : public PeerProtocol {
+public:
+    void encode(uint64_t number, std::string_view record, std::string& out) override {
+        fmt::format_to(std::back_inserter(out),
+                       "POST /v1/records HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{}", record.size(),
+                       record);
+        numbers_.push_back(number);
+    }
+
+    size_t decode(std::string_view in, std::vector<Response>& responses, std::string&) override {
+        const size_t end = in.find("}\n");  // The body is one line of JSON.
+        if (end == in.npos || numbers_.empty()) return 0;
+        responses.push_back({numbers_.front(), in.starts_with("HTTP/1.1 200") ? "" : "the gateway rejected a record"});
+        numbers_.pop_front();
+        return end + 2;
+    }
+
+private:
+    std::deque<uint64_t> numbers_;
+};
+
 }  // namespace
 
 std::unique_ptr<PeerProtocol> make_peer_protocol(std::string_view name, uint64_t id, std::string& out) {
     if (name == "etcd") return std::make_unique<EtcdProtocol>(id, out);
     if (name == "nats") return std::make_unique<NatsProtocol>(id, out);
+    if (name == "http") return std::make_unique<HttpProtocol>();
     return nullptr;
 }
 

@@ -1,6 +1,6 @@
-// The client protocols of the systems that `scripts/bench --peers` compares with raftd. Each implements only what a
-// pipelined append needs, without a library, so that the load generator costs little CPU time and needs no extra
-// package. The classes perform no I/O; see load.cpp.
+// The client protocols of the systems that `scripts/bench --peers` compares with raftd, and of raftd's HTTP gateway.
+// Each implements only what a pipelined append needs, without a library, so that the load generator costs little CPU
+// time and needs no extra package. The classes perform no I/O; see load.cpp.
 #pragma once
 
 #include <cstdint>
@@ -30,7 +30,7 @@ public:
 };
 
 /// Creates the protocol `name` and adds its handshake to `out`. `id` must differ between all connections that are ever
-/// made to a cluster. Returns null unless `name` is "etcd" or "nats".
+/// made to a cluster. Returns null unless `name` is "etcd", "nats" or "http".
 std::unique_ptr<PeerProtocol> make_peer_protocol(std::string_view name, uint64_t id, std::string& out);
 
 }  // namespace raftd::bench

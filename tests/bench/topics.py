@@ -90,10 +90,10 @@ def measure_appends(bench):
             yield ratio_row(f"{title}: p99", found[name], found[other], "p99_us", "us", at_most=1.2)
 
 
-def start_empty(bench, name, nodes):
+def start_empty(bench, name, nodes, flags=("--no-http",)):
     """Starts a cluster without the initial load of Bench.start()."""
     bench.activate(None)
-    bench.active = Cluster(bench.programs, bench.work, name, ("--no-http", "--nodes", nodes))
+    bench.active = Cluster(bench.programs, bench.work, name, ("--nodes", nodes, *flags))
     bench.callback(bench.active.stop)
     return bench.active
 
