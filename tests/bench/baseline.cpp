@@ -5,7 +5,8 @@
 // features.
 //
 // By default, the baseline overwrites the same file repeatedly, which many disks do twice as fast as writing
-// new blocks. With --keep 1, it keeps all data until it exits.
+// new blocks. With --keep 1, it keeps all data until it exits. A small append that is alone in flight is written
+// with direct I/O, as in raftd (docs/decisions/0022-direct-io.md).
 //
 // usage: bench_baseline --dir DIR [--keep 1] [options of bench_load]
 // Starts the three members, runs one load and prints the result as JSON.
@@ -52,14 +53,21 @@ constexpr uint64_t kBlock = 4096;
     ::_exit(1);
 }
 
+struct DiskOptions {
+    std::string dir;
+    bool keep = false;
+    bool is_direct = false;
+};
+
 /// Writes and syncs one block-aligned group at a time on a thread, and signals completion through an eventfd.
 class GroupCommitDisk {
 public:
-    GroupCommitDisk(std::string dir, bool keep)
-        : dir_(std::move(dir)), keep_(keep), file_(new_file()), event_fd_(::eventfd(0, EFD_NONBLOCK)), thread_([this] {
-              run();
-          }) {
-        std::string zeros(1u << 20, '\0');
+    explicit GroupCommitDisk(DiskOptions options)
+        : options_(std::move(options)),
+          file_(new_file()),
+          event_fd_(::eventfd(0, EFD_NONBLOCK)),
+          thread_([this] { run(); }) {
+        alignas(kBlock) static std::array<char, 1u << 20> zeros;
         for (uint64_t at = 0; at < kFileBytes; at += zeros.size())
             if (::pwrite(file_, zeros.data(), zeros.size(), static_cast<off_t>(at)) < 0) die("zeros");
         if (::fsync(file_) != 0) die("fsync");
@@ -88,9 +96,10 @@ public:
 private:
     /// Creates an unlinked file, which is deleted when the process exits.
     int new_file() const {
-        std::string path = dir_ + "/baseline.XXXXXX";
+        std::string path = options_.dir + "/baseline.XXXXXX";
         const int file = ::mkostemp(path.data(), O_CLOEXEC);
         if (file < 0 || ::unlink(path.c_str()) != 0) die("cannot create the baseline's file");
+        if (options_.is_direct) ::fcntl(file, F_SETFL, O_DIRECT);  // on failure, the writes are buffered
         return file;
     }
     void run() {
@@ -101,7 +110,7 @@ private:
             group_bytes_ = group_.size();
             group_.resize((group_.size() + kBlock - 1) / kBlock * kBlock);
             if (at_ + group_.size() > kFileBytes) wrap_around();
-            if (::pwrite(file_, group_.data(), group_.size(), static_cast<off_t>(at_)) < 0) die("pwrite");
+            write_group();
             at_ += group_.size();
             if (::fdatasync(file_) != 0) die("fdatasync");
             uint64_t one = 1;
@@ -109,17 +118,28 @@ private:
         }
     }
 
+    void write_group() {
+        if (!options_.is_direct) {
+            if (::pwrite(file_, group_.data(), group_.size(), static_cast<off_t>(at_)) < 0) die("pwrite");
+            return;
+        }
+        for (size_t done = 0; done < group_.size(); done += aligned_.size()) {
+            const size_t bytes = group_.copy(aligned_.data(), aligned_.size(), done);
+            if (::pwrite(file_, aligned_.data(), bytes, static_cast<off_t>(at_ + done)) < 0) die("direct pwrite");
+        }
+    }
+
     /// Restarts at offset 0. With --keep, preallocates a new file, because zero-filling would double the
     /// writes.
     void wrap_around() {
         at_ = 0;
-        if (!keep_) return;
+        if (!options_.keep) return;
         file_ = new_file();
         if (::posix_fallocate(file_, 0, kFileBytes) != 0) die("posix_fallocate");
     }
 
-    const std::string dir_;
-    const bool keep_;
+    alignas(kBlock) std::array<char, 16 * kBlock> aligned_;  // direct I/O needs aligned memory
+    const DiskOptions options_;
     int file_, event_fd_;
     bool busy_ = false;
     std::mutex mutex_;
@@ -167,10 +187,9 @@ void send_all(int socket, std::string_view bytes) {
 
 /// Appends the available bytes to `into`. Returns false at the end of the stream.
 bool receive_into(int socket, std::string& into) {
-    size_t before = into.size();
-    into.resize(before + (256u << 10));
-    ssize_t received = ::recv(socket, into.data() + before, into.size() - before, 0);
-    into.resize(before + static_cast<size_t>(std::max<ssize_t>(received, 0)));
+    static std::array<char, 256u << 10> buffer;  // resizing `into` instead would zero this much for every receive
+    ssize_t received = ::recv(socket, buffer.data(), buffer.size(), 0);
+    into.append(buffer.data(), static_cast<size_t>(std::max<ssize_t>(received, 0)));
     return received > 0;
 }
 
@@ -179,8 +198,8 @@ void signal_ready(int ready) {
     if (::write(ready, "r", 1) != 1) die("ready");
 }
 
-[[noreturn]] void run_follower(int listener, const std::string& dir, bool keep, int ready) {
-    GroupCommitDisk disk(dir, keep);
+[[noreturn]] void run_follower(int listener, const DiskOptions& disk_options, int ready) {
+    GroupCommitDisk disk(disk_options);
     signal_ready(ready);
     int leader = ::accept(listener, nullptr, nullptr);
     set_no_delay(leader);
@@ -200,8 +219,8 @@ void signal_ready(int ready) {
 
 class Leader {
 public:
-    Leader(int listener, uint16_t first, uint16_t second, const std::string& dir, bool keep)
-        : listener_(listener), followers_{dial(first), dial(second)}, disk_(dir, keep) {
+    Leader(int listener, uint16_t first, uint16_t second, const DiskOptions& disk_options)
+        : listener_(listener), followers_{dial(first), dial(second)}, disk_(disk_options) {
         for (int follower : followers_) set_no_delay(follower);
     }
     [[noreturn]] void run() {
@@ -350,16 +369,18 @@ int main(int argc, char** argv) {
             stderr);
         return 2;
     }
-    const bool keep = arguments.number("--keep", 0) != 0;
+    bench::LoadOptions options = arguments.load_options();
+    const DiskOptions disk{dir, arguments.number("--keep", 0) != 0,
+                           options.in_flight == 1 && options.record_bytes <= kBlock};
     std::array<uint16_t, 3> ports{};
     std::array<int, 3> listeners{};
     for (size_t i = 0; i < 3; ++i) listeners[i] = listen_on_free_port(ports[i]);
     std::array<int, 2> ready{};
     if (::pipe(ready.data()) != 0) die("pipe");
     std::vector<pid_t> children;
-    for (size_t i : {1u, 2u}) children.push_back(spawn([&] { run_follower(listeners[i], dir, keep, ready[1]); }));
+    for (size_t i : {1u, 2u}) children.push_back(spawn([&] { run_follower(listeners[i], disk, ready[1]); }));
     children.push_back(spawn([&] {
-        Leader leader(listeners[0], ports[1], ports[2], dir, keep);
+        Leader leader(listeners[0], ports[1], ports[2], disk);
         signal_ready(ready[1]);
         leader.run();
     }));
@@ -367,7 +388,6 @@ int main(int argc, char** argv) {
     for (size_t i = 0; i < children.size(); ++i)
         if (::read(ready[0], &one, 1) != 1) die("cannot start a baseline member");
 
-    bench::LoadOptions options = arguments.load_options();
     options.address = "127.0.0.1:" + std::to_string(ports[0]);
     options.hello = false;
     const double cpu_before = total_cpu_seconds(children);

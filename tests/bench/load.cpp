@@ -16,6 +16,7 @@
 #include <csignal>
 #include <cstdio>
 #include <cstring>
+#include <deque>
 #include <memory>
 #include <numeric>
 #include <optional>
@@ -88,10 +89,9 @@ struct Connection {
             in.erase(0, begin);
             begin = 0;
         }
-        size_t before = in.size();
-        in.resize(before + (256u << 10));
-        ssize_t received = ::recv(socket, in.data() + before, in.size() - before, 0);
-        in.resize(before + static_cast<size_t>(std::max<ssize_t>(received, 0)));
+        static std::array<char, 256u << 10> buffer;  // resizing `in` instead would zero this much for every receive
+        ssize_t received = ::recv(socket, buffer.data(), buffer.size(), 0);
+        in.append(buffer.data(), static_cast<size_t>(std::max<ssize_t>(received, 0)));
         return received > 0 || (received < 0 && (errno == EAGAIN || errno == EINTR));
     }
     /// Extracts the next frame. Returns false if no complete frame is buffered.
@@ -395,7 +395,7 @@ private:
     std::vector<Pending> pending_;
     std::vector<std::byte> body_, record_;
     std::vector<std::byte> random_bytes_;  // records are random slices, so they are incompressible
-    std::vector<int64_t> latencies_;
+    std::deque<int64_t> latencies_;        // a growing vector would stall the load for milliseconds while it is copied
     uint64_t sent_ = 0, in_flight_ = 0;
     int64_t start_ = 0, count_from_ = 0, stop_ = 0;
 };
