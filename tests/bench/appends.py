@@ -9,6 +9,7 @@ import signal
 import socket
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from functools import partial
@@ -17,6 +18,7 @@ from pathlib import Path
 from tests.bench.common import ROOT, fail, run, run_json
 from tests.bench.disk import sync_us, wait_for_idle
 from tests.bench.publish import publish
+from tests.harness.system_calls import CannotTrace, count_system_calls
 
 PROGRAMS = ["raftd", "raftctl", "bench_baseline", "bench_load", "bench_archive"]
 CLOSED = [(1, 1), (64, 4), (1000, 4), (64, 4, 0, 64 << 10)]  # requests in flight, connections, rate, record size
@@ -283,6 +285,22 @@ class Bench(contextlib.ExitStack):
                 found[name].append(measure_system(*load))
         return found
 
+    def count_calls(self):
+        """Returns the system calls per lone append on the leader and on the busier follower, or None if strace cannot
+        count them. Tracing slows the members, so this is a separate run."""
+        self.activate(self.cluster)
+        self.cluster.wait_for_background_writes()
+        leader = self.cluster.leader()
+        try:
+            with count_system_calls(self.cluster.processes) as counts:
+                appends = self.run_raftd(self.cluster, "client", *SINGLE, 0, SMALL, "--count", 2000, "--seconds", 20,
+                                         "--warm-up", 0)["acknowledged"]
+        except CannotTrace as error:
+            print(f"bench: cannot count system calls: {error}", file=sys.stderr)
+            return None
+        each = {name: calls.total() / appends for name, calls in counts.items()}
+        return {"leader": each.pop(leader), "follower": max(each.values())}
+
     def read_back(self, cluster, times=1):
         """Checks that each member has exactly the acknowledged records. Returns each member's fastest read."""
         self.activate(cluster)
@@ -338,7 +356,7 @@ def ratio(measured, system, other, name):
     return median(measured[system], name) / median(measured[other], name)
 
 
-def target_rows(single, many):
+def target_rows(single, many, calls):
     """Yields a Markdown table of the ratios for which raftd has targets."""
     yield "| Ratio to the baseline | Batching on | Batching off | Target |"
     yield "|---|---|---|---|"
@@ -348,6 +366,9 @@ def target_rows(single, many):
             ("p50, 1 in flight", single, "p50_us", "at most 1.5")]:
         on, off = (ratio(measured, system, "floor", name) for system in ("ours", "unbatched"))
         yield f"| {title} | {on:.2f} | {off:.2f} | {target} |"
+    if calls:
+        yield (f"\nWith 1 in flight, an append takes {calls['leader']:.1f} system calls on the leader and "
+               f"{calls['follower']:.1f} on a follower.")
     if "previous" in single:
         yield (f"\nWithout the client library, the p50 with 1 in flight is "
                f"{ratio(single, 'wire', 'previous', 'p50_us'):.2f} times that of the previous version.")
@@ -382,6 +403,7 @@ def measure_appends(options, programs, work):
     facts = describe(options, programs, work)
     with Bench(options, programs, work) as bench:
         systems = {"floor": bench.run_baseline, **bench.start_systems()}
+        calls = bench.count_calls()
         closed = [bench.compare(systems, *load) for load in CLOSED[:-1]]
         # With large records, block allocation limits the throughput.
         closed.append(bench.compare({**systems, "keeps": partial(bench.run_baseline, keep=1)}, *CLOSED[-1]))
@@ -395,7 +417,7 @@ def measure_appends(options, programs, work):
     quick = min(result["p50_us"] for result in closed[0]["ours"])
     if quick < facts["sync_p10_us"]:
         fail(f"invalid result: an append ({quick:.0f} us) was faster than a sync ({facts['sync_p10_us']:.0f} us)")
-    return {"facts": facts, "closed": closed, "open": opened, "tails": tails, "counters": counters,
+    return {"facts": facts, "closed": closed, "open": opened, "tails": tails, "counters": counters, "calls": calls,
             "appended": bench.cluster.appended, "missed": list(missed_targets(closed[0], closed[2], tails))}
 
 
@@ -405,7 +427,7 @@ def report_appends(found):
             print(f"- {name}: {value}")
     print()
     print("\n".join(rows(found["closed"] + found["open"])))
-    print("", *target_rows(found["closed"][0], found["closed"][2]), sep="\n")
+    print("", *target_rows(found["closed"][0], found["closed"][2], found["calls"]), sep="\n")
     print(f"\n{found['appended']:,} records acknowledged; checksums confirm that every member has them.")
     for name, tail in found["tails"].items():
         print(f"- tail of {name}: {tail['megabytes_per_second']:,.0f} MB/s, "

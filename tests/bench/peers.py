@@ -220,11 +220,12 @@ def measure(options, programs, work):
         for peer in peers.values():
             peer.check_records()
             peer.stop()
+        calls = bench.count_calls()
         tails = bench.read_back(bench.cluster)
         failovers = measure_failovers(bench, starters)
     facts["runs that began on a restless machine"] = bench.noisy_runs
     return {"facts": facts, "versions": versions, "single": single, "many": many, "failover_ms": failovers,
-            "missed": list(appends.missed_targets(single, many, tails))}
+            "calls": calls, "missed": list(appends.missed_targets(single, many, tails))}
 
 
 def summarize(found, systems):
@@ -262,4 +263,5 @@ def sections(found):
     image = "![Throughput, latency and failover time of raftd, etcd and NATS JetStream](docs/results/peers.svg)"
     return {("README.md", "peers"): [image],
             ("docs/reference/performance.md", "peers"): [*table(header, rows), "", *conditions(found)],
-            ("docs/reference/performance.md", "targets"): list(appends.target_rows(found["single"], found["many"]))}
+            ("docs/reference/performance.md", "targets"):
+                list(appends.target_rows(found["single"], found["many"], found.get("calls")))}
