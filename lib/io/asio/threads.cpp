@@ -1,6 +1,7 @@
 #include "io/asio/threads.h"
 
 #include <pthread.h>
+#include <sched.h>
 #include <signal.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
@@ -35,10 +36,29 @@ void zero_fill_ahead(OpenFile& file) {
     from += zeros.size();
 }
 
+/// Makes the calling thread yield the CPU to threads that wake up. Whatever its priority, a thread may otherwise finish
+/// its time slice first, and an append passes through several threads. Since Linux 6.12, a thread with a shorter slice
+/// preempts one with a longer slice. The share of the CPU is unchanged, and older kernels ignore the setting.
+void lengthen_time_slice() {
+    constexpr uint64_t kSliceNs = 5'000'000;  // the default is at most 3 ms
+    struct {
+        uint32_t size, policy;
+        uint64_t flags;
+        int32_t nice;
+        uint32_t priority;
+        uint64_t runtime_ns, deadline_ns, period_ns;
+    } attributes{};  // struct sched_attr, which glibc declares only since version 2.41
+    if (::syscall(SYS_sched_getattr, 0, &attributes, sizeof attributes, 0) != 0 || attributes.policy != SCHED_OTHER)
+        return;
+    attributes.runtime_ns = kSliceNs;
+    ::syscall(SYS_sched_setattr, 0, &attributes, 0);
+}
+
 /// Lowers the CPU and I/O priority of the calling thread.
 void lower_thread_priority() {
     auto thread_id = static_cast<id_t>(::syscall(SYS_gettid));
     ::setpriority(PRIO_PROCESS, thread_id, 10);
+    lengthen_time_slice();
     constexpr int kIoprioWhoProcess = 1, kBestEffortLowest = (2 << 13) | 7;
     ::syscall(SYS_ioprio_set, kIoprioWhoProcess, thread_id, kBestEffortLowest);
 }
@@ -62,16 +82,15 @@ std::thread start_thread(const char* name, std::function<void()> body) {
     });
 }
 
-DiskThread::DiskThread(CompletionQueue& completions, ThreadStats& stats)
-    : completions_(completions), stats_(stats), thread_(start_thread("raftd-disk", [this] { run(); })) {}
+DiskThread::DiskThread(CompletionQueue& completions, ThreadStats& stats) : completions_(completions), stats_(stats) {
+    ::sem_init(&work_available_, 0, 0);
+    thread_ = start_thread("raftd-disk", [this] { run(); });
+}
 
 DiskThread::~DiskThread() {
-    {
-        std::lock_guard lock(mutex_);
-        stopping_ = true;
-    }
-    work_available_.notify_one();
+    ::sem_post(&work_available_);
     thread_.join();
+    ::sem_destroy(&work_available_);
 }
 
 void DiskThread::enqueue(DiskRequestPtr request) {
@@ -81,15 +100,15 @@ void DiskThread::enqueue(DiskRequestPtr request) {
         was_empty = queue_.empty();
         queue_.push_back(std::move(request));
     }
-    if (was_empty) work_available_.notify_one();
+    if (was_empty) ::sem_post(&work_available_);
 }
 
 void DiskThread::run() {
     std::vector<DiskRequestPtr> batch;
     for (;;) {
+        if (::sem_wait(&work_available_) != 0) continue;  // EINTR
         {
-            std::unique_lock lock(mutex_);
-            work_available_.wait(lock, [this] { return stopping_ || !queue_.empty(); });
+            std::lock_guard lock(mutex_);
             if (queue_.empty()) return;
             batch.swap(queue_);
         }

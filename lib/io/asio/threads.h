@@ -2,6 +2,8 @@
 // (lib/io/asio/file_thread.h) and free their blocks (lib/io/asio/file_remover.h).
 #pragma once
 
+#include <semaphore.h>
+
 #include <array>
 #include <atomic>
 #include <condition_variable>
@@ -47,10 +49,11 @@ private:
     ThreadStats& stats_;
     DirectWriter direct_writer_{kDirectWriteBytesMax};
     std::mutex mutex_;
-    std::condition_variable work_available_;
     std::vector<DiskRequestPtr> queue_;
-    bool stopping_ = false;
-    std::thread thread_;  // declared last because it uses the other members
+    // Posted each time that queue_ becomes non-empty, and once more to stop the thread. A condition variable would cost
+    // one more system call per wakeup, and std::counting_semaphore spins with sched_yield().
+    sem_t work_available_;
+    std::thread thread_;
 };
 
 /// Runs jobs at low priority, in FIFO order within each WorkQueue and round-robin between queues.
