@@ -10,8 +10,10 @@
 namespace raftd::gateway {
 namespace {
 
-/// Queries share a connection with all readers, and a member stops reading a connection at 64 open requests.
+/// Queries of both kinds share a connection with all readers, and a member stops reading a connection at 64 open
+/// requests. The gateway's heartbeat and its lookup of topic IDs take one each.
 constexpr uint64_t kQueriesMax = 32, kCallerQueriesMax = 8, kListsMax = 1;
+constexpr uint64_t kProducerQueriesMax = 28, kCallerProducerQueriesMax = 24;
 /// An overdraft holds at most a partial record, the previous record, and a batch of empty records with their offsets.
 constexpr uint64_t kOverdraftMib = 4;
 /// A request needs a few turns, so one busy caller delays the requests of others by a few times kCallerTimePerTurn.
@@ -80,6 +82,7 @@ Quotas::Quotas(const conf::GatewaySettings& settings) {
                {budget.upload_bytes, settings.caller_buffer_bytes_max, 3, true},
                {budget.download_bytes, settings.caller_buffer_bytes_max, 3, true},
                {kQueriesMax, kCallerQueriesMax, 3},
+               {kProducerQueriesMax, kCallerProducerQueriesMax, 7},
                {kListsMax, 1, 1},
                {budget.kafka_state_bytes, UINT64_MAX, 7},
                // One caller can reach the documented limits. The seventh beyond them is for other callers.

@@ -26,6 +26,7 @@ enum class Resource : uint8_t {
     upload_bytes,
     download_bytes,
     queries,            // requests about cursors, topics, producers and retention that are in flight to the leader
+    producer_queries,   // like `queries`, for the producers of Kafka clients, which need one for each partition
     lists,              // those queries whose response lists cursors or topics, which can take megabytes
     kafka_state_bytes,  // consumer groups, and the state of producers and readers that Kafka connections keep
     groups,             // consumer groups, by the caller that created them
@@ -73,7 +74,7 @@ public:
     std::vector<LimitUsage> limits() const;
 
 private:
-    static constexpr size_t kResources = 10;
+    static constexpr size_t kResources = 11;
     struct Account {
         std::array<uint64_t, kResources> used{};
         std::array<std::set<uint64_t>, kResources> queues;  // tickets of waiting requests

@@ -27,11 +27,13 @@ struct Backend {
 /// The leader's response, or the reason why there is none.
 using QueryResult = Result<std::shared_ptr<const pb::Response>>;
 
-/// One request to the leader, which counts against a caller's quota. The destructor stops its retries.
+/// One request to the leader, which counts against a caller's quota of `resource`. The destructor stops its retries.
 class Query {
 public:
-    Query(const Backend& backend, const std::string& caller, const pb::Request& request)
+    Query(const Backend& backend, const std::string& caller, const pb::Request& request,
+          Resource resource = Resource::queries)
         : backend_(backend),
+          resource_(resource),
           usage_(backend.quotas, caller),
           request_(request.SerializeAsString()),
           deadline_(backend.clock.now() + backend.session.options().timeout) {}
@@ -41,13 +43,16 @@ public:
     Query(const Query&) = delete;
     Query& operator=(const Query&) = delete;
 
+    /// Sends the request if the caller's quota allows it, and otherwise queues for the quota. poll() also does this.
+    void try_send() {
+        if (call_ != nullptr || (usage_.held(resource_) == 0 && !usage_.acquire(resource_, 1))) return;
+        call_ = &backend_.session.open_leader_call();
+        call_->start(std::move(request_));
+    }
     /// Advances the request. Returns std::nullopt until the leader has responded or deadline() has passed. Do not call
     /// this again after it has returned a result.
     std::optional<QueryResult> poll(Instant now) {
-        if (call_ == nullptr && (usage_.held(Resource::queries) != 0 || usage_.acquire(Resource::queries, 1))) {
-            call_ = &backend_.session.open_leader_call();
-            call_->start(std::move(request_));
-        }
+        try_send();
         if (const auto response = call_ != nullptr ? call_->take_response() : std::nullopt)
             return response->error ? QueryResult(*response->error) : QueryResult(response->message);
         const bool has_cause = call_ != nullptr && call_->last_error();
@@ -57,11 +62,12 @@ public:
         return error(Errc::unavailable, has_cause ? call_->last_error()->message : "no leader responded in time");
     }
     /// Makes the first poll() send the request without waiting for the caller's other queries.
-    void skip_queue() { usage_.set(Resource::queries, 1); }
+    void skip_queue() { usage_.set(resource_, 1); }
     Instant deadline() const { return deadline_; }
 
 private:
     const Backend& backend_;
+    const Resource resource_;
     Quotas::Usage usage_;
     std::string request_;
     const Instant deadline_;

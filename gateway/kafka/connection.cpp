@@ -224,9 +224,9 @@ bool Connection::run(Instant now) {
     deadline_ = now + (exchanges_.empty() && is_authenticated_ && !incoming_ && client_->readers.empty()
                            ? kSubscriptionTime
                            : kTimeoutCheckInterval);
-    bool has_progress = run_exchanges(now);
+    bool has_progress = run_exchanges(now, exchanges_.size());
     for (size_t count = 0; !is_finished_ && start_next_request(now); ++count) {
-        run_exchanges(now);
+        run_exchanges(now, 1);
         has_progress = true;
         if (count < kPipelinedRequestsMax && client_->usage.has_time(backend_.clock.now()) &&
             !client_->usage.is_contended(Resource::turns))
@@ -235,8 +235,8 @@ bool Connection::run(Instant now) {
         break;
     }
     if (has_progress) active_at_ = now;
-    if (!exchanges_.empty())
-        deadline_ = std::min({deadline_, exchanges_.front()->deadline(), exchanges_.back()->deadline()});
+    for (const std::unique_ptr<Exchange>& exchange : exchanges_)
+        if (!exchange->is_finished()) deadline_ = std::min(deadline_, exchange->deadline());
     // A producer with acks=0 may disconnect right after its last request, which must still be read and appended.
     const bool is_done = exchanges_.empty() ? is_draining_ || (is_stream_closed_ && is_reading_)
                                             : is_draining_ && exchanges_.front()->is_long_poll();
@@ -268,9 +268,9 @@ void Connection::drop_abandoned_requests() {
     while (is_peer_gone_ && !exchanges_.empty() && !exchanges_.back()->outlives_client()) exchanges_.pop_back();
 }
 
-/// Runs the oldest and the newest request, and sends the responses that are due. The other requests only wait for
-/// outcomes. Returns true if a request was finished.
-bool Connection::run_exchanges(Instant now) {
+/// Runs the oldest request and the `newest_count` newest ones in order, and sends the responses that are due. Returns
+/// true if a request was finished.
+bool Connection::run_exchanges(Instant now, size_t newest_count) {
     bool has_finished = false;
     while (!exchanges_.empty() && !is_finished_) {
         Exchange& oldest = *exchanges_.front();
@@ -282,7 +282,9 @@ bool Connection::run_exchanges(Instant now) {
         oldest.closes_connection() ? exchanges_.clear() : exchanges_.pop_front();
         has_finished = true;
     }
-    if (exchanges_.size() > 1 && !is_finished_) exchanges_.back()->run(now);
+    const size_t size = exchanges_.size();
+    for (size_t index = size > newest_count ? size - newest_count : 1; index < size && !is_finished_; ++index)
+        exchanges_[index]->run(now);
     if (const auto identity =
             exchanges_.empty() && !is_finished_ ? std::exchange(new_identity_, std::nullopt) : std::nullopt)
         authenticate(identity->holder->name, identity->holder->permissions, identity->id);

@@ -1,8 +1,8 @@
 // One connection of a Kafka client: framing, authentication, backpressure and the order of responses.
 //
-// Requests are handled in order. Consecutive Produce requests overlap once their batches have been submitted; any other
-// request starts when all earlier ones are finished. The connection charges each request, its decoded form, its
-// response and its time to the caller (backend/quotas.h), so a handler accounts only for what it allocates beyond
+// Requests are handled in order. Consecutive Produce requests overlap once their batches have been decoded and queued;
+// any other request starts when all earlier ones are finished. The connection charges each request, its decoded form,
+// its response and its time to the caller (backend/quotas.h), so a handler accounts only for what it allocates beyond
 // those.
 //
 // Once the client has closed the connection, only Produce requests with acks=0 are executed. Single-threaded.
@@ -53,7 +53,7 @@ private:
     static std::span<const Api> apis();
     static const Api* find_api(int16_t key);
 
-    bool run_exchanges(Instant now);
+    bool run_exchanges(Instant now, size_t newest_count);
     bool start_next_request(Instant now);
     bool receive_request(Instant now);
     bool check_prefix(Exchange& exchange, int32_t size);

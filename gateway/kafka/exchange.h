@@ -94,6 +94,13 @@ struct ProducerState {
     std::vector<Batch> recent = {};                // filled in only to respond to a retry
 };
 
+/// Identifies an idempotent batch on its connection. The keys of one partition are sorted in the order of arrival.
+struct BatchKey {
+    uint64_t partition = 0;  // a hash of the topic's name and the partition's index
+    uint64_t serial = 0;
+    auto operator<=>(const BatchKey&) const = default;
+};
+
 /// A connection's position in a partition that it fetches.
 struct PartitionReader {
     std::optional<TopicId> topic = {};  // empty until the partition has been looked up
@@ -127,6 +134,9 @@ struct Client {
     std::map<std::string, ProducerState> producers;  // by the name of the raftd producer
     /// The sequence number of the earliest batch that failed, by a hash of its producer, epoch and partition.
     std::map<uint64_t, int32_t> failed_sequences;
+    /// The idempotent batches that have no result yet, and the subset of them that is not in the append queue.
+    std::set<BatchKey> undecided_batches, waiting_batches;
+    uint64_t last_batch_serial = 0;
     /// Keeps the batches of producers without idempotence in order.
     std::shared_ptr<client::BatchSeries> series = std::make_shared<client::BatchSeries>();
     bool has_stale_topic = false;  // `series` has failed because a batch had the ID of a deleted topic
@@ -225,7 +235,8 @@ public:
     /// Like mark_long_poll(), but the step needs to be polled only at deadline() or when one of `topics` has new
     /// records. `topics` must be sorted and stay valid until then.
     void mark_waiting_for(std::span<const TopicId> topics);
-    /// Releases the request's bytes, and lets the connection start the next Produce request. May be called repeatedly.
+    /// Releases the request's bytes, and lets the connection start the next Produce request. The step is still polled
+    /// in each turn. May be called repeatedly.
     void mark_pipelined();
     /// Returns false if the caller has used up its time in this turn. A step with a long loop must then return false,
     /// and is polled again in a later turn.

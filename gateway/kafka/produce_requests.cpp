@@ -4,8 +4,8 @@
 // producer, whose record count equals the next Kafka sequence number. A connection opens that producer before its first
 // batch and whenever a sequence number is unexpected. Opening fences the batches that are in flight on other
 // connections, so the returned count is final. If an outcome is unknown, the connection closes, and the client's retry
-// opens the producer. A batch counts as a retry only if its contents match those of a stored batch (P3).
-//
+// opens the producer. A batch counts as a retry only if its contents match those of a stored batch (P3). A batch that
+// waits for its producer delays only the later batches of its partition, so many producers are opened in one commit.
 // Topic IDs, policies and producers come from caches, and a stale entry must not cause an error. The batches that a
 // stale ID has stopped are submitted again, in order, after a lookup.
 #include "base/checksum.h"
@@ -24,6 +24,11 @@ constexpr uint64_t kRequestInFlightBytes = 2u << 20;
 constexpr size_t kConnectionProducersMax = 4096;
 /// A connection closes when more than this many pairs of a producer and a partition have a failed batch.
 constexpr size_t kFailedSequencesMax = 64;
+/// A connection accepts no further idempotent batch while this many are waiting. That is enough to use the caller's
+/// quota of Resource::producer_queries while the topics of further batches are being looked up.
+constexpr size_t kWaitingBatchesMax = 48;
+/// The estimated memory of an idempotent batch apart from its frame: a DecodedBatch, an Inquiry and its keys.
+constexpr uint64_t kIdempotentBatchBytes = 1024;
 
 Failure query_failure(const Error& cause) {
     if (cause.code == Errc::denied) return {ErrorCode::topic_authorization_failed, cause.message};
@@ -44,8 +49,9 @@ Failure append_failure(const client::AppendReceipt& result) {
 
 /// The place of a batch among those that its producer sends to a partition.
 struct Place {
-    uint64_t stream = 0;    // a hash of the producer, its epoch and the partition
-    int32_t sequence = -1;  // of the first record; negative if the batch is not idempotent
+    uint64_t partition = 0;  // see BatchKey::partition
+    uint64_t stream = 0;     // a hash of the producer, its epoch and the partition
+    int32_t sequence = -1;   // of the first record; negative if the batch is not idempotent
 };
 
 Place place_of(std::string_view encoded, const std::string& topic, int32_t index) {
@@ -53,10 +59,11 @@ Place place_of(std::string_view encoded, const std::string& topic, int32_t index
     Codec codec = Codec::decoder(encoded);
     codec(header);
     if (!codec.is_valid() || header.producer_id < 0) return {};
-    const int64_t numbers[] = {header.producer_id, header.producer_epoch, index};
+    const int64_t numbers[] = {header.producer_id, header.producer_epoch};
     // Longer names are invalid, and hashing them for each partition would be slow.
     const ByteView name = as_bytes(std::string_view(topic).substr(0, kTopicNameBytesMax));
-    return {checksum(name, checksum(std::as_bytes(std::span(numbers)))), header.base_sequence};
+    const uint64_t partition = checksum(name, static_cast<uint64_t>(index));
+    return {partition, checksum(std::as_bytes(std::span(numbers)), partition), header.base_sequence};
 }
 
 /// Returns true if the sequence number `earlier` precedes `later`, even if the numbers wrap around in between.
@@ -65,7 +72,22 @@ bool precedes(int32_t earlier, int32_t later) {
     return distance != 0 && distance < kSequenceModulus / 2;
 }
 
-/// Appends the batches of one Produce request in order, and collects their outcomes.
+/// Returns true if `batches` has an earlier batch for the partition of `key`.
+bool has_predecessor(const std::set<BatchKey>& batches, const BatchKey& key) {
+    const auto first = batches.lower_bound({key.partition, 0});
+    return first != batches.end() && *first < key;
+}
+
+/// The requests to the leader for a batch that does not have the expected sequence number. The first request opens the
+/// producer. If the number is still unexpected, the second one asks for the producer's recent batches.
+struct Inquiry {
+    std::optional<Query> query;           // the request in progress
+    std::optional<ProducerState> opened;  // the response to the first request
+    bool may_be_first = false;            // the batch may become the first one of its producer
+    bool has_recent_batches = false;      // the second request is complete
+};
+
+/// Appends the batches of one Produce request, in order for each partition, and collects their outcomes.
 class Produce {
 public:
     Produce(Exchange& exchange, const ProduceRequest& request)
@@ -89,6 +111,12 @@ public:
     }
     ~Produce() {
         for (const Item* item : in_flight_) queue_.abandon(item->ticket);
+        // Later requests run until the connection closes, and their batches must not take the place of these.
+        for (const Item& item : items_) {
+            if (!item.decoded) continue;
+            remember_failure(item);
+            remove_key(item);
+        }
     }
     Produce(const Produce&) = delete;
     Produce& operator=(const Produce&) = delete;
@@ -114,9 +142,12 @@ private:
         bool is_confirmed = false;                               // `topic` does not come from the cache
         bool is_compacted = false, lacks_key = false;            // of the topic, and of some record in the batch
         std::shared_ptr<const client::TopicLookup> lookup = {};  // confirms `topic`
+        Instant lookup_deadline{};
         client::EncodedBatch batch = {};  // kept while a batch without idempotence may have to be submitted again
         std::unique_ptr<const DecodedBatch> decoded = {};  // likewise for an idempotent batch
         uint32_t epoch = 0;                                // of the proxied producer with which the batch was sent
+        BatchKey key = {};  // Invariant: in Client::undecided_batches if and only if `decoded` is set
+        std::unique_ptr<Inquiry> inquiry = {};  // Invariant: set only while the item is in `waiting_`
 
         std::string partition() const { return partition_name(topic_name, static_cast<uint64_t>(result.index)); }
         bool has_failed() const { return result.error != ErrorCode::none; }
@@ -174,19 +205,21 @@ private:
 
     bool run(Instant now) {
         collect_outcomes(now);
-        if (!refused_.empty() && !exchange_.is_finished() && !resubmit(now)) return false;
-        if (!exchange_.is_finished() && !restart(now)) return false;
-        for (; next_ < items_.size() && !exchange_.is_finished(); ++next_)
-            if (!items_[next_].has_failed() && !submit(items_[next_], now)) return false;
         if (exchange_.is_finished()) return true;
+        submit_waiting(now);
+        if (!refused_.empty() && !resubmit(now)) return false;
+        for (; next_ < items_.size(); ++next_) {
+            if (!items_[next_].has_failed() && !submit(items_[next_], now)) return false;
+            if (items_[next_].has_failed()) remember_failure(items_[next_]);
+        }
         exchange_.mark_pipelined();
-        if (!in_flight_.empty()) return false;
+        if (!in_flight_.empty() || !waiting_.empty()) return false;
+        const auto failed = std::ranges::find_if(items_, &Item::has_failed);
         // The requests that the client has already sent would get OUT_OF_ORDER_SEQUENCE_NUMBER, which can be fatal.
         if (const auto blocking = std::ranges::find_if(items_, &Item::blocks_later_batches); blocking != items_.end())
             exchange_.close_afterward("kafka_produce", blocking->result.error_message.value_or(""));
-        else if (!remember_failures())
+        else if (failed != items_.end() && client_.failed_sequences.size() > kFailedSequencesMax)
             exchange_.close_afterward("kafka_produce", "the batches of too many partitions have failed");
-        const auto failed = std::ranges::find_if(items_, &Item::has_failed);
         if (needs_response_)
             exchange_.respond(std::move(response_));
         else if (failed == items_.end())
@@ -202,15 +235,15 @@ private:
     /// Starts to replace the item's topic ID with the current one.
     void start_lookup(Item& item, Instant now) {
         item.lookup = exchange_.backend.session.topics().look_up(item.partition(), false);
-        lookup_deadline_ = now + exchange_.backend.session.options().timeout;
+        item.lookup_deadline = now + exchange_.backend.session.options().timeout;
         exchange_.wake_at(now);
     }
 
     /// Returns false while the item's lookup is in flight. Otherwise confirms the item's topic ID or fails the item.
     bool complete_lookup(Item& item, Instant now) {
         if (!item.lookup) return true;
-        if (!item.lookup->is_done() && now < lookup_deadline_) {
-            exchange_.wake_at(lookup_deadline_);
+        if (!item.lookup->is_done() && now < item.lookup_deadline) {
+            exchange_.wake_at(item.lookup_deadline);
             return false;
         }
         const auto lookup = std::exchange(item.lookup, nullptr);
@@ -236,33 +269,57 @@ private:
         const auto series = std::make_shared<client::BatchSeries>();
         for (Item* item : std::exchange(refused_, {})) {
             client::EncodedBatch batch = std::exchange(item->batch, {});
-            in_flight_bytes_ -= item->bytes;
             batch.series = series;
-            if (!item->has_failed()) append(*item, std::move(batch), std::nullopt);
+            item->has_failed() ? release(*item) : append(*item, std::move(batch), std::nullopt);
         }
-        update_usage();
         return true;
     }
 
-    /// Submits the idempotent batches that were refused because their topic or their producer no longer exists.
-    /// Returns false if the batches have to wait.
-    bool restart(Instant now) {
-        while (!restarted_.empty()) {
-            Item& item = items_[*restarted_.begin()];
-            const uint64_t bytes = item.bytes;
-            if (!in_flight_.empty() || !submit_idempotent(item, now)) return false;
-            restarted_.erase(restarted_.begin());
-            in_flight_bytes_ -= bytes;
-            update_usage();
+    /// Makes submit_waiting() responsible for an idempotent batch.
+    void mark_waiting(const Item& item) {
+        waiting_.insert(index_of(item));
+        client_.waiting_batches.insert(item.key);
+    }
+
+    /// Submits the waiting batches that can proceed. A deleted topic can make all batches wait at once, so only the
+    /// first ones may start an inquiry. Every inquiry is polled, because the others may be waiting for its quota.
+    void submit_waiting(Instant now) {
+        size_t blocked = 0;
+        for (auto next = waiting_.begin(); next != waiting_.end();) {
+            Item& item = items_[*next];
+            if ((blocked < kWaitingBatchesMax || item.inquiry) && submit_idempotent(item, now)) {
+                client_.waiting_batches.erase(item.key);
+                next = waiting_.erase(next);
+            } else {
+                ++blocked;
+                ++next;
+            }
         }
-        return true;
+    }
+
+    size_t index_of(const Item& item) const { return static_cast<size_t>(&item - items_.data()); }
+
+    void remove_key(const Item& item) {
+        client_.undecided_batches.erase(item.key);
+        client_.waiting_batches.erase(item.key);
+    }
+
+    /// Frees the batch of an item that has its result.
+    void release(Item& item) {
+        if (item.has_failed()) remember_failure(item);
+        if (item.decoded) remove_key(item);
+        item.batch = {};
+        item.decoded = nullptr;
+        in_flight_bytes_ -= std::exchange(item.bytes, 0);
+        update_usage();
     }
 
     void update_usage() {
         exchange_.set_buffer_bytes(in_flight_bytes_ + (decoded_ ? decoded_->batch.frame.size() : 0));
     }
 
-    /// Returns true once the item has been submitted or has its result, and false if it has to wait.
+    /// Returns true once the item has been submitted, has its result or is in `waiting_`. Returns false if this item
+    /// and all later ones have to wait.
     bool submit(Item& item, Instant now) {
         if (!decoded_ && !decode(item)) return item.has_failed();
         if (item.is_compacted && item.lacks_key) {  // only a lookup may establish an error
@@ -270,9 +327,7 @@ private:
             if (!complete_lookup(item, now)) return false;
             item.check_keys();
         }
-        if (item.has_failed()) {
-            item.decoded = nullptr;
-        } else if (decoded_->header.producer_id < 0) {
+        if (!item.has_failed() && decoded_->header.producer_id < 0) {
             if (client_.series->has_failed) {
                 if (!exchange_.is_oldest() || !in_flight_.empty()) return false;  // earlier batches may be resubmitted
                 client_.series = std::make_shared<client::BatchSeries>();
@@ -280,10 +335,15 @@ private:
             }
             decoded_->batch.series = client_.series;
             item.batch = decoded_->batch;
+            in_flight_bytes_ += item.bytes = item.batch.frame.size();
             append(item, std::move(decoded_->batch), std::nullopt);
-        } else {
-            if (!item.decoded) item.decoded = std::make_unique<DecodedBatch>(*decoded_);  // shares the frame
-            if (!submit_idempotent(item, now)) return false;
+        } else if (!item.has_failed()) {
+            if (client_.waiting_batches.size() >= kWaitingBatchesMax) return false;
+            item.decoded = std::make_unique<DecodedBatch>(std::move(*decoded_));
+            in_flight_bytes_ += item.bytes = item.decoded->batch.frame.size() + kIdempotentBatchBytes;
+            item.key = {item.place.partition, ++client_.last_batch_serial};
+            client_.undecided_batches.insert(item.key);
+            if (!submit_idempotent(item, now)) mark_waiting(item);
         }
         decoded_.reset();
         update_usage();
@@ -307,16 +367,17 @@ private:
 
     void append(Item& item, client::EncodedBatch batch, const std::optional<client::SequencedAppender::BatchId>& id) {
         batch.topic_id = item.topic;
-        in_flight_bytes_ += item.bytes = batch.frame.size() + (item.decoded ? sizeof(DecodedBatch) : 0);
         item.ticket = queue_.submit(std::move(batch), id, exchange_.caller());
         in_flight_.push_back(&item);
     }
 
     /// Returns true once the idempotent batch has been submitted or has its result, and false if it has to wait.
     bool submit_idempotent(Item& item, Instant now) {
-        if (!complete_lookup(item, now) || (!item.has_failed() && !check_sequence(item, now))) return false;
-        if (in_flight_.empty() || in_flight_.back() != &item) item.decoded = nullptr;
-        has_opened_ = has_recent_batches_ = false;
+        if (has_predecessor(client_.waiting_batches, item.key)) return false;
+        if (!complete_lookup(item, now) || (item.inquiry && !complete_query(item, now))) return false;
+        if (!item.has_failed() && !check_sequence(item, now)) return false;
+        item.inquiry = nullptr;
+        if (in_flight_.empty() || in_flight_.back() != &item) release(item);
         return true;
     }
 
@@ -331,8 +392,6 @@ private:
                 fmt::format("{}{}/{:x}/{}/{}", kKafkaProducerPrefix, exchange_.backend.auth ? exchange_.caller() : "",
                             header.producer_id, header.producer_epoch, item.topic);
         ProducerState& state = client_.producers[item.producer];
-        if (query_ && !complete_query(item, state, now)) return false;
-        if (item.has_failed()) return true;
         const auto sequence = static_cast<uint64_t>(header.base_sequence);
         if (state.last.producer != 0 && state.records % kSequenceModulus == sequence) {
             // After a leader change, the members can report the offsets of only that many batches.
@@ -354,8 +413,8 @@ private:
             item.result.base_offset = original->base_offset;
             return true;
         }
-        if (!has_recent_batches_) {
-            start_query(item, state, now);
+        if (!item.inquiry || !item.inquiry->has_recent_batches) {
+            start_query(item);
             return false;
         }
         // Clients treat DUPLICATE_SEQUENCE_NUMBER as a success, so a batch that cannot be compared must not get it.
@@ -378,55 +437,62 @@ private:
         return nullptr;
     }
 
-    /// Adds the failed batches of this request to Client::failed_sequences. Returns false if they do not fit.
-    bool remember_failures() {
-        std::map<uint64_t, int32_t>& failed = client_.failed_sequences;
-        for (const Item& item : items_) {
-            if (!item.has_failed() || item.place.sequence < 0 || failed.size() > kFailedSequencesMax) continue;
-            int32_t& earliest = failed.try_emplace(item.place.stream, item.place.sequence).first->second;
-            if (precedes(item.place.sequence, earliest)) earliest = item.place.sequence;
-        }
-        return failed.size() <= kFailedSequencesMax;
+    /// Adds the item's batch to Client::failed_sequences if it is idempotent.
+    void remember_failure(const Item& item) {
+        if (item.place.sequence < 0) return;
+        int32_t& earliest = client_.failed_sequences.try_emplace(item.place.stream, item.place.sequence).first->second;
+        if (precedes(item.place.sequence, earliest)) earliest = item.place.sequence;
     }
 
     /// Returns false if the client may still retry an earlier batch, which would be out of order after this one.
-    bool may_be_first(const Item& item) {
-        if (!remember_failures()) return false;
+    bool may_be_first(const Item& item) const {
         const auto failed = client_.failed_sequences.find(item.place.stream);
         return failed == client_.failed_sequences.end() || !precedes(failed->second, item.place.sequence);
     }
 
+    bool can_open_producer(const Item& item) const {
+        // Opening would fence the earlier batches, and their failure decides whether this one may be the first.
+        if (has_predecessor(client_.undecided_batches, item.key)) return false;
+        // A query can time out while it waits for the quota, so only the connection's oldest batch joins a queue.
+        const bool is_oldest = exchange_.is_oldest() && (waiting_.empty() || index_of(item) <= *waiting_.begin());
+        return is_oldest || !client_.usage.is_contended(Resource::producer_queries);
+    }
+
     /// Opens the producer, or requests its recent batches once it is open. Does nothing while it has to wait.
-    void start_query(const Item& item, const ProducerState& state, Instant now) {
-        // Opening would fence this connection's batches, and their failure decides whether this one may be the first.
-        if (!exchange_.is_oldest() || !in_flight_.empty()) return;
+    void start_query(Item& item) {
         pb::Request request;
-        if (has_opened_) {
-            request.mutable_query_producer()->set_id(state.last.producer);
-            request.mutable_query_producer()->set_sequence(state.last.sequence);
+        if (item.inquiry) {
+            request.mutable_query_producer()->set_id(item.inquiry->opened->last.producer);
+            request.mutable_query_producer()->set_sequence(item.inquiry->opened->last.sequence);
             request.mutable_query_producer()->set_before(proto::kProxiedResultsMax - 1);
         } else {
+            if (!can_open_producer(item)) return;
+            item.inquiry = std::make_unique<Inquiry>();
+            item.inquiry->may_be_first = may_be_first(item);
             pb::OpenProducer& params = *request.mutable_open_producer();
             params.set_name(item.producer);
             params.set_is_proxied(true);
-            may_be_first_ = may_be_first(item);
-            if (may_be_first_) params.set_initial_records(static_cast<uint64_t>(item.place.sequence));
+            if (item.inquiry->may_be_first) params.set_initial_records(static_cast<uint64_t>(item.place.sequence));
             if (client_.producers.size() > kConnectionProducersMax || !client_.charge_state())
                 client_.producers.clear();
         }
-        query_.emplace(exchange_.backend, exchange_.caller(), request);
-        exchange_.wake_at(now);
+        Query& query =
+            item.inquiry->query.emplace(exchange_.backend, exchange_.caller(), request, Resource::producer_queries);
+        query.try_send();
+        exchange_.wake_at(query.deadline());
     }
 
-    /// Returns false while the query is in flight. Otherwise updates `state` or fails the item.
-    bool complete_query(Item& item, ProducerState& state, Instant now) {
-        const std::optional<QueryResult> result = query_->poll(now);
-        exchange_.wake_at(query_->deadline());
+    /// Returns false while the item's query is in flight. Otherwise updates its producer's state or fails the item.
+    bool complete_query(Item& item, Instant now) {
+        Inquiry& inquiry = *item.inquiry;
+        const std::optional<QueryResult> result = inquiry.query->poll(now);
+        exchange_.wake_at(inquiry.query->deadline());
         if (!result) return false;
-        query_.reset();
+        inquiry.query.reset();
+        ProducerState& state = client_.producers[item.producer];
         const bool is_unknown =
             *result ? (**result)->producer().last_sequence() == 0 : result->error().code == Errc::not_found;
-        if (!has_opened_ && !may_be_first_ && is_unknown) {
+        if (!inquiry.opened && !inquiry.may_be_first && is_unknown) {
             // This error closes the connection. The client then starts with the earliest batch that it still has.
             state = {};
             item.fail({ErrorCode::not_enough_replicas, "an earlier batch of this producer has failed"});
@@ -440,13 +506,15 @@ private:
             return true;
         }
         const pb::ProducerResponse& producer = (**result)->producer();
-        if (!std::exchange(has_opened_, true)) {
+        if (!inquiry.opened) {
             state = {{producer.id(), producer.epoch(), producer.last_sequence()},
                      producer.records(),
                      producer.last_sequence()};
+            inquiry.opened = state;
             return true;
         }
-        has_recent_batches_ = true;
+        inquiry.has_recent_batches = true;
+        state = *inquiry.opened;  // Another item may have emptied the cache in the meantime.
         uint64_t records = state.records;
         const auto remember = [&](const pb::SequenceInfo& batch) {
             const Position first = Scope(item.topic).position_of(Lsn{batch.lsn_first()}, Position{batch.position()});
@@ -475,17 +543,14 @@ private:
             }
             if (item.decoded && update_producer(item, *result)) {
                 item.is_confirmed = item.topic == kNoTopic;
-                restarted_.insert(static_cast<size_t>(&item - items_.data()));
+                mark_waiting(item);
                 continue;
             }
-            item.batch = {};
-            item.decoded = nullptr;
-            in_flight_bytes_ -= item.bytes;
-            update_usage();
             if (result->outcome == Outcome::committed)
                 item.result.base_offset = to_offset(result->position_in(Scope(item.topic)));
             else
                 on_failure(item, *result);
+            release(item);
         }
     }
 
@@ -521,14 +586,10 @@ private:
     std::set<std::string> missing_;  // the topics to look up
     std::deque<Item*> in_flight_;
     std::vector<Item*> refused_;  // to be submitted again; they still count in `in_flight_bytes_`
-    std::set<size_t> restarted_;  // likewise for idempotent batches, as indexes in `items_`
-    Instant lookup_deadline_{};
+    std::set<size_t> waiting_;    // likewise for the items in Client::waiting_batches, as indexes in `items_`
     uint64_t in_flight_bytes_ = 0;
     size_t next_ = 0;
     std::optional<DecodedBatch> decoded_;  // of the item at `next_`
-    // The following fields describe the idempotent batch that is being submitted.
-    std::optional<Query> query_;
-    bool has_opened_ = false, has_recent_batches_ = false, may_be_first_ = false;
 };
 
 }  // namespace

@@ -221,6 +221,71 @@ TEST_F(SimKafkaProducer, BatchDoesNotBecomeTheFirstAfterAnEarlierOneHasFailed) {
     EXPECT_EQ(connect().produce("t", make_batch({"b"}, 5)).error, none);  // the client has given up on the first batch
 }
 
+// The second request starts before the first one has its response.
+TEST_F(SimKafkaProducer, PipelinedBatchDoesNotBecomeTheFirstAfterAnEarlierOneHasFailed) {
+    std::string corrupt = make_batch({"a"}, 4);
+    corrupt.back() ^= 1;
+    client.send(kProduce, {.topics = {{"t", {{1, {make_batch({"other"}, 0)}}, {0, {corrupt}}}}}});
+    client.send(kProduce, {.topics = {{"t", {{0, {make_batch({"b"}, 5)}}}}}});
+    EXPECT_EQ(TestClient::only(client.receive(kProduce)).error, none);
+    EXPECT_EQ(TestClient::only(client.receive(kProduce)).error, not_enough_replicas);
+    EXPECT_EQ(connect().read("t"), Values());
+}
+
+/// Writes one batch to each partition of a wide topic. The parameter is the number of partitions in a request.
+struct SimKafkaWideTopic : testing::TestWithParam<int32_t>, KafkaWorld {
+    static constexpr int32_t kPartitions = 240;
+    struct Cost {
+        uint64_t entries, commits;  // `commits` counts how often the leader has applied one or more entries
+    };
+
+    SimKafkaWideTopic() { EXPECT_EQ(connect().create({"wide", kPartitions}), none); }
+    /// Keeps five requests in flight, and expects each batch to get `offset`.
+    Cost write(TestClient& sender, int32_t sequence, int64_t offset) {
+        const std::string batch = make_batch({std::to_string(sequence)}, sequence);
+        const auto& leader_state = state(leader());
+        const Index start = leader_state.applied();
+        Index applied = start;
+        uint64_t commits = 0;
+        for (int32_t sent = 0, received = 0; received < kPartitions; received += GetParam()) {
+            while (sent < std::min(kPartitions, received + 5 * GetParam())) {
+                std::vector<ProduceRequest::Partition> partitions;
+                while (std::ssize(partitions) < GetParam()) partitions.push_back({sent++, {batch}});
+                sender.send(kProduce, {.topics = {{"wide", partitions}}});
+            }
+            while (!sender.has_response() && !sender.is_closed()) {
+                run_for(microseconds(50));  // shorter than a commit
+                commits += leader_state.applied() != applied;
+                applied = leader_state.applied();
+            }
+            const ProduceResponse response = sender.receive(kProduce);
+            for (const ProduceResponse::Partition& result : response.topics.at(0).partitions)
+                EXPECT_EQ(outcome(result), Appended(none, offset));
+        }
+        run_for(milliseconds(100));
+        return {raw(leader_state.applied()) - raw(start), commits};
+    }
+};
+INSTANTIATE_TEST_SUITE_P(PartitionsPerRequest, SimKafkaWideTopic, testing::Values(1, SimKafkaWideTopic::kPartitions));
+
+// A gateway that opens one producer at a time needs at least one commit for each partition.
+TEST_P(SimKafkaWideTopic, ProducersOfDifferentPartitionsAreOpenedTogether) {
+    const uint64_t partitions = kPartitions, commits_max = GetParam() == 1 ? partitions * 3 / 4 : partitions / 4;
+    const auto expect_cost = [&](const Cost& cost, uint64_t entries_per_partition) {
+        EXPECT_EQ(cost.entries, entries_per_partition * partitions);
+        EXPECT_LE(cost.commits, commits_max);
+    };
+    TestClient client = connect(), other = connect(1);
+    expect_cost(write(client, 0, 0), 2);
+    expect_cost(write(client, 1, 1), 1);
+    expect_cost(write(other, 1, 1), 1);  // a retry only opens the producers
+    EXPECT_EQ(connect().call(kDeleteTopics, {{"wide"}}).results.at(0).error, none);
+    EXPECT_EQ(connect().create({"wide", kPartitions}), none);
+    expect_cost(write(other, 2, 0), 2);  // every batch is refused, and is submitted again
+    EXPECT_EQ(gateways[1]->used(Resource::producer_queries), 0u);
+    EXPECT_EQ(gateways[1]->used(Resource::upload_bytes), 0u);
+}
+
 TEST(SimKafkaLimits, NewProducerWaitsUntilAnotherHasBeenIdleLongEnough) {
     sim::ClusterOptions options;
     options.state.proxied_max = 2;
