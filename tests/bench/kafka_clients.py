@@ -7,6 +7,7 @@ space. The part `faults` also needs network namespaces and python3-confluent-kaf
 Exits with code 1 if a topic does not have exactly the acknowledged records, or if a consumer misses a record.
 """
 
+import contextlib
 import importlib
 import itertools
 import json
@@ -14,7 +15,9 @@ import os
 import re
 import shutil
 import signal
+import socket
 import statistics
+import struct
 import subprocess
 import sys
 import time
@@ -209,6 +212,50 @@ def import_test_module(cluster, name):
     return importlib.import_module(name)
 
 
+def measure_first_write(cluster, options):
+    partitions, producers = 1024, itertools.count(1)
+    wire = import_test_module(cluster, "tests.e2e.kafka.kafka_limits_test")
+    cluster.ctl("topic", "create", "t", "--partitions", partitions)
+    cluster.ctl("topic", "create", "other", "--partitions", 32)
+
+    def write(connections, producer, sequence):
+        """Divides the partitions among the connections, and sends one request on each."""
+        covered = struct.pack(">hiqqqhii", 0, 0, 0, 0, producer, 0, sequence, 1) + wire.RECORD
+        batch = bytes(8) + wire.with_length(">i", struct.pack(">ibI", -1, 2, wire.crc32c(covered)) + covered)
+        shares = (range(first, partitions, len(connections)) for first in range(len(connections)))
+        requests = [wire.request(wire.PRODUCE, 3, struct.pack(">hhiih1si", -1, -1, 30000, 1, 1, b"t", len(share))
+                                 + b"".join(struct.pack(">ii", index, len(batch)) + batch for index in share))
+                    for share in shares]
+        start = time.monotonic()
+        for connection, request in zip(connections, requests):
+            connection.sendall(request)
+        responses = [connection.recv(int.from_bytes(connection.recv(4, socket.MSG_WAITALL), "big"), socket.MSG_WAITALL)
+                     for connection in connections]
+        elapsed = time.monotonic() - start
+        errors = [error for response in responses for error, in struct.iter_unpack(">4xh16x", response[15:-4])]
+        if errors != [0] * partitions:
+            fail(f"a write to {partitions} partitions returned {len(errors)} results with the codes {set(errors)}")
+        return {"ms": elapsed * 1000}
+
+    def run_requests(brokers):
+        with contextlib.ExitStack() as stack:
+            connections = [stack.enter_context(socket.create_connection(tuple(broker.rsplit(":", 1))))
+                           for broker in brokers]
+            producer = next(producers)
+            return [write(connections, producer, sequence) for sequence in (0, 1)]
+
+    runs = {"librdkafka": partial(run_json, cluster.generator, "first", cluster.brokers, "t", partitions, "other"),
+            "one request to each gateway": partial(run_requests, cluster.brokers.split(",")),
+            "one request to one gateway": partial(run_requests, cluster.brokers.split(",")[:1])}
+    found, acknowledged = interleave(runs, options.rounds), 2 * len(runs) * options.rounds * partitions
+    rows = map(json.loads, cluster.ctl("topic", "list", "t", "-o", "jsonl").splitlines())
+    if (stored := sum(row["next_position"] - 1 for row in rows)) != acknowledged:
+        fail(f"{acknowledged} records were acknowledged, but the topic has {stored}")
+    for client, writes in found.items():
+        yield ratio_row(f"An idempotent producer's first write to {partitions:,} partitions, against its second: "
+                        + client, *zip(*writes), "ms", "ms", at_most=10)
+
+
 def measure_attacks(cluster, _):
     tests = import_test_module(cluster, "tests.e2e.kafka.kafka_limits_test")
     waits, peaks = [], []
@@ -266,7 +313,8 @@ def measure_faults(cluster, _):
 
 
 PARTS = {"latency": measure_latency, "stalls": measure_stalls, "idle": measure_idle, "consuming": measure_consuming,
-         "rate": measure_rate, "attacks": measure_attacks, "faults": measure_faults}
+         "rate": measure_rate, "attacks": measure_attacks, "faults": measure_faults,
+         "first-write": measure_first_write}
 
 
 def measure(options, programs, work):

@@ -1,9 +1,10 @@
 // Generates load through librdkafka for `scripts/bench kafka`, which compiles this file on demand. Records have 256
-// random bytes. Only partition 0 of the topic is used, and librdkafka keeps its defaults unless a mode says otherwise.
+// random bytes. Unless a mode says otherwise, only partition 0 of the topic is used and librdkafka keeps its defaults.
 //
 // usage: kafka_load bulk BROKERS TOPIC SECONDS COUNT   produce at full speed until either limit is reached
 //        kafka_load single BROKERS TOPIC SECONDS       produce one record at a time, with linger.ms=0
 //        kafka_load stall BROKERS TOPIC SECONDS PID    produce idempotently every 5 ms; kill PID after the warm-up
+//        kafka_load first BROKERS TOPIC COUNT OTHER    time an idempotent producer's first writes to COUNT partitions
 //        kafka_load consume BROKERS TOPIC COUNT        write the first COUNT records to standard output
 //        kafka_load idle BROKERS TOPIC COUNT           run COUNT groups of one consumer until standard input ends
 #include <librdkafka/rdkafka.h>
@@ -107,6 +108,28 @@ static void produce(const char* mode, double seconds, long argument) {
            latencies[samples ? samples - 1 : 0], read_clock(CLOCK_PROCESS_CPUTIME_ID));
 }
 
+/// Writes one record to each of the first `count` partitions. Returns the time in milliseconds until all are committed.
+static double write_partitions(rd_kafka_t* producer, rd_kafka_topic_t* topic, long count) {
+    const double start = now();
+    for (long partition = 0; partition < count; ++partition)
+        if (rd_kafka_produce(topic, partition, 0, random_bytes, kRecordBytes, NULL, 0, NULL) != 0)
+            fail("produce", rd_kafka_err2str(rd_kafka_last_error()));
+    if (rd_kafka_flush(producer, kTimeoutMs) != 0) fail("produce", "timed out");
+    return (last_acknowledged_at - start) * 1000;
+}
+
+/// Prints the durations of two writes as JSON. A write to 32 partitions of the topic `other` comes first, so that the
+/// durations exclude librdkafka's timers for connecting and for requesting a producer ID.
+static void time_first_writes(long count, const char* other) {
+    rd_kafka_t* producer = open_client(RD_KAFKA_PRODUCER, "enable.idempotence", "true");
+    rd_kafka_topic_t* topic = rd_kafka_topic_new(producer, topic_name, NULL);
+    write_partitions(producer, rd_kafka_topic_new(producer, other, NULL), 32);
+    const struct rd_kafka_metadata* metadata;
+    if (rd_kafka_metadata(producer, 0, topic, &metadata, kTimeoutMs) != 0) fail("get metadata", "timed out");
+    const double first = write_partitions(producer, topic, count), second = write_partitions(producer, topic, count);
+    printf("[{\"ms\":%.3f},{\"ms\":%.3f}]\n", first, second);
+}
+
 static void consume(long count) {
     // librdkafka 2.0 stops fetching for up to a second whenever its queue reaches queued.min.messages.
     rd_kafka_t* consumer = open_client(RD_KAFKA_CONSUMER, "queued.min.messages", "10000000");
@@ -153,6 +176,8 @@ int main(int argc, char** argv) {
         consume(atol(argv[4]));
     else if (strcmp(argv[1], "idle") == 0)
         idle(atol(argv[4]));
+    else if (strcmp(argv[1], "first") == 0 && argc > 5)
+        time_first_writes(atol(argv[4]), argv[5]);
     else
         produce(argv[1], atof(argv[4]), argc > 5 ? atol(argv[5]) : 0);
     return 0;
