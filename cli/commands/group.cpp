@@ -4,6 +4,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "base/kafka_numbers.h"
 #include "cli/records/location_argument.h"
 #include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
@@ -18,9 +19,6 @@ struct GroupOptions {
     std::string location, topic;  // reset
     ConfirmOptions confirm;       // reset, delete
 };
-
-/// Kafka's name and number for a partition.
-using PartitionId = std::pair<std::string, uint64_t>;
 
 /// A group's place in one partition.
 struct GroupOffset {
@@ -37,14 +35,6 @@ struct GroupDetails {
     GroupOffsets offsets;
 };
 
-int64_t kafka_offset(uint64_t position) { return static_cast<int64_t>(position - 1); }
-
-PartitionId partition_of(const std::string& topic) {
-    const std::string base(base_name_of(topic));
-    const uint64_t number = base == topic ? 0 : std::strtoull(topic.c_str() + base.size() + 1, nullptr, 10);
-    return number < kTopicsPerCommandMax ? PartitionId(base, number) : PartitionId(topic, 0);
-}
-
 Result<pb::Response> call_for_groups(Client& client, const pb::Request& request) {
     TRY(response, client::Admin(client).call_leader(request));
     if (response.has_error()) return decode_error(response.error());
@@ -58,10 +48,10 @@ Result<void> collect_groups(Client& client, view::GroupListing& listing, GroupOf
         TRY_VOID(listing.add_page(response.retained()));
         for (const pb::CursorInfo& cursor : response.retained().cursors()) {
             if (offsets == nullptr || !view::is_group_offset(cursor)) continue;
-            (*offsets)[partition_of(cursor.topic() == 0 ? std::string(kAllTopic) : cursor.topic_name())] = {
+            (*offsets)[partition_of(cursor.topic() == 0 ? kAllTopic : cursor.topic_name())] = {
                 named_scope(cursor.topic_name(), TopicId{cursor.topic()}),
-                cursor.negative_offset() != 0 ? cursor.negative_offset() : kafka_offset(cursor.lsn()),
-                kafka_offset(cursor.end()), cursor.lag_records(), cursor.hold()};
+                cursor.negative_offset() != 0 ? cursor.negative_offset() : to_offset(Position{cursor.lsn()}),
+                to_offset(Position{cursor.end()}), cursor.lag_records(), cursor.hold()};
         }
     }
     return {};
@@ -101,7 +91,7 @@ Result<void> change_offsets(Client& client, const std::string& name, const Group
     TRY_VOID(read_idle_offsets(client, name));  // the confirmation may have taken any length of time
     size_t done = 0;
     for (const auto& [partition, target] : targets) {
-        const Position position{static_cast<uint64_t>(target.offset.value_or(0)) + 1};
+        const Position position = to_position(target.offset.value_or(0));
         const Result<void> changed =
             target.offset ? client.set_cursor(cursor, client::in_scope(position, target.scope), {.topic = target.scope})
                           : client.delete_cursor(cursor, target.scope);
@@ -215,7 +205,7 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
     uint64_t skipped = 0, repeated = 0;
     for (auto& [partition, target] : targets) {
         TRY(position, client.locate(location, target.scope));
-        const int64_t offset = *(target.offset = kafka_offset(raw(position)));
+        const int64_t offset = *(target.offset = to_offset(position));
         const GroupOffset& old = current[partition];
         if (old.offset >= 0) {
             const int64_t distance = offset - std::min(*old.offset, std::max(old.end, offset));

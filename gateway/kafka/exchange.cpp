@@ -1,7 +1,5 @@
 #include "gateway/kafka/exchange.h"
 
-#include <charconv>
-
 #include "base/check.h"
 #include "base/format.h"
 #include "client/partitions.h"
@@ -29,14 +27,9 @@ constexpr uint64_t kOverdrawnRequestBytesMax = 2u << 20;
 
 bool is_valid_topic_name(std::string_view name) { return name == kAllTopic || client::check_partitioned_name(name); }
 
-std::optional<std::pair<std::string, int32_t>> split_partition_name(std::string_view name) {
-    const std::string_view topic = name.substr(0, name.find(':'));
-    uint16_t partition = 0;
-    if (topic.size() < name.size())
-        std::from_chars(name.data() + topic.size() + 1, name.data() + name.size(), partition);
-    if (!is_valid_topic_name(topic) || partition >= kTopicsPerCommandMax || partition_name(topic, partition) != name)
-        return std::nullopt;
-    return std::pair(std::string(topic), int32_t{partition});
+std::optional<PartitionId> split_partition_name(std::string_view name) {
+    const PartitionId partition = partition_of(name);
+    return is_valid_topic_name(partition.first) ? std::optional(partition) : std::nullopt;
 }
 
 const TopicListing::Partition* TopicListing::find(const std::string& topic, int32_t index) const {

@@ -7,9 +7,9 @@
 #include <array>
 #include <span>
 
+#include "base/kafka_numbers.h"
 #include "base/random.h"
 #include "gateway/kafka/coordinator.h"
-#include "gateway/kafka/offset.h"
 #include "gateway/kafka/topic_config.h"
 
 namespace raftd::gateway::kafka {
@@ -18,7 +18,7 @@ namespace raftd::gateway::kafka {
 bool is_valid_topic_name(std::string_view name);
 /// Splits the name of a raftd topic into a Kafka topic and a partition. Returns std::nullopt if Kafka cannot express
 /// the name.
-std::optional<std::pair<std::string, int32_t>> split_partition_name(std::string_view name);
+std::optional<PartitionId> split_partition_name(std::string_view name);
 
 /// The state of some Kafka topics, from linearizable reads.
 struct TopicListing {

@@ -1,6 +1,6 @@
 #include "sim/gateways/checker.h"
 
-#include "gateway/kafka/offset.h"
+#include "base/kafka_numbers.h"
 
 namespace raftd::sim {
 namespace {
@@ -71,7 +71,7 @@ void GatewayChecker::on_committed(const EntryHeader& header, ByteView body) {
         return;
     }
     RecordReader reader(header, body);
-    for (auto offset = gateway::kafka::to_offset(header.position); const auto record = reader.next(); ++offset) {
+    for (auto offset = to_offset(header.position); const auto record = reader.next(); ++offset) {
         const std::string_view text = as_text(*record);
         if (const size_t start = text.find(kGatewayRecordPrefix); start != text.npos)  // skips the metadata
             on_stored(std::string(text.substr(start)), {header.topic, offset, header.producer});
@@ -227,9 +227,8 @@ void GatewayChecker::on_applied(const daemon::State& state) {
         coverage_.hit(CoveragePoint::coordinator_moved, epoch_starts_.size() > 1);
     for (auto& [name, serial] : applied_commits_) {
         const auto* cursor = state.retention().find_cursor(log_.topics->find(kMarkTopic), name);
-        if (cursor == nullptr || static_cast<uint64_t>(gateway::kafka::to_offset(cursor->position)) == serial) continue;
-        const uint64_t previous =
-            std::exchange(serial, static_cast<uint64_t>(gateway::kafka::to_offset(cursor->position)));
+        if (cursor == nullptr || static_cast<uint64_t>(to_offset(cursor->position)) == serial) continue;
+        const uint64_t previous = std::exchange(serial, static_cast<uint64_t>(to_offset(cursor->position)));
         check_applied_commit(name, serial, previous);
     }
     epoch_ = epoch;
