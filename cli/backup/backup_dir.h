@@ -131,7 +131,7 @@ private:
     uint64_t size_ = 0, offset_ = 0;
     io::FileId file_ = io::kNoFile;
     bool has_temp_file_ = false;
-    std::string current_line_;  // the member's CURRENT
+    std::string current_line_;  // the content of the member's file CURRENT
 };
 
 }  // namespace raftd::cli

@@ -78,7 +78,7 @@ Result<void> BackupFile::finish() {
         TRY_VOID(backup.verify());
     }
     err = (force_ ? files_->rename(temp_path_, path_) : files_->rename_no_replace(temp_path_, path_)).error;
-    if (err == EEXIST && !force_) return already_exists_error();  // created since open() checked
+    if (err == EEXIST && !force_) return already_exists_error();  // The file appeared after open() checked.
     if (err != 0) return file_error("rename", temp_path_, err);
     has_temp_file_ = false;
     err = files_->sync_dir(parent_dir(path_)).error;

@@ -15,7 +15,7 @@ namespace {
 
 using ObjectKind = BackupObject::Kind;
 
-constexpr std::string_view kObjectDirectories[] = {"files/", "snapshots/", "log/"};  // by ObjectKind
+constexpr std::string_view kObjectDirectories[] = {"files/", "snapshots/", "log/"};  // indexed by ObjectKind
 constexpr size_t kObjectHashDigits = 32;
 constexpr uint64_t kLogObjectBytesMax = 32u << 20;  // a saver ends an object with the entry that reaches 4 MiB
 constexpr std::string_view kBucketManifestMagic = "raftd bucket manifest ";
@@ -138,7 +138,7 @@ std::string compress_entries(std::string_view entries) {
 
 std::optional<std::string> decompress_entries(const BackupObject& object, std::string_view content) {
     const uint64_t bytes = ZSTD_getFrameContentSize(content.data(), content.size());
-    if (bytes > kLogObjectBytesMax) return std::nullopt;  // includes the values that stand for errors
+    if (bytes > kLogObjectBytesMax) return std::nullopt;  // The values for errors are also too large.
     std::string entries(bytes, '\0');
     if (ZSTD_decompress(entries.data(), bytes, content.data(), content.size()) != bytes) return std::nullopt;
     EntryCursor cursor(as_bytes(entries));

@@ -27,8 +27,8 @@ struct BackupObject {
     /// A log object has the entries in (after, last]. A manifest has the snapshot at `after`, which can be restored
     /// only together with the log up to `last`. A part was first uploaded for the snapshot at `after`.
     Index after{}, last{};
-    Lsn lsn_next{};        // after the entry `last`
-    uint64_t time_ms = 0;  // of the entry `last`
+    Lsn lsn_next{};        // the first LSN after the entry `last`
+    uint64_t time_ms = 0;  // the timestamp of the entry `last`
     bool is_based = true;  // false for a log object that was written before a manifest from which the log leads to it
     uint64_t history = 0;  // the hash of the cluster's genesis
 
@@ -71,7 +71,7 @@ struct BucketManifest {
 struct SavedSnapshot {
     BackupObject object;
     BucketManifest manifest;
-    snapshot::CurrentManifest current;  // has the sizes of the files in the bucket
+    snapshot::CurrentManifest current;  // Its file sizes are those in the bucket.
 };
 
 /// The manifests and the parts that a listing has shown, which may be fewer than the bucket has.

@@ -130,8 +130,8 @@ Result<std::optional<RestorablePeriod>> BucketReader::find_archived_period(const
 
 Result<std::vector<RestorablePeriod>> BucketReader::periods() {
     std::vector<RestorablePeriod> periods;
-    std::optional<Index> end;  // of the last period
-    bool is_extended = false;  // the last period starts with the first record of a snapshot
+    std::optional<Index> end;  // the last entry of the last period
+    bool is_extended = false;  // true if the last period starts with the first record of a snapshot
     for (const BackupObject& manifest : catalog_.manifests()) {
         const bool is_pruned = manifest.last != manifest.after, is_covered = end && manifest.last <= *end;
         if (is_covered && (is_extended || is_pruned) && starts_by(periods.back(), manifest)) continue;

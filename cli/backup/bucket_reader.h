@@ -86,11 +86,11 @@ private:
 
     Bucket& bucket_;
     BucketCatalog catalog_;
-    std::vector<BackupObject> log_;  // sorted for follow_log()
+    std::vector<BackupObject> log_;  // the log objects, in the order that follow_log() requires
     Index end_{};                    // the last entry that a saver has reported as restorable
     Lsn end_lsn_next_{};
-    std::set<std::string> lost_;  // object names
-    std::string damage_;          // describes the latest object that was found missing or corrupt
+    std::set<std::string> lost_;  // the names of the objects that were found missing or corrupt
+    std::string damage_;          // a description of the latest such object
     std::optional<Error> failure_;
 
     // The snapshot whose files are served. A FileId is one more than the number of the file's first part.
@@ -98,8 +98,8 @@ private:
     std::map<std::string_view, std::span<const BackupObject>> files_;
     std::vector<const BackupObject*> parts_;
 
-    std::map<std::string, std::string> cache_;  // by object name
-    std::deque<std::string> cache_order_;       // oldest first
+    std::map<std::string, std::string> cache_;  // the contents of objects, by name
+    std::deque<std::string> cache_order_;       // the keys of `cache_`, oldest first
     uint64_t cache_bytes_ = 0, fetched_bytes_ = 0;
 };
 

@@ -83,7 +83,7 @@ public:
         Bucket::Upload upload{{}, manifest.encode()};
         object_.set_content(upload.content);
         upload.name = object_.info.name;
-        TRY_VOID(saver_.put({&upload, 1}));  // Durable: the commit point
+        TRY_VOID(saver_.put({&upload, 1}));  // Durable: this upload is the commit point.
         return object_;
     }
 
@@ -143,18 +143,18 @@ private:
     const Contents& contents_;
     const pb::BackupStarted& info_;
     std::map<std::string_view, std::span<const BackupObject>> previous_files_;
-    std::map<std::string, std::vector<BackupObject>> files_;  // the downloaded files
+    std::map<std::string, std::vector<BackupObject>> files_;  // the parts of each downloaded file
     std::optional<snapshot::SnapshotManifest> snapshot_;
-    BackupObject object_;  // the manifest
+    BackupObject object_;  // the object that stores the manifest
     std::string name_, manifest_text_, part_;
-    uint64_t remaining_ = 0;  // of the file `name_`
+    uint64_t remaining_ = 0;  // the bytes of the file `name_` that have not arrived yet
     std::vector<Bucket::Upload> queued_;
     uint64_t queued_bytes_ = 0, fetched_archives_ = 0;
 };
 
 Result<BucketSaver::Summary> BucketSaver::save() {
     TRY(contents, load());
-    if (std::optional<LogPoint> point = position_) TRY_VOID(read_after(*point));  // compares the histories
+    if (std::optional<LogPoint> point = position_) TRY_VOID(read_after(*point));  // This compares the histories.
     TRY(index, origin_.take_snapshot());
     if (index == Index{}) return empty_log_error();
     TRY(summary, save_snapshot(contents, index));
@@ -392,8 +392,8 @@ Result<void> BucketSaver::delete_expired() {
 /// is the newest manifest that is complete at or before the base's snapshot. That is the base itself unless the base is
 /// pruned. A file of an earlier snapshot that the bound lacks was gone from the cluster by the base's snapshot.
 Result<std::optional<BucketSaver::Expiry>> BucketSaver::find_expiry(BucketCatalog& catalog) {
-    const uint64_t now_ms =
-        std::min(member_.time_ms(), static_cast<uint64_t>(clock_.wall_ms()));  // either may be wrong
+    // Either clock may be wrong, and the earlier time deletes less.
+    const uint64_t now_ms = std::min(member_.time_ms(), static_cast<uint64_t>(clock_.wall_ms()));
     const uint64_t cutoff_ms = now_ms - std::min(now_ms, to_millis(*options_.keep));
     std::optional<Index> base;
     for (size_t i = catalog.manifests().size(); i-- > 0;) {
@@ -425,7 +425,7 @@ Result<void> BucketSaver::remove(std::span<const std::string> names, size_t coun
 void BucketSaver::free_space() {
     if (!is_based_ || clock_.now() < std::max(maintenance_due_at_, free_space_at_)) return;
     free_space_at_ = clock_.now() + kMaintenanceRetryDelay;
-    const Instant log_due_at = std::exchange(log_due_at_, kNever);  // prevents uploads between the deletions
+    const Instant log_due_at = std::exchange(log_due_at_, kNever);  // No upload may interrupt the deletions.
     (void)delete_expired();                                         // the caller reports the failed upload instead
     log_due_at_ = log_due_at;
 }

@@ -120,7 +120,7 @@ private:
 
     std::optional<Index> empty_at_;  // a commit index up to which the log has nothing to save
     std::optional<pb::BackupPoint> restorable_;
-    uint64_t log_bytes_ = 0;     // uploaded since the last snapshot
+    uint64_t log_bytes_ = 0;     // the bytes of log that were uploaded since the last snapshot
     uint32_t shorter_logs_ = 0;  // consecutive responses from a leader whose log ends before `position_`
     Instant log_due_at_{}, maintenance_due_at_{}, retry_at_{}, free_space_at_{}, gap_until_{};
     uint64_t written_bytes_ = 0, deleted_objects_ = 0;

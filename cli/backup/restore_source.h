@@ -68,7 +68,7 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
 /// Describes what protects and deletes records at the end of a RestoreSource, and which features are in use there.
 struct SourceRetention {
     snapshot::RetentionRecord state{1, 0, 0, 0};          // the first LSN and the policy
-    std::map<std::string, snapshot::CursorRecord> holds;  // by cursor name
+    std::map<std::string, snapshot::CursorRecord> holds;  // the cursors that have a hold, by name
     bool has_had_policy = false;                          // a policy was set in the snapshot or anywhere in the log
     std::set<std::string> expiring_rules;                 // the patterns of the rules that have an age limit or compact
     bool has_self_kept_topics = false;                    // the settings of a topic may expire or compact records

@@ -65,10 +65,10 @@ const Libcurl& libcurl() {
 struct S3Request {
     S3RequestHead head;
     std::string key;                // for a listing, the prefix of the keys
-    std::string_view body;          // owned by the caller
+    std::string_view body;          // The caller owns these bytes.
     size_t response_bytes_max = 0;  // The rest of a successful response is discarded.
     bool is_done = false;
-    std::optional<std::string> content;  // of an object that exists
+    std::optional<std::string> content;  // the object's content, if the object exists
     S3Page page;
 
     bool is_listing() const { return !head.query.empty(); }

@@ -17,8 +17,8 @@ struct S3Credentials {
 
 /// Everything that is needed to address and sign the requests for one location.
 struct S3Config {
-    std::string location;      // without a trailing slash
-    std::string prefix;        // empty, or ends with a slash
+    std::string location;      // the location of the backup, without a trailing slash
+    std::string prefix;        // The prefix of all keys is empty or ends with a slash.
     std::string scheme, host;  // `host` can include the bucket's name and a port
     std::string path;          // the bucket's path on `host`, without a trailing slash
     std::string region, ca_bundle;
@@ -35,8 +35,8 @@ std::string encode_uri(std::string_view text, std::string_view keep = {});
 /// An HTTP request without its body.
 struct S3RequestHead {
     std::string method;
-    std::string path, query;                     // percent-encoded; the query is sorted by parameter
-    std::map<std::string, std::string> headers;  // by lowercase name
+    std::string path, query;                     // Both are percent-encoded. The query is sorted by parameter.
+    std::map<std::string, std::string> headers;  // the values, by lowercase name
 };
 
 /// Adds the headers that let the server verify `body`: x-amz-content-sha256 and, for a PUT, content-md5.
@@ -50,8 +50,8 @@ std::string xml_text(std::string_view xml, std::string_view name);
 
 /// One response to ListObjectsV2.
 struct S3Page {
-    std::vector<ObjectInfo> objects;  // sorted; the names are complete keys
-    std::string next_token;           // empty on the last page
+    std::vector<ObjectInfo> objects;  // The objects are sorted, and their names are complete keys.
+    std::string next_token;           // The token is empty on the last page.
 };
 
 /// Returns std::nullopt unless `xml` is a complete listing in which all keys start with `prefix`.
