@@ -11,6 +11,7 @@
 #include "base/checksum.h"
 #include "base/codec.h"
 #include "base/format.h"
+#include "snapshot/archive_cache.h"
 #include "snapshot/archive_index.h"
 #include "snapshot/file_io.h"
 
@@ -59,8 +60,12 @@ Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& p
     return reader;
 }
 
-Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& dir, const ArchiveInfo& expected) {
-    TRY(reader, open(files, dir + "/" + expected.name()));
+Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& dir, const ArchiveInfo& expected,
+                                          ArchiveCache* cache) {
+    TRY(reader, open_file(files, dir + "/" + expected.name()));
+    reader.cache_ = cache;
+    reader.info_.hash = expected.hash;  // selects the cached index, which then replaces this value
+    TRY_VOID(reader.read_index());
     if (reader.info() != expected)
         return reader.corruption_error(0, "the archive does not match the snapshot manifest");
     return reader;
@@ -123,6 +128,8 @@ ArchiveReader::ArchiveReader(ArchiveReader&& other) noexcept
       topic_row_count_(other.topic_row_count_),
       intact_file_bytes_(other.intact_file_bytes_),
       has_row_times_(other.has_row_times_),
+      cache_(other.cache_),
+      index_checksum_(other.index_checksum_),
       compressed_(std::move(other.compressed_)),
       content_(std::move(other.content_)) {}
 
@@ -177,9 +184,17 @@ Result<ArchiveFooter> ArchiveReader::read_footer() {
 
 Result<void> ArchiveReader::read_index() {
     TRY(footer, read_footer());
-    TRY(bytes, read_index_bytes(footer));
-    const uint64_t index_offset = info_.file_bytes - bytes.size();
-    ByteReader reader(bytes);
+    index_checksum_ = footer.checksum;
+    const uint64_t index_offset = info_.file_bytes - footer.index_bytes - kSkippableHeaderBytes;
+    const ArchiveCache::Key key{index_checksum_, ArchiveCache::kIndex, info_.hash};
+    std::optional<ByteView> index = cache_ != nullptr ? cache_->find(key) : std::nullopt;
+    std::vector<std::byte> bytes;
+    if (!index) {
+        TRY(stored, read_index_bytes(footer));
+        bytes = std::move(stored);
+        index = cache_ != nullptr ? cache_->add(key, bytes) : ByteView(bytes);
+    }
+    ByteReader reader(*index);
     if (reader.get<uint32_t>() != kSkippableMagic || reader.get<uint32_t>() != footer.index_bytes)
         return corruption_error(index_offset, "invalid skippable frame header before the index");
     const auto header = reader.get<ArchiveHeader>();
@@ -246,9 +261,11 @@ Result<void> ArchiveReader::check_compressed_frame(size_t frame_number, ByteView
 }
 
 Result<ByteView> ArchiveReader::read_frame(size_t frame_number) {
+    const ArchiveCache::Key key{index_checksum_, frame_number, info_.hash};
+    if (const std::optional<ByteView> cached = cache_ != nullptr ? cache_->find(key) : std::nullopt) return *cached;
     TRY(end, decode_frame(frame_number));
-    if (end == frame_end(frame_number)) return ByteView(content_);
-    return corruption_error(frames_[frame_number].offset, kFrameEndMismatch);
+    if (end != frame_end(frame_number)) return corruption_error(frames_[frame_number].offset, kFrameEndMismatch);
+    return cache_ != nullptr ? cache_->add(key, content_) : ByteView(content_);
 }
 
 /// Decompresses a frame into content_, verifies its entries, and returns the position after the last entry.
@@ -386,6 +403,7 @@ Result<void> ArchiveReader::verify() {
 }
 
 Result<void> ArchiveReader::copy_with_new_index(io::Files& files, const std::string& path) {
+    CHECK(cache_ == nullptr);
     const io::ScopedFile file(files, path, io::OpenMode::truncate);
     if (!file) return file_error("cannot create", path, file.error());
     uint64_t offset = 0;
@@ -415,6 +433,7 @@ void ContentVerifier::add(ByteView frame) {
 }
 
 Result<void> ContentVerifier::finish(ArchiveReader& reader) {
+    CHECK(reader.cache_ == nullptr);
     const auto hash = std::bit_cast<ContentHash>(hasher_.finish());
     if (hash != reader.info().hash)
         return reader.corruption_error(

@@ -13,6 +13,8 @@
 
 namespace raftd::snapshot {
 
+class ArchiveCache;
+
 /// The range of entries to read.
 struct ArchiveReadRequest {
     /// Selects how `value` identifies the first entry to read. `index` selects the entry with that index,
@@ -38,8 +40,11 @@ class ArchiveReader {
 public:
     /// Opens the archive at `path` and verifies its index. Errors: not_found, damaged, too_new, io.
     static Result<ArchiveReader> open(io::Files& files, const std::string& path);
-    /// Opens the archive `expected` in `dir`, and also verifies that its index matches `expected`.
-    static Result<ArchiveReader> open(io::Files& files, const std::string& dir, const ArchiveInfo& expected);
+    /// Opens the archive `expected` in `dir`, and also verifies that its index matches `expected`. If `cache` is not
+    /// null, the reader shares the index and the decoded frames through it, so it may miss corruption of the file and
+    /// must not be used to verify or copy the file. The footer is always read from the file.
+    static Result<ArchiveReader> open(io::Files& files, const std::string& dir, const ArchiveInfo& expected,
+                                      ArchiveCache* cache = nullptr);
     /// Opens the archive at `path` without using its index or topic rows, which may be corrupt or missing. Reads the
     /// entire archive to locate the frames, and verifies the entries against `expected`. The reader has no topic rows.
     /// Errors: not_found, damaged, io.
@@ -60,8 +65,8 @@ public:
         const auto is_before = [&](const FrameRecord& frame) { return frame.before.index < index; };
         return static_cast<size_t>(std::ranges::partition_point(frames_, is_before) - frames_.begin()) - 1;
     }
-    /// Decompresses a frame, verifies its entries and returns them. The view is valid until the next read.
-    /// Errors: damaged, io.
+    /// Decompresses a frame, verifies its entries and returns them. The view is valid until the next read by
+    /// this reader or by one with the same cache. Errors: damaged, io.
     Result<ByteView> read_frame(size_t frame);
     /// Returns the compressed bytes of a frame after verifying only their checksum. The view is valid until
     /// the next read. Errors: damaged, io.
@@ -112,6 +117,8 @@ private:
     uint64_t frames_bytes_ = 0, topic_row_count_ = 0;
     uint64_t intact_file_bytes_ = 0;  // the size of the file with its original index
     bool has_row_times_ = false;
+    ArchiveCache* cache_ = nullptr;
+    uint64_t index_checksum_ = 0;
     std::vector<std::byte> compressed_, content_;
 };
 

@@ -384,10 +384,11 @@ void TailService::read(Tail& tail, wal::ReadRequest request) {
     request.bytes_max = std::min({request.bytes_max, tail.read_bytes, share});
     request.last_lsn = tail.to_lsn;
     tail.read_bytes = std::min(tail.read_bytes * kReadGrowth, kReadBytesMax);
-    reader_.read_from_files(request, tail.topic ? ReadFrom::any_file : ReadFrom::segments_or_archives,
-                            [this, key = tail.key, generation = tail.generation](const wal::ReadResult& result) {
-                                on_read_done(key, generation, result);
-                            });
+    const auto on_done = [this, key = tail.key, generation = tail.generation](const wal::ReadResult& result) {
+        on_read_done(key, generation, result);
+    };
+    reader_.read_from_files(request, tail.topic ? ReadFrom::any_file : ReadFrom::segments_or_archives, on_done,
+                            Sharing::shared);
 }
 
 void TailService::on_read_done(const Key& key, uint64_t generation, const wal::ReadResult& result) {

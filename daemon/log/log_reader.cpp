@@ -39,12 +39,13 @@ struct LogReader::ArchiveJob {
     std::string dir;
     snapshot::ArchiveInfo archive;
     snapshot::ArchiveReadRequest seek;
+    std::shared_ptr<snapshot::ArchiveCache> cache;  // null unless the read is shared
     Slice buffer;
     raftd::Result<snapshot::ArchiveReadResult> result{snapshot::ArchiveReadResult{}};
 
     void run(io::Files& files) noexcept { result = read(files); }
     raftd::Result<snapshot::ArchiveReadResult> read(io::Files& files) {
-        TRY(reader, snapshot::ArchiveReader::open(files, dir, archive));
+        TRY(reader, snapshot::ArchiveReader::open(files, dir, archive, cache.get()));
         return reader.read(seek, buffer.writable());
     }
 };
@@ -68,6 +69,8 @@ void LogReader::set_files(const snapshot::SnapshotManifest& manifest) {
     kept_version_ += kept_ != manifest.kept;
     kept_ = manifest.kept;
     kept_as_of_ = manifest.kept_as_of;
+    // Erased records must not stay in memory. The worker may be using the old cache, which ends with its last job.
+    cache_ = std::make_shared<snapshot::ArchiveCache>();
     archive_bytes_ = kept_file_bytes_ = 0;
     for (const auto& file : kept_) kept_file_bytes_ += file.file_bytes;
     for (const auto& archive : archives_) archive_bytes_ += archive.file_bytes;
@@ -87,10 +90,10 @@ const snapshot::ArchiveInfo* LogReader::archive_containing(const wal::ReadReques
     return found == archives_.end() ? nullptr : &*found;
 }
 
-void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, Callback callback) {
+void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, Callback callback, Sharing sharing) {
     ++context_.counters.log_reads;
     const snapshot::ArchiveInfo* archive = from != ReadFrom::segments ? choose_archive(request) : nullptr;
-    PendingRead pending{request, from, std::move(callback)};
+    PendingRead pending{request, from, std::move(callback), sharing};
     if (from == ReadFrom::kept_files_first)
         if (const auto* file = snapshot::find_archive(kept_, Index{request.value}))
             return read_archive(*file, std::move(pending), 0);
@@ -115,6 +118,7 @@ void LogReader::read_archive(const snapshot::ArchiveInfo& archive, PendingRead p
     auto job = std::make_unique<ArchiveJob>();
     job->dir = context_.dir.path + "/snapshot";
     job->archive = archive;
+    if (pending.sharing == Sharing::shared) job->cache = cache_;
     job->seek = {static_cast<snapshot::ArchiveReadRequest::By>(request.by), request.value, request.last_index,
                  request.bytes_max, request.last_lsn};
     const uint64_t read_bytes = std::min(request.bytes_max, archive.content_bytes);

@@ -4,6 +4,7 @@
 
 #include <deque>
 #include <functional>
+#include <memory>
 #include <optional>
 #include <set>
 #include <string>
@@ -11,6 +12,7 @@
 
 #include "daemon/context.h"
 #include "daemon/log/replica.h"
+#include "snapshot/archive_cache.h"
 #include "snapshot/snapshot_dir.h"
 #include "wal/wal.h"
 
@@ -24,6 +26,10 @@ namespace raftd::daemon {
 /// no item ends within the requested range, and `discarded` if a snapshot has just replaced the file.
 /// `kept_files_first` requires a read by index, and also uses a kept file where it overlaps an archive.
 enum class ReadFrom : uint8_t { segments, segments_or_archives, any_file, kept_files_first };
+
+/// Whether a read of an archive or a kept file shares decoded frames with other reads. A shared read may not notice
+/// that the file has become corrupt, so only reads for clients' tails are shared.
+enum class Sharing : uint8_t { none, shared };
 
 /// Reads log entries synchronously from the in-memory buffer, or asynchronously from segments and archives.
 class LogReader {
@@ -41,7 +47,8 @@ public:
     bool is_in_memory(Index index) const { return replica_.buffer().contains(index); }
     using Callback = std::function<void(wal::ReadResult& result)>;
     /// Starts an asynchronous read. A later call of deliver_results() passes the result to `callback`.
-    void read_from_files(const wal::ReadRequest& request, ReadFrom from, Callback callback);
+    void read_from_files(const wal::ReadRequest& request, ReadFrom from, Callback callback,
+                         Sharing sharing = Sharing::none);
     /// Runs the callbacks of all finished reads, in order of completion.
     void deliver_results();
     /// Returns how long segment reads have been outstanding without any read completing, or zero if none is
@@ -53,7 +60,7 @@ public:
     /// Returns the names of the archives and other snapshot files that were found corrupt and await repair.
     std::set<std::string>& corrupt_files() { return corrupt_files_; }
 
-    /// Sets the archives and the kept files of the current snapshot.
+    /// Sets the archives and the kept files of the current snapshot, and empties the cache.
     void set_files(const snapshot::SnapshotManifest& manifest);
     const std::vector<snapshot::ArchiveInfo>& archives() const { return archives_; }
     uint64_t archive_bytes() const { return archive_bytes_; }  // total file size
@@ -64,6 +71,8 @@ public:
     /// Returns a number that changes whenever kept_files() does.
     uint64_t kept_version() const { return kept_version_; }
     uint64_t kept_file_bytes() const { return kept_file_bytes_; }
+    /// Returns the cache of the shared reads. Only jobs on io::WorkQueue::read may access it.
+    const std::shared_ptr<snapshot::ArchiveCache>& cache() const { return cache_; }
     /// Returns true if the named file is still part of the snapshot, which distinguishes a lost archive from
     /// a trimmed archive. Set by Compaction.
     std::function<bool(const std::string& name)> is_live_file;
@@ -74,6 +83,7 @@ private:
         wal::ReadRequest request;
         ReadFrom from;
         Callback callback;
+        Sharing sharing;
     };
     struct CompletedRead {
         Callback callback;
@@ -90,6 +100,7 @@ private:
     Replica& replica_;
     wal::Wal& wal_;
     std::vector<snapshot::ArchiveInfo> archives_, kept_;
+    std::shared_ptr<snapshot::ArchiveCache> cache_ = std::make_shared<snapshot::ArchiveCache>();
     Index kept_as_of_{};
     uint64_t archive_bytes_ = 0, kept_file_bytes_ = 0, kept_version_ = 0;
     uint64_t last_cookie_ = 0;

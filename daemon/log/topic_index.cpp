@@ -51,6 +51,7 @@ struct TopicIndex::ArchiveSearch {
     std::string dir;
     std::vector<snapshot::ArchiveInfo> archives;
     TopicQuery query;
+    std::shared_ptr<snapshot::ArchiveCache> cache;
     TopicRanges found;
     std::optional<std::string> corrupt_archive;
 
@@ -68,7 +69,7 @@ struct TopicIndex::ArchiveSearch {
         }
     }
     Result<std::vector<TopicRow>> read_rows(io::Files& files, const snapshot::ArchiveInfo& archive) const {
-        TRY(reader, snapshot::ArchiveReader::open(files, dir, archive));
+        TRY(reader, snapshot::ArchiveReader::open(files, dir, archive, cache.get()));
         return reader.find_topic_rows(query);
     }
 };
@@ -206,6 +207,7 @@ void TopicIndex::find_in_files(std::span<const snapshot::ArchiveInfo> files, con
     job->dir = context_.dir.path + "/snapshot";
     job->archives.assign(searched.begin(), searched.end());
     job->query = query;
+    job->cache = reader_.cache();
     auto on_done = [this, then = std::move(callback)](std::unique_ptr<ArchiveSearch> done) {
         if (done->corrupt_archive && reader_.is_live_file(*done->corrupt_archive))
             reader_.corrupt_files().insert(*done->corrupt_archive);

@@ -15,7 +15,6 @@ struct LogReaderArchiveTest : testing::Test, LogComponents {
     void SetUp() override {
         log.now_ms = 10;
         write(log.records(1, 4));
-        snapshot::SnapshotManifest manifest;
         manifest.archives = {make_archive(10), make_archive(100'000)};
         reader->set_files(manifest);
         rig.wal->reset(end);
@@ -32,13 +31,17 @@ struct LogReaderArchiveTest : testing::Test, LogComponents {
         }
         return writer.finish(files()).value();
     }
-    wal::ReadResult read(const wal::ReadRequest& request) {
+    wal::ReadResult read(const wal::ReadRequest& request, Sharing sharing = Sharing::none) {
         wal::ReadResult outcome;
-        reader->read_from_files(request, ReadFrom::segments_or_archives,
-                                [&](wal::ReadResult& result) { outcome = result; });
+        reader->read_from_files(
+            request, ReadFrom::segments_or_archives, [&](wal::ReadResult& result) { outcome = result; }, sharing);
         settle();
         return outcome;
     }
+    wal::ReadCode read_entry_4(Sharing sharing) { return read({By::index, 4, 1, end.index}, sharing).code; }
+    std::string path_of_entry_4() const { return "d/snapshot/" + manifest.archives.back().name(); }
+
+    snapshot::SnapshotManifest manifest;
 };
 
 TEST_F(LogReaderArchiveTest, FindsFirstEntryAtOrAfterTime) {
@@ -71,6 +74,53 @@ TEST_F(LogReaderArchiveTest, MissingFileIsCorruptionUnlessTrimmed) {
                   is_needed ? wal::ReadCode::corrupt : wal::ReadCode::discarded);
         EXPECT_EQ(reader->corrupt_files().contains(name), is_needed);
     }
+}
+
+TEST_F(LogReaderArchiveTest, RepeatedSharedReadReadsOnlyTheFooter) {
+    ASSERT_EQ(read_entry_4(Sharing::shared), wal::ReadCode::ok);
+    const uint64_t before = rig.storage.bytes_read();
+    const wal::ReadResult shared = read({By::index, 5, 1 << 20, end.index}, Sharing::shared);
+    EXPECT_EQ(rig.storage.bytes_read() - before, sizeof(snapshot::ArchiveFooter));
+    EXPECT_TRUE(std::ranges::equal(shared.entries.view(), read({By::index, 5, 1, end.index}).entries.view()));
+}
+
+// The scrubber, backups and copies use unshared reads.
+TEST_F(LogReaderArchiveTest, CacheHidesNoCorruptionFromOtherReadsAndEndsWithTheSnapshot) {
+    ASSERT_EQ(read_entry_4(Sharing::shared), wal::ReadCode::ok);
+    ASSERT_TRUE(rig.storage.flip_bit(path_of_entry_4(), 20, 1));
+    EXPECT_EQ(read_entry_4(Sharing::shared), wal::ReadCode::ok);
+    EXPECT_EQ(read_entry_4(Sharing::none), wal::ReadCode::corrupt);
+    reader->set_files(manifest);
+    for (int i = 0; i < 2; ++i) EXPECT_EQ(read_entry_4(Sharing::shared), wal::ReadCode::corrupt);
+}
+
+// A repair renames its file before the reader learns of it, and the new file may be compressed differently.
+TEST_F(LogReaderArchiveTest, CacheServesNothingOfReplacedOrRemovedFile) {
+    reader->is_live_file = [](const std::string&) { return false; };
+    const snapshot::ArchiveInfo& archive = manifest.archives.back();
+    const wal::ReadResult entries = read({By::index, 4, 1 << 20, archive.last()}, Sharing::shared);
+    snapshot::ArchiveWriter writer("d/snapshot", archive.before, 19);
+    ASSERT_TRUE(writer.add(files(), entries.entries.view()));
+    const uint64_t file_bytes = writer.finish(files()).value().file_bytes;
+    ASSERT_NE(file_bytes, archive.file_bytes);
+    const uint64_t before = rig.storage.bytes_read();
+    EXPECT_EQ(read_entry_4(Sharing::shared), wal::ReadCode::ok);
+    EXPECT_GE(rig.storage.bytes_read() - before, file_bytes);
+    ASSERT_EQ(rig.storage.remove(path_of_entry_4()), 0);
+    EXPECT_EQ(read_entry_4(Sharing::shared), wal::ReadCode::discarded);
+}
+
+TEST(ArchiveCache, EvictsOldestPartsAndRefusesOversizedPart) {
+    using snapshot::ArchiveCache;
+    ArchiveCache cache;
+    const auto add = [&](uint64_t number, uint64_t bytes) {
+        std::vector<std::byte> part(bytes);
+        EXPECT_EQ(cache.add({.part = number}, part).size(), bytes);
+    };
+    for (uint64_t number = 0; number < 5; ++number) add(number, ArchiveCache::kBytesMax / 4);
+    add(5, ArchiveCache::kBytesMax);
+    for (uint64_t number = 0; number < 6; ++number)
+        EXPECT_EQ(cache.find({.part = number}).has_value(), number >= 2 && number < 5) << number;
 }
 
 // Each corrupt entry is logged as an error and queued for a scan.
