@@ -24,9 +24,11 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         clients/snapshot_requests.cpp
         clients/status_requests.cpp
         clients/tail_service.cpp
+        clients/tail_waits.cpp
         clients/topic_service.cpp
         clients/topic_tail.cpp
         clients/verify_requests.cpp
+        clients/waiting_tails.cpp
         event_log.cpp
         health.cpp
         log/applier.cpp

@@ -66,7 +66,7 @@ struct Node::Impl {
                                    applier,    compaction, installer,
                                    disk,       appends,    follower_latencies,
                                    cursor_lag, limits,     backup_requests,
-                                   gateways,   eraser};
+                                   gateways,   eraser,     tails};
     RequestRouter router{context,
                          replica,
                          clients,

@@ -9,7 +9,6 @@
 namespace raftd::daemon {
 namespace {
 
-constexpr Duration kProgressInterval = milliseconds(100);
 constexpr uint64_t kBudgetPerWork = 32;    // in bytes; a turn visits about 65,000 topics, or those of one pattern
 constexpr uint64_t kTopicsPerRecord = 64;  // scanning a record is assumed to cost as much as visiting this many topics
 
@@ -19,6 +18,7 @@ void TailService::on_applied(const EntryHeader& header, const ApplyResult& effec
     const Index index{header.index};
     if (effects.keeping || !effects.deleted_topics.empty() || index != last_applied_ + 1) floors_changed_ = index;
     last_applied_ = index;
+    if (header.topic != kNoTopic && !parked_.empty()) appended_topics_.push_back(header.topic);
 }
 
 /// Returns a value that changes with the floors in the topic table, including when a snapshot replaces the state.

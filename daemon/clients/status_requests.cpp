@@ -102,7 +102,8 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
                                const Compaction& compaction, const SnapshotInstaller& installer,
                                const DiskMonitor& disk, const AppendService& appends,
                                const FollowerLatencies& followers, CursorLag& cursor_lag, const LimitMonitor& limits,
-                               const BackupRequests& backups, const GatewayService& gateways, const Eraser& eraser)
+                               const BackupRequests& backups, const GatewayService& gateways, const Eraser& eraser,
+                               const TailService& tails)
     : context_(context),
       replica_(replica),
       wal_(wal),
@@ -119,7 +120,8 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
       limits_(limits),
       backups_(backups),
       gateways_(gateways),
-      eraser_(eraser) {}
+      eraser_(eraser),
+      tails_(tails) {}
 
 void StatusRequests::handle_status(const Requester& from, const pb::Request& request) {
     pb::Response response;
@@ -335,6 +337,7 @@ std::string StatusRequests::dump_text() const {
     line("buffer_bytes", replica_.buffer().bytes());
     line("chunk_bytes", Chunk::live_bytes());
     line("clients", clients_.count());
+    line("tail_visits", tails_.visit_count());
     const State& state = applier_.state();
     line("state_applied", raw(state.applied()));
     line("state_stored", raw(applier_.stored_index()));

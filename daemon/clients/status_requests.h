@@ -7,6 +7,7 @@
 #include "daemon/clients/gateway_service.h"
 #include "daemon/clients/limit_monitor.h"
 #include "daemon/clients/responses.h"
+#include "daemon/clients/tail_service.h"
 #include "daemon/log/applier.h"
 #include "daemon/log/disk_monitor.h"
 #include "daemon/peers/follower_latencies.h"
@@ -27,7 +28,8 @@ public:
                    const LogReader& reader, const Applier& applier, const Compaction& compaction,
                    const SnapshotInstaller& installer, const DiskMonitor& disk, const AppendService& appends,
                    const FollowerLatencies& followers, CursorLag& cursor_lag, const LimitMonitor& limits,
-                   const BackupRequests& backups, const GatewayService& gateways, const Eraser& eraser);
+                   const BackupRequests& backups, const GatewayService& gateways, const Eraser& eraser,
+                   const TailService& tails);
     /// Responds with this member's role, log positions, disk usage, alarms, counters and view of its peers.
     void handle_status(const Requester& from, const pb::Request& request);
     /// Responds with the latency histograms for log writes, commits and followers.
@@ -63,6 +65,7 @@ private:
     const BackupRequests& backups_;
     const GatewayService& gateways_;
     const Eraser& eraser_;
+    const TailService& tails_;
 };
 
 }  // namespace raftd::daemon

@@ -48,8 +48,8 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     proto::TailOpen open;
     if (!proto::read_fixed(frame.bytes.view(), open)) return false;
     Key key{conn.id, frame.stream};
-    if (tails_.contains(key)) return false;
-    const Quota quota{conn.usage->tails, tails_.size(), context_.options.settings.limits.tails_max};
+    if (tails_.contains(key) || parked_.contains(key)) return false;
+    const Quota quota{conn.usage->tails, tails_.size() + parked_.size(), context_.options.settings.limits.tails_max};
     if (context_.stopping || !has_capacity(quota, conn.is_admin_socket)) {
         send_end(key, TailCode::busy);
         return true;
@@ -140,7 +140,7 @@ bool TailService::exceeds_max_lag(const Tail& tail) const {
 }
 
 Instant TailService::deadline() const {
-    Instant at = kNever;
+    Instant at = reports_at_;
     for (const auto& [key, tail] : tails_) {
         if (tail.phase == Phase::streaming && context_.now < tail.linger_until && tail.next <= committed_.index)
             at = std::min(at, tail.linger_until);
@@ -160,6 +160,7 @@ Instant TailService::catch_up_deadline(const Tail& tail) const {
 bool TailService::on_credit(ClientConn& conn, const io::Frame& frame) {
     proto::TailCredit grant;
     if (!proto::read_fixed(frame.bytes.view(), grant)) return false;
+    wake({conn.id, frame.stream});
     auto found = tails_.find({conn.id, frame.stream});
     if (found == tails_.end()) return true;  // the tail has already ended
     uint64_t& credit = found->second.credit;
@@ -168,6 +169,7 @@ bool TailService::on_credit(ClientConn& conn, const io::Frame& frame) {
 }
 
 bool TailService::on_close(ClientConn& conn, const io::Frame& frame) {
+    wake({conn.id, frame.stream});
     if (tails_.erase({conn.id, frame.stream}) != 0) {
         --conn.tails;
         --conn.usage->tails;
@@ -176,6 +178,8 @@ bool TailService::on_close(ClientConn& conn, const io::Frame& frame) {
 }
 
 void TailService::on_client_closed(const ClientConn& conn) {
+    for (auto at = parked_.lower_bound({conn.id, 0}); at != parked_.end() && at->first.first == conn.id;)
+        wake((at++)->first);
     tails_.erase(tails_.lower_bound({conn.id, 0}), tails_.upper_bound({conn.id, UINT32_MAX}));
     conn.usage->tails -= conn.tails;
 }
@@ -219,17 +223,21 @@ bool TailService::can_send(const Tail& tail) const { return context_.world.netwo
 
 bool TailService::serve(const LogPoint& committed) {
     committed_ = committed;
+    wake_tails();
     // Visiting the topics of patterns needs no credit, so it has its own budget and cannot starve the other tails.
     uint64_t budget = kTurnBytesMax, pattern_budget = kTurnBytesMax;
     bool more = false;
     has_waiters_ = false;
     for (auto at = tails_.begin(); at != tails_.end();) {
         Tail& tail = at->second;
-        if (!tail.done) more |= serve_one(tail, tail.pattern ? pattern_budget : budget);
+        ++visit_count_;
+        const bool has_more = !tail.done && serve_one(tail, tail.pattern ? pattern_budget : budget);
+        more |= has_more;
         if (!tail.done) {
             if (tail.phase == Phase::catching_up || (tail.follow && tail.next > committed_.index)) has_waiters_ = true;
             if (tail.phase == Phase::awaiting_start || (tail.follow && tail.topic)) has_waiters_ = true;
             ++at;
+            if (!has_more) park_if_idle(tail);
             continue;
         }
         if (ClientConn* conn = clients_.find(tail.key.first)) {
@@ -497,6 +505,7 @@ void TailService::put_topic_names(std::vector<TopicId> topics, ByteWriter& out) 
 
 void TailService::on_sent(Tail& tail, uint64_t bytes, bool is_caught_up) {
     tail.announced = true;
+    if (bytes != 0) tail.idle_turns = 0;
     tail.credit -= std::min(tail.credit, bytes);
     if (is_caught_up) tail.linger_until = context_.now + tail.linger;
     ++context_.counters.tail_frames;

@@ -4,7 +4,8 @@
 //
 // A tail of one topic filters the applied entries in the ranges that the topic index returns
 // (daemon/clients/topic_tail.cpp). A tail of a pattern uses the same filter, but scans the log
-// (daemon/clients/pattern_tail.cpp). Loop thread only.
+// (daemon/clients/pattern_tail.cpp). A turn visits only the tails that may have something to send
+// (daemon/clients/waiting_tails.cpp). Loop thread only.
 #pragma once
 
 #include <algorithm>
@@ -13,6 +14,7 @@
 
 #include "base/codec.h"
 #include "daemon/clients/clients.h"
+#include "daemon/clients/tail_waits.h"
 #include "daemon/log/log_reader.h"
 #include "daemon/log/topic_index.h"
 #include "daemon/state/state.h"
@@ -47,11 +49,14 @@ public:
     /// lingering or reports its progress.
     Instant deadline() const override;
     /// Returns true if a tail is waiting for the commit index to advance.
-    bool has_waiters() const { return has_waiters_; }
+    bool has_waiters() const { return has_waiters_ || !parked_.empty(); }
+    /// Returns how often serve() has visited a tail since startup.
+    uint64_t visit_count() const { return visit_count_; }
 
 private:
     static constexpr uint64_t kFrameBytesMax = 256u << 10;  // a single entry may exceed this
-    using Key = std::pair<io::ConnId, uint32_t>;
+    static constexpr Duration kProgressInterval = milliseconds(100);
+    using Key = TailKey;
     /// A time on both the monotonic and the wall clock. Using both keeps a suspended machine or a clock that
     /// is set back from making stale data look fresh.
     struct DualTimestamp {
@@ -131,6 +136,15 @@ private:
         std::optional<TopicTail> topic{};  // also set for a pattern
         std::optional<PatternTail> pattern{};
         std::shared_ptr<const Principal> caller{};
+        uint32_t idle_turns = 0;  // visits since the tail last sent entries, up to the number that allows parking
+        TailWait wait{};          // valid while the tail is parked
+    };
+    /// The values apart from new batches on which a tail at the end of its topic or pattern depends.
+    struct TailInputs {
+        Index floors_changed{};
+        Lsn first_lsn{};
+        Index base{}, kept_as_of{};
+        bool operator==(const TailInputs&) const = default;
     };
 
     static bool read_selection(ByteView request, uint32_t flags, Tail& tail);
@@ -155,11 +169,21 @@ private:
     void put_topic_names(std::vector<TopicId> topics, ByteWriter& out) const;
     void on_sent(Tail& tail, uint64_t bytes, bool is_caught_up);
 
+    // Waiting tails
+    std::optional<TailWait> find_wait(const Tail& tail) const;
+    void park_if_idle(Tail& tail);
+    void wake(const Key& key);
+    void wake_tails();
+    void schedule_reports();
+    void wake_reporters();
+    void check_parked() const;
+
     // Topic tails
     void seek_topic(Tail& tail);
     std::optional<snapshot::NamedTopic> find_topic(Tail& tail);
     bool serve_topic(Tail& tail, uint64_t& budget);
     void wait_or_end_topic(Tail& tail, const snapshot::TopicRecord& topic);
+    static void advance_idle_topic(Tail& tail, const LogPoint& point);
     bool select_topic_range(Tail& tail);
     void find_topic_ranges(Tail& tail);
     void read_topic(Tail& tail, uint64_t& budget);
@@ -203,7 +227,14 @@ private:
     TopicIndex& topic_index_;
     Clients& clients_;
     const State& state_;
-    std::map<Key, Tail> tails_;
+    std::map<Key, Tail> tails_;   // the tails that each turn visits
+    std::map<Key, Tail> parked_;  // Invariant: exactly these tails are in waits_, and none has a pending read
+    TailWaits waits_;
+    LogPoint scanned_;                      // no parked tail selects an applied entry up to this point
+    std::vector<TopicId> appended_topics_;  // the topics of the batches after scanned_, if any tail is parked
+    TailInputs inputs_;                     // as of scanned_
+    Instant reports_at_ = kNever;           // when the parked tails report their progress
+    uint64_t visit_count_ = 0;
     std::map<ReadId, std::pair<Key, uint64_t>> reads_;
     LogPoint committed_;
     Index last_applied_{}, floors_changed_{};  // as reported to on_applied()

@@ -125,8 +125,14 @@ void TailService::wait_or_end_topic(Tail& tail, const snapshot::TopicRecord& top
     if (read.time_ms == 0) read.is_start_open = false;
     if (!tail.announced) send_topic(tail, {read.is_start_open ? Position{} : read.position});
     if (read.position >= read.stop) return end(tail, proto::TailCode::end, topic.next_position - 1);
-    tail.next = read.index_min = state_.applied() + 1;
-    if (read.time_ms == 0) read.lsn_min = state_.point().lsn_next;
+    advance_idle_topic(tail, state_.point());
+}
+
+/// Records that the tail's topic has no unsent record up to `point`.
+void TailService::advance_idle_topic(Tail& tail, const LogPoint& point) {
+    TopicTail& read = *tail.topic;
+    tail.next = read.index_min = point.index + 1;
+    if (read.time_ms == 0) read.lsn_min = point.lsn_next;
 }
 
 /// Advances the tail to the next range that the index has returned. Returns false if no range remains.

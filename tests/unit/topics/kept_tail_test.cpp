@@ -77,6 +77,18 @@ struct KeptTails : TopicFixture {
         harness.deliver(harness.client(), pattern_frame(stream, pattern, read, accepted_loss), false);
         return stream;
     }
+    uint32_t follow_log(Start start, uint64_t value, uint64_t to_lsn = 0) {
+        const uint32_t stream = new_stream();
+        const proto::TailOpen open{
+            sizeof(proto::TailOpenWithOptions), proto::kTailFollow, start, 0, value, to_lsn, kAmpleCredit};
+        send_fixed(proto::FrameType::tail_open, stream, proto::TailOpenWithOptions{open, proto::kTailCanWait});
+        return stream;
+    }
+    /// Runs enough turns for the member to stop visiting the idle tails.
+    void let_tails_park() {
+        for (int i = 0; i < 20; ++i) run_turn();
+        harness.run_for(milliseconds(1));  // collects the frames of those turns
+    }
     /// Runs for `time` and returns the LSNs that the tail has received. Stores the last frame in `last_frame`.
     TailResult collect_lsns(uint32_t stream, Duration time = milliseconds(500)) {
         harness.run_for(time);
@@ -296,6 +308,116 @@ TEST_F(KeptTails, PatternFollowsNewTopicsAndReportsProgress) {
     EXPECT_EQ(frame_count, frames) << "commands are not progress";
     add(create("new/1"), 2), add(kNoTopic), add(create("new/2"));
     EXPECT_EQ(collect_lsns(stream), (TailResult{{51, 52, 54}, {}, 0}));
+}
+
+// The writer's latency must not depend on the number of tails that its records do not concern.
+TEST_F(KeptTails, AppendsDoNotVisitWaitingTails) {
+    constexpr uint64_t kEach = 20;
+    const TopicRead at_end{Start::end, 0, 0, proto::kTailFollow};
+    std::vector<uint32_t> of_topic, of_pattern;
+    for (uint64_t i = 0; i < kEach; ++i) {
+        of_topic.push_back(open_tail(b, at_end));
+        // The first pattern's literal is a prefix of `audit/a`, but the pattern does not cover that name.
+        of_pattern.push_back(open_pattern(i % 2 == 0 ? "audit@*" : "audit/b*", at_end));
+        follow_log(Start::lsn, 1000 + i), follow_log(Start::index, 1000 + i);
+        follow_log(Start::time_ms, now_ms() + 3'600'000);
+    }
+    let_tails_park();
+    const uint64_t visits = dump_value("tail_visits"), frames = dump_value("tail_frames");
+    const Instant start = harness.kernel.now();
+    for (int i = 0; i < 100; ++i) add(a), add(kNoTopic);
+    harness.run_for(milliseconds(110));
+    const auto reports_max = static_cast<uint64_t>((harness.kernel.now() - start).ns / milliseconds(100).ns);
+    EXPECT_LE(dump_value("tail_visits") - visits, kEach * reports_max);
+    EXPECT_EQ(dump_value("tail_visits") - visits, dump_value("tail_frames") - frames) << "only reports need visits";
+    EXPECT_EQ(collect_lsns(of_pattern[0], {}), TailResult{});
+    EXPECT_EQ(last_frame.next, Lsn{201});
+    EXPECT_EQ(status().tails(), 5 * kEach);
+
+    add(b);
+    harness.run_for(milliseconds(30));
+    for (uint64_t i = 0; i < kEach; ++i) {
+        EXPECT_EQ(collect(of_topic[i], {}).positions, Positions{1});
+        EXPECT_EQ(collect_lsns(of_pattern[i], {}).positions, i % 2 == 0 ? Positions{} : Positions{201});
+    }
+    let_tails_park();
+    disconnect(harness.client());
+    harness.reconnect_client(Principal{harness.genesis.cluster_id, {}, Permissions::all(), "writer"});
+    const uint64_t visits_at_close = dump_value("tail_visits");
+    add(b);
+    harness.run_for(milliseconds(110));
+    EXPECT_EQ(dump_value("tail_visits"), visits_at_close);
+}
+
+// Each event must reach the tail at once, and not with the next report of progress.
+TEST_F(KeptTails, WaitingTailsWakeAtTheirStartOrEnd) {
+    const uint64_t later_ms = now_ms() + 1000;
+    const uint32_t at_lsn = follow_log(Start::lsn, 4), at_time = follow_log(Start::time_ms, later_ms);
+    const uint32_t until_lsn = follow_log(Start::time_ms, later_ms, 2);
+    const uint32_t at_index = follow_log(Start::index, raw(last()) + 3);
+    const uint32_t bounded = open_pattern("new/*", {Start::lsn, 1, 3, proto::kTailFollow});
+    const uint32_t deleted = open_tail(b, {Start::end, 0, 0, proto::kTailFollow});
+    const auto expect_woken = [&](const std::set<uint32_t>& expected, const std::function<void()>& event) {
+        let_tails_park();
+        harness.unhandled.clear();
+        event();
+        harness.run_for(milliseconds(15));
+        std::set<uint32_t> woken;
+        for (const NodeHarness::SentFrame& sent : harness.unhandled)
+            if (sent.header.stream != bounded || sent.type() == proto::FrameType::tail_end)
+                woken.insert(sent.header.stream);
+        EXPECT_EQ(woken, expected);
+    };
+    const auto append_one = [&] { add(a); };
+    expect_woken({}, append_one);
+    expect_woken({until_lsn, at_index}, append_one);
+    expect_woken({at_index, at_lsn, bounded}, append_one);
+    EXPECT_EQ(collect_lsns(bounded, {}).code, Code::end);
+    expect_woken({at_index, at_lsn, deleted}, [&] { rpc(deletion_of(b)); });
+    harness.run_for(seconds(1));
+    expect_woken({at_index, at_lsn, at_time}, append_one);
+}
+
+TEST_F(KeptTails, WaitingTailsIgnoreTrimsOfOtherRecords) {
+    const TopicId quiet = create("quiet");
+    const uint32_t of_topic = open_tail(quiet, {Start::lsn, 1, 0, proto::kTailFollow});
+    const uint32_t of_pattern = open_pattern("q*", {Start::lsn, 1, 0, proto::kTailFollow});
+    let_tails_park();
+    fill();
+    trim(161);
+    wait_for_files();
+    harness.run_for(seconds(1));
+    const uint64_t reads = dump_value("log_reads");
+    add(quiet);
+    EXPECT_EQ(collect(of_topic), (TailResult{{1}, {}, 0}));
+    EXPECT_EQ(collect_lsns(of_pattern), (TailResult{{161}, {}, 0}));
+    EXPECT_EQ(dump_value("log_reads"), reads);
+}
+
+// All tails miss the first frame at the same time.
+TEST_F(KeptTails, ConcurrentTailsReadEachFrameOnce) {
+    fill();
+    for (const bool is_kept : {false, true}) {
+        SCOPED_TRACE(is_kept);
+        if (is_kept) trim(151), wait_for_files();
+        harness.run_for(seconds(1));
+        const snapshot::SnapshotManifest& snapshot = *harness.node().snapshot();
+        const uint64_t reads = dump_value("log_reads");
+        uint64_t frame_reads = 0;  // of the first frame of any file
+        harness.storage.fault_hook = [&](uint64_t, const DiskCall& call) {
+            frame_reads += call.op == DiskOp::read && call.offset == 0 && call.path.ends_with(".zst");
+            return DiskFault{};
+        };
+        std::vector<uint32_t> streams;
+        for (int i = 0; i < 10; ++i) streams.push_back(open_pattern("audit/*", {}));
+        const uint32_t of_a = open_tail(a, {});
+        for (const uint32_t stream : streams) EXPECT_EQ(collect_lsns(stream), ended(audit(1, 160)));
+        EXPECT_EQ(collect(of_a), through(1, 96));
+        harness.storage.fault_hook = {};
+        EXPECT_GT(dump_value("log_reads") - reads, 20u);
+        EXPECT_GE(frame_reads, 1u);
+        EXPECT_LE(frame_reads, snapshot.file_count());
+    }
 }
 
 // Any reader may list the rules. With many topics, several lists in one turn would delay the leader's heartbeats.
