@@ -16,7 +16,7 @@ Subcommands, each with its own --help:
   state       measure how long applying entries blocks the event loop, with every table at its limit
   scale       compare a member that has a very long log with one that has an empty log
   build       measure full and incremental build times
-  readers     measure how quickly a gateway delivers new records to many HTTP readers
+  readers     measure the delivery of new records to many HTTP readers, and a writer next to many native tails
   topics      compare appends and reads with and without topics
   retention   measure the cost of keeping topics longer than the log
   transports  compare HTTP and TLS with the native protocol
