@@ -26,6 +26,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         clients/tail_service.cpp
         clients/tail_waits.cpp
         clients/topic_service.cpp
+        clients/topic_set_tail.cpp
         clients/topic_tail.cpp
         clients/verify_requests.cpp
         clients/waiting_tails.cpp

@@ -356,16 +356,23 @@ Result<std::vector<TimedRow>> ArchiveReader::read_topic_block(size_t block) {
     return rows;
 }
 
-Result<std::vector<TopicRow>> ArchiveReader::find_topic_rows(const TopicQuery& query) {
-    auto block = std::partition_point(topic_blocks_.begin(), topic_blocks_.end(),
-                                      [&](const TopicBlockRecord& record) { return query.is_after(record.last); });
+Result<std::vector<TopicRow>> ArchiveReader::find_topic_rows(const std::vector<TopicQuery>& queries) {
     std::vector<TopicRow> selected;
-    for (; block != topic_blocks_.end() && selected.empty(); ++block) {
-        TRY(rows, read_topic_block(static_cast<size_t>(block - topic_blocks_.begin())));
-        for (const TimedRow& row : rows)
-            if (row.topic == query.topic && !query.is_after(row) && row.time_max_ms >= query.time_min_ms)
-                selected.push_back(row);
-        if (block->last.topic != query.topic) break;
+    std::vector<TimedRow> rows;  // of the block `loaded`
+    auto loaded = topic_blocks_.end();
+    for (const TopicQuery& query : queries) {
+        auto block = std::partition_point(topic_blocks_.begin(), topic_blocks_.end(),
+                                          [&](const TopicBlockRecord& record) { return query.is_after(record.last); });
+        for (; block != topic_blocks_.end(); ++block) {
+            if (std::exchange(loaded, block) != block) {
+                TRY(block_rows, read_topic_block(static_cast<size_t>(block - topic_blocks_.begin())));
+                rows = std::move(block_rows);
+            }
+            for (const TimedRow& row : rows)
+                if (row.topic == query.topic && !query.is_after(row) && row.time_max_ms >= query.time_min_ms)
+                    selected.push_back(row);
+            if (block->last.topic != query.topic) break;
+        }
     }
     return selected;
 }

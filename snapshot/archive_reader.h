@@ -77,9 +77,9 @@ public:
     /// Copies the first entry even if it exceeds that limit. If the first entry does not fit in `into`,
     /// succeeds without copying and sets ArchiveReadResult::bytes_needed. Errors: damaged, io.
     Result<ArchiveReadResult> read(const ArchiveReadRequest& request, MutableBytes into);
-    /// Returns the first topic rows that `query` selects, up to one block. The result is empty only if no row matches.
-    /// Errors: damaged, io.
-    Result<std::vector<TopicRow>> find_topic_rows(const TopicQuery& query);
+    /// Returns the topic rows that `queries` select, in sort order. The queries must be in order of topic. Reads no
+    /// block of rows twice. Errors: damaged, io.
+    Result<std::vector<TopicRow>> find_topic_rows(const std::vector<TopicQuery>& queries);
     /// Returns all topic rows in sort order. Errors: damaged, io.
     Result<std::vector<TopicRow>> read_topic_rows();
     /// Reads all topic rows and verifies their checksums and order. Returns the sum of the rows' individual checksums.

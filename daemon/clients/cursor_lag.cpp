@@ -144,7 +144,7 @@ void CursorLag::search_topic(const CursorId& id, snapshot::TopicQuery query) {
         samples_[id] = {query.position, {}, 0, context_.now, samples_[id].requested_at};
         return finish_read();
     }
-    topic_index_.find(query, [this, id, query](const TopicRanges& found) {
+    topic_index_.find({query}, [this, id, query](const TopicRanges& found) {
         if (found.ranges.empty()) return search_topic(id, {query.topic, query.position, found.upto + 1});
         read_range(id, query, {std::max(query.from, found.ranges.front().first), found.ranges.front().last});
     });

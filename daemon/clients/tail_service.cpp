@@ -22,6 +22,8 @@ constexpr uint64_t kTurnBytesMax = 4u << 20;            // for all tails of patt
 constexpr int64_t kLagMsMax = int64_t{UINT32_MAX} * 2;  // larger than any max_lag_ms
 
 bool is_well_formed(const proto::TailOpen& open) {
+    if (open.flags == (proto::kTailTopicSet | proto::kTailLinearizable))
+        return open.from == TailFrom::first && open.to_lsn == 0 && open.max_lag_ms == 0;
     bool needs_value = open.from == TailFrom::lsn || open.from == TailFrom::index;
     uint32_t known_flags = proto::kTailFollow | proto::kTailLinearizable | proto::kTailTopic | proto::kTailPattern;
     if ((open.flags & proto::kTailPattern) != 0 &&
@@ -97,10 +99,12 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     return true;
 }
 
-/// Reads the topic or the pattern of a request. Ignores an invalid pattern. Returns false if the frame is too short.
+/// Reads the topics or the pattern of a request. Ignores an invalid pattern. Returns false if the frame is malformed.
 bool TailService::read_selection(ByteView request, uint32_t flags, Tail& tail) {
-    if ((flags & (proto::kTailTopic | proto::kTailPattern)) == 0) return true;
-    tail.topic = TopicTail{.to = Position{std::exchange(tail.to_lsn, 0)}};
+    if ((flags & (proto::kTailTopic | proto::kTailPattern | proto::kTailTopicSet)) == 0) return true;
+    tail.topic = TopicTail{{}, Position{std::exchange(tail.to_lsn, 0)}};
+    if (proto::TailOpenWithOptions open; (flags & proto::kTailTopicSet) != 0)
+        return proto::read_fixed(request, open) && read_set(request.first(open.open.size).subspan(sizeof open), tail);
     if (proto::TopicTailOpen open; (flags & proto::kTailTopic) != 0) {
         if (!proto::read_fixed(request, open)) return false;
         tail.topic->id = open.topic;
@@ -270,6 +274,7 @@ bool TailService::serve_one(Tail& tail, uint64_t& budget) {
         return false;
     }
     if (tail.pattern) return serve_pattern(tail, budget);
+    if (tail.set) return serve_set(tail, budget);
     if (tail.topic) return serve_topic(tail, budget);
     while (tail.phase == Phase::streaming && !tail.done && tail.awaited_creation <= state_.applied()) {
         if (!tail.announced) {

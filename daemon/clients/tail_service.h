@@ -83,31 +83,35 @@ private:
         bool was_caught_up = false;            // the status in the latest frame
         Instant report_at{};                   // progress alone is not reported before this time
     };
-    /// The part of a tail's state that concerns its topic or pattern. The positions of a pattern are LSNs.
-    struct TopicTail {
+    /// How far a tail has read one topic or its pattern. The positions of a pattern are LSNs.
+    struct TopicRead {
         TopicId id = kNoTopic;
-        Position to{};                // the last requested position, or 0 for no limit
-        Position position{};          // position of the next record to send
-        Position stop{UINT64_MAX};    // the position after the last record to send
-        bool is_start_open = false;   // the tail starts at the first suitable record at or after `position`
-        uint64_t time_ms = 0;         // while is_start_open, records before this time are not suitable
-        bool by_record_time = false;  // `time_ms` refers to record times, which may be in any order
-        Lsn lsn_min{1};               // the record at `position` has at least this LSN; 0 if unknown
-        Index index_min{};            // and is in this entry or a later one
-        bool uses_index = true;       // false once the index has proven wrong
-        uint64_t kept_version = 0;    // LogReader::kept_version() when the search last started over
-        TopicRanges found{};
+        Position position{};           // position of the next record to send
+        Position stop{UINT64_MAX};     // the position after the last record to send
+        bool is_start_open = false;    // the tail starts at the first suitable record at or after `position`
+        bool by_record_time = false;   // `time_ms` refers to record times, which may be in any order
+        bool uses_index = true;        // false once the index has proven wrong
+        uint64_t time_ms = 0;          // while is_start_open, records before this time are not suitable
+        Lsn lsn_min{1};                // the record at `position` has at least this LSN; 0 if unknown
+        Index index_min{};             // and is in this entry or a later one
+        uint64_t kept_version = 0;     // LogReader::kept_version() when the search last started over
         snapshot::TopicFloor floor{};  // updated by find_topic()
-        Index after_empty_read{};      // where the tail continues if the pending read finds no entries
+    };
+    /// The state of a tail that filters the log. A tail of a set of topics has its TopicReads in Tail::set instead.
+    struct TopicTail : TopicRead {
+        Position to{};  // the last requested position, or 0 for no limit
+        TopicRanges found{};
+        Index after_empty_read{};  // where the tail continues if the pending read finds no entries
     };
     /// The batches for one frame of a topic tail. The views point into `owners`.
     struct TopicFrame {
         Position position{};
         ByteWriter descriptions{};      // the previous chain or a proto::PatternBatch for each batch
-        std::vector<TopicId> topics{};  // the topic of each batch, if the tail reads a pattern
+        std::vector<TopicId> topics{};  // the topic of each batch, if the tail reads a pattern or a set
         std::vector<ByteView> batches{};
         std::vector<Slice> owners{};
         uint64_t bytes = 0;
+        uint64_t bytes_max = UINT64_MAX;  // the batch that reaches this size is the last
     };
     struct Tail {
         Key key;
@@ -133,7 +137,8 @@ private:
         bool wants_names = false;      // the client sent kTailTopicNames
         Index awaited_creation{};      // no entries are sent until this entry, which names a topic, is applied
         bool done = false;
-        std::optional<TopicTail> topic{};  // also set for a pattern
+        std::optional<TopicTail> topic{};             // also set for a pattern and for a set
+        std::optional<std::vector<TopicRead>> set{};  // the topics that have records left to send, in order of ID
         std::optional<PatternTail> pattern{};
         std::shared_ptr<const Principal> caller{};
         uint32_t idle_turns = 0;  // visits since the tail last sent entries, up to the number that allows parking
@@ -180,7 +185,9 @@ private:
 
     // Topic tails
     void seek_topic(Tail& tail);
-    std::optional<snapshot::NamedTopic> find_topic(Tail& tail);
+    const snapshot::TopicRecord* start_topic_read(Tail& tail, TopicRead& read);
+    std::optional<snapshot::NamedTopic> find_topic(Tail& tail, TopicRead& read);
+    static std::span<TopicRead> reads_of(Tail& tail);
     bool serve_topic(Tail& tail, uint64_t& budget);
     void wait_or_end_topic(Tail& tail, const snapshot::TopicRecord& topic);
     static void advance_idle_topic(Tail& tail, const LogPoint& point);
@@ -189,15 +196,23 @@ private:
     void read_topic(Tail& tail, uint64_t& budget);
     void on_topic_read(Tail& tail, const wal::ReadResult& result);
     bool filter_topic(Tail& tail, const LogPoint& before, const std::vector<Slice>& entries, TopicFrame& frame);
-    bool add_topic_batch(Tail& tail, const EntryHeader& header, uint64_t previous_chain, ByteView entry,
-                         TopicFrame& frame);
-    bool skip_topic_gap(Tail& tail, Position available);
+    bool add_topic_batch(Tail& tail, TopicRead& read, const EntryHeader& header, uint64_t previous_chain,
+                         ByteView entry, TopicFrame& frame);
+    bool skip_topic_gap(Tail& tail, TopicRead& read, Position available);
+    void end_topic(Tail& tail, const TopicRead& read, proto::TailCode code, Position position = {});
     void send_topic(Tail& tail, const TopicFrame& frame);
     static uint64_t previous_chain_for(const Tail& tail, uint64_t previous_chain);
     void send_batches(const Tail& tail, ByteView fixed, const TopicFrame& frame);
     bool lacks_needed_files() const;
     /// Returns true if the kept files omit records that the applied state considers live, with or without a rule.
     bool has_later_files() const { return state_.applied() < reader_.kept_as_of(); }
+
+    // Tails of a set of topics (daemon/clients/topic_set_tail.cpp)
+    static bool read_set(ByteView starts, Tail& tail);
+    void seek_set(Tail& tail);
+    bool serve_set(Tail& tail, uint64_t& budget);
+    bool check_set(Tail& tail);
+    void send_set(Tail& tail, const TopicFrame& frame);
 
     // Pattern tails
     void seek_pattern(Tail& tail);

@@ -1,4 +1,5 @@
-// The parts of TailService that serve a tail of one topic (P11). A tail of a pattern shares the reading and filtering.
+// The parts of TailService that serve a tail of one topic (P11). Tails of a pattern and of a set of topics share the
+// reading and filtering.
 //
 // Such a tail reads only applied entries, so the state always tells which positions exist. It delivers the records at
 // or above the topic's floor, whichever files still contain others. The floor does not tell which position is the first
@@ -29,11 +30,9 @@ void TailService::seek_topic(Tail& tail) {
     TopicTail& read = *tail.topic;
     if (tail.read_index > state_.applied()) return;
     if (tail.pattern) return seek_pattern(tail);
-    const snapshot::TopicRecord* topic = state_.topics().find(read.id);
-    const std::string_view name = state_.topics().name_of(read.id);
-    if (topic == nullptr || is_hidden(tail.caller->permissions, name)) return end(tail, proto::TailCode::no_topic);
-    if (clients_.authorize(*clients_.find(tail.key.first), *tail.caller, Permission::read, name))
-        return end(tail, proto::TailCode::denied);
+    if (tail.set) return seek_set(tail);
+    const snapshot::TopicRecord* topic = start_topic_read(tail, read);
+    if (topic == nullptr) return;
     const Position next = tail.initial_end = topic->next_position;
     if (tail.from == TailFrom::lsn && Position{tail.value} >= next && !tail.follow)
         return end(tail, proto::TailCode::beyond_end, next - 1);
@@ -48,21 +47,38 @@ void TailService::seek_topic(Tail& tail) {
     if (read.time_ms != 0) read.lsn_min = {};
     if (!tail.follow) read.stop = next;
     if (read.to != Position{} && read.to < read.stop) read.stop = read.to + 1;
-    read.index_min = creation_index(read.id) + 1;
-    read.kept_version = reader_.kept_version();
     start_streaming(tail, read.index_min);
 }
 
-/// Returns the tail's topic and applies its current floor to the tail. Ends the tail if the topic was deleted.
-std::optional<snapshot::NamedTopic> TailService::find_topic(Tail& tail) {
-    TopicTail& read = *tail.topic;
+/// Starts `read` at the creation of its topic, and returns that topic. Ends the tail and returns nullptr if the topic
+/// does not exist or the client may not read it.
+const snapshot::TopicRecord* TailService::start_topic_read(Tail& tail, TopicRead& read) {
+    const snapshot::TopicRecord* topic = state_.topics().find(read.id);
+    const std::string_view name = state_.topics().name_of(read.id);
+    if (topic == nullptr || is_hidden(tail.caller->permissions, name))
+        end_topic(tail, read, proto::TailCode::no_topic);
+    else if (clients_.authorize(*clients_.find(tail.key.first), *tail.caller, Permission::read, name))
+        end_topic(tail, read, proto::TailCode::denied);
+    read.index_min = creation_index(read.id) + 1;
+    read.kept_version = reader_.kept_version();
+    return tail.done ? nullptr : topic;
+}
+
+/// Returns the state of each topic that the tail reads, in order of ID. Requires that the tail has no pattern.
+std::span<TailService::TopicRead> TailService::reads_of(Tail& tail) {
+    TopicRead& single = *tail.topic;
+    return tail.set ? std::span(*tail.set) : std::span(&single, 1);
+}
+
+/// Returns the topic of `read` and applies its current floor. Ends the tail if the topic was deleted.
+std::optional<snapshot::NamedTopic> TailService::find_topic(Tail& tail, TopicRead& read) {
     const std::optional<snapshot::NamedTopic> topic = state_.topics().describe(read.id);
     if (!topic) {
-        end(tail, proto::TailCode::no_topic);
+        end_topic(tail, read, proto::TailCode::no_topic);
         return topic;
     }
     if (topic->details.has_gaps != 0 && !tail.accepts_gaps) {
-        end(tail, proto::TailCode::bad_request);
+        end_topic(tail, read, proto::TailCode::bad_request);
         return std::nullopt;
     }
     // An adopted compacted file can overlap this member's archives, and the two do not continue each other.
@@ -95,7 +111,7 @@ bool TailService::serve_topic(Tail& tail, uint64_t& budget) {
             end(tail, proto::TailCode::lagging);
             return false;
         }
-        const std::optional<snapshot::NamedTopic> topic = find_topic(tail);
+        const std::optional<snapshot::NamedTopic> topic = find_topic(tail, read);
         if (!topic) return false;
         const snapshot::TopicRecord& record = topic->record;
         tail.next = topic_index_.skip_files(tail.next, read.floor.lsn, read.by_record_time ? 0 : read.time_ms);
@@ -105,7 +121,7 @@ bool TailService::serve_topic(Tail& tail, uint64_t& budget) {
         } else if (topic->details.is_kept() && lacks_needed_files()) {
             end(tail, proto::TailCode::lagging);
         } else if (tail.next > record.last_index) {
-            skip_topic_gap(tail, record.next_position);
+            skip_topic_gap(tail, read, record.next_position);
         } else if (tail.credit == 0 || !can_send(tail) || context_.now < tail.linger_until) {
             return false;
         } else if (budget == 0) {
@@ -144,20 +160,21 @@ bool TailService::select_topic_range(Tail& tail) {
 }
 
 void TailService::find_topic_ranges(Tail& tail) {
-    TopicTail& read = *tail.topic;
-    if (tail.pattern || !read.uses_index) {
-        read.found = {{{tail.next, state_.applied()}}, state_.applied()};
+    if (tail.pattern || !std::ranges::all_of(reads_of(tail), &TopicRead::uses_index)) {
+        tail.topic->found = {{{tail.next, state_.applied()}}, state_.applied()};
         return;
     }
     tail.phase = Phase::reading;
-    const uint64_t time_min_ms = read.by_record_time ? read.time_ms : 0;
-    topic_index_.find({read.id, std::max(read.position, read.floor.position), tail.next, time_min_ms},
-                      [this, key = tail.key, generation = tail.generation](TopicRanges found) {
-                          Tail* waiting = find(key, generation);
-                          if (waiting == nullptr) return;
-                          waiting->topic->found = std::move(found);
-                          waiting->phase = Phase::streaming;
-                      });
+    TopicIndex::Queries queries;
+    for (const TopicRead& read : reads_of(tail))
+        queries.push_back(
+            {read.id, std::max(read.position, read.floor.position), tail.next, read.by_record_time ? read.time_ms : 0});
+    topic_index_.find(queries, [this, key = tail.key, generation = tail.generation](TopicRanges found) {
+        Tail* waiting = find(key, generation);
+        if (waiting == nullptr) return;
+        waiting->topic->found = std::move(found);
+        waiting->phase = Phase::streaming;
+    });
 }
 
 /// Sends one frame from the ranges that are in memory, or starts reading the next range from files.
@@ -179,7 +196,7 @@ void TailService::read_topic(Tail& tail, uint64_t& budget) {
         if (tail.next <= reader_.base().index) tail.topic->after_empty_read = last + 1;
         return read(tail, {By::index, raw(tail.next), UINT64_MAX, last});
     }
-    TopicFrame frame;
+    TopicFrame frame{.bytes_max = tail.credit};
     for (bool has_room = true; has_room && budget != 0 && select_topic_range(tail);) {
         std::vector<Slice> entries;
         if (!reader_.read_from_memory(tail.next, ranges.front().last, kFrameBytesMax, entries)) break;
@@ -194,10 +211,13 @@ void TailService::read_topic(Tail& tail, uint64_t& budget) {
 /// in the range, a rewrite has removed them since the search.
 void TailService::on_topic_read(Tail& tail, const wal::ReadResult& result) {
     tail.phase = Phase::streaming;
-    if (uint64_t budget = 0; tail.pattern ? !check_losses(tail, budget) : !find_topic(tail)) return;
+    const auto exists = [&](TopicRead& read) { return find_topic(tail, read).has_value(); };
+    if (uint64_t budget = 0; tail.pattern ? !check_losses(tail, budget) : !std::ranges::all_of(reads_of(tail), exists))
+        return;
     if (result.code == wal::ReadCode::past_end) tail.next = tail.topic->after_empty_read;
     if (result.code != wal::ReadCode::ok) return;
-    TopicFrame frame;
+    // A set overdraws its credit by up to one read, because the entries that it left out would be read again.
+    TopicFrame frame{.bytes_max = tail.set ? UINT64_MAX : tail.credit};
     filter_topic(tail, result.before, {result.entries}, frame);
     if (!frame.batches.empty()) send_topic(tail, frame);
 }
@@ -208,27 +228,28 @@ bool TailService::filter_topic(Tail& tail, const LogPoint& before, const std::ve
                                TopicFrame& frame) {
     uint64_t previous_chain = before.chain;
     if (tail.pattern) advance_pattern(tail, before);
+    const std::span<TopicRead> reads = tail.pattern ? std::span<TopicRead>() : reads_of(tail);
     frame.owners.insert(frame.owners.end(), entries.begin(), entries.end());
     for (const Slice& slice : entries)
         for (EntryCursor cursor(slice.view()); const EntryHeader* header = cursor.next();) {
             if (tail.pattern) {
                 if (!add_pattern_batch(tail, *header, previous_chain, cursor.entry(), frame)) return false;
                 advance_pattern(tail, point_after(*header));
-            } else if (header->topic == tail.topic->id) {
-                if (!add_topic_batch(tail, *header, previous_chain, cursor.entry(), frame)) return false;
+            } else if (const auto read = std::ranges::lower_bound(reads, header->topic, {}, &TopicRead::id);
+                       read != reads.end() && read->id == header->topic && read->position < read->stop) {
+                if (!add_topic_batch(tail, *read, *header, previous_chain, cursor.entry(), frame)) return false;
             }
             previous_chain = header->chain;
             tail.next = Index{header->index} + 1;
-            if (tail.topic->position >= tail.topic->stop || frame.bytes >= tail.credit) return false;
+            if (tail.topic->position >= tail.topic->stop || frame.bytes >= frame.bytes_max) return false;
         }
     return true;
 }
 
-/// Adds a batch of the tail's topic to `frame` if it has a requested record. Returns false if the tail cannot proceed
-/// past this batch in the same frame.
-bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_t previous_chain, ByteView entry,
-                                  TopicFrame& frame) {
-    TopicTail& read = *tail.topic;
+/// Adds a batch of the topic of `read` to `frame` if it has a requested record. Returns false if the tail cannot
+/// proceed past this batch in the same frame.
+bool TailService::add_topic_batch(Tail& tail, TopicRead& read, const EntryHeader& header, uint64_t previous_chain,
+                                  ByteView entry, TopicFrame& frame) {
     const Position end_position = header.position + header.record_count;
     const uint64_t trimmed = read.floor.count_dead(header);
     if (end_position <= read.position || trimmed >= header.record_count) return true;
@@ -238,40 +259,45 @@ bool TailService::add_topic_batch(Tail& tail, const EntryHeader& header, uint64_
         return true;
     const Position available =
         trimmed != 0 ? header.position + trimmed : std::max(first_covered(header), read.floor.position);
-    if (available > read.position && (!frame.batches.empty() || !skip_topic_gap(tail, available))) return false;
+    if (available > read.position && (!frame.batches.empty() || !skip_topic_gap(tail, read, available))) return false;
     if (read.position >= read.stop) return false;
     if (frame.batches.empty()) frame.position = read.position;
-    frame.descriptions.put(previous_chain_for(tail, previous_chain));
+    if (tail.set) {
+        const auto skipped = static_cast<uint32_t>(std::max(read.position, header.position) - header.position);
+        frame.descriptions.put(proto::PatternBatch{previous_chain_for(tail, previous_chain), skipped});
+        frame.topics.push_back(read.id);
+    } else {
+        frame.descriptions.put(previous_chain_for(tail, previous_chain));
+    }
     frame.batches.push_back(entry);
     frame.bytes += entry.size();
     read.position = end_position;
     read.is_start_open = false;
     read.time_ms = 0;
-    if (needs_record_time) read.found = {};  // the search omitted the rows that have only earlier record times
+    if (needs_record_time) tail.topic->found = {};  // the search omitted the rows that have only earlier record times
     read.lsn_min = Lsn{header.lsn_first + header.record_count};
     read.index_min = Index{header.index} + 1;
     return true;
 }
 
-/// Handles missing records between the tail's position and the position `available`. Returns true if the tail now
+/// Handles missing records between the position of `read` and the position `available`. Returns true if the tail now
 /// continues at `available`. Otherwise the tail has ended or will search again.
-bool TailService::skip_topic_gap(Tail& tail, Position available) {
-    TopicTail& read = *tail.topic;
+bool TailService::skip_topic_gap(Tail& tail, TopicRead& read, Position available) {
     const bool is_untrimmed = read.lsn_min >= read.floor.lsn && read.position >= read.floor.position;
     if (read.floor.has_gaps && std::exchange(read.kept_version, reader_.kept_version()) != reader_.kept_version()) {
         // A file that was written from its sources again has batches that the search of its predecessor skipped.
-        read.found = {};
+        tail.topic->found = {};
         tail.next = read.index_min;
     } else if (is_untrimmed && std::exchange(read.uses_index, false)) {
         // The index lacks a row. Filter the log instead; the scrubber finds and repairs the archive.
         context_.log(LogLevel::error, "topic_index_wrong")("topic", read.id)("position", read.position);
         ++topic_index_.counts.misses;
-        read.found = {};
+        tail.topic->found = {};
         tail.next = read.index_min;
     } else if (is_untrimmed) {
-        end(tail, proto::TailCode::damaged);
+        end_topic(tail, read, proto::TailCode::damaged);
     } else if (!read.is_start_open) {
-        end(tail, proto::TailCode::trimmed, available);
+        end_topic(tail, read, proto::TailCode::trimmed, available);
     } else {
         read.position = available;
         return true;
@@ -279,8 +305,18 @@ bool TailService::skip_topic_gap(Tail& tail, Position available) {
     return false;
 }
 
+/// Ends the tail for a reason that concerns the topic of `read`.
+void TailService::end_topic(Tail& tail, const TopicRead& read, proto::TailCode code, Position position) {
+    if (!tail.set) return end(tail, code, position);
+    const proto::TopicSetEnd fixed{{sizeof fixed, code, raw(position)}, read.id};
+    clients_.send(tail.key.first,
+                  proto::make_frame(proto::FrameType::tail_end, tail.key.second, proto::fixed_bytes(fixed)));
+    tail.done = true;
+}
+
 void TailService::send_topic(Tail& tail, const TopicFrame& frame) {
     if (tail.pattern) return send_pattern(tail, frame);
+    if (tail.set) return send_set(tail, frame);
     const TopicTail& read = *tail.topic;
     const snapshot::TopicRecord* topic = state_.topics().find(read.id);
     if (topic == nullptr) return end(tail, proto::TailCode::no_topic);
@@ -310,7 +346,8 @@ void TailService::send_batches(const Tail& tail, ByteView fixed, const TopicFram
         const Slice batches = Chunk::allocate(static_cast<uint32_t>(frame.bytes));
         std::byte* out = batches.data();
         for (ByteView batch : frame.batches) {
-            std::byte* const start = std::exchange(out, std::ranges::copy(batch, out).out);
+            std::byte* const start = std::exchange(out, out + batch.size());
+            std::memcpy(start, batch.data(), batch.size());  // GCC 12 compiles std::ranges::copy() to a loop over bytes
             if (!tail.caller->permissions.is_limited()) continue;
             EntryHeader header;
             std::memcpy(&header, start, sizeof header);

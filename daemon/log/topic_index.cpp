@@ -17,12 +17,19 @@ constexpr uint64_t kMergeDistance = 64;
 constexpr size_t kRangesPerSearch = 256, kArchivesPerSearch = 32;
 constexpr uint64_t kRebuildReadBytes = 1u << 20;
 
+/// Rows must be added in order of their first entries. The rows of different topics may overlap.
 void add_range(TopicRanges& found, const TopicRow& row, uint64_t merge_distance = kMergeDistance) {
     if (!found.ranges.empty() && row.first <= found.ranges.back().last + merge_distance)
-        found.ranges.back().last = row.last();
+        found.ranges.back().last = std::max(found.ranges.back().last, row.last());
     else
         found.ranges.push_back({row.first, row.last()});
-    found.upto = row.last();
+    found.upto = found.ranges.back().last;
+}
+
+/// Returns true if one of `queries`, which are in order of topic, selects a record of `row`.
+bool is_selected(const TopicRow& row, const TopicIndex::Queries& queries) {
+    const auto query = std::ranges::lower_bound(queries, row.topic, {}, &TopicQuery::topic);
+    return query != queries.end() && query->topic == row.topic && !query->is_after(row);
 }
 
 /// Most entries in the range of a kept file are omitted, so its rows are read together if they are about a frame apart.
@@ -50,7 +57,7 @@ PatternExtent find_extent(const State& state, const Pattern& pattern, Lsn log_fi
 struct TopicIndex::ArchiveSearch {
     std::string dir;
     std::vector<snapshot::ArchiveInfo> archives;
-    TopicQuery query;
+    Queries queries;
     std::shared_ptr<snapshot::ArchiveCache> cache;
     TopicRanges found;
     std::optional<std::string> corrupt_archive;
@@ -58,19 +65,21 @@ struct TopicIndex::ArchiveSearch {
     void run(io::Files& files) noexcept {
         for (const snapshot::ArchiveInfo& archive : archives) {
             found.upto = archive.last();
-            const auto rows = read_rows(files, archive);
+            auto rows = read_rows(files, archive);
             if (!rows) {
                 found.ranges.push_back({archive.first(), archive.last()});
                 if (rows.error().code == Errc::damaged) corrupt_archive = archive.name();
                 return;
             }
+            std::ranges::sort(*rows, {}, &TopicRow::first);
             for (const TopicRow& row : *rows) add_range(found, row, merge_distance_of(archive));
+            if (archive.kind == snapshot::ArchiveKind::log) found.upto = archive.last();
             if (!rows->empty()) return;
         }
     }
     Result<std::vector<TopicRow>> read_rows(io::Files& files, const snapshot::ArchiveInfo& archive) const {
         TRY(reader, snapshot::ArchiveReader::open(files, dir, archive, cache.get()));
-        return reader.find_topic_rows(query);
+        return reader.find_topic_rows(queries);
     }
 };
 
@@ -162,51 +171,57 @@ Index TopicIndex::skip_files(Index from, Lsn lsn, uint64_t time_ms) const {
     return file == reader_.kept_files().end() ? log_first : std::clamp(file->first(), from, log_first);
 }
 
-void TopicIndex::find(const TopicQuery& query, std::function<void(TopicRanges)> callback) {
+void TopicIndex::find(const Queries& queries, std::function<void(TopicRanges)> callback) {
     reset_if_state_replaced();
-    const Index base = reader_.base().index;
-    if (query.from > recent_.after) {
+    const Index base = reader_.base().index, from = queries.at(0).from;
+    if (from > recent_.after) {
         ++counts.in_memory;
-        callback(find_in_memory(query));
-    } else if (query.from <= base) {
+        callback(find_in_memory(queries));
+    } else if (from <= base) {
         ++counts.in_kept_files;
-        find_in_files(snapshot::find_overlapping(reader_.kept_files(), query.from, base), query, std::move(callback));
-    } else if (query.from <= archived_upto()) {
+        find_in_files(snapshot::find_overlapping(reader_.kept_files(), from, base), queries, std::move(callback));
+    } else if (from <= archived_upto()) {
         ++counts.in_archives;
-        find_in_files(snapshot::find_overlapping(reader_.archives(), query.from, archived_upto()), query,
+        find_in_files(snapshot::find_overlapping(reader_.archives(), from, archived_upto()), queries,
                       std::move(callback));
     } else {
         ++counts.scans;
-        callback({{{query.from, recent_.after}}, recent_.after});
+        callback({{{from, recent_.after}}, recent_.after});
     }
 }
 
-TopicRanges TopicIndex::find_in_memory(const TopicQuery& query) const {
+TopicRanges TopicIndex::find_in_memory(const Queries& queries) const {
+    const auto is_before = [from = queries.front().from](const TopicRow& row) { return row.last() < from; };
     TopicRanges found;
+    std::vector<TopicRow> rows;
     for (const Rows::Page& page : recent_.pages) {
-        if (page.last < query.from) continue;
-        const auto is_before = [&](const TopicRow& row) { return row.last() < query.from; };
-        const std::span<const TopicRow> candidates =
-            page.is_sorted ? query.select(page.rows)
-                           : std::span(std::ranges::partition_point(page.rows, is_before), page.rows.end());
-        for (const TopicRow& row : candidates) {
-            if (row.topic != query.topic || query.is_after(row)) continue;
+        if (page.last < queries.front().from) continue;
+        rows.clear();
+        if (page.is_sorted) {
+            for (const TopicQuery& query : queries)
+                std::ranges::copy(query.select(page.rows), std::back_inserter(rows));
+            std::ranges::sort(rows, {}, &TopicRow::first);
+        } else {
+            std::copy_if(std::ranges::partition_point(page.rows, is_before), page.rows.end(), std::back_inserter(rows),
+                         [&](const TopicRow& row) { return is_selected(row, queries); });
+        }
+        for (const TopicRow& row : rows) {
             add_range(found, row);
             if (found.ranges.size() == kRangesPerSearch) return found;
         }
-        if (candidates.size() >= kRangesPerSearch && !found.ranges.empty()) return found;
+        if (rows.size() >= kRangesPerSearch) return found;
     }
     found.upto = recent_.upto;
     return found;
 }
 
-void TopicIndex::find_in_files(std::span<const snapshot::ArchiveInfo> files, const TopicQuery& query,
+void TopicIndex::find_in_files(std::span<const snapshot::ArchiveInfo> files, const Queries& queries,
                                std::function<void(TopicRanges)> callback) {
     const std::span searched = files.first(std::min(files.size(), kArchivesPerSearch));
     auto job = std::make_unique<ArchiveSearch>();
     job->dir = context_.dir.path + "/snapshot";
     job->archives.assign(searched.begin(), searched.end());
-    job->query = query;
+    job->queries = queries;
     job->cache = reader_.cache();
     auto on_done = [this, then = std::move(callback)](std::unique_ptr<ArchiveSearch> done) {
         if (done->corrupt_archive && reader_.is_live_file(*done->corrupt_archive))

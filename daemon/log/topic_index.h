@@ -47,16 +47,19 @@ struct TopicSearchCounts {
 /// The index of all topics over this member's applied log.
 class TopicIndex final : public Component, public LogListener {
 public:
+    using Queries = std::vector<snapshot::TopicQuery>;
+
     TopicIndex(Context& context, const State& state, LogReader& reader)
         : Component(context), LogListener(context), state_(state), reader_(reader), recent_(state.applied()) {}
 
     /// Returns where a search continues from the entry `from` for records that have at least the LSN `lsn` and the
     /// timestamp `time_ms`. Skips the files that have only earlier records, and the entries that no file has anymore.
     Index skip_files(Index from, Lsn lsn, uint64_t time_ms = 0) const;
-    /// Searches the log from `query.from` on, which must be an applied entry and a result of skip_files(). Calls
-    /// `callback` immediately if no file has to be read, and otherwise in a later turn. Each call searches at least
-    /// one entry.
-    void find(const snapshot::TopicQuery& query, std::function<void(TopicRanges)> callback);
+    /// Searches the log for the records that any of `queries` selects. There must be at least one query, and the
+    /// queries must be in order of topic and have the same `from`, which is an applied entry and a result of
+    /// skip_files(). Calls `callback` immediately if no file has to be read, and otherwise in a later turn. Each call
+    /// searches at least one entry.
+    void find(const Queries& queries, std::function<void(TopicRanges)> callback);
 
     void on_applied(const EntryHeader& header, const ApplyResult&) override;
     /// Drops the rows of archived entries and continues the rebuild.
@@ -85,8 +88,8 @@ private:
 
     Index archived_upto() const;
     void reset_if_state_replaced();
-    TopicRanges find_in_memory(const snapshot::TopicQuery& query) const;
-    void find_in_files(std::span<const snapshot::ArchiveInfo> files, const snapshot::TopicQuery& query,
+    TopicRanges find_in_memory(const Queries& queries) const;
+    void find_in_files(std::span<const snapshot::ArchiveInfo> files, const Queries& queries,
                        std::function<void(TopicRanges)> callback);
     void rebuild();
     void on_rebuild_read(const wal::ReadResult& result);

@@ -99,6 +99,11 @@ inline constexpr uint32_t kTailTopic = 4;
 /// TailOpen flag: read the topics that match a pattern, in log order. The request is a PatternTailOpen, and the data
 /// frames start with PatternData. Needs feature level 3. TailFrom::index and TailFrom::last_n are not allowed.
 inline constexpr uint32_t kTailPattern = 8;
+/// TailOpen flag: read a set of topics in one pass, each from its own position to its current end. A TopicStart for
+/// each topic follows the TailOpenWithOptions within `size`, in order of ID, and the data frames start with
+/// TopicSetData. Requires kTailLinearizable and no other flag, TailFrom::first, and no `to_lsn`.
+inline constexpr uint32_t kTailTopicSet = 16;
+inline constexpr size_t kTopicSetSizeMax = 512;
 
 /// Opens a stream of committed entries, identified by the frame's `stream`. The member sends data as long as
 /// the stream has flow-control credit.
@@ -135,6 +140,11 @@ struct TopicTailOpen {
 struct PatternTailOpen {
     TailOpenWithOptions request;
     Lsn accepted_loss;  // the loss of records before this LSN is not an error
+};
+/// One topic in the request for a tail with kTailTopicSet.
+struct TopicStart {
+    TopicId topic;
+    Position position;  // of the first record to send
 };
 /// Grants a tail additional flow-control credit.
 struct TailCredit {
@@ -191,7 +201,14 @@ struct PatternData {
     Lsn last;           // the log's last LSN
     Lsn accepted_loss;  // to present when resuming at `next`
 };
-/// Describes one entry of a PatternData frame.
+/// Carries batches of a set of topics. The struct is followed, within `size`, by one PatternBatch per entry and then by
+/// one u64 per entry, which is the last position of the entry's topic. Everything after the struct consumes credit.
+struct TopicSetData {
+    uint32_t size;
+    uint32_t reserved;
+    Lsn last;  // the log's last LSN
+};
+/// Describes one entry of a PatternData or TopicSetData frame.
 struct PatternBatch {
     uint64_t previous_chain;      // the chain of the entry that precedes it in the log
     uint32_t skipped;             // the number of leading positions that were trimmed or precede the start
@@ -216,6 +233,11 @@ struct TailEnd {
     uint32_t size;
     TailCode code;
     uint64_t lsn;
+};
+/// The last frame of a tail with kTailTopicSet, if the reason concerns one of its topics.
+struct TopicSetEnd {
+    TailEnd end;  // `size` includes the topic
+    TopicId topic;
 };
 static_assert(sizeof(TailOpen) == 40 && sizeof(TailData) == 64 && sizeof(TailEnd) == 16);
 

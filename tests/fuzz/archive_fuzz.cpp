@@ -71,7 +71,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     for (auto by : {ArchiveReadRequest::By::index, ArchiveReadRequest::By::lsn, ArchiveReadRequest::By::time_ms})
         if (auto run = reader->read({by, 1, Index{UINT64_MAX}, 512}, buffer))
             check_archive_run(reader->info().kind, *run, buffer);
-    if (const auto rows = reader->find_topic_rows({TopicId{2048}, Position{1}, Index{}}))
+    if (const auto rows = reader->find_topic_rows({{TopicId{2048}, Position{1}, Index{}}}))
         for (const TopicRow& row : *rows)
             if (row.first < reader->info().first() || row.last() > reader->info().last()) __builtin_trap();
     (void)reader->verify();

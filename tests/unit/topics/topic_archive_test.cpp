@@ -52,7 +52,7 @@ TEST_F(TopicArchive, SearchFindsTheSameBatchAsAFilter) {
     for (EntryCursor cursor(log.view()); const EntryHeader* header = cursor.next();)
         if (header->topic != kNoTopic) batches[header->topic].push_back(TopicRow::of(*header));
     const auto expect_found = [&](const TopicQuery& query, const TopicRow& batch) {
-        const TopicRow row = reader.find_topic_rows(query).value().at(0);
+        const TopicRow row = reader.find_topic_rows({query}).value().at(0);
         EXPECT_TRUE(row.topic == batch.topic && row.first <= batch.first && batch.first <= row.last()) << query.topic;
     };
     for (const auto& [topic, expected] : batches) {
@@ -63,10 +63,10 @@ TEST_F(TopicArchive, SearchFindsTheSameBatchAsAFilter) {
             expect_found({topic, Position{1}, std::exchange(after, batch.first + 1)}, batch);
             expect_found({topic, Position{1}, batch.first}, batch);
         }
-        EXPECT_TRUE(reader.find_topic_rows({topic, Position{log.record_counts.at(topic) + 1}, {}}).value().empty());
-        EXPECT_TRUE(reader.find_topic_rows({topic, Position{1}, after}).value().empty());
+        EXPECT_TRUE(reader.find_topic_rows({{topic, Position{log.record_counts.at(topic) + 1}, {}}}).value().empty());
+        EXPECT_TRUE(reader.find_topic_rows({{topic, Position{1}, after}}).value().empty());
     }
-    EXPECT_TRUE(reader.find_topic_rows({TopicId{201}, Position{1}, {}}).value().empty());
+    EXPECT_TRUE(reader.find_topic_rows({{TopicId{201}, Position{1}, {}}}).value().empty());
 }
 
 TEST_F(TopicArchive, ZstdSkipsRowsAndIndex) {
@@ -108,7 +108,7 @@ TEST_F(TopicArchive, HasFormatOneWithoutTopics) {
     const ArchiveHeader header = archive_header_of(golden);
     files.put("/s/golden", golden);
     ArchiveReader reader = ArchiveReader::open(files, "/s/golden").value();
-    EXPECT_TRUE(reader.find_topic_rows({TopicId{2048}, Position{1}, {}}).value().empty());
+    EXPECT_TRUE(reader.find_topic_rows({{TopicId{2048}, Position{1}, {}}}).value().empty());
     ArchiveWriter writer("/s", header.before, 1);
     ASSERT_TRUE(writer.add(files, reader.read_frame(0).value()));
     const std::string file = files.content(path(writer.finish(files).value()));
@@ -151,7 +151,7 @@ TEST_F(TopicArchive, RowTimesLetASearchSkipFrames) {
         ArchiveReader reader = ArchiveReader::open(files, path(info)).value();
         EXPECT_TRUE(reader.verify());
         ASSERT_GT(reader.frames().size(), 1u);
-        const std::vector<TopicRow> rows = reader.find_topic_rows(latest).value();
+        const std::vector<TopicRow> rows = reader.find_topic_rows({latest}).value();
         EXPECT_EQ(rows.at(0).position > Position{1}, has_times);
         EXPECT_EQ(rows.back().last(), Index{batches.back().index});
         ASSERT_TRUE(ArchiveReader::open_without_index(files, path(info), info)->copy_with_new_index(files, "/s/new"));
@@ -223,7 +223,8 @@ TEST_F(TopicArchive, VerificationRecomputesRows) {
 TEST_F(TopicArchive, SearchRejectsRowOutsideArchive) {
     const std::string file = files.content(path(write(golden_log())));
     files.put("/s/forged", forge_topic_rows(file, [](std::span<TopicRow> rows) { rows[0].entry_count = 3; }));
-    const auto rows = ArchiveReader::open(files, "/s/forged").value().find_topic_rows({TopicId{2048}, Position{1}, {}});
+    const auto rows =
+        ArchiveReader::open(files, "/s/forged").value().find_topic_rows({{TopicId{2048}, Position{1}, {}}});
     EXPECT_TRUE(!rows && rows.error().code == Errc::damaged);
 }
 

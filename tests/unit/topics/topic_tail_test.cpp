@@ -38,6 +38,41 @@ struct TopicTails : TopicFixture {
             });
         });
     }
+    using Starts = std::vector<std::pair<TopicId, uint64_t>>;
+    void open_set(const Starts& starts, uint32_t flags = proto::kTailLinearizable) {
+        const auto size = static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + starts.size() * 16);
+        ByteWriter request;
+        request.put(
+            proto::TailOpenWithOptions{{size, flags | proto::kTailTopicSet, Start::first, 0, 0, 0, kAmpleCredit}, 0});
+        for (const auto& [topic, position] : starts) request.put(proto::TopicStart{topic, Position{position}});
+        harness.unhandled.clear();
+        harness.deliver(harness.client(), proto::make_frame(proto::FrameType::tail_open, new_stream(), request.view()),
+                        false);
+        harness.run_for(milliseconds(500));
+    }
+    /// Reads a set of topics. Returns the positions of each topic, with the tail's end for those that it concerns.
+    std::map<TopicId, TailResult> read_set(const Starts& starts, uint32_t flags = proto::kTailLinearizable) {
+        open_set(starts, flags);
+        std::map<TopicId, TailResult> results;
+        for (const NodeHarness::SentFrame& sent : harness.unhandled) {
+            const Slice payload = sent.payload();
+            ByteReader fixed(payload.view());
+            if (sent.type() == proto::FrameType::tail_end) {
+                const auto end = fixed.get<proto::TailEnd>();
+                const auto cause = fixed.get<TopicId>();
+                for (const auto& [topic, position] : starts)
+                    if (cause == kNoTopic || cause == topic)
+                        results[topic].code = end.code, results[topic].value = end.lsn;
+                continue;
+            }
+            const auto data = fixed.get<proto::TopicSetData>();
+            for (EntryCursor cursor(payload.view().subspan(data.size)); const EntryHeader* header = cursor.next();)
+                for (uint32_t i = fixed.get<proto::PatternBatch>().skipped; i < header->record_count; ++i)
+                    results[header->topic].positions.push_back(raw(header->position) + i);
+        }
+        return results;
+    }
+    static TailResult part_of_set(uint64_t first, uint64_t last) { return {range(first, last), Code::end, 0}; }
     bool has_corruption_alarm() const { return harness.node().dump().find("alarm=corrupt") != std::string::npos; }
     uint64_t now_ms() { return rpc("retention {}").retained().time_ms(); }
 };
@@ -194,6 +229,58 @@ TEST_F(TopicTails, InconsistentIndexCausesNoGapAfterTrim) {
     trim(7);
     hide_rows(1);
     EXPECT_EQ(read(orders, {}), through(5, 90));
+}
+
+TEST_F(TopicTails, SetReadsEachTopicFromItsOwnPositionInOnePass) {
+    const TopicId empty = create("empty");
+    fill_archives();
+    add_rounds(2);
+    uint64_t reads = dump_value("log_reads");
+    read(orders, {});
+    const uint64_t reads_of_one = dump_value("log_reads") - reads;
+    reads += reads_of_one;
+    auto results = read_set({{orders, 2}, {users, 17}, {empty, 1}});
+    EXPECT_LE(dump_value("log_reads") - reads, reads_of_one);
+    EXPECT_EQ(results[orders], part_of_set(2, 96));
+    EXPECT_EQ(results[users], part_of_set(17, 32));
+    EXPECT_EQ(results[empty], part_of_set(1, 0));
+    results = read_set({{users, 1}, {empty, 9}});
+    EXPECT_FALSE(results.contains(orders));
+    EXPECT_EQ(results[users], part_of_set(1, 32));
+    for (const size_t number : {2, 1, 0}) {
+        hide_rows(number);
+        results = read_set({{orders, 1}, {users, 31}});
+        EXPECT_EQ(results[orders], part_of_set(1, 96)) << number;
+        EXPECT_EQ(results[users], part_of_set(31, 32)) << number;
+    }
+}
+
+TEST_F(TopicTails, SetEndsWithTheTopicThatFails) {
+    fill_archives();
+    trim(57);  // the first positions are 35 and 12
+    EXPECT_EQ(read_set({{orders, 35}, {users, 12}})[orders], part_of_set(35, 90));
+    auto results = read_set({{orders, 35}, {users, 11}});
+    EXPECT_EQ(results[orders], (TailResult{range(35, 36), {}, 0}));
+    EXPECT_EQ(results[users], (TailResult{{}, Code::trimmed, 12}));
+    add(orders);
+    trim(151);
+    EXPECT_EQ(read_set({{orders, 91}, {users, 30}})[users], (TailResult{{}, Code::trimmed, 31}));
+    rpc(deletion_of(users));
+    results = read_set({{orders, 91}, {users, 30}});
+    EXPECT_EQ(results[orders].code, std::nullopt);
+    EXPECT_EQ(results[users].code, Code::no_topic);
+}
+
+TEST_F(TopicTails, SetRejectsInvalidRequests) {
+    for (const uint32_t flags : {0u, proto::kTailFollow | proto::kTailLinearizable, proto::kTailTopic})
+        EXPECT_EQ(read_set({{orders, 1}}, flags)[orders].code, Code::bad_request) << flags;
+    Starts too_many;
+    while (too_many.size() <= proto::kTopicSetSizeMax) too_many.emplace_back(orders + too_many.size(), 1);
+    for (const Starts& starts : {too_many, {{orders, 0}}, {{users, 1}, {orders, 1}}, {{users, 1}, {users, 1}}}) {
+        restart();
+        open_set(starts);
+        EXPECT_TRUE(harness.closed.contains(harness.client())) << starts.size();
+    }
 }
 
 TEST_F(TopicTails, TailOfEntireLogHasNamesOnlyOnRequest) {
