@@ -18,6 +18,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         sequenced_appender.cpp
         session.cpp
         tail.cpp
+        tail_frames.cpp
         tail_stream.cpp
         topic_resolver.cpp
         use_check.cpp

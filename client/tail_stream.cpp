@@ -17,9 +17,6 @@ using proto::TailCode;
 constexpr uint32_t kStalePongsMax = 2;     // a single one may be caused by an election
 constexpr uint32_t kInvalidFramesMax = 3;  // consecutive, from any members
 
-/// A tail of a pattern forgets its topics at this number, which only the IDs of deleted topics can reach.
-constexpr size_t kTopicEndsMax = 1u << 17;
-
 constexpr Duration kMissingTopicPollInterval = milliseconds(500);
 
 std::pair<proto::TailFrom, uint64_t> encode_start(const Location& from) {
@@ -41,21 +38,16 @@ void send_fixed_frame(io::Network& network, io::ConnId conn, proto::FrameType ty
     network.send(conn, {&frame, 1});
 }
 
-/// Parses the topic names of a frame into `out`. Returns false if they are malformed.
-bool parse_topic_names(ByteView bytes, std::vector<std::pair<TopicId, std::string_view>>& out) {
-    for (ByteReader names(bytes); !names.is_at_end();) {
-        out.push_back({names.get<TopicId>(), names.get_text()});
-        if (!names.ok() || !check_topic_name(out.back().second)) return false;
-    }
-    return true;
+/// Returns true unless the latest responses to pings have shown that the link's member is behind.
+bool has_kept_up(const ConnectionPool::Link& link) {
+    return link.stale_pongs < kStalePongsMax && !link.pong.is_behind && !link.pong.is_applying;
 }
 
-/// Checks an entry that arrives without its predecessor in the log.
-EntryError check_filtered_entry(const EntryHeader& header, ByteView body, uint64_t previous_chain) {
-    if (is_compacted(header)) return check_compacted_batch(header, body);
-    if (header.chain != chain_after(previous_chain, header)) return EntryError::chain_mismatch;
-    const EntryError violation = check_header_format(header);
-    return violation != EntryError::none ? violation : check_body(header, body);
+/// Returns the link for TailRequest::prefers_first_endpoint if it is ready, and otherwise nullptr.
+ConnectionPool::Link* find_preferred(ConnectionPool& pool, const SessionOptions& options, const TailRequest& tail) {
+    if (!tail.prefers_first_endpoint) return nullptr;
+    return pool.next_ready(
+        [&](const ConnectionPool::Link& link) { return link.is_seed && link.address == options.endpoints.front(); });
 }
 
 Result<void> check_pattern_start(const TailRequest& tail) {
@@ -99,7 +91,8 @@ void TailStream::check_invariants() const {
     CHECK_IMPLIES(received_.log_point, scope().is_log());
     CHECK_IMPLIES(received_.topic_position != Position{}, topic_.is_confirmed || scope().is_pattern());
     CHECK_IMPLIES(received_.skips_trimmed_entries, received_.log_point);
-    CHECK_IMPLIES(!buffer_.frames.empty(), has_received);
+    CHECK_IMPLIES(!buffer_.frames.empty(), has_received || reads_set());
+    CHECK_IMPLIES(failed_topic_ != kNoTopic, failure_);
 
     if (is_streaming()) {
         CHECK(stream_.conn != io::kNoConn && stream_.id != 0);
@@ -129,11 +122,10 @@ void TailStream::add_demand(ConnectionDemand& demand) const {
 ConnectionPool::Link* TailStream::select_any_link() {
     using Link = ConnectionPool::Link;
     const auto is_other = [this](const Link& link) { return !link.pinged && link.conn != failover_.avoid_conn; };
-    const auto is_current = [&](const Link& link) {
-        return is_other(link) && link.stale_pongs < kStalePongsMax && !link.pong.is_behind && !link.pong.is_applying;
-    };
+    const auto is_current = [&](const Link& link) { return is_other(link) && has_kept_up(link); };
     if (Link* leader = pool_.ready_leader(); failover_.needs_leader && leader != nullptr && is_current(*leader))
         return leader;
+    if (Link* link = find_preferred(pool_, options_, tail_options_); link != nullptr && is_current(*link)) return link;
     if (Link* link = pool_.next_ready(is_current)) return link;
     if (Link* link = pool_.next_ready(is_other)) return link;
     if (Link* link = pool_.find_ready(failover_.avoid_conn);
@@ -176,6 +168,7 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
         params.flags = proto::kTailLinearizable;
     if (topic_.id != kNoTopic) params.flags |= proto::kTailTopic;
     if (scope().is_pattern()) params.flags |= proto::kTailPattern;
+    if (reads_set()) params.flags |= proto::kTailTopicSet;
     std::tie(params.from, params.value) = next_start();
     params.to_lsn = tail_options_.to ? raw(*tail_options_.to) : 0;
     params.max_lag_ms = tail_options_.follow || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
@@ -185,12 +178,13 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
         params.value = params.to_lsn = 0;
         params.credit = 1;  // allows one batch
     }
-    ByteWriter selection, request;  // the rest of a TopicTailOpen or a PatternTailOpen, and the entire request
+    ByteWriter selection, request;  // what follows the TailOpenWithOptions, and the entire request
     if (topic_.id != kNoTopic) selection.put(topic_.id);
     if (scope().is_pattern()) {
         selection.put(accepted_loss());
         selection.put_bytes(as_bytes(scope().name()));
     }
+    for (const TopicProgress& topic : topics()) selection.put(proto::TopicStart{topic.id, topic.next});
     params.size = static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + selection.view().size());
     const uint64_t extras = proto::kTailCanWait | proto::kTailCompacted |
                             (tail_options_.with_topic_names ? proto::kTailTopicNames : 0) |
@@ -220,7 +214,8 @@ void TailStream::finish(std::optional<Error> failure) {
 /// Handles a report that the requested position was trimmed. This is an error only if requested records are
 /// missing or, for a tail by index or with deletions, any entries.
 void TailStream::on_trimmed(Position first, Instant now) {
-    if (!scope().is_log() || (tail_options_.with_deletions && received_.log_point)) return fail_trimmed(first);
+    if (!scope().is_log() || reads_set() || (tail_options_.with_deletions && received_.log_point))
+        return fail_trimmed(first);
     const bool by_index = reads_commands();
     const bool has_all_records = received_.log_point && as_lsn(first) <= received_.log_point->lsn_next;
     if (!by_index && has_all_records && !received_.skips_trimmed_entries) {
@@ -240,8 +235,8 @@ void TailStream::fail_trimmed(Position first) {
                             "the requested records may be incomplete: topics that match " + scope().name() +
                                 " have lost records before LSN " + std::to_string(raw(first))));
     finish(error(Errc::not_found, Reason::trimmed,
-                 std::string("the requested records were trimmed; the oldest available ") + scope().unit() + " is " +
-                     std::to_string(raw(first))));
+                 std::string("the requested records were trimmed; the oldest available ") +
+                     (reads_set() ? "position" : scope().unit()) + " is " + std::to_string(raw(first))));
 }
 
 /// Reopens the tail after a backoff, preferably on another member.
@@ -264,215 +259,22 @@ void TailStream::on_invalid_data(const char* violation, Instant now) {
 void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
     CHECK(owns_stream(frame.stream));
     if (conn != stream_.conn) return;
-    if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::tail_data)
+    const bool is_end = static_cast<proto::FrameType>(frame.type) != proto::FrameType::tail_data;
+    if (is_end)
         on_end(frame.bytes.view(), now);
     else if (topic_.id != kNoTopic)
         on_topic_data(std::move(frame.bytes), now);
     else if (scope().is_pattern())
         on_pattern_data(std::move(frame.bytes), now);
+    else if (reads_set())
+        on_set_data(std::move(frame.bytes), now);
     else
         on_data(std::move(frame.bytes), now);
+    if (proto::TopicSetEnd end; reads_set() && is_end && failure_ && proto::read_fixed(frame.bytes.view(), end))
+        failed_topic_ = end.topic;
     if (stream_.is_caught_up || (stream_.has_entries && now < stream_.heard_at + pool_.silence_timeout()))
         failover_.is_link_slow = false;
     stream_.heard_at = now;
-}
-
-const char* TailStream::check_position(const proto::TailData& data) {
-    if (received_.skips_trimmed_entries)
-        return data.prev_lsn_next > raw(received_.log_point->lsn_next) ? "the entries start after the requested LSN"
-                                                                       : nullptr;
-    if (received_.log_point) {
-        if (data.prev_index != raw(received_.log_point->index) ||
-            data.prev_lsn_next != raw(received_.log_point->lsn_next))
-            return "the entries are not contiguous with the previous ones";
-        if (data.prev_term != raw(received_.log_point->term) || data.prev_chain != received_.log_point->chain)
-            return "the entries belong to a different log history";
-        return nullptr;
-    }
-    if (tail_options_.from.number() && data.prev_lsn_next > raw(next_))
-        return "the entries start after the requested LSN";
-    return nullptr;
-}
-
-const char* TailStream::check_entries(ByteView entries) {
-    EntryCursor cursor(entries);
-    LogPoint point = *received_.log_point;
-    while (const EntryHeader* header = cursor.next()) {
-        EntryError violation = check_header_format(*header);
-        if (violation == EntryError::none) violation = check_continuity(point, *header);
-        if (violation == EntryError::none) violation = check_body(*header, cursor.body());
-        if (violation != EntryError::none) return text_of(violation);
-        point = point_after(*header);
-    }
-    if (cursor.remaining() != 0) return text_of(EntryError::truncated);
-    received_.log_point = point;
-    return nullptr;
-}
-
-/// Uses the first frame of a tail of the entire log to convert the start `first`, `end` or `last` to a position.
-void TailStream::resolve_start(const proto::TailData& data) {
-    first_ = Position{data.first_lsn};
-    const Location& from = tail_options_.from;
-    if (next_ != Position{} || reads_commands() || from.time_ms()) return;
-    const Position sent{data.prev_lsn_next}, end{data.commit_lsn + 1};
-    Position start = from == From::end() ? end : sent;
-    if (const auto count = from.count()) start = std::max(sent, end - std::min(*count, data.commit_lsn));
-    next_ = std::max(start, first_);
-}
-
-/// Returns true while the tail reads the topic's first available position, which it does before it seeks a time.
-bool TailStream::is_finding_first() const {
-    return tail_options_.with_trim_check && topic_.id != kNoTopic && tail_options_.from.time_ms() &&
-           first_ == Position{};
-}
-
-/// Sets trimmed_before_ for a tail that starts at `start`. `last` is the last position at that time.
-void TailStream::check_start(Position start, Position last) {
-    if (reads_commands()) return;
-    const Location& from = tail_options_.from;
-    const bool is_clipped = from == From::first() || (from.count() && last + 1 - start < *from.count()) ||
-                            (from.time_ms() && start <= first_);
-    if (is_clipped && start > Position{1}) trimmed_before_ = start;
-}
-
-void TailStream::on_data(Slice payload, Instant now) {
-    proto::TailData data;
-    if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
-    if ((data.flags & proto::kTailWaiting) != 0) {
-        last_ = Position{data.commit_lsn};
-        stream_.is_caught_up = true;
-        progress_.corrupt_since = kDistantPast;
-        return;
-    }
-    if (const char* violation = check_position(data)) return on_invalid_data(violation, now);
-    uint32_t header_bytes = proto::fixed_size(payload.view());
-    ByteView entries = payload.view().subspan(header_bytes);
-    QueuedFrame frame{payload, entries, payload.size() - sizeof data};
-    if (tail_options_.with_topic_names &&
-        !parse_topic_names(payload.view().first(header_bytes).subspan(sizeof data), frame.topic_names))
-        return on_invalid_data("malformed frame", now);
-    const std::optional<LogPoint> previous = received_.log_point;
-    const bool first = !received_.log_point;
-    if (first || received_.skips_trimmed_entries)
-        received_.log_point =
-            LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain, Lsn{data.prev_lsn_next}, 0};
-    if (first) {
-        resolve_start(data);
-        check_start(std::max({next_, first_, Position{data.prev_lsn_next}}), Position{data.commit_lsn});
-        if (tail_options_.from.number() && first_ > next_) return fail_trimmed(first_);
-    }
-    if (const char* violation = check_entries(entries)) {
-        received_.log_point = previous;
-        return on_invalid_data(violation, now);
-    }
-    received_.skips_trimmed_entries = false;
-    pool_.record_commit(data.commit_lsn);
-    enqueue(std::move(frame), Position{data.commit_lsn}, data.flags, now);
-}
-
-/// Checks that `entries` continue the topic at `data.position`, and records them as received. Returns a
-/// description of the violation, or nullptr.
-const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries) {
-    const Position expected = received_.topic_position != Position{} ? received_.topic_position : next_;
-    const bool may_lack_start = entries.empty() && tail_options_.from.time_ms();
-    if (expected != Position{} ? data.position != expected : data.position == Position{} && !may_lack_start)
-        return "the entries do not start at the requested position";
-    Position position = data.position;
-    ByteReader previous_chains(chains);
-    EntryCursor cursor(entries);
-    while (const EntryHeader* header = cursor.next()) {
-        const EntryError violation = check_filtered_entry(*header, cursor.body(), previous_chains.get<uint64_t>());
-        if (violation != EntryError::none) return text_of(violation);
-        const Position first = first_covered(*header), end = header->position + header->record_count;
-        if (header->topic != topic_.id || position < first || position >= end ||
-            (position != first && position != data.position))
-            return "the entries are not contiguous with the previous ones";
-        position = end;
-    }
-    if (cursor.remaining() != 0 || !previous_chains.is_at_end()) return text_of(EntryError::truncated);
-    received_.topic_position = position;
-    return nullptr;
-}
-
-void TailStream::on_topic_data(Slice payload, Instant now) {
-    proto::TopicData data;
-    if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
-    if (is_finding_first()) {
-        if (data.position == Position{}) return on_invalid_data("the first position is 0", now);
-        first_ = data.position;
-        topic_.is_confirmed = true;
-        check_start(data.last_position + 1, data.last_position);  // in case all records were trimmed
-        return close();
-    }
-    const ByteView chains = payload.view().first(data.size).subspan(sizeof data),
-                   entries = payload.view().subspan(data.size);
-    if (const char* violation = check_topic_entries(data, chains, entries)) return on_invalid_data(violation, now);
-    if (next_ == Position{}) {
-        next_ = data.position;
-        check_start(next_, data.last_position);
-    }
-    topic_.is_confirmed = true;
-    topic_.caught_up_lsn = Lsn{data.last_lsn};
-    topic_.has_gaps |= (data.flags & proto::kTailHasGaps) != 0;
-    pool_.record_commit(data.last_lsn);
-    enqueue({std::move(payload), entries, entries.size()}, data.last_position, data.flags, now);
-}
-
-/// Checks that the entries of `frame` are in log order and continue their topics, and records them as received. Returns
-/// a description of the violation, or nullptr.
-const char* TailStream::check_pattern_entries(const proto::PatternData& data, const QueuedFrame& frame) {
-    Lsn next = as_lsn(std::max(received_.topic_position, next_));
-    if (data.next < next) return "the entries do not start at the requested position";
-    const Pattern pattern = Pattern::parse(scope().name()).value();  // see check_pattern_start()
-    std::vector<std::pair<Position, Lsn>> ends;                      // for each of frame.topic_names
-    for (const auto& [id, name] : frame.topic_names) {
-        if (!pattern.covers(name)) return "a topic does not match the pattern";
-        const auto known = received_.topic_ends.find(id);
-        ends.push_back(known != received_.topic_ends.end() ? known->second : std::pair<Position, Lsn>());
-    }
-    ByteReader batches = frame.pattern_batches;
-    EntryCursor cursor(frame.entries);
-    while (const EntryHeader* header = cursor.next()) {
-        const auto batch = batches.get<proto::PatternBatch>();
-        const EntryError violation = check_filtered_entry(*header, cursor.body(), batch.previous_chain);
-        if (violation != EntryError::none) return text_of(violation);
-        const auto name = std::ranges::lower_bound(frame.topic_names, std::pair(header->topic, std::string_view()));
-        if (name == frame.topic_names.end() || name->first != header->topic) return "a topic has no name";
-        auto& [end, end_lsn] = ends[static_cast<size_t>(name - frame.topic_names.begin())];
-        const Lsn lsn{header->lsn_first + batch.skipped};
-        const Position position = header->position + batch.skipped;
-        const bool may_skip = end == Position{} || end_lsn < data.accepted_loss || batch.may_follow_gap != 0;
-        if (batch.skipped >= header->record_count || lsn < next || lsn >= data.next || position < end ||
-            (position > end && !may_skip))
-            return "the entries are not contiguous with the previous ones";
-        end = header->position + header->record_count;
-        next = end_lsn = point_after(*header).lsn_next;
-    }
-    if (cursor.remaining() != 0 || !batches.is_at_end()) return text_of(EntryError::truncated);
-    if (received_.topic_ends.size() >= kTopicEndsMax) received_.topic_ends.clear();
-    for (size_t i = 0; i < ends.size(); ++i) received_.topic_ends[frame.topic_names[i].first] = ends[i];
-    return nullptr;
-}
-
-void TailStream::on_pattern_data(Slice payload, Instant now) {
-    proto::PatternData data;
-    if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
-    const ByteView details = payload.view().first(data.size).subspan(sizeof data);
-    const size_t batch_bytes = data.batch_count * sizeof(proto::PatternBatch);
-    QueuedFrame frame{payload, payload.view().subspan(data.size), payload.size() - sizeof data};
-    if (batch_bytes > details.size() || !parse_topic_names(details.subspan(batch_bytes), frame.topic_names))
-        return on_invalid_data("malformed frame", now);
-    frame.pattern_batches = ByteReader(details.first(batch_bytes));
-    if (tail_options_.from.number() && data.accepted_loss != accepted_loss())
-        return on_invalid_data("the member accepted a loss of records", now);
-    if (const char* violation = check_pattern_entries(data, frame)) return on_invalid_data(violation, now);
-    if (as_position(data.next) > received_.topic_position) note_progress(now);
-    received_.topic_position = as_position(data.next);
-    tail_options_.accepted_loss = data.accepted_loss;
-    if ((data.flags & proto::kTailClipped) != 0) trimmed_before_ = as_position(data.accepted_loss);
-    pool_.record_commit(raw(data.last));
-    enqueue(std::move(frame), as_position(data.last), data.flags, now);
-    if (buffer_.frames.empty()) next_ = received_.topic_position;
 }
 
 void TailStream::note_progress(Instant now) {
@@ -549,6 +351,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
         case TailCode::trimmed: return on_trimmed(Position{tail_end.lsn}, now);
         case TailCode::beyond_end: return on_beyond_end(Position{tail_end.lsn});
         case TailCode::no_topic:
+            if (reads_set()) return finish(deleted_topic_error({}));
             if (topic_.id == kNoTopic) break;
             return on_no_topic();
         case TailCode::unavailable:
@@ -587,9 +390,11 @@ void TailStream::on_end(ByteView payload, Instant now) {
 }
 
 void TailStream::grant_credit(ConnectionPool::Link& link) {
-    if (stream_.consumed_bytes < tail_options_.window_bytes / 4) return;
+    const uint64_t window = tail_options_.window_bytes;
+    if (stream_.consumed_bytes < window / 4 || buffer_.bytes >= window) return;
+    // The member forgets by how much a frame has overdrawn the credit. Returning those bytes would enlarge the window.
     proto::TailCredit credit{};
-    credit.bytes = std::exchange(stream_.consumed_bytes, 0);
+    credit.bytes = std::min(std::exchange(stream_.consumed_bytes, 0), window - buffer_.bytes);
     send_fixed_frame(network_, link.conn, proto::FrameType::tail_credit, stream_.id, credit);
 }
 
@@ -637,9 +442,18 @@ bool TailStream::is_held_back(const ConnectionPool::Pong& pong) const {
 }
 
 /// Leaves a member that is silent, is behind or would never send new records, unless the caller has named the member.
+/// Also moves to the preferred member once a ping has shown it to be current.
 void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
     const bool can_move = tail_options_.member.empty();
     pool_.watch(link, can_move && !failover_.is_link_slow ? pool_.silence_timeout() : ConnectionPool::kNoTimeout);
+    // Nothing else pings an unused link, so its member may have caught up long ago. A tail that has failed stays.
+    ConnectionPool::Link* const preferred = find_preferred(pool_, options_, tail_options_);
+    if (preferred != nullptr && preferred != &link && !progress_.last_error) {
+        if (!has_kept_up(*preferred))
+            pool_.ping_if_due(*preferred, kDistantPast, now);
+        else if (!preferred->pinged && now < preferred->pong.at + pool_.silence_timeout() / 4)
+            return retry(now, Errc::unavailable, display_name(&link) + " was left for the preferred member");
+    }
     if (!can_move || !tail_options_.follow) return;
     // Other traffic on the connection says nothing about the member's log.
     pool_.ping_if_due(link, stream_.heard_at, now);
@@ -681,7 +495,7 @@ Instant TailStream::deadline() const {
 bool TailStream::is_requested(const EntryHeader& header) const {
     if (reads_commands()) return header.kind == EntryKind::command;
     if (header.kind != EntryKind::batch) return false;
-    if (scope().is_pattern()) return true;
+    if (scope().is_pattern() || reads_set()) return true;
     if (next_ == Position{}) return header.timestamp_ms >= tail_options_.from.time_ms();  // the start is a time
     return first_position(scope(), header) + header.record_count > next_;
 }
@@ -699,7 +513,8 @@ void TailStream::start_entry(const EntryHeader& header, ByteView body, QueuedFra
     const bool has_name = name != frame.topic_names.end() && name->first == header.topic;
     entry_.emplace(
         Entry{header, body, BatchReader(header, body), has_name ? name->second : std::string_view(scope().name())});
-    if (scope().is_pattern()) entry_->skipped = frame.pattern_batches.get<proto::PatternBatch>().skipped;
+    if (scope().is_pattern() || reads_set()) entry_->skipped = frame.pattern_batches.get<proto::PatternBatch>().skipped;
+    if (reads_set()) next_ = {};  // a member that has to search for one topic again leaves the order of the log
 }
 
 /// Advances to the next entry with a requested record. Returns false if none has arrived.

@@ -10,7 +10,8 @@
 // A tail of one topic receives only that topic's entries. The client then verifies each entry's body and chain value,
 // and detects gaps by position. A tail of a pattern does the same for each matching topic. Its own positions are LSNs,
 // which the member also advances past the records of other topics. A compacted topic has positions without records,
-// which compacted batches account for (base/compacted_batch.h).
+// which compacted batches account for (base/compacted_batch.h). A tail of a set of topics has a position for each
+// topic.
 #pragma once
 
 #include <deque>
@@ -47,7 +48,8 @@ namespace raftd::client {
 /// - A tail that connects or streams has a topic ID if and only if it reads a topic. Nothing is received before that ID
 ///   is confirmed.
 /// - The buffer contains only verified entries, and `received_` is the point after the last of them. A tail of a topic
-///   or a pattern records that point as a position, and a tail of the log as a LogPoint.
+///   or a pattern records that point as a position, and a tail of the log as a LogPoint. A tail of a set of topics
+///   records it in topics() instead.
 /// - A streaming tail has a connection, and no longer avoids or waits for one.
 /// - The entry that next() is decoding is in the first frame of the buffer.
 class TailStream {
@@ -88,6 +90,10 @@ public:
     bool has_gaps() const { return topic_.has_gaps; }
     /// For a tail of one topic that is caught up, returns an LSN up to which the topic has no further record.
     Lsn caught_up_lsn() const { return topic_.caught_up_lsn; }
+    /// Returns how far each of TailRequest::topics has been received, which may be ahead of next().
+    std::span<const TopicProgress> topics() const { return tail_options_.topics; }
+    /// Returns the one of TailRequest::topics that has caused failure(), or kNoTopic if no single topic has.
+    TopicId failed_topic() const { return failed_topic_; }
     /// Returns and clears the IDs of the topics whose deletion or trim next() has passed. Requires
     /// TailRequest::with_deletions. The deletions may follow records that the latest call to next() returned.
     std::vector<TopicId> take_deleted_topics() { return std::exchange(deleted_topics_, {}); }
@@ -113,7 +119,7 @@ private:
         ByteView entries;  // not yet decoded
         uint64_t bytes;
         std::vector<std::pair<TopicId, std::string_view>> topic_names = {};  // in order of ID
-        ByteReader pattern_batches{ByteView()};  // for a pattern, one proto::PatternBatch for each of `entries`
+        ByteReader pattern_batches{ByteView()};  // for a pattern or a set, a proto::PatternBatch for each entry
     };
 
     /// The topic that the tail reads. Is empty for a tail of the entire log or a pattern.
@@ -179,6 +185,7 @@ private:
     bool is_streaming() const { return state_ == State::streaming; }
     bool is_finished() const { return state_ == State::finished; }
     bool reads_commands() const { return tail_options_.commands_from != Index{}; }
+    bool reads_set() const { return !tail_options_.topics.empty(); }
     std::pair<proto::TailFrom, uint64_t> next_start() const;
     void open(ConnectionPool::Link& link, Instant now);
     void on_data(Slice payload, Instant now);
@@ -186,6 +193,8 @@ private:
     const char* check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries);
     void on_pattern_data(Slice payload, Instant now);
     const char* check_pattern_entries(const proto::PatternData& data, const QueuedFrame& frame);
+    void on_set_data(Slice payload, Instant now);
+    const char* check_set_entries(const QueuedFrame& frame, ByteView last_positions);
     void note_progress(Instant now);
     void enqueue(QueuedFrame frame, Position last, uint32_t flags, Instant now);
     void resolve_topic(Instant now);
@@ -241,6 +250,7 @@ private:
     Position trimmed_before_{};
     std::vector<TopicId> deleted_topics_;
     std::optional<Error> failure_;
+    TopicId failed_topic_ = kNoTopic;
 };
 
 }  // namespace raftd::client

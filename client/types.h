@@ -173,6 +173,13 @@ inline bool is_reversed(const Location& from, const Location& to) {
     return (to.number() && to.number() < from.number()) || (to.time_ms() && to.time_ms() < from.time_ms());
 }
 
+/// How far a tail of a set of topics has received one of them.
+struct TopicProgress {
+    TopicId id = kNoTopic;
+    Position next{};  // of the first record that has not been received; initially the start
+    Position last{};  // of the topic's last record as of its latest batch, or 0 before its first batch
+};
+
 /// The argument of Session::open_tail(). By default, the tail reads the entire log and then ends.
 struct TailRequest {
     Location from = Location::first();  // with `follow`, waits if a number is beyond the end
@@ -203,6 +210,11 @@ struct TailRequest {
     /// In the tail of a pattern, the loss of records before this LSN is not an error. A tail that does not start at an
     /// LSN accepts all losses that precede its start.
     Lsn accepted_loss{};
+    /// If not empty, the tail reads these topics up to their current ends in one pass, and ends as soon as one of them
+    /// fails. There may be up to proto::kTopicSetSizeMax topics, in order of ID. The fields that select records and the
+    /// consistency must have their defaults.
+    std::vector<TopicProgress> topics = {};
+    bool prefers_first_endpoint = false;  // read from the session's first endpoint while its member is suitable
 };
 
 /// A record read from the log. The views are valid until the next call to TailStream::next().

@@ -477,7 +477,7 @@ void FakeCluster::serve_tail(FakeMember& to, FakeMember::Tail& tail) {
             entries.insert(entries.end(), entry.begin(), entry.end());
         }
         tail.announced = true;
-        tail.credit -= static_cast<int64_t>(entries.size());
+        tail.credit -= std::min(tail.credit, std::ssize(entries));  // a member forgets an overdraft
         data.flags = tail.next == log.entries.size() ? proto::kTailCaughtUp : 0;
         if (to.edit_entries && !entries.empty()) to.edit_entries(entries);
         if (to.edit_tail_header) to.edit_tail_header(data);

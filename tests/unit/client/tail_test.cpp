@@ -187,6 +187,23 @@ TEST_F(ClientTail, UnconsumedBytesStayWithinTheWindow) {
     expect_records(1, 6000);
 }
 
+// Each grant lets the member overdraw its credit again, which must not add up.
+TEST_F(ClientTail, OverdraftsDoNotEnlargeTheWindow) {
+    fill(2000);
+    const uint64_t window = 4000;
+    start({.from = From::first(), .window_bytes = window});
+    uint64_t queued_max = 0;
+    for (StreamRecord records[3]; !tail().has_ended(); tail().next(records)) {
+        for (uint64_t member = 1; member <= 3; ++member)
+            cluster.member(member).frame_bytes_max = 500 + raw(tail().next_position()) * 7919 % 1500;
+        session->end_turn(cluster.now());
+        cluster.run_for(milliseconds(5));
+        queued_max = std::max(queued_max, tail().queued_bytes());
+    }
+    EXPECT_FALSE(tail().failure());
+    EXPECT_LE(queued_max, window + 2000 + 200);
+}
+
 // The client detects a flipped bit at any position and reads the data from another member.
 TEST_F(ClientTail, CorruptDataIsNotDelivered) {
     fill(30);

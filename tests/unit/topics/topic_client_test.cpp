@@ -48,6 +48,19 @@ struct TopicClient : testing::Test {
         frame.put_bytes(ByteView(batches).subspan(proto::fixed_size(batches)));
         return {frame.view().begin(), frame.view().end()};
     }
+    /// Returns a frame of a set of topics, whose first entry has `skipped` unwanted records.
+    Payload set_frame(const std::vector<size_t>& entries, uint32_t skipped = 0) const {
+        ByteWriter frame;
+        frame.put(
+            proto::TopicSetData{static_cast<uint32_t>(sizeof(proto::TopicSetData) + 24 * entries.size()), 0, Lsn{7}});
+        for (size_t entry : entries)
+            frame.put(proto::PatternBatch{entry == 0 ? log.before.chain : log.points[entry - 1].chain,
+                                          std::exchange(skipped, 0)});
+        for (size_t entry : entries) frame.put(Position{entry == 1 ? 2u : 5u});
+        const Payload batches = topic_frame(1, entries);
+        frame.put_bytes(ByteView(batches).subspan(proto::fixed_size(batches)));
+        return {frame.view().begin(), frame.view().end()};
+    }
     /// Returns a frame of a tail of the entire log with `names` and `entries`.
     static Payload log_frame(ByteView names, ByteView entries) {
         ByteWriter frame;
@@ -121,6 +134,25 @@ TEST_F(TopicClient, RejectsMalformedTopicData) {
     for (const Payload& frame : invalid) EXPECT_EQ(read(from(1), {frame}), "damaged") << &frame - invalid;
     EXPECT_EQ(read(from(3), {topic_frame(3, {0})}), "damaged");
     EXPECT_EQ(read(from(0), {topic_frame(0, {})}), "damaged");
+}
+
+TEST_F(TopicClient, SetRequiresConsecutivePositionsOfEachTopic) {
+    const TailRequest both{.topics = {{kTopic, Position{2}}, {kTopic + 1, Position{1}}}};
+    EXPECT_EQ(read(both, {set_frame({0, 1}, 1), set_frame({2, 3})}), "2b 1x 2y 3c 4d 5e ");
+    EXPECT_EQ(read(both, {set_frame({0, 2, 1}, 1)}), "2b 3c 4d 1x 2y ");
+    EXPECT_EQ(read(both, {set_frame({1}), set_frame({1})}), "1x 2y damaged");
+    EXPECT_EQ(read({.topics = {{kTopic, Position{1}}}}, {set_frame({0, 1})}), "damaged");
+    const Payload valid = set_frame({0, 1}, 1);
+    Payload flipped = valid;
+    flipped.back() ^= std::byte{1};
+    const Payload invalid[] = {set_frame({0}),
+                               set_frame({0}, 2),
+                               set_frame({2}),
+                               set_frame({0, 3}, 1),
+                               set_frame({1}, 1),
+                               flipped,
+                               {valid.begin(), valid.end() - 1}};
+    for (const Payload& frame : invalid) EXPECT_EQ(read(both, {frame}), "damaged") << &frame - invalid;
 }
 
 TEST_F(TopicClient, PatternRequiresLogOrderAndConsecutivePositions) {

@@ -1,0 +1,271 @@
+// The parts of TailStream that verify the data frames of each kind of tail. A frame is buffered only if all of its
+// entries are intact and continue what the tail has received. Otherwise the tail moves to another member.
+// client/tail_stream.cpp opens the streams and decodes the buffered entries.
+#include <algorithm>
+
+#include "base/pattern.h"
+#include "client/tail_stream.h"
+#include "proto/frame.h"
+
+namespace raftd::client {
+namespace {
+
+/// A tail of a pattern forgets its topics at this number, which only the IDs of deleted topics can reach.
+constexpr size_t kTopicEndsMax = 1u << 17;
+
+/// Parses the topic names of a frame into `out`. Returns false if they are malformed.
+bool parse_topic_names(ByteView bytes, std::vector<std::pair<TopicId, std::string_view>>& out) {
+    for (ByteReader names(bytes); !names.is_at_end();) {
+        out.push_back({names.get<TopicId>(), names.get_text()});
+        if (!names.ok() || !check_topic_name(out.back().second)) return false;
+    }
+    return true;
+}
+
+/// Checks an entry that arrives without its predecessor in the log.
+EntryError check_filtered_entry(const EntryHeader& header, ByteView body, uint64_t previous_chain) {
+    if (is_compacted(header)) return check_compacted_batch(header, body);
+    if (header.chain != chain_after(previous_chain, header)) return EntryError::chain_mismatch;
+    const EntryError violation = check_header_format(header);
+    return violation != EntryError::none ? violation : check_body(header, body);
+}
+
+}  // namespace
+
+const char* TailStream::check_position(const proto::TailData& data) {
+    if (received_.skips_trimmed_entries)
+        return data.prev_lsn_next > raw(received_.log_point->lsn_next) ? "the entries start after the requested LSN"
+                                                                       : nullptr;
+    if (received_.log_point) {
+        if (data.prev_index != raw(received_.log_point->index) ||
+            data.prev_lsn_next != raw(received_.log_point->lsn_next))
+            return "the entries are not contiguous with the previous ones";
+        if (data.prev_term != raw(received_.log_point->term) || data.prev_chain != received_.log_point->chain)
+            return "the entries belong to a different log history";
+        return nullptr;
+    }
+    if (tail_options_.from.number() && data.prev_lsn_next > raw(next_))
+        return "the entries start after the requested LSN";
+    return nullptr;
+}
+
+const char* TailStream::check_entries(ByteView entries) {
+    EntryCursor cursor(entries);
+    LogPoint point = *received_.log_point;
+    while (const EntryHeader* header = cursor.next()) {
+        EntryError violation = check_header_format(*header);
+        if (violation == EntryError::none) violation = check_continuity(point, *header);
+        if (violation == EntryError::none) violation = check_body(*header, cursor.body());
+        if (violation != EntryError::none) return text_of(violation);
+        point = point_after(*header);
+    }
+    if (cursor.remaining() != 0) return text_of(EntryError::truncated);
+    received_.log_point = point;
+    return nullptr;
+}
+
+/// Uses the first frame of a tail of the entire log to convert the start `first`, `end` or `last` to a position.
+void TailStream::resolve_start(const proto::TailData& data) {
+    first_ = Position{data.first_lsn};
+    const Location& from = tail_options_.from;
+    if (next_ != Position{} || reads_commands() || from.time_ms()) return;
+    const Position sent{data.prev_lsn_next}, end{data.commit_lsn + 1};
+    Position start = from == From::end() ? end : sent;
+    if (const auto count = from.count()) start = std::max(sent, end - std::min(*count, data.commit_lsn));
+    next_ = std::max(start, first_);
+}
+
+/// Returns true while the tail reads the topic's first available position, which it does before it seeks a time.
+bool TailStream::is_finding_first() const {
+    return tail_options_.with_trim_check && topic_.id != kNoTopic && tail_options_.from.time_ms() &&
+           first_ == Position{};
+}
+
+/// Sets trimmed_before_ for a tail that starts at `start`. `last` is the last position at that time.
+void TailStream::check_start(Position start, Position last) {
+    if (reads_commands()) return;
+    const Location& from = tail_options_.from;
+    const bool is_clipped = from == From::first() || (from.count() && last + 1 - start < *from.count()) ||
+                            (from.time_ms() && start <= first_);
+    if (is_clipped && start > Position{1}) trimmed_before_ = start;
+}
+
+void TailStream::on_data(Slice payload, Instant now) {
+    proto::TailData data;
+    if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+    if ((data.flags & proto::kTailWaiting) != 0) {
+        last_ = Position{data.commit_lsn};
+        stream_.is_caught_up = true;
+        progress_.corrupt_since = kDistantPast;
+        return;
+    }
+    if (const char* violation = check_position(data)) return on_invalid_data(violation, now);
+    uint32_t header_bytes = proto::fixed_size(payload.view());
+    ByteView entries = payload.view().subspan(header_bytes);
+    QueuedFrame frame{payload, entries, payload.size() - sizeof data};
+    if (tail_options_.with_topic_names &&
+        !parse_topic_names(payload.view().first(header_bytes).subspan(sizeof data), frame.topic_names))
+        return on_invalid_data("malformed frame", now);
+    const std::optional<LogPoint> previous = received_.log_point;
+    const bool first = !received_.log_point;
+    if (first || received_.skips_trimmed_entries)
+        received_.log_point =
+            LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain, Lsn{data.prev_lsn_next}, 0};
+    if (first) {
+        resolve_start(data);
+        check_start(std::max({next_, first_, Position{data.prev_lsn_next}}), Position{data.commit_lsn});
+        if (tail_options_.from.number() && first_ > next_) return fail_trimmed(first_);
+    }
+    if (const char* violation = check_entries(entries)) {
+        received_.log_point = previous;
+        return on_invalid_data(violation, now);
+    }
+    received_.skips_trimmed_entries = false;
+    pool_.record_commit(data.commit_lsn);
+    enqueue(std::move(frame), Position{data.commit_lsn}, data.flags, now);
+}
+
+/// Checks that `entries` continue the topic at `data.position`, and records them as received. Returns a
+/// description of the violation, or nullptr.
+const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries) {
+    const Position expected = received_.topic_position != Position{} ? received_.topic_position : next_;
+    const bool may_lack_start = entries.empty() && tail_options_.from.time_ms();
+    if (expected != Position{} ? data.position != expected : data.position == Position{} && !may_lack_start)
+        return "the entries do not start at the requested position";
+    Position position = data.position;
+    ByteReader previous_chains(chains);
+    EntryCursor cursor(entries);
+    while (const EntryHeader* header = cursor.next()) {
+        const EntryError violation = check_filtered_entry(*header, cursor.body(), previous_chains.get<uint64_t>());
+        if (violation != EntryError::none) return text_of(violation);
+        const Position first = first_covered(*header), end = header->position + header->record_count;
+        if (header->topic != topic_.id || position < first || position >= end ||
+            (position != first && position != data.position))
+            return "the entries are not contiguous with the previous ones";
+        position = end;
+    }
+    if (cursor.remaining() != 0 || !previous_chains.is_at_end()) return text_of(EntryError::truncated);
+    received_.topic_position = position;
+    return nullptr;
+}
+
+void TailStream::on_topic_data(Slice payload, Instant now) {
+    proto::TopicData data;
+    if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+    if (is_finding_first()) {
+        if (data.position == Position{}) return on_invalid_data("the first position is 0", now);
+        first_ = data.position;
+        topic_.is_confirmed = true;
+        check_start(data.last_position + 1, data.last_position);  // in case all records were trimmed
+        return close();
+    }
+    const ByteView chains = payload.view().first(data.size).subspan(sizeof data),
+                   entries = payload.view().subspan(data.size);
+    if (const char* violation = check_topic_entries(data, chains, entries)) return on_invalid_data(violation, now);
+    if (next_ == Position{}) {
+        next_ = data.position;
+        check_start(next_, data.last_position);
+    }
+    topic_.is_confirmed = true;
+    topic_.caught_up_lsn = Lsn{data.last_lsn};
+    topic_.has_gaps |= (data.flags & proto::kTailHasGaps) != 0;
+    pool_.record_commit(data.last_lsn);
+    enqueue({std::move(payload), entries, entries.size()}, data.last_position, data.flags, now);
+}
+
+/// Checks that the entries of `frame` are in log order and continue their topics, and records them as received. Returns
+/// a description of the violation, or nullptr.
+const char* TailStream::check_pattern_entries(const proto::PatternData& data, const QueuedFrame& frame) {
+    Lsn next = as_lsn(std::max(received_.topic_position, next_));
+    if (data.next < next) return "the entries do not start at the requested position";
+    const Pattern pattern = Pattern::parse(scope().name()).value();  // see check_pattern_start()
+    std::vector<std::pair<Position, Lsn>> ends;                      // for each of frame.topic_names
+    for (const auto& [id, name] : frame.topic_names) {
+        if (!pattern.covers(name)) return "a topic does not match the pattern";
+        const auto known = received_.topic_ends.find(id);
+        ends.push_back(known != received_.topic_ends.end() ? known->second : std::pair<Position, Lsn>());
+    }
+    ByteReader batches = frame.pattern_batches;
+    EntryCursor cursor(frame.entries);
+    while (const EntryHeader* header = cursor.next()) {
+        const auto batch = batches.get<proto::PatternBatch>();
+        const EntryError violation = check_filtered_entry(*header, cursor.body(), batch.previous_chain);
+        if (violation != EntryError::none) return text_of(violation);
+        const auto name = std::ranges::lower_bound(frame.topic_names, std::pair(header->topic, std::string_view()));
+        if (name == frame.topic_names.end() || name->first != header->topic) return "a topic has no name";
+        auto& [end, end_lsn] = ends[static_cast<size_t>(name - frame.topic_names.begin())];
+        const Lsn lsn{header->lsn_first + batch.skipped};
+        const Position position = header->position + batch.skipped;
+        const bool may_skip = end == Position{} || end_lsn < data.accepted_loss || batch.may_follow_gap != 0;
+        if (batch.skipped >= header->record_count || lsn < next || lsn >= data.next || position < end ||
+            (position > end && !may_skip))
+            return "the entries are not contiguous with the previous ones";
+        end = header->position + header->record_count;
+        next = end_lsn = point_after(*header).lsn_next;
+    }
+    if (cursor.remaining() != 0 || !batches.is_at_end()) return text_of(EntryError::truncated);
+    if (received_.topic_ends.size() >= kTopicEndsMax) received_.topic_ends.clear();
+    for (size_t i = 0; i < ends.size(); ++i) received_.topic_ends[frame.topic_names[i].first] = ends[i];
+    return nullptr;
+}
+
+void TailStream::on_pattern_data(Slice payload, Instant now) {
+    proto::PatternData data;
+    if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+    const ByteView details = payload.view().first(data.size).subspan(sizeof data);
+    const size_t batch_bytes = data.batch_count * sizeof(proto::PatternBatch);
+    QueuedFrame frame{payload, payload.view().subspan(data.size), payload.size() - sizeof data};
+    if (batch_bytes > details.size() || !parse_topic_names(details.subspan(batch_bytes), frame.topic_names))
+        return on_invalid_data("malformed frame", now);
+    frame.pattern_batches = ByteReader(details.first(batch_bytes));
+    if (tail_options_.from.number() && data.accepted_loss != accepted_loss())
+        return on_invalid_data("the member accepted a loss of records", now);
+    if (const char* violation = check_pattern_entries(data, frame)) return on_invalid_data(violation, now);
+    if (as_position(data.next) > received_.topic_position) note_progress(now);
+    received_.topic_position = as_position(data.next);
+    tail_options_.accepted_loss = data.accepted_loss;
+    if ((data.flags & proto::kTailClipped) != 0) trimmed_before_ = as_position(data.accepted_loss);
+    pool_.record_commit(raw(data.last));
+    enqueue(std::move(frame), as_position(data.last), data.flags, now);
+    if (buffer_.frames.empty()) next_ = received_.topic_position;
+}
+
+/// Checks that each entry of `frame` continues one of the tail's topics, and records the entries as received. Returns a
+/// description of the violation, or nullptr.
+const char* TailStream::check_set_entries(const QueuedFrame& frame, ByteView last_positions) {
+    std::vector<TopicProgress> topics = tail_options_.topics;
+    ByteReader batches = frame.pattern_batches, lasts(last_positions);
+    EntryCursor cursor(frame.entries);
+    while (const EntryHeader* header = cursor.next()) {
+        const auto batch = batches.get<proto::PatternBatch>();
+        const EntryError violation = check_filtered_entry(*header, cursor.body(), batch.previous_chain);
+        if (violation != EntryError::none) return text_of(violation);
+        const auto topic = std::ranges::lower_bound(topics, header->topic, {}, &TopicProgress::id);
+        if (topic == topics.end() || topic->id != header->topic) return "a topic was not requested";
+        const Position end = header->position + header->record_count;
+        if (topic->next < first_covered(*header) || topic->next >= end ||
+            header->position + batch.skipped != std::max(topic->next, header->position))
+            return "the entries are not contiguous with the previous ones";
+        topic->next = end;
+        topic->last = lasts.get<Position>();
+    }
+    if (cursor.remaining() != 0 || !batches.ok() || !batches.is_at_end()) return text_of(EntryError::truncated);
+    tail_options_.topics = std::move(topics);
+    return nullptr;
+}
+
+void TailStream::on_set_data(Slice payload, Instant now) {
+    proto::TopicSetData data;
+    if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+    const ByteView details = payload.view().first(data.size).subspan(sizeof data);
+    const size_t batch_bytes =
+        details.size() / (sizeof(proto::PatternBatch) + sizeof(Position)) * sizeof(proto::PatternBatch);
+    QueuedFrame frame{payload, payload.view().subspan(data.size), payload.size() - sizeof data};
+    frame.pattern_batches = ByteReader(details.first(batch_bytes));
+    if (const char* violation = check_set_entries(frame, details.subspan(batch_bytes)))
+        return on_invalid_data(violation, now);
+    pool_.record_commit(raw(data.last));
+    enqueue(std::move(frame), as_position(data.last), 0, now);
+}
+
+}  // namespace raftd::client
