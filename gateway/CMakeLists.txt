@@ -24,6 +24,7 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         http/status_handler.cpp
         http/topic_selector.cpp
         kafka/admin_requests.cpp
+        kafka/backlog.cpp
         kafka/brokers.cpp
         kafka/codec.cpp
         kafka/compression.cpp

@@ -235,6 +235,9 @@ bool Connection::run(Instant now) {
         break;
     }
     if (has_progress) active_at_ = now;
+    // Prepares the next response while the client works on the previous one. Sending that one comes first.
+    if (!is_finished_ && client_->backlog && exchanges_.empty() && streams_.queued_bytes(id_) == 0)
+        client_->backlog->fill(kFetchBytesMax);
     for (const std::unique_ptr<Exchange>& exchange : exchanges_)
         if (!exchange->is_finished()) deadline_ = std::min(deadline_, exchange->deadline());
     // A producer with acks=0 may disconnect right after its last request, which must still be read and appended.
@@ -309,7 +312,7 @@ void Connection::account_for_output(Instant now) {
     const bool is_contended = client_->usage.is_contended(Resource::download_bytes);
     const int16_t key = exchanges_.empty() ? int16_t{-1} : exchanges_.front()->header.api_key;
     if (key != kFetchKey && key != kListOffsetsKey && key != kDeleteRecordsKey &&
-        (!client_->tail || is_contended || now >= active_at_ + kReadAheadTime))
+        (!client_->backlog || is_contended || now >= active_at_ + kReadAheadTime))
         client_->release_download();
     if (!client_->output.update(queued, now, backend_.settings.body_timeout))
         return drop("not_reading", "the client reads its responses too slowly");

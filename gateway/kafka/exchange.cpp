@@ -11,8 +11,8 @@ namespace {
 
 /// Members accept a request of 4 KiB from any client. Protobuf adds up to kLookupBytesPerName to each name.
 constexpr size_t kLookupBytesMax = 4000, kLookupBytesPerName = 3;
-/// A reader reserves memory for a fetch response, a tail's window, and one entry beyond that window.
-constexpr uint64_t kReservedResponseBytes = 1u << 20, kReservedEntryBytesMin = 1u << 20;
+/// A reader reserves memory for a fetch response, a tail's window, and one frame beyond that window.
+constexpr uint64_t kReservedResponseBytes = kFetchBytesMax, kReservedEntryBytesMin = 1u << 20;
 /// With the small window, a batch of 4 MiB fits in the share that remains next to a greedy caller.
 constexpr uint64_t kWindowBytes = 1u << 20, kSmallWindowBytes = 256u << 10;
 constexpr size_t kCachedPoliciesMax = 32'768;  // about 1.5 MiB
@@ -62,14 +62,6 @@ void CompactionCache::advance(uint64_t policies_changed) {
     policies_changed_ = std::max(policies_changed_, policies_changed);
 }
 
-const client::StreamRecord* Lookahead::peek() {
-    if (next_ == count_) {
-        next_ = 0;
-        count_ = session_.tail(id_).next(records_);
-    }
-    return next_ < count_ ? &records_[next_] : nullptr;
-}
-
 bool Client::reserve_download() {
     if (has_download) return true;
     window_bytes = usage.has_headroom(Resource::download_bytes) ? kWindowBytes : kSmallWindowBytes;
@@ -78,7 +70,8 @@ bool Client::reserve_download() {
 }
 
 void Client::release_download() {
-    tail.reset();
+    search.reset();
+    backlog.reset();
     usage.stop_waiting(Resource::download_bytes);
     if (std::exchange(has_download, false)) usage.set(Resource::download_bytes, 0);
 }

@@ -4,11 +4,11 @@
 // that continues the work. Callbacks never outlive their Exchange. Single-threaded.
 #pragma once
 
-#include <array>
 #include <span>
 
 #include "base/kafka_numbers.h"
 #include "base/random.h"
+#include "gateway/kafka/backlog.h"
 #include "gateway/kafka/coordinator.h"
 #include "gateway/kafka/topic_config.h"
 
@@ -57,28 +57,6 @@ private:
     uint64_t policies_changed_ = 0;
 };
 
-/// A tail that a connection reads one record at a time.
-class Lookahead {
-public:
-    Lookahead(client::Session& session, client::TailRequest options)
-        : session_(session), id_(session.open_tail(std::move(options))) {}
-    ~Lookahead() { session_.close_tail(id_); }
-    Lookahead(const Lookahead&) = delete;
-    Lookahead& operator=(const Lookahead&) = delete;
-
-    /// Returns the next record without consuming it, or nullptr if no record is available.
-    const client::StreamRecord* peek();
-    /// Consumes the record that peek() has returned.
-    void pop() { ++next_; }
-    const client::TailStream& stream() const { return session_.tail(id_); }
-
-private:
-    client::Session& session_;
-    const client::TailId id_;
-    std::array<client::StreamRecord, 64> records_;
-    size_t next_ = 0, count_ = 0;
-};
-
 /// What a connection knows about the raftd producer of one Kafka producer, epoch and partition.
 struct ProducerState {
     /// A committed batch.
@@ -108,9 +86,19 @@ struct PartitionReader {
     Position end{};                     // all earlier positions are committed
     int64_t log_start_offset = kNoOffset;
     std::shared_ptr<TailFanout::Channel> channel = {};
+    uint64_t bytes_max = 0;  // the limit on the partition's batch in the last fetch that requested it
     /// The value of Client::fetch_count in the last fetch that returned records, and in the last that requested them.
     uint64_t served_in = 0, requested_in = 0;
     Instant requested_at{};
+    uint64_t cohort = 0;       // is equal for the readers that the client has requested together
+    uint64_t passed_over = 0;  // how many fetches have returned only other records since this reader fell behind
+
+    /// Returns true if the shared tail can serve the next record.
+    bool is_shared() const { return channel && channel->can_serve(next); }
+    /// Returns true if the next record is known to be committed.
+    bool is_behind() const { return topic && next < end; }
+    /// Returns true if the next record has to come from the connection's Backlog.
+    bool needs_backlog() const { return is_behind() && !is_shared(); }
 };
 
 /// The client at the other end of a connection.
@@ -149,12 +137,19 @@ struct Client {
     };
     std::map<uint64_t, LastRead> read_topics;  // by a hash of the partition's name; outlives `readers`
     uint64_t fetch_count = 0;
-    bool has_download = false;  // reserve_download() has succeeded
-    uint64_t window_bytes = 0;  // for `tail`, as reserved by reserve_download()
+    bool has_download = false;          // reserve_download() has succeeded
+    uint64_t window_bytes = 0;          // for the tail of `backlog`, as reserved by reserve_download()
+    std::unique_ptr<Lookahead> search;  // the tail of find_offset(); never open together with `backlog`
     /// Reads records that the shared tail does not have. Stays open between fetches in order to read ahead.
-    std::unique_ptr<Lookahead> tail;
-    std::string tail_partition;   // the key in `readers` whose next record `tail` returns; empty for ListOffsets
-    uint64_t tail_opened_in = 0;  // the value of `fetch_count` when a fetch opened `tail`
+    /// A fetch closes it unless each of its partitions continues a reader that needs_backlog().
+    std::unique_ptr<Backlog> backlog;
+    /// How a fetch has chosen the partitions of the latest backlog.
+    struct Turn {
+        enum class Kind : uint8_t { all, as_many_as_fit, starved };
+        Kind kind = Kind::all;
+        uint64_t started_in = 0;  // the value of `fetch_count` in that fetch
+    };
+    Turn turn;
 };
 
 /// The components that all requests share.

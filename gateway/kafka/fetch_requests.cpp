@@ -1,8 +1,8 @@
 // Fetch and ListOffsets.
 //
-// A partition near its end is served from the gateway's shared tail. Other partitions take turns with the connection's
-// own tail. An offset or a topic is reported as missing only after a linearizable read, because such an error makes a
-// consumer reset its position.
+// A partition near its end is served from the gateway's shared tail. The other partitions are read together by the
+// connection's Backlog (docs/decisions/0051-topic-sets.md). An offset or a topic is reported as missing only after a
+// linearizable read, because such an error makes a consumer reset its position.
 //
 // A compacted partition has offsets without records. If it ends with such offsets, the last batch of a response spans
 // them, even if that batch has no records, so that a consumer reaches the end offset.
@@ -15,12 +15,17 @@
 namespace raftd::gateway::kafka {
 namespace {
 
-/// A response has more record bytes than this only if its first record is larger.
-constexpr uint64_t kFetchBytesMax = 1u << 20;
 /// A reader subscribes to the shared tail once it is at most this many records behind.
 constexpr uint64_t kSubscribeDistance = 10'000;
-/// The partition of the open tail has priority for this many fetches, so that little read-ahead is wasted.
-constexpr uint64_t kFetchesPerTail = 8;
+/// If partitions take turns with the backlog, a turn lasts this many fetches, so that little read-ahead is wasted.
+constexpr uint64_t kFetchesPerTurn = 8;
+/// The Java client omits a partition while it has buffered records of it, and fetches after every 500 records. A
+/// partition counts as paused once it has been omitted from this many fetches or for this long.
+constexpr uint64_t kOmittedFetchesMax = 128;
+constexpr Duration kOmissionTimeMax = seconds(5);
+/// A fetch that has its minimum waits this long for the backlog to fill up. A client often starts with a few of its
+/// partitions, and a full response of those would take them far ahead of the others.
+constexpr Duration kFillTimeMax = milliseconds(10);
 constexpr Duration kFetchWaitMax = seconds(30), kReaderLifetime = seconds(60);
 constexpr Duration kLookupInterval = milliseconds(20), kContentionCheckInterval = seconds(1);
 
@@ -65,6 +70,7 @@ public:
           response_{.topics = mirror_topics<FetchResponse>(request.topics)},
           bytes_max_(std::min(to_unsigned(request.max_bytes), kFetchBytesMax)),
           bytes_min_(std::min(to_unsigned(request.min_bytes), kFetchBytesMax)),
+          started_at_(now),
           deadline_(now + std::min(milliseconds(request.max_wait_ms), kFetchWaitMax)) {
         ++client_.fetch_count;
         std::erase_if(client_.readers,
@@ -73,11 +79,10 @@ public:
             for (size_t p = 0; p < request.topics[t].partitions.size(); ++p)
                 add_item(response_.topics[t].name, request.topics[t].partitions[p], response_.topics[t].partitions[p],
                          now);
-        const bool is_tail_first = client_.tail && client_.fetch_count < client_.tail_opened_in + kFetchesPerTail;
         for (Item& item : items_) order_.push_back(&item);
-        std::ranges::stable_sort(order_, {}, [&](const Item* item) {
-            return is_tail_first && item->partition == client_.tail_partition ? 0 : item->reader.served_in + 1;
-        });
+        std::ranges::stable_sort(order_, {}, [](const Item* item) { return item->reader.served_in; });
+        for (Item& item : items_) cohort_ = std::min(cohort_, item.reader.cohort);
+        for (Item& item : items_) item.reader.cohort = cohort_;
     }
 
     void start() {
@@ -92,16 +97,12 @@ private:
         const std::string& partition;  // the key of `reader`
         PartitionReader& reader;
         FetchResponse::Partition& result;
-        uint64_t bytes_max;
         Position first;  // the requested position
         RecordBatchWriter batch = {};
         State state = State::open;
 
         bool is_open() const { return state == State::open; }
-        /// Returns true if the shared tail can serve the reader's next record.
-        bool is_shared() const { return reader.channel && reader.channel->can_serve(reader.next); }
-        /// Returns true if the reader's next record is known to be committed.
-        bool is_behind() const { return reader.topic && reader.next < reader.end; }
+        bool awaits_backlog() const { return is_open() && batch.size() == 0 && reader.needs_backlog(); }
     };
 
     void add_item(const std::string& topic, const FetchRequest::Partition& request, FetchResponse::Partition& result,
@@ -113,17 +114,21 @@ private:
             if (std::exchange(reader.requested_in, client_.fetch_count) == client_.fetch_count) return;  // a duplicate
             reader.requested_at = now;
             const Position position = to_position(request.offset);
-            if (std::exchange(reader.next, position) != position) reset_reader(name, reader);
-            items_.push_back({topic, name, reader, result, to_unsigned(request.max_bytes), position});
+            if (std::exchange(reader.next, position) != position || reader.cohort == 0) {
+                reset_reader(reader);
+                reader.cohort = client_.fetch_count;
+            }
+            reader.bytes_max = std::min(to_unsigned(request.max_bytes), bytes_max_);
+            items_.push_back({topic, name, reader, result, position});
         }
         has_error_ |= result.error != ErrorCode::none;
     }
 
     /// Makes the reader start over with a lookup.
-    void reset_reader(const std::string& partition, PartitionReader& reader) {
+    void reset_reader(PartitionReader& reader) {
+        if (find_in_backlog(reader) != nullptr) client_.backlog.reset();
         reader.topic.reset();
         reader.channel.reset();
-        if (client_.tail_partition == partition) client_.tail.reset();
     }
 
     /// Leaves the remaining records of the item's partition for the next fetch.
@@ -140,25 +145,28 @@ private:
         if (item.batch.size() == 0) item.result.error = error;
         item.state = Item::State::failed;
         has_error_ = true;
-        reset_reader(item.partition, item.reader);
+        reset_reader(item.reader);
     }
 
     bool run(Instant now) {
         DCHECK(check_invariants());
         if (bytes_ == 0 && now >= look_up_at_ && start_lookup()) return true;
-        const bool has_pending_records = !std::ranges::all_of(order_, [this](Item* item) { return read(*item); });
+        if (!std::exchange(has_reviewed_backlog_, true) && client_.backlog && !can_keep_backlog())
+            client_.backlog.reset();
+        const bool has_pending_records = !std::ranges::all_of(order_, [&](Item* item) { return read(*item, now); });
         DCHECK(check_invariants());
         const bool is_contended = client_.usage.is_contended(Resource::download_bytes);
         // Wait for records that exist until the deadline. An empty response waits even longer, because the client would
         // only repeat the request.
         if (has_pending_records && (bytes_ == 0 || (client_.has_download && now < deadline_))) {
             exchange_.mark_long_poll();
-            exchange_.wake_at(bytes_ == 0 ? kNever : deadline_);
+            if (now < deadline_) exchange_.wake_at(deadline_);
             return false;
         }
         const bool holds_scarce_memory = (client_.has_download && is_contended) || exchange_.holds_scarce_memory();
-        if (has_pending_records || bytes_ >= bytes_min_ || is_full_ || has_error_ || now >= deadline_ ||
-            holds_scarce_memory) {
+        // A backlog that remains is for omitted partitions, which the client cannot request during a long poll.
+        if (has_pending_records || client_.backlog || bytes_ >= bytes_min_ || is_full_ || has_error_ ||
+            now >= deadline_ || holds_scarce_memory) {
             respond();
             return true;
         }
@@ -170,7 +178,7 @@ private:
     bool start_lookup() {
         std::set<std::string> names;
         for (Item& item : items_) {
-            if (!item.is_open() || item.is_behind() || item.is_shared()) continue;
+            if (!item.is_open() || item.reader.is_behind() || item.reader.is_shared()) continue;
             item.state = Item::State::in_lookup;
             names.insert(item.topic_name);
         }
@@ -188,7 +196,7 @@ private:
     bool wait_for_records(Instant now) {
         awaited_.clear();
         for (const Item& item : items_) {
-            if (item.is_shared()) {
+            if (item.reader.is_shared()) {
                 awaited_.push_back(*item.reader.topic);
             } else if (bytes_ != 0) {  // the next fetch looks the partition up
                 respond();
@@ -232,7 +240,7 @@ private:
                        reader.next > found->end) {
                 fail(item, ErrorCode::offset_out_of_range);
             } else {
-                reset_reader(item.partition, reader);
+                reset_reader(reader);
                 reader.topic = found->id;
                 reader.end = found->end;
                 reader.log_start_offset = known_start_offset(*found);
@@ -246,17 +254,16 @@ private:
     }
 
     /// Adds the available records of a partition. Returns false if more records exist but have to be waited for.
-    bool read(Item& item) {
+    bool read(Item& item, Instant now) {
         if (item.reader.channel) item.reader.end = std::max(item.reader.end, item.reader.channel->end());
-        if (!item.is_open() || !item.is_behind()) return true;
+        if (!item.is_open() || !item.reader.is_behind()) return true;
         if (bytes_ != 0 && bytes_ + BatchHeader::kBytes >= bytes_max_) return is_full_ = true;
-        if (!item.is_shared() && !read_own_tail(item)) return false;
-        return !item.is_open() || !item.is_shared() || read_shared_tail(item);
+        if (!item.reader.is_shared() && !read_backlog(item, now)) return false;
+        return !item.is_open() || !item.reader.is_shared() || read_shared_tail(item);
     }
 
     bool read_shared_tail(Item& item) {
         const TailFanout::Channel& channel = *item.reader.channel;
-        if (client_.tail_partition == item.partition) client_.tail.reset();  // it would fall behind the reader
         while (item.is_open() && channel.has_record(item.reader.next)) {
             Position next = item.reader.next;
             ByteReader records(as_bytes(channel.read(next, io::kSmallWriteBytes)));
@@ -266,36 +273,152 @@ private:
         return true;
     }
 
-    bool read_own_tail(Item& item) {
-        if (!client_.reserve_download()) return false;
-        if (client_.tail && client_.tail_partition != item.partition && is_full_) return true;  // keeps the read-ahead
-        if (!client_.tail || client_.tail_partition != item.partition) {
-            client_.tail = std::make_unique<Lookahead>(exchange_.backend.session,
-                                                       client::TailRequest{.from = item.reader.next,
-                                                                           .window_bytes = client_.window_bytes,
-                                                                           .scope = Scope(*item.reader.topic)});
-            client_.tail_partition = item.partition;
-            client_.tail_opened_in = client_.fetch_count;
+    /// Gives the item the batch that the backlog has for it. Returns false if the backlog has to be waited for.
+    bool read_backlog(Item& item, Instant now) {
+        if (item.awaits_backlog() && !is_backlog_ready_) {
+            is_backlog_ready_ = client_.reserve_download() && fill_backlog(now);
+            if (!is_backlog_ready_) return false;
         }
-        Lookahead& tail = *client_.tail;
-        for (const client::StreamRecord* record;
-             (record = tail.peek()) != nullptr && add(item, *record, record->position_in(tail.stream().scope()));)
-            tail.pop();
-        item.reader.end = std::max({item.reader.end, item.reader.next, tail.stream().last_position() + 1});
-        if (!item.is_open()) return true;
-        if (!tail.stream().has_ended()) return false;
-        const std::optional<Error> failure = tail.stream().failure();
-        if (tail.stream().next_position() > item.reader.next) skip_to(item, tail.stream().next_position());
-        client_.tail.reset();
-        if (failure) fail(item, read_error(*failure));
-        if (item.is_behind() && !item.is_shared()) mark_full(item);  // the partition has grown
+        PartitionReader& reader = item.reader;
+        Backlog::Partition* source = item.awaits_backlog() ? find_in_backlog(reader) : nullptr;
+        if (source != nullptr && source->batch.size() != 0 && source->batch.size() <= batch_bytes_max(item)) {
+            item.batch = client_.backlog->take(*source);
+            bytes_ += item.batch.size();
+            reader.served_in = client_.fetch_count;
+            reader.next = source->next;
+            reader.end = std::max(reader.end, client_.backlog->end_of(*source));
+            if (!reader.needs_backlog()) client_.backlog->remove(*source);
+            if (client_.backlog->size() == 0) client_.backlog.reset();
+        }
+        if (item.is_open() && reader.needs_backlog()) mark_full(item);
         return true;
+    }
+
+    /// Opens the backlog if necessary, and lets it encode records. Returns true if this fetch gets no more from it.
+    bool fill_backlog(Instant now) {
+        while (std::ranges::any_of(items_, &Item::awaits_backlog)) {
+            if (!client_.backlog) open_backlog();
+            const bool is_complete = client_.backlog->fill(kFetchBytesMax - std::min(bytes_, kFetchBytesMax));
+            if (const uint64_t bytes = count_backlog_bytes(); bytes != 0) {
+                // While memory is contended, the backlog is closed after each fetch, so each fetch should be full.
+                const bool has_enough = bytes >= bytes_min_ && !client_.usage.is_contended(Resource::download_bytes);
+                const Instant until = has_enough ? std::min(started_at_ + kFillTimeMax, deadline_) : deadline_;
+                if (is_complete || now >= until) return true;
+                exchange_.wake_at(until);
+                return false;
+            }
+            if (!is_complete) return false;
+            const bool has_ended = client_.backlog->has_ended();
+            if (has_ended && client_.backlog->stream().failure())
+                fail_backlog();
+            else if (client_.turn.started_in != client_.fetch_count && (has_ended || (bytes_ == 0 && has_outsider())))
+                client_.backlog.reset();
+            else
+                return true;  // the records of omitted partitions come first in the log
+        }
+        return true;
+    }
+
+    /// Closes the backlog, and resets the readers that the failure of its tail concerns.
+    void fail_backlog() {
+        const std::unique_ptr<Backlog> backlog = std::move(client_.backlog);
+        const TopicId cause = backlog->stream().failed_topic();
+        const bool concerns_all = cause == kNoTopic || backlog->find(cause) == nullptr;
+        const auto has_failed = [&](const PartitionReader& reader) {
+            return reader.topic && (concerns_all ? backlog->find(*reader.topic) != nullptr : *reader.topic == cause);
+        };
+        // An error about a partition that has left the backlog must not reset the positions in the other partitions.
+        const bool is_foreign = concerns_all && cause != kNoTopic;
+        const ErrorCode error =
+            is_foreign ? ErrorCode::not_leader_or_follower : read_error(*backlog->stream().failure());
+        for (Item& item : items_)
+            if (item.is_open() && has_failed(item.reader)) fail(item, error);
+        for (auto& [name, reader] : client_.readers)
+            if (reader.requested_in != client_.fetch_count && has_failed(reader)) reset_reader(reader);
+    }
+
+    Backlog::Partition* find_in_backlog(const PartitionReader& reader) const {
+        return client_.backlog && reader.topic ? client_.backlog->find(*reader.topic) : nullptr;
+    }
+
+    /// Returns the size of the batches that the backlog has for the requested partitions.
+    uint64_t count_backlog_bytes() const {
+        uint64_t bytes = 0;
+        for (const Item& item : items_)
+            if (const Backlog::Partition* source = find_in_backlog(item.reader)) bytes += source->batch.size();
+        return bytes;
+    }
+
+    /// Returns true if a requested partition needs the backlog, but is not part of it.
+    bool has_outsider() const {
+        return std::ranges::any_of(
+            items_, [this](const Item& item) { return item.awaits_backlog() && !find_in_backlog(item.reader); });
+    }
+
+    /// Returns the readers that need the backlog, and that the client has requested or will probably request soon.
+    std::vector<const PartitionReader*> list_candidates() const {
+        std::vector<const PartitionReader*> candidates;
+        for (const Item* item : order_)
+            if (item->awaits_backlog()) candidates.push_back(&item->reader);
+        if (client_.usage.is_contended(Resource::download_bytes)) return candidates;  // nothing can be read ahead
+        for (const auto& [name, reader] : client_.readers)
+            if (const uint64_t omissions = client_.fetch_count - reader.requested_in;
+                omissions != 0 && omissions < kOmittedFetchesMax && reader.cohort == cohort_ &&
+                started_at_ < reader.requested_at + kOmissionTimeMax && reader.needs_backlog())
+                candidates.push_back(&reader);
+        return candidates;
+    }
+
+    /// Returns the requested `candidates` that have waited for longer than a turn of each other candidate would take.
+    /// The records of such a partition are probably much later in the log.
+    std::vector<const PartitionReader*> list_starved(std::vector<const PartitionReader*> candidates) const {
+        const uint64_t wait_max = kFetchesPerTurn * (std::max<size_t>(candidates.size(), 2) - 1);
+        std::erase_if(candidates, [&](const PartitionReader* reader) {
+            return reader->requested_in != client_.fetch_count || reader->passed_over < wait_max;
+        });
+        return candidates;
+    }
+
+    /// Opens a backlog for all candidates. Every other turn is reserved for the starved ones, if there are any.
+    void open_backlog() {
+        using Kind = Client::Turn::Kind;
+        std::vector<const PartitionReader*> chosen = list_candidates(), starved = list_starved(chosen);
+        const size_t candidate_count = chosen.size();
+        const bool is_for_starved = !starved.empty() && client_.turn.kind != Kind::starved;
+        if (is_for_starved) chosen = std::move(starved);
+        std::vector<Backlog::Partition> partitions;
+        const bool is_log = chosen.at(0)->topic == kNoTopic;  // the entire log needs a tail of its own
+        for (const PartitionReader* reader : chosen)
+            if ((reader->topic == kNoTopic) == is_log && partitions.size() < proto::kTopicSetSizeMax)
+                partitions.push_back({*reader->topic, reader->next, reader->bytes_max});
+        client_.turn = {partitions.size() == candidate_count ? Kind::all : Kind::as_many_as_fit, client_.fetch_count};
+        if (is_for_starved) client_.turn.kind = Kind::starved;
+        client_.search.reset();
+        client_.backlog =
+            std::make_unique<Backlog>(exchange_.backend.session, std::move(partitions), client_.window_bytes);
+    }
+
+    /// Applies the limits of this fetch to the backlog of an earlier one. Returns false if that backlog must be closed.
+    bool can_keep_backlog() {
+        const std::vector<const PartitionReader*> candidates = list_candidates();
+        size_t still_needed = 0;
+        for (const PartitionReader* reader : candidates) {
+            Backlog::Partition* source = find_in_backlog(*reader);
+            if (source == nullptr || source->first != reader->next) continue;  // the reader has expired in between
+            source->bytes_max = reader->bytes_max;
+            if (source->batch.size() <= source->bytes_max || source->batch.record_count() <= 1) ++still_needed;
+        }
+        if (still_needed != client_.backlog->size()) return false;
+        const bool is_turn_over = client_.fetch_count >= client_.turn.started_in + kFetchesPerTurn;
+        if (has_outsider()) return !is_turn_over && client_.turn.kind != Client::Turn::Kind::all;
+        return !is_turn_over || list_starved(candidates).empty();
     }
 
     /// Returns the limit on the size of the item's batch. The first record of a response always fits.
     uint64_t batch_bytes_max(const Item& item) const {
         const uint64_t other_bytes = bytes_ - item.batch.size();
-        return bytes_ == 0 ? UINT64_MAX : std::min(item.bytes_max, bytes_max_ - std::min(bytes_max_, other_bytes));
+        return bytes_ == 0 ? UINT64_MAX
+                           : std::min(item.reader.bytes_max, bytes_max_ - std::min(bytes_max_, other_bytes));
     }
 
     /// Adds the item's next record, which is at `position`, if it fits.
@@ -311,16 +434,10 @@ private:
         return true;
     }
 
-    /// Advances the reader toward `end` over positions without records, as far as the item's batch can span them.
-    void skip_to(Item& item, Position end) {
-        const uint64_t other_bytes = bytes_ - item.batch.size();
-        item.reader.next =
-            to_position(item.batch.skip(to_offset(item.reader.next), to_offset(end), batch_bytes_max(item)));
-        bytes_ = other_bytes + item.batch.size();
-    }
-
     void respond() {
         for (Item& item : items_) {
+            const bool is_unserved = item.batch.size() == 0 && item.reader.needs_backlog();
+            item.reader.passed_over = is_unserved ? item.reader.passed_over + (bytes_ != 0) : 0;
             if (item.result.error != ErrorCode::none) continue;
             item.result.high_watermark = item.result.last_stable_offset =
                 to_offset(std::max(item.reader.end, item.reader.next));
@@ -360,11 +477,14 @@ private:
     std::vector<Item*> order_;  // least recently served first
     std::vector<TopicId> awaited_;
     const uint64_t bytes_max_, bytes_min_;
-    const Instant deadline_;
+    const Instant started_at_, deadline_;
+    uint64_t cohort_ = UINT64_MAX;  // the PartitionReader::cohort of all items
     Instant look_up_at_{};
     uint64_t bytes_ = 0;
     bool is_full_ = false;    // records were left for the next fetch
     bool has_error_ = false;  // an item has failed, or a partition is invalid
+    bool has_reviewed_backlog_ = false;
+    bool is_backlog_ready_ = false;  // the items take the backlog's batches as they are, and wait for no others
 };
 
 }  // namespace
@@ -378,27 +498,27 @@ bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, i
     if (result.offset >= 0 || result.error != ErrorCode::none) return true;
     Client& client = exchange.client;
     if (!client.reserve_download()) return false;
-    if (!client.tail || !client.tail_partition.empty())
-        client.tail = std::make_unique<Lookahead>(
+    client.backlog.reset();
+    if (!client.search)
+        client.search = std::make_unique<Lookahead>(
             exchange.backend.session,
             client::TailRequest{.from = is_earliest ? From::first() : From::unix_ms(static_cast<uint64_t>(timestamp)),
                                 .window_bytes = 1,
                                 .scope = Scope(partition.id),
                                 .by_record_time = true});
-    client.tail_partition.clear();
-    const client::TailStream& stream = client.tail->stream();
+    const client::TailStream& stream = client.search->stream();
     // A member finds the batch. The entire log has no index of record times, so it is searched by the time of the
     // append.
     const auto time_of = [&](const client::StreamRecord& record) {
         if (partition.id == kNoTopic) return static_cast<int64_t>(record.timestamp_ms);
         return record_time_ms(RecordMetadata::decode(record.metadata), record.base_time_ms, record.timestamp_ms);
     };
-    for (; !is_earliest && client.tail->peek() != nullptr && time_of(*client.tail->peek()) < timestamp;
-         client.tail->pop())
+    for (; !is_earliest && client.search->peek() != nullptr && time_of(*client.search->peek()) < timestamp;
+         client.search->pop())
         if (!exchange.has_time()) return false;
     if (is_earliest && stream.next_position() != Position{}) {
         result.offset = to_offset(stream.next_position());  // compaction may have removed the record
-    } else if (const client::StreamRecord* record = client.tail->peek()) {
+    } else if (const client::StreamRecord* record = client.search->peek()) {
         result.offset = to_offset(record->position_in(Scope(partition.id)));
         result.timestamp = time_of(*record);
     } else if (!stream.has_ended()) {

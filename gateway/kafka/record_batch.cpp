@@ -113,7 +113,20 @@ std::optional<DecodedBatch> convert_records(const BatchHeader& header, std::stri
     return decoded;
 }
 
-uint64_t zigzag_bytes(int64_t value) { return (static_cast<uint64_t>(std::bit_width(to_zigzag(value) | 1)) + 6) / 7; }
+/// A few signed varints, encoded on the stack.
+class Varints {
+public:
+    void put(int64_t number) {
+        uint64_t value = to_zigzag(number);
+        for (; value >= 0x80; value >>= 7) bytes_[size_++] = static_cast<char>(value | 0x80);
+        bytes_[size_++] = static_cast<char>(value);
+    }
+    std::string_view view() const { return {bytes_, size_}; }
+
+private:
+    char bytes_[40];  // enough for four numbers
+    size_t size_ = 0;
+};
 
 }  // namespace
 
@@ -172,34 +185,32 @@ bool RecordBatchWriter::try_add(const client::StreamRecord& record, int64_t offs
     const auto time_delta =
         static_cast<int64_t>(static_cast<uint64_t>(time_ms) - static_cast<uint64_t>(header_.base_time_ms));
     const std::string_view key = metadata.key.value_or(""), value = as_text(record.data);
-    const int64_t key_length = metadata.key ? std::ssize(key) : -1;
-    const int64_t value_length = metadata.is_null && value.empty() ? -1 : std::ssize(value);
-    const uint64_t length = 1 + zigzag_bytes(time_delta) + zigzag_bytes(offset_delta) + zigzag_bytes(key_length) +
-                            key.size() + zigzag_bytes(value_length) + value.size() +
-                            zigzag_bytes(metadata.header_count) + metadata.headers.size();
-    const uint64_t start = std::max(bytes_.size(), BatchHeader::kBytes);
-    if (start + zigzag_bytes(static_cast<int64_t>(length)) + length > bytes_max) return false;
-    bytes_.resize(start);
-    const auto put = [this](int64_t number) { put_varint(bytes_, to_zigzag(number)); };
-    put(static_cast<int64_t>(length));
-    put(0);  // attributes
-    put(time_delta);
-    put(offset_delta);
-    put(key_length);
-    bytes_ += key;
-    put(value_length);
-    bytes_ += value;
-    put(metadata.header_count);
-    bytes_ += metadata.headers;
+    Varints length, before_key, before_value, before_headers;
+    before_key.put(0);  // attributes
+    before_key.put(time_delta);
+    before_key.put(offset_delta);
+    before_key.put(metadata.key ? std::ssize(key) : -1);
+    before_value.put(metadata.is_null && value.empty() ? -1 : std::ssize(value));
+    before_headers.put(metadata.header_count);
+    const std::string_view parts[] = {before_key.view(), key, before_value.view(), value, before_headers.view(),
+                                      metadata.headers};
+    uint64_t record_bytes = 0;
+    for (std::string_view part : parts) record_bytes += part.size();
+    length.put(static_cast<int64_t>(record_bytes));
+    const uint64_t start = std::max(bytes_.size(), BatchHeader::kBytes),
+                   end = start + length.view().size() + record_bytes;
+    if (end > bytes_max) return false;
+    bytes_.resize(end);
+    char* out = std::copy_n(length.view().data(), length.view().size(), bytes_.data() + start);
+    for (std::string_view part : parts) out = std::copy_n(part.data(), part.size(), out);
     header_.last_offset_delta = static_cast<int32_t>(offset_delta);
     ++header_.record_count;
     header_.max_time_ms = std::max(header_.max_time_ms, time_ms);
     return true;
 }
 
-int64_t RecordBatchWriter::skip(int64_t begin, int64_t end, uint64_t bytes_max) {
+int64_t RecordBatchWriter::skip(int64_t begin, int64_t end) {
     if (bytes_.empty()) {
-        if (BatchHeader::kBytes > bytes_max) return begin;
         header_ = {.base_offset = begin, .base_time_ms = -1, .max_time_ms = -1};
         bytes_.resize(BatchHeader::kBytes);
     }

@@ -57,10 +57,14 @@ public:
     /// too many offsets.
     bool try_add(const client::StreamRecord& record, int64_t offset, uint64_t bytes_max);
     /// Extends the batch, even if it has no records, over the offsets in [begin, end), which have no records. A
-    /// consumer continues after the last offset of a batch. Returns the end that was reached within the limits.
-    int64_t skip(int64_t begin, int64_t end, uint64_t bytes_max);
+    /// consumer continues after the last offset of a batch. Returns the end that was reached, which is less than `end`
+    /// if the batch would span too many offsets.
+    int64_t skip(int64_t begin, int64_t end);
     /// Returns the size of the batch, which is 0 if it spans no offset.
     uint64_t size() const { return bytes_.size(); }
+    /// Allocates the memory for a batch of `bytes` at once.
+    void reserve(uint64_t bytes) { bytes_.reserve(bytes); }
+    int32_t record_count() const { return header_.record_count; }
     /// Returns the encoded batch, or an empty string if size() is 0. The writer must not be used afterward.
     std::string finish();
 

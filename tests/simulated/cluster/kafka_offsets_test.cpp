@@ -106,13 +106,36 @@ TEST_F(SimKafkaOffsets, ConsumerReachesTheEndOfACompactedTopic) {
     EXPECT_EQ(client.list_offset("t", ListOffsetsRequest::kEarliest).offset, 2);
 }
 
+// One tail reads a compacted partition from kept files, and another partition from the log.
+TEST_F(SimKafkaOffsets, CompactedAndTrimmedPartitionsShareAFetch) {
+    set_rule(pb::RuleChange::SET, 1000);
+    EXPECT_EQ(client.create({"u", 2}), none);
+    client.produce("t", batch_of({{"a"}, {"a"}, {"b"}}));
+    for (int32_t index : {0, 1}) client.produce("u", batch_of({{"x"}}), index);
+    client.produce("t", batch_of({{"b"}, {"c"}}));
+    for (int round = 0; round < 20 && fetch_offsets(0) != Offsets{1, 3, 4, 5}; ++round) trim_and_erase();
+    for (int32_t index : {0, 1}) client.produce("u", batch_of({{"y"}}), index);
+    FetchRequest request{.max_wait_ms = 500, .topics = {{"t", {{0, 2}}}, {"u", {{0, 1}, {1, 1}}}}};
+    const FetchResponse response = connect().call(kFetch, request);
+    EXPECT_EQ(offsets_of(TestClient::only(response).records.data), (Offsets{3, 4, 5}));
+    for (const auto& result : response.topics.at(1).partitions)
+        EXPECT_EQ(offsets_of(result.records.data), (Offsets{1, 2}));
+
+    TestClient late = connect();
+    request.topics[1].partitions[0].offset = 0;
+    EXPECT_EQ(offsets_of(TestClient::only(late.call(kFetch, request)).records.data), (Offsets{3, 4, 5}));
+    request.topics[0].partitions[0].offset = 5;
+    const std::vector<FetchResponse::Partition> results = late.call(kFetch, request).topics.at(1).partitions;
+    EXPECT_EQ(results.at(0).error, offset_out_of_range);
+    EXPECT_EQ(offsets_of(results.at(1).records.data), (Offsets{1, 2}));
+}
+
 TEST(RecordBatchWriter, SpansAtMost31BitsOfOffsets) {
     constexpr int64_t kFar = int64_t{1} << 40;
     RecordBatchWriter writer;
-    EXPECT_EQ(writer.skip(5, 9, BatchHeader::kBytes - 1), 5);
     EXPECT_TRUE(writer.try_add({}, 5, UINT64_MAX));
     EXPECT_FALSE(writer.try_add({}, kFar, UINT64_MAX));
-    EXPECT_EQ(writer.skip(6, kFar, UINT64_MAX), int64_t{5} + INT32_MAX);
+    EXPECT_EQ(writer.skip(6, kFar), int64_t{5} + INT32_MAX);
     EXPECT_EQ(offsets_of(writer.finish()), (Offsets{5, int64_t{5} + INT32_MAX}));
 }
 

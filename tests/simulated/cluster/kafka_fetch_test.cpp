@@ -1,0 +1,199 @@
+// Tests consumers that catch up on many interleaved partitions (docs/decisions/0051-topic-sets.md). Each record must
+// arrive once and in order. However a client arranges its fetches, the members must not read the log once per
+// partition, and no partition may wait for long.
+#include <numeric>
+
+#include "tests/simulated/cluster/kafka_fixture.h"
+
+namespace raftd::gateway::kafka {
+namespace {
+
+using enum ErrorCode;
+
+sim::ClusterOptions only_archives() {
+    sim::ClusterOptions options;
+    options.wal_keep_bytes = 0;
+    options.segment_bytes = options.state.archive.bytes = 1u << 20;
+    return options;
+}
+
+/// The topic `wide`, in which each batch has two records and is followed by a batch of the next partition.
+struct SimKafkaBacklog : testing::Test, KafkaWorld {
+    using Indexes = std::vector<int32_t>;
+    static constexpr int32_t kPartitions = 12;
+    static constexpr int64_t kRecords = 60, kRecordBytes = 8000, kTotalBytes = kPartitions * kRecords * kRecordBytes;
+
+    SimKafkaBacklog() : KafkaWorld(1, only_archives()) {
+        std::iota(all.begin(), all.end(), 0);
+        EXPECT_EQ(client.create({"wide", kPartitions}), none);
+        for (int64_t offset = 0; offset < kRecords; offset += 2)
+            for (int32_t index : all)
+                client.produce("wide", make_batch({value_at(index, offset), value_at(index, offset + 1)}), index);
+        run_for(seconds(2));
+    }
+    static std::string value_at(int32_t index, int64_t offset) {
+        return fmt::format("{:.<{}}", fmt::format("{} {}", index, offset), kRecordBytes);
+    }
+    /// Fetches the partitions `indexes` at `offsets`, checks the records and advances `offsets`. Returns the partitions
+    /// that had records.
+    Indexes fetch(const Indexes& indexes, int32_t each_max = INT32_MAX, int32_t total_max = INT32_MAX) {
+        FetchRequest request{.max_wait_ms = 500, .max_bytes = total_max, .topics = {{"wide", {}}}};
+        for (int32_t index : indexes) request.topics[0].partitions.push_back({index, offsets[index], each_max});
+        const FetchResponse response = client.call(kFetch, request);
+        ++fetch_count;
+        Indexes served;
+        for (const FetchResponse::Partition& result : response.topics.at(0).partitions) {
+            if (result.error != none) errors[result.index] = result.error;
+            int64_t& offset = offsets[result.index];
+            if (!result.records.data.empty()) served.push_back(result.index);
+            EXPECT_LE(std::ssize(result.records.data), each_max);
+            for (const std::string& value : values_of(result.records.data, offset))
+                EXPECT_TRUE(value == value_at(result.index, offset++)) << value.substr(0, 20);
+        }
+        return served;
+    }
+    /// Returns true if `indexes` have been read or have failed, or if there were far too many fetches.
+    bool is_done(const Indexes& indexes) {
+        EXPECT_LT(fetch_count, 1000);
+        const auto has_ended = [this](int32_t index) { return offsets[index] == kRecords || errors.contains(index); };
+        return fetch_count >= 1000 || std::ranges::all_of(indexes, has_ended);
+    }
+    /// Returns the value of a counter of one member, or the sum over all members.
+    int64_t count(const std::string& name, uint32_t only_member = 0) {
+        int64_t sum = 0;
+        for (uint32_t member = 1; member <= cluster.count(); ++member) {
+            if (only_member != 0 && member != only_member) continue;
+            const std::string dump = cluster.node(member)->dump();
+            sum += std::stoll(dump.substr(dump.find("\n" + name + "=") + name.size() + 2));
+        }
+        return sum;
+    }
+    /// Expects that the members have read and sent the topic about once since this test started to fetch.
+    void expect_one_pass() {
+        EXPECT_LE(count("tail_bytes"), kTotalBytes * 21 / 20);
+        EXPECT_LE(count("log_reads") - reads_before, 16);  // a pass takes two reads for each of the six archives
+        EXPECT_TRUE(errors.empty());
+    }
+    void SetUp() override { reads_before = count("log_reads"); }
+
+    TestClient client = connect();
+    Indexes all = Indexes(kPartitions);
+    std::map<int32_t, int64_t> offsets;
+    std::map<int32_t, ErrorCode> errors;
+    int64_t fetch_count = 0, reads_before = 0;
+};
+
+TEST_F(SimKafkaBacklog, OnePassServesAllPartitionsInAnyOrder) {
+    for (; !is_done(all); std::ranges::rotate(all, all.begin() + 5)) fetch(all);
+    expect_one_pass();
+    EXPECT_LE(fetch_count, 7);
+}
+
+TEST_F(SimKafkaBacklog, GatewayReceivesOnlyTheRequestedPartitions) {
+    const Indexes third{1, 4, 7, 10};
+    while (!is_done(third)) fetch(third);
+    EXPECT_LE(count("tail_bytes"), kTotalBytes / 3 * 21 / 20);
+}
+
+TEST_F(SimKafkaBacklog, SmallLimitsCauseNoSecondPass) {
+    while (!is_done(all)) fetch(all, 3 * kRecordBytes + 500, 20 * kRecordBytes);
+    expect_one_pass();
+}
+
+TEST_F(SimKafkaBacklog, LimitMayShrinkAfterTheGatewayHasReadAhead) {
+    for (int32_t round = 0; !is_done(all); ++round) {
+        fetch(all, round % 2 == 0 ? INT32_MAX : kRecordBytes + 500);
+        run_for(milliseconds(100));
+    }
+}
+
+// Like the Java client, this one processes one partition of a response at a time, and requests only the others.
+TEST_F(SimKafkaBacklog, OmittingBufferedPartitionsCausesNoSecondPass) {
+    for (std::deque<int32_t> buffered; !is_done(all);) {
+        Indexes requested = all;
+        std::erase_if(requested, [&](int32_t index) { return std::ranges::count(buffered, index) != 0; });
+        std::ranges::copy(fetch(requested), std::back_inserter(buffered));
+        if (!buffered.empty()) buffered.pop_front();
+        run_for(milliseconds(20));
+    }
+    expect_one_pass();
+}
+
+TEST_F(SimKafkaBacklog, PausedPartitionsDelayTheOthersOnlyBriefly) {
+    fetch(all);
+    const Indexes active{2, 3};
+    while (!is_done(active)) fetch(active);
+    EXPECT_LE(fetch_count, 135);
+    while (!is_done(all)) fetch(all);
+    EXPECT_LE(count("tail_bytes"), 2 * kTotalBytes);
+}
+
+TEST_F(SimKafkaBacklog, PartitionsThatAreNeverRequestedTogetherDoNotWaitForEachOther) {
+    for (int round = 0; round < 3; ++round)
+        for (int32_t index : {0, 1, 2}) EXPECT_EQ(fetch({index}, 10 * kRecordBytes + 500), Indexes{index});
+    EXPECT_EQ(offsets, (std::map<int32_t, int64_t>{{0, 30}, {1, 30}, {2, 30}}));
+}
+
+TEST_F(SimKafkaBacklog, PartitionThatIsFarAheadGetsTurns) {
+    offsets[2] = kRecords - 4;
+    while (!is_done({2})) fetch({0, 1, 2}, INT32_MAX, 1);
+    EXPECT_LE(fetch_count, 16 + 4);
+}
+
+TEST_F(SimKafkaBacklog, SeekingJoiningAndFailoverLoseNoRecord) {
+    fetch({0, 1, 2, 3, 4, 5}, 4 * kRecordBytes + 500);
+    offsets[1] = 1, offsets[2] = 41;
+    EXPECT_EQ(fetch(all).size(), 11u) << "all but the partition that has moved ahead";
+    EXPECT_GE(count("tail_bytes", 1), count("tail_bytes") * 9 / 10) << "the gateway prefers its first endpoint";
+    cluster.kill(1);
+    while (!is_done(all)) fetch(all);
+    EXPECT_TRUE(errors.empty());
+}
+
+TEST_F(SimKafkaBacklog, TrimOrDeletionFailsOnlyItsPartition) {
+    fetch(all);
+    pb::Request request;
+    request.mutable_trim_topic()->set_topic(raw(state(leader()).topics().find("wide:3")->id));
+    request.mutable_trim_topic()->set_before(kRecords);
+    administer(request);
+    request.mutable_delete_topics()->add_topics()->set_id(raw(state(leader()).topics().find("wide:11")->id));
+    administer(request);
+    while (!is_done(all)) fetch(all);
+    fetch(all);
+    EXPECT_EQ(errors, (std::map<int32_t, ErrorCode>{{3, offset_out_of_range}, {11, unknown_topic_or_partition}}));
+}
+
+TEST_F(SimKafkaBacklog, NextResponseIsPreparedWithinTheReservedMemory) {
+    fetch(all);
+    run_for(milliseconds(500));
+    const auto reserved = static_cast<int64_t>(gateways[0]->used(Resource::download_bytes));
+    EXPECT_LE(count("tail_bytes"), ((1 << 20) + reserved) * 21 / 20);  // the first response, and the entries' headers
+    cut_off(0, true);
+    EXPECT_EQ(fetch(all), all);
+    run_for(seconds(2));
+    EXPECT_EQ(gateways[0]->used(Resource::download_bytes), 0u);
+}
+
+TEST(SimKafkaWideFetch, ServesTheEntireLogAndMorePartitionsThanOneTailHas) {
+    KafkaWorld world;
+    TestClient client = world.connect();
+    constexpr int32_t kPartitions = proto::kTopicSetSizeMax + 1;
+    EXPECT_EQ(client.create({"wide", kPartitions}), none);
+    FetchRequest request{.max_wait_ms = 500, .topics = {{"wide", {}}, {"__all", {{0, 0}}}}};
+    for (int32_t index = 0; index < kPartitions; ++index) {
+        client.produce("wide", make_batch({"x"}), index);
+        request.topics[0].partitions.push_back({index, 0});
+    }
+    for (int round = 0; round < 3; ++round) {
+        const FetchResponse response = client.call(kFetch, request);
+        for (size_t t = 0; t < request.topics.size(); ++t)
+            for (size_t p = 0; FetchRequest::Partition & partition : request.topics[t].partitions)
+                partition.offset +=
+                    std::ssize(values_of(response.topics.at(t).partitions.at(p++).records.data, partition.offset));
+    }
+    for (const FetchRequest::Partition& partition : request.topics[0].partitions) EXPECT_EQ(partition.offset, 1);
+    EXPECT_EQ(request.topics[1].partitions[0].offset, kPartitions);
+}
+
+}  // namespace
+}  // namespace raftd::gateway::kafka
