@@ -35,6 +35,8 @@ from tests.bench.topics import GIB, interleave, make_row, ratio_row, report  # s
 PROGRAMS = ["raftd", "raftctl", "raftgate"]
 NATIVE_BATCHES_IN_FLIGHT = 8
 IDLE_CONSUMERS = 100
+INTERLEAVED_PARTITIONS = 100
+RECORD_BYTES = 256
 
 
 def add_arguments(add):
@@ -154,7 +156,44 @@ def measure_consuming(cluster, options):
     runs["native"]()  # warms the cache
     found = interleave(runs, options.rounds)
     yield ratio_row("Consuming, against `raftctl tail`: rate", found["kafka"], found["native"], "rate", "records/s",
-                    at_least=0.5)
+                    at_least=0.7)
+
+
+def measure_catching_up(cluster, options):
+    cluster.ctl("stop")
+    # Afterward, members have the records only in archives, and read nothing else.
+    for path in cluster.directory.glob("*/raftd.toml"):
+        path.write_text(path.read_text().replace("[snapshot]\n", '[snapshot]\nwal_keep_bytes = "0"\n').replace(
+            "[log]\n", '[log]\nsegment_bytes = "4MiB"\nbuffer_bytes = "4MiB"\nscrub_rate = "0"\n'))
+    cluster.ctl("start", "--wait", "leader")
+    for name in cluster.names:
+        cluster.restart(name)  # only updates the process ID
+    count, topics = max(int(options.seconds * 4e5), 1), {"one": 1, "many": INTERLEAVED_PARTITIONS}
+    for topic, partitions in topics.items():
+        cluster.ctl("topic", "create", topic, "--partitions", partitions)
+        run(cluster.generator, "spread", cluster.brokers, topic, count, partitions)
+    cluster.ctl("snapshot", "take")
+    members = list(cluster.processes.values())
+    processes = members + [cluster.gateway_process(name) for name in cluster.names]
+
+    def read_counters():
+        texts = (Path(f"/proc/{member}/io").read_text() for member in members)
+        return [cpu_seconds(processes), *(int(re.search(r"rchar: (\d+)", text)[1]) for text in texts)]
+
+    def consume(topic):
+        before = read_counters()
+        command = [cluster.generator, "consume", cluster.brokers, topic, str(count), str(topics[topic])]
+        if subprocess.run(command, stdout=subprocess.DEVNULL, check=False).returncode != 0:
+            fail(f"kafka_load failed to read {topic}")
+        cpu_s, *read = (new - old for new, old in zip(read_counters(), before))
+        return {"us": cpu_s / count * 1e6, "MiB": max(read) / 2**20}
+
+    found = interleave({topic: partial(consume, topic) for topic in topics}, options.rounds)
+    title = f"Catching up on {INTERLEAVED_PARTITIONS} interleaved partitions from archives"
+    yield ratio_row(f"{title}: bytes read by the busiest member, against the records", found["many"],
+                    [{"MiB": count * RECORD_BYTES / 2**20}] * options.rounds, "MiB", "MiB", at_most=2)
+    yield ratio_row(f"{title}: CPU time of members and gateways, against one partition", found["many"], found["one"],
+                    "us", "us/record", at_most=2)
 
 
 def measure_stalls(cluster, options):
@@ -313,8 +352,8 @@ def measure_faults(cluster, _):
 
 
 PARTS = {"latency": measure_latency, "stalls": measure_stalls, "idle": measure_idle, "consuming": measure_consuming,
-         "rate": measure_rate, "attacks": measure_attacks, "faults": measure_faults,
-         "first-write": measure_first_write}
+         "catch-up": measure_catching_up, "first-write": measure_first_write, "rate": measure_rate,
+         "attacks": measure_attacks, "faults": measure_faults}
 
 
 def measure(options, programs, work):

@@ -1,11 +1,12 @@
 // Generates load through librdkafka for `scripts/bench kafka`, which compiles this file on demand. Records have 256
-// random bytes. Unless a mode says otherwise, only partition 0 of the topic is used and librdkafka keeps its defaults.
+// random bytes. Unless a mode says otherwise, only partition 0 is used, and librdkafka keeps its defaults.
 //
 // usage: kafka_load bulk BROKERS TOPIC SECONDS COUNT   produce at full speed until either limit is reached
 //        kafka_load single BROKERS TOPIC SECONDS       produce one record at a time, with linger.ms=0
 //        kafka_load stall BROKERS TOPIC SECONDS PID    produce idempotently every 5 ms; kill PID after the warm-up
 //        kafka_load first BROKERS TOPIC COUNT OTHER    time an idempotent producer's first writes to COUNT partitions
-//        kafka_load consume BROKERS TOPIC COUNT        write the first COUNT records to standard output
+//        kafka_load spread BROKERS TOPIC COUNT N       produce COUNT records in small batches, to N partitions in turn
+//        kafka_load consume BROKERS TOPIC COUNT [N]    write COUNT records of N partitions to standard output
 //        kafka_load idle BROKERS TOPIC COUNT           run COUNT groups of one consumer until standard input ends
 #include <librdkafka/rdkafka.h>
 #include <poll.h>
@@ -58,9 +59,14 @@ static rd_kafka_t* open_client(rd_kafka_type_t type, const char* name, const cha
     return client;
 }
 
-static void send_record(rd_kafka_t* producer, rd_kafka_topic_t* topic) {
+static void read_random_bytes(void) {
+    FILE* source = fopen("/dev/urandom", "r");
+    if (!source || fread(random_bytes, kRandomBytes, 1, source) != 1) fail("read", "/dev/urandom");
+}
+
+static void send_record(rd_kafka_t* producer, rd_kafka_topic_t* topic, int partition) {
     char* record = random_bytes + sent++ * kRecordBytes % kRandomBytes;
-    while (rd_kafka_produce(topic, 0, 0, record, kRecordBytes, NULL, 0, NULL) != 0) {
+    while (rd_kafka_produce(topic, partition, 0, record, kRecordBytes, NULL, 0, NULL) != 0) {
         if (rd_kafka_last_error() != RD_KAFKA_RESP_ERR__QUEUE_FULL)
             fail("produce", rd_kafka_err2str(rd_kafka_last_error()));
         rd_kafka_poll(producer, 1);
@@ -80,12 +86,11 @@ static int compare(const void* a, const void* b) {
 /// Runs one of the producing modes, and prints the result as JSON. `argument` is the mode's COUNT or PID.
 static void produce(const char* mode, double seconds, long argument) {
     const bool is_single = strcmp(mode, "single") == 0, is_stall = strcmp(mode, "stall") == 0;
-    FILE* source = fopen("/dev/urandom", "r");
-    if (!source || fread(random_bytes, kRandomBytes, 1, source) != 1) fail("read", "/dev/urandom");
+    read_random_bytes();
     rd_kafka_t* producer = is_single ? open_client(RD_KAFKA_PRODUCER, "linger.ms", "0")
                                      : open_client(RD_KAFKA_PRODUCER, is_stall ? "enable.idempotence" : NULL, "true");
     rd_kafka_topic_t* topic = rd_kafka_topic_new(producer, topic_name, NULL);
-    send_record(producer, topic);  // connects
+    send_record(producer, topic, 0);  // connects
     wait_for_acknowledgments(producer);
     counted = 0;
     count_from = now() + seconds / 4;
@@ -95,7 +100,7 @@ static void produce(const char* mode, double seconds, long argument) {
             if (argument <= 0 || kill((pid_t)argument, SIGKILL) != 0) fail("kill", "no such process");
             has_killed = true;
         }
-        send_record(producer, topic);
+        send_record(producer, topic, 0);
         if (is_single) wait_for_acknowledgments(producer);
         if (is_stall) poll(NULL, 0, 5);
         if (is_stall || sent % 1024 == 0) rd_kafka_poll(producer, 0);
@@ -130,15 +135,31 @@ static void time_first_writes(long count, const char* other) {
     printf("[{\"ms\":%.3f},{\"ms\":%.3f}]\n", first, second);
 }
 
-static void consume(long count) {
+/// Waits after every 100 batches of 8 records, so that each frame of an archive has a batch of up to 100 partitions.
+static void spread(long count, int partitions) {
+    read_random_bytes();
+    rd_kafka_t* producer = open_client(RD_KAFKA_PRODUCER, "batch.num.messages", "8");
+    rd_kafka_topic_t* topic = rd_kafka_topic_new(producer, topic_name, NULL);
+    while (sent < count) {
+        send_record(producer, topic, (int)(sent / 8 % partitions));
+        if (sent % 800 == 0 || sent == count) wait_for_acknowledgments(producer);
+    }
+}
+
+static void consume(long count, int partitions) {
     // librdkafka 2.0 stops fetching for up to a second whenever its queue reaches queued.min.messages.
     rd_kafka_t* consumer = open_client(RD_KAFKA_CONSUMER, "queued.min.messages", "10000000");
     rd_kafka_topic_t* topic = rd_kafka_topic_new(consumer, topic_name, NULL);
-    if (rd_kafka_consume_start(topic, 0, 0) != 0) fail("consume", rd_kafka_err2str(rd_kafka_last_error()));
-    for (long offset = 0; offset < count; ++offset) {
-        rd_kafka_message_t* message = rd_kafka_consume(topic, 0, kTimeoutMs);
+    rd_kafka_queue_t* queue = rd_kafka_queue_new(consumer);
+    long* offsets = calloc(partitions, sizeof *offsets);
+    for (int partition = 0; partition < partitions; ++partition)
+        if (rd_kafka_consume_start_queue(topic, partition, 0, queue) != 0)
+            fail("consume", rd_kafka_err2str(rd_kafka_last_error()));
+    while (count-- > 0) {
+        rd_kafka_message_t* message = rd_kafka_consume_queue(queue, kTimeoutMs);
         if (!message || message->err) fail("consume", message ? rd_kafka_message_errstr(message) : "timed out");
-        if (message->offset != offset || message->len != kRecordBytes) fail("consume", "received the wrong record");
+        if (message->offset != offsets[message->partition]++ || message->len != kRecordBytes)
+            fail("consume", "received the wrong record");
         fwrite(message->payload, kRecordBytes, 1, stdout);
         rd_kafka_message_destroy(message);
     }
@@ -173,7 +194,9 @@ int main(int argc, char** argv) {
     brokers = argv[2];
     topic_name = argv[3];
     if (strcmp(argv[1], "consume") == 0)
-        consume(atol(argv[4]));
+        consume(atol(argv[4]), argc > 5 ? atoi(argv[5]) : 1);
+    else if (strcmp(argv[1], "spread") == 0)
+        spread(atol(argv[4]), argc > 5 ? atoi(argv[5]) : 1);
     else if (strcmp(argv[1], "idle") == 0)
         idle(atol(argv[4]));
     else if (strcmp(argv[1], "first") == 0 && argc > 5)
