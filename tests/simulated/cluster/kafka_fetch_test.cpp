@@ -37,7 +37,8 @@ struct SimKafkaBacklog : testing::Test, KafkaWorld {
     /// Fetches the partitions `indexes` at `offsets`, checks the records and advances `offsets`. Returns the partitions
     /// that had records.
     Indexes fetch(const Indexes& indexes, int32_t each_max = INT32_MAX, int32_t total_max = INT32_MAX) {
-        FetchRequest request{.max_wait_ms = 500, .max_bytes = total_max, .topics = {{"wide", {}}}};
+        FetchRequest request{
+            .max_wait_ms = 500, .min_bytes = bytes_min, .max_bytes = total_max, .topics = {{"wide", {}}}};
         for (int32_t index : indexes) request.topics[0].partitions.push_back({index, offsets[index], each_max});
         const FetchResponse response = client.call(kFetch, request);
         ++fetch_count;
@@ -80,6 +81,7 @@ struct SimKafkaBacklog : testing::Test, KafkaWorld {
     Indexes all = Indexes(kPartitions);
     std::map<int32_t, int64_t> offsets;
     std::map<int32_t, ErrorCode> errors;
+    int32_t bytes_min = INT32_MAX;  // makes the size of a response independent of the speed of the disk
     int64_t fetch_count = 0, reads_before = 0;
 };
 
@@ -93,6 +95,13 @@ TEST_F(SimKafkaBacklog, GatewayReceivesOnlyTheRequestedPartitions) {
     const Indexes third{1, 4, 7, 10};
     while (!is_done(third)) fetch(third);
     EXPECT_LE(count("tail_bytes"), kTotalBytes / 3 * 21 / 20);
+}
+
+// librdkafka often starts like this. A full response would take the first partition through the entire log.
+TEST_F(SimKafkaBacklog, FetchThatHasItsMinimumDoesNotWaitForAFullResponse) {
+    bytes_min = 1;
+    EXPECT_EQ(fetch({0}), Indexes{0});
+    EXPECT_LT(offsets[0], kRecords / 2);
 }
 
 TEST_F(SimKafkaBacklog, SmallLimitsCauseNoSecondPass) {
@@ -179,7 +188,7 @@ TEST(SimKafkaWideFetch, ServesTheEntireLogAndMorePartitionsThanOneTailHas) {
     TestClient client = world.connect();
     constexpr int32_t kPartitions = proto::kTopicSetSizeMax + 1;
     EXPECT_EQ(client.create({"wide", kPartitions}), none);
-    FetchRequest request{.max_wait_ms = 500, .topics = {{"wide", {}}, {"__all", {{0, 0}}}}};
+    FetchRequest request{.max_wait_ms = 500, .min_bytes = INT32_MAX, .topics = {{"wide", {}}, {"__all", {{0, 0}}}}};
     for (int32_t index = 0; index < kPartitions; ++index) {
         client.produce("wide", make_batch({"x"}), index);
         request.topics[0].partitions.push_back({index, 0});
