@@ -1,7 +1,7 @@
 #include "gateway/kafka/backlog.h"
 
 #include "base/check.h"
-#include "gateway/kafka/offset.h"
+#include "base/kafka_numbers.h"
 
 namespace raftd::gateway::kafka {
 namespace {
