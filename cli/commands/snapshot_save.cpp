@@ -130,12 +130,17 @@ Result<void> record_tls_usage(MemberConnection& connection, Destination& destina
     return {};
 }
 
-Result<void> download_backup(const Context& context, MemberConnection& connection, client::BackupFetcher& fetch) {
+/// Fetches the files of a backup. Fails with `aborted_code` if the member aborts the backup because it has repaired a
+/// file, which the member reports as a conflict.
+Result<void> download_backup(const Context& context, MemberConnection& connection, client::BackupFetcher& fetch,
+                             Errc aborted_code = Errc::conflict) {
     TRY_VOID(fetch.start());
     uint64_t reported_bytes = 0;
     while (!fetch.is_done()) {
         while (auto request = fetch.next_request()) connection.call->send(*request);
         TRY(response, receive_response(connection));
+        if (response.has_error() && static_cast<Errc>(response.error().code()) == Errc::conflict)
+            return error(aborted_code, response.error().message(), response.error().hint());
         TRY_VOID(fetch.on_response(response));
         const uint64_t total_bytes = fetch.bytes_total();
         if (is_progress_enabled(context) && fetch.bytes_received() - reported_bytes > total_bytes / 100) {
@@ -298,7 +303,9 @@ public:
     }
 
     Result<void> download(client::BackupFetcher& fetcher) override {
-        Result<void> result = download_backup(context_, session_->connection, fetcher);
+        // A conflict would end a continuous backup, although the next attempt can succeed.
+        const Errc aborted_code = options_.follow ? Errc::unavailable : Errc::conflict;
+        Result<void> result = download_backup(context_, session_->connection, fetcher, aborted_code);
         session_.reset();
         return result;
     }

@@ -276,7 +276,7 @@ void BackupRequests::on_job_done(Job& job) {
     if (job.snapshot) return on_manifest_encoded(backup, job);
     if (backup.repair_count != compaction_.repair_count())
         job.error =
-            error(Errc::unavailable, "an archive was repaired during the backup", "run raftctl snapshot save again");
+            error(Errc::conflict, "an archive was repaired during the backup", "run raftctl snapshot save again");
     backup.checker = std::move(job.checker);
     if (job.error && job.error->code == Errc::damaged) {
         reader_.corrupt_files().insert(file_of(backup, job.read.file).name);

@@ -222,7 +222,7 @@ TEST_F(OnlineBackupTest, ConcurrentRepairAbortsBackup) {
     };
     ASSERT_EQ(read_archive(second, *other_backup), Errc::damaged);
     run_until([&] { return cluster.node(member)->repair_counts().files == 1; });
-    EXPECT_EQ(read_archive(first, *backup), Errc::unavailable);
+    EXPECT_EQ(read_archive(first, *backup), Errc::conflict);
     EXPECT_EQ(read_archive(first, *backup), Errc::not_found);
 }
 

@@ -257,7 +257,9 @@ TEST(SnapshotFiles, RepairAbortsBackup) {
     sources.verify();
     ASSERT_TRUE(sources.run_until([&] { return is_archive_repaired(sources); }));
     part.set_offset(50);
-    EXPECT_EQ(sources.harness.rpc(request).error().message(), "an archive was repaired during the backup");
+    const pb::Error failure = sources.harness.rpc(request).error();
+    EXPECT_EQ(failure.message(), "an archive was repaired during the backup");
+    EXPECT_EQ(static_cast<Errc>(failure.code()), Errc::conflict);  // as in version 0.2.0
     EXPECT_EQ(static_cast<Errc>(sources.harness.rpc(request).error().code()), Errc::not_found);
 }
 
