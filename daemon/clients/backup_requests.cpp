@@ -25,8 +25,9 @@ struct BackupRequests::Job {
     uint64_t id = 0;
     io::ConnId conn;
     FileRead read;
-    Compaction::PinnedManifest snapshot;  // if set, the manifest to encode
+    SharedManifest snapshot;  // if set, the manifest to encode
     std::string text;
+    uint64_t text_checksum = 0;
     std::string path;
     Slice buffer;
     std::unique_ptr<snapshot::ChunkVerifier> checker;  // verifies the file being read
@@ -36,6 +37,7 @@ struct BackupRequests::Job {
     void run(io::Files& files) noexcept {
         if (snapshot) {
             text = snapshot::encode_snapshot_manifest(*snapshot);
+            text_checksum = checksum(as_bytes(text));
             return;
         }
         int err = 0;
@@ -170,11 +172,10 @@ void BackupRequests::begin(const ClientConn& conn, uint32_t stream, Index index_
 }
 
 /// Responds to the request that began the backup, now that the size of every file is known.
-void BackupRequests::on_manifest_encoded(Backup& backup, const Job& job) {
-    backup.manifest = job.text;
-    uint64_t bytes = 0;
+void BackupRequests::on_manifest_encoded(Backup& backup, Job& job) {
+    backup.manifest = std::move(job.text);
+    uint64_t bytes = backup.snapshot->archive_bytes + backup.snapshot->kept_file_bytes;
     for (uint32_t file = 0; file < kMetadataFiles; ++file) bytes += file_of(backup, file).bytes;
-    for (size_t i = 0; i < backup.snapshot->file_count(); ++i) bytes += backup.snapshot->file(i).file_bytes;
     backup.idle_deadline = context_.now + kIdleTimeout;
     backup.deadline = context_.now + kBaseTimeout + seconds(static_cast<int64_t>(bytes >> 20));
     const LogPoint& at = backup.snapshot->at;
@@ -185,7 +186,7 @@ void BackupRequests::on_manifest_encoded(Backup& backup, const Job& job) {
     begun.set_lsn(raw(at.lsn_next) - 1);
     begun.set_first_lsn(raw(state_.first_lsn()));
     begun.set_time_ms(at.timestamp_ms);
-    begun.set_current(backup.snapshot->name() + " " + to_hex(checksum(as_bytes(backup.manifest))) + "\n");
+    begun.set_current(backup.snapshot->name() + " " + to_hex(job.text_checksum) + "\n");
     begun.set_member(context_.dir.identity.name);
     begun.set_files(file_count(backup));
     begun.set_bytes(bytes);

@@ -28,7 +28,7 @@ public:
     static constexpr uint32_t kChunkBytesMax = 512u << 10;
     static constexpr size_t kBackupsMax = 4;             // further backups get `unavailable`
     static constexpr size_t kQueuedReadsMax = 16;        // per backup; exceeding this aborts the backup
-    static constexpr uint32_t kFilesPerResponse = 4096;  // page size of the file list
+    static constexpr uint32_t kFilesPerResponse = 1024;  // page size of the file list; about 2 ms of work
     static constexpr Duration kIdleTimeout = seconds(60);
     /// A backup is aborted after this time plus one second per MiB of its size.
     static constexpr Duration kBaseTimeout = seconds(600);
@@ -74,7 +74,7 @@ private:
     };
     struct Backup {
         io::ConnId conn;
-        Compaction::PinnedManifest snapshot;  // has the current file sizes
+        SharedManifest snapshot;              // has the current file sizes
         std::string manifest;                 // encoded; served as file 0
         std::optional<LogPoint> complete_at;  // set if the snapshot is pruned
         std::deque<FileRead> reads;
@@ -89,7 +89,7 @@ private:
     };
     void begin(const ClientConn& conn, uint32_t stream, Index index_min, bool accepts_pruned);
     void on_report(const pb::EndBackup& report);
-    void on_manifest_encoded(Backup& backup, const Job& job);
+    void on_manifest_encoded(Backup& backup, Job& job);
     void enqueue(uint64_t id, const ClientConn& conn, const FileRead& read);
     void read_next(uint64_t id, Backup& backup);
     static uint32_t file_count(const Backup& backup) {

@@ -29,7 +29,7 @@ public:
           applier_(applier),
           compaction_(compaction) {}
 
-    static constexpr size_t kArchivesPerResponse = 4096;  // page size of the archive list
+    static constexpr size_t kArchivesPerResponse = 1024;  // page size of the archive list; about 2 ms of work
 
     /// Requests a snapshot of the committed log. Responds with the index at which the snapshot is taken, or
     /// with the time to wait before retrying.

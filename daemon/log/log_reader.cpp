@@ -62,18 +62,13 @@ std::optional<Index> LogReader::read_from_memory(Index first, Index upto, uint64
     return last;
 }
 
-LogPoint LogReader::base() const { return archives_.empty() ? wal_.base() : archives_.front().before; }
+LogPoint LogReader::base() const { return archives().empty() ? wal_.base() : archives().front().before; }
 
-void LogReader::set_files(const snapshot::SnapshotManifest& manifest) {
-    archives_ = manifest.archives;
-    kept_version_ += kept_ != manifest.kept;
-    kept_ = manifest.kept;
-    kept_as_of_ = manifest.kept_as_of;
+void LogReader::set_files(SharedManifest manifest) {
+    kept_version_ += kept_files() != manifest->kept;
+    files_ = std::move(manifest);
     // Erased records must not stay in memory. The worker may be using the old cache, which ends with its last job.
     cache_ = std::make_shared<snapshot::ArchiveCache>();
-    archive_bytes_ = kept_file_bytes_ = 0;
-    for (const auto& file : kept_) kept_file_bytes_ += file.file_bytes;
-    for (const auto& archive : archives_) archive_bytes_ += archive.file_bytes;
 }
 
 /// Returns the archive to read from, or nullptr if the segments have the entry or no archive has it.
@@ -83,11 +78,11 @@ const snapshot::ArchiveInfo* LogReader::choose_archive(const wal::ReadRequest& r
 }
 
 const snapshot::ArchiveInfo* LogReader::archive_containing(const wal::ReadRequest& request) const {
-    if (archives_.empty()) return nullptr;
-    if (request.by != By::time_ms && is_below(request, archives_.front().before)) return nullptr;
-    auto found = std::partition_point(archives_.begin(), archives_.end(),
+    if (archives().empty()) return nullptr;
+    if (request.by != By::time_ms && is_below(request, archives().front().before)) return nullptr;
+    auto found = std::partition_point(archives().begin(), archives().end(),
                                       [&](const auto& archive) { return !is_below(request, archive.end); });
-    return found == archives_.end() ? nullptr : &*found;
+    return found == archives().end() ? nullptr : &*found;
 }
 
 void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, Callback callback, Sharing sharing) {
@@ -95,9 +90,9 @@ void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, 
     const snapshot::ArchiveInfo* archive = from != ReadFrom::segments ? choose_archive(request) : nullptr;
     PendingRead pending{request, from, std::move(callback), sharing};
     if (from == ReadFrom::kept_files_first)
-        if (const auto* file = snapshot::find_archive(kept_, Index{request.value}))
+        if (const auto* file = snapshot::find_archive(kept_files(), Index{request.value}))
             return read_archive(*file, std::move(pending), 0);
-    if (from >= ReadFrom::any_file && !archives_.empty() && is_below(request, base()))
+    if (from >= ReadFrom::any_file && !archives().empty() && is_below(request, base()))
         return read_before_base(std::move(pending));
     if (archive != nullptr) return read_archive(*archive, std::move(pending), 0);
     if (in_flight_.empty()) last_progress_at_ = context_.now;
@@ -107,10 +102,10 @@ void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, 
 
 /// Reads from the first kept file that does not end before the start, or else from the start of the oldest archive.
 void LogReader::read_before_base(PendingRead pending) {
-    const auto file =
-        std::ranges::partition_point(kept_, [&](const auto& each) { return !is_below(pending.request, each.end); });
-    const bool is_kept = file != kept_.end() && file->first() <= base().index;
-    read_archive(is_kept ? *file : archives_.front(), std::move(pending), 0);
+    const auto file = std::ranges::partition_point(
+        kept_files(), [&](const auto& each) { return !is_below(pending.request, each.end); });
+    const bool is_kept = file != kept_files().end() && file->first() <= base().index;
+    read_archive(is_kept ? *file : archives().front(), std::move(pending), 0);
 }
 
 void LogReader::read_archive(const snapshot::ArchiveInfo& archive, PendingRead pending, uint32_t buffer_bytes) {

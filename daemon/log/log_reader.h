@@ -12,8 +12,8 @@
 
 #include "daemon/context.h"
 #include "daemon/log/replica.h"
+#include "daemon/log/shared_manifest.h"
 #include "snapshot/archive_cache.h"
-#include "snapshot/snapshot_dir.h"
 #include "wal/wal.h"
 
 namespace raftd::daemon {
@@ -61,16 +61,16 @@ public:
     std::set<std::string>& corrupt_files() { return corrupt_files_; }
 
     /// Sets the archives and the kept files of the current snapshot, and empties the cache.
-    void set_files(const snapshot::SnapshotManifest& manifest);
-    const std::vector<snapshot::ArchiveInfo>& archives() const { return archives_; }
-    uint64_t archive_bytes() const { return archive_bytes_; }  // total file size
+    void set_files(SharedManifest manifest);
+    const std::vector<snapshot::ArchiveInfo>& archives() const { return files_->archives; }
+    uint64_t archive_bytes() const { return files_->archive_bytes; }  // total file size
     /// Returns the kept files in log order. They contain every live batch up to base(), and may overlap the archives.
-    const std::vector<snapshot::ArchiveInfo>& kept_files() const { return kept_; }
+    const std::vector<snapshot::ArchiveInfo>& kept_files() const { return files_->kept; }
     /// Returns the entry that must be applied before the kept files may be read. See SnapshotManifest::kept_as_of.
-    Index kept_as_of() const { return kept_as_of_; }
+    Index kept_as_of() const { return files_->kept_as_of; }
     /// Returns a number that changes whenever kept_files() does.
     uint64_t kept_version() const { return kept_version_; }
-    uint64_t kept_file_bytes() const { return kept_file_bytes_; }
+    uint64_t kept_file_bytes() const { return files_->kept_file_bytes; }
     /// Returns the cache of the shared reads. Only jobs on io::WorkQueue::read may access it.
     const std::shared_ptr<snapshot::ArchiveCache>& cache() const { return cache_; }
     /// Returns true if the named file is still part of the snapshot, which distinguishes a lost archive from
@@ -99,10 +99,9 @@ private:
     Context& context_;
     Replica& replica_;
     wal::Wal& wal_;
-    std::vector<snapshot::ArchiveInfo> archives_, kept_;
+    SharedManifest files_ = share_manifest({});  // never null
     std::shared_ptr<snapshot::ArchiveCache> cache_ = std::make_shared<snapshot::ArchiveCache>();
-    Index kept_as_of_{};
-    uint64_t archive_bytes_ = 0, kept_file_bytes_ = 0, kept_version_ = 0;
+    uint64_t kept_version_ = 0;
     uint64_t last_cookie_ = 0;
     std::unordered_map<uint64_t, PendingRead> in_flight_;  // segment reads, by cookie
     Instant last_progress_at_{};  // when a segment read last completed, or in_flight_ became nonempty

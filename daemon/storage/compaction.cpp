@@ -23,7 +23,20 @@ snapshot::SnapshotConfig config_of(Index index, std::string_view body) {
     return result;
 }
 
+/// Returns a copy of `manifest` with an empty list of archives.
+snapshot::SnapshotManifest copy_without_archives(const snapshot::SnapshotManifest& manifest) {
+    // The binding fails to compile if a field is added.
+    const auto& [id, name, genesis, hash, at, revision, level, configs, ids, state, archives, kept, as_of] = manifest;
+    return {id, name, genesis, hash, at, revision, level, configs, ids, state, {}, kept, as_of};
+}
+
 }  // namespace
+
+bool has_compacted_topic(const State& state) {
+    bool found = false;
+    state.topics().visit({}, [&](const snapshot::NamedTopic& topic) { found |= topic.details.has_gaps != 0; });
+    return found;
+}
 
 Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier,
                        const TransferPin& pin)
@@ -33,10 +46,10 @@ Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogRea
       reader_(reader),
       applier_(applier),
       transfer_pin_(pin),
-      current_(context.dir.current.snapshot),
+      current_(context.dir.current.snapshot ? share_manifest(*context.dir.current.snapshot) : nullptr),
       current_name_(context.dir.current.name) {
     reader_.is_live_file = [this](const std::string& name) { return is_live_file(name); };
-    if (current_) reader_.set_files(*current_);
+    if (current_) reader_.set_files(current_);
     if (current_) pruned_ = was_pruned(*current_);
     if (current_) record_digest(current_->at.index, current_->state);
 }
@@ -54,6 +67,7 @@ void Compaction::end_turn() {
     poll_saved_state();
     update_kept_files();
     if (lost_upto_ > archived_upto().index && is_idle()) skip_lost_entries();
+    if (is_idle() && !paused_ && !resized_.empty()) resize();
     // Free disk space first. Otherwise the following steps could keep failing for lack of space.
     if (can_prune()) prune_archives();
     if (is_idle() && !paused_ && target_ && !is_blocked() && context_.now >= next_run_at()) resume();
@@ -69,16 +83,18 @@ void Compaction::add_alarms(std::vector<std::string>& alarms) const {
 }
 
 bool Compaction::is_live_file(const std::string& name) const {
-    return current_ && current_->needs_file(name) && std::ranges::count(work_.deleting, name) == 0;
+    if (!current_ || !current_->needs_file(name) || std::ranges::count(work_.dropping, name) != 0) return false;
+    const snapshot::ArchiveInfo* archive = snapshot::find_archive(current_->archives, name);
+    return archive == nullptr || archive->first() >= work_.dropping_before;
 }
 
 bool Compaction::is_using(const std::string& name) const {
     if (name == snapshot::ArchiveWriter::kTempName) return progress_.builder || work_.activity == Activity::archiving;
-    return (current_ && current_->needs_file(name)) || is_planned(name);
+    return (current_ && current_->needs_file(name)) || is_planned(name, current_, unlisted_, progress_.archives);
 }
 
-void Compaction::on_file_restored(std::string name) {
-    restored_.push_back(std::move(name));
+void Compaction::on_files_restored(std::list<std::string> names) {
+    obsolete_.restored.splice(obsolete_.restored.end(), names);
     sweep_due_ = true;
 }
 
@@ -122,7 +138,7 @@ void Compaction::update_kept_files() {
         if (contains_archive(keeping.files(), item.second) || (target_ && lists_file(*target_)) ||
             std::ranges::any_of(queued_, lists_file))
             return false;
-        superseded_.push_back(item.first);
+        obsolete_.superseded.push_back(item.first);
         return sweep_due_ = true;
     });
 }
@@ -177,17 +193,13 @@ void Compaction::on_kept_file_unavailable(const std::string& reason) {
 /// could starve archiving.
 void Compaction::sweep() {
     auto job = std::make_unique<Job>();
-    job->superseded = take_superseded();
-    exclude_pinned(*job);
-    if (!job->superseded.empty()) submit(Activity::sweeping, std::move(job));
+    job->obsolete = take_obsolete();
+    if (!job->obsolete.empty()) submit(Activity::sweeping, std::move(job));
 }
 
-std::vector<std::string> Compaction::take_superseded() {
+ObsoleteFiles Compaction::take_obsolete() {
     sweep_due_ = false;
-    for (std::string& name : std::exchange(restored_, {}))
-        (is_planned(name) ? restored_ : superseded_).push_back(std::move(name));  // until current_ changes
-    exclude_live_files();
-    return std::exchange(superseded_, {});
+    return std::exchange(obsolete_, {});
 }
 
 bool Compaction::was_pruned(const snapshot::SnapshotManifest& manifest) const {
@@ -209,7 +221,7 @@ void Compaction::poll_saved_state() {
     context_.log(LogLevel::debug, "state_saved")("index", raw(saved->point.at.index))("bytes", saved->file->bytes);
     record_digest(saved->point.at.index, *saved->file);
     if (is_outdated(*saved)) {
-        if (saved->file->name != current_->state.name) superseded_.push_back(saved->file->name);
+        if (saved->file->name != current_->state.name) obsolete_.superseded.push_back(saved->file->name);
         sweep_due_ = true;
         if (!target_) last_error_.clear();
         return;
@@ -232,7 +244,7 @@ void Compaction::limit_queued_states(size_t limit) {
 }
 
 void Compaction::discard_state(const Target& saved) {
-    superseded_.push_back(saved.file->name);
+    obsolete_.superseded.push_back(saved.file->name);
     sweep_due_ = true;
 }
 
@@ -249,13 +261,12 @@ void Compaction::discard_outdated_targets() {
         failures_ = 0;
         last_error_.clear();
     }
-    for (const snapshot::ArchiveInfo& archive : progress_.archives) superseded_.push_back(archive.name());
-    if (progress_.builder) superseded_.push_back(snapshot::ArchiveWriter::kTempName);
+    for (const snapshot::ArchiveInfo& archive : progress_.archives) obsolete_.superseded.push_back(archive.name());
+    if (progress_.builder) obsolete_.superseded.push_back(snapshot::ArchiveWriter::kTempName);
     progress_ = {};
     kept_checked_.reset();
     update_kept_files();
-    exclude_live_files();
-    sweep_due_ = !superseded_.empty() || !restored_.empty();
+    sweep_due_ = true;
 }
 
 /// Selects the oldest queued state whose archive is still needed, or else the newest state.
@@ -334,8 +345,7 @@ void Compaction::submit_archive_job(std::vector<Slice> entries, uint64_t log_byt
     progress_.builder->has_row_times = applier_.state().feature_level() >= kRecordTimesFeatureLevel;
     job->builder = std::move(progress_.builder);
     job->entries = std::move(entries);
-    if (sweep_due_) job->superseded = take_superseded();
-    exclude_pinned(*job);
+    if (sweep_due_) job->obsolete = take_obsolete();
     submit(Activity::archiving, std::move(job));
 }
 
@@ -344,10 +354,9 @@ void Compaction::commit() {
     job->manifest = build_manifest();
     constexpr uint64_t kStride = snapshot::SnapshotManifest::kRevisionsPerAttempt;
     job->manifest->revision = (next_revision_ + kStride - 1) / kStride * kStride;
-    job->superseded = take_superseded();
+    job->obsolete = take_obsolete();
     if (current_) {
-        job->superseded.push_back(current_->state.name);
-        job->superseded.push_back(current_name_);
+        job->dropped = {current_->state.name, current_name_};
         for (const snapshot::ArchiveInfo& file : current_->kept)
             if (!contains_archive(job->manifest->kept, file)) job->drop(file);
     }
@@ -355,26 +364,15 @@ void Compaction::commit() {
         if (!current_ || !contains_archive(current_->kept, file)) job->new_kept.push_back(file);
     drop_trimmed(*job, std::max(target_->point.first_index, progress_.skipped_upto.index + 1));
     // A later trim has removed archives that this state refers to, so mark the manifest as pruned.
-    if (job->manifest->log_start().index + 1 > target_->point.first_index) ++job->manifest->revision;
-    exclude_pinned(*job);
+    if (job->first_archived() > target_->point.first_index) ++job->manifest->revision;
     submit(Activity::committing, std::move(job));
 }
 
-/// Removes pinned files from the job's deletion list and keeps them for a later job.
-void Compaction::exclude_pinned(Job& job) {
-    auto is_pinned = [this](const std::string& name) {
-        return std::ranges::any_of(pinned_, [&](const auto& item) { return item.second->needs_file(name); });
-    };
-    auto kept = std::stable_partition(job.superseded.begin(), job.superseded.end(), std::not_fn(is_pinned));
-    superseded_.insert(superseded_.end(), kept, job.superseded.end());
-    job.superseded.erase(kept, job.superseded.end());
-}
-
-Compaction::PinnedManifest Compaction::pin(uint64_t holder) {
-    if (!current_ || is_replacing_manifest()) return nullptr;
+SharedManifest Compaction::pin(uint64_t holder) {
+    if (!current_ || is_replacing_manifest() || !resized_.empty()) return nullptr;
     const bool has_applied_trims = current_->log_start().index < applier_.state().first_needed_index();
     if (pruned_ && (failures_ != 0 || current_->kept_as_of != Index{} || !has_applied_trims)) return nullptr;
-    return pinned_[holder] = std::make_shared<snapshot::SnapshotManifest>(*current_);
+    return pinned_[holder] = current_;
 }
 
 std::optional<snapshot::StateFileInfo> Compaction::pin_transfer(io::ConnId holder, const std::string& name) {
@@ -387,33 +385,33 @@ std::optional<snapshot::StateFileInfo> Compaction::pin_transfer(io::ConnId holde
         snapshot::SnapshotManifest files;  // pins no archives, because only a trim deletes those
         files.state = current_->state;
         files.kept = current_->kept;
-        pinned_[holder_of(holder)] = std::make_shared<snapshot::SnapshotManifest>(std::move(files));
+        pinned_[holder_of(holder)] = share_manifest(std::move(files));
     }
     const snapshot::StateFileInfo& state = pinned_.at(holder_of(holder))->state;
     return state.name == name ? std::optional(state) : std::nullopt;
 }
 
-void Compaction::unpin(uint64_t holder) {
-    pinned_.erase(holder);
-    sweep_due_ |= !superseded_.empty();
-}
+void Compaction::unpin(uint64_t holder) { sweep_due_ |= pinned_.erase(holder) != 0; }
 
 void Compaction::unpin_idle_transfers() {
     if (transfer_pin_.is_held(context_.now)) return;
     pinned_.erase(pinned_.lower_bound(holder_of(io::ConnId{})), pinned_.end());
-    sweep_due_ |= !superseded_.empty();
+    sweep_due_ = true;
 }
 
-/// Moves the archives that end before `first_index` from the job's manifest to its deletion list. Always
+/// Makes the job omit the archives that end before `first_index` from its manifest and delete them. Always
 /// keeps the last archive, because a snapshot must end with an archive. Call this after all other calls to
 /// Job::drop(), because it also gives the job the floors against which to verify the dropped files.
 void Compaction::drop_trimmed(Job& job, Index first_index) {
-    std::vector<snapshot::ArchiveInfo>& archives = job.manifest->archives;
-    auto first = archives.begin();
-    while (first + 1 < archives.end() && first->last() < first_index) job.drop(*first++);
-    archives.erase(archives.begin(), first);
+    const auto count_trimmed = [first_index](const std::vector<snapshot::ArchiveInfo>& archives) {
+        const auto first = std::ranges::lower_bound(archives, first_index, {}, &snapshot::ArchiveInfo::last);
+        return static_cast<size_t>(first - archives.begin());
+    };
+    job.needed.current = current_;
+    const size_t count = (current_ ? count_trimmed(current_->archives) : 0) + count_trimmed(job.manifest->archives);
+    job.trimmed_count = std::min(count, job.archive_count() - 1);
     const State& state = applier_.state();
-    if (!job.sources.empty() && state.keeping().is_active()) job.kept_topics = collect_kept_topics(state.topics());
+    if (job.has_sources() && state.keeping().is_active()) job.kept_topics = collect_kept_topics(state.topics());
 }
 
 /// Returns true if a trim has freed archives and no snapshot in progress will delete them. A snapshot that is
@@ -428,9 +426,8 @@ bool Compaction::can_prune() const {
 /// a full disk accepts no records that would end an archive, and trimming is the way to free space.
 void Compaction::prune_archives() {
     auto job = make_prune_job();
-    std::ranges::move(take_superseded(), std::back_inserter(job->superseded));
+    job->obsolete = take_obsolete();
     drop_trimmed(*job, first_retained());
-    exclude_pinned(*job);
     job->is_disk_full = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve;
     submit(Activity::pruning, std::move(job));
 }
@@ -438,10 +435,10 @@ void Compaction::prune_archives() {
 /// Returns a job that replaces the current manifest with its next revision.
 std::unique_ptr<Compaction::Job> Compaction::make_prune_job() const {
     auto job = std::make_unique<Job>();
-    job->manifest = *current_;
+    job->manifest = copy_without_archives(*current_);
     job->manifest->revision = std::max(current_->revision + 1, next_revision_);
     while (!was_pruned(*job->manifest)) ++job->manifest->revision;
-    job->superseded.push_back(current_name_);
+    job->dropped.push_back(current_name_);
     return job;
 }
 
@@ -474,14 +471,13 @@ bool Compaction::adopt_kept_files(const snapshot::SnapshotManifest& offered, siz
         }
     }
     drop_trimmed(*job, std::min(end, offered.log_start().index + 1));
-    if (job->sources.empty()) return false;
-    job->sources.clear();  // the applied state cannot tell what has died since, but the source has verified its files
+    if (!job->has_sources()) return false;
     job->is_adoption = true;
-    exclude_pinned(*job);
     submit(Activity::pruning, std::move(job));
     return true;
 }
 
+/// Returns the manifest of the target, but with only the archives that the current snapshot lacks.
 snapshot::SnapshotManifest Compaction::build_manifest() const {
     const snapshot::CurrentManifest& current = context_.dir.current;
     snapshot::SnapshotManifest result;
@@ -499,15 +495,17 @@ snapshot::SnapshotManifest Compaction::build_manifest() const {
         file = current_ && contains_archive(current_->kept, file)
                    ? *snapshot::find_archive(current_->kept, file.first())
                    : unlisted_.at(file.name());
-    if (current_) result.archives = current_->archives;
-    result.archives.insert(result.archives.end(), progress_.archives.begin(), progress_.archives.end());
+    result.archives = progress_.archives;
     return result;
 }
 
 void Compaction::submit(Activity activity, std::unique_ptr<Job> job) {
     CHECK(is_idle());
-    work_.activity = activity;
-    work_.deleting = job->superseded;
+    work_ = {activity, job->dropped, job->manifest ? job->first_archived() : Index{}};
+    if (job->manifest || !job->obsolete.empty()) {
+        job->needed = {current_, {}, unlisted_, progress_.archives};
+        for (const auto& [holder, manifest] : pinned_) job->needed.pinned.push_back(manifest);
+    }
     job->dir = dir();
     context_.world.worker.submit(io::WorkQueue::compact, std::move(job),
                                  [this](std::unique_ptr<Job> done) { on_job_done(*done); });
@@ -515,8 +513,9 @@ void Compaction::submit(Activity activity, std::unique_ptr<Job> job) {
 
 void Compaction::on_job_done(Job& job) {
     CHECK(!is_idle());
-    const Work work = std::exchange(work_, {});
-    if (job.manifest) on_commit_done(job, work);
+    const Activity activity = std::exchange(work_, {}).activity;
+    obsolete_.splice(job.obsolete);
+    if (job.manifest) on_commit_done(job, activity);
     if (job.builder) on_archive_done(job);
 }
 
@@ -535,26 +534,24 @@ void Compaction::on_archive_done(Job& job) {
                                                                                                        info.file_bytes);
 }
 
-void Compaction::on_commit_done(Job& job, const Work& work) {
-    const bool is_prune = work.activity == Activity::pruning;
+void Compaction::on_commit_done(Job& job, Activity activity) {
+    const bool is_prune = activity == Activity::pruning;
     if (job.error) {
         // The manifest may have become current even though the directory sync failed, so the next attempt
         // must use another name.
         next_revision_ = job.manifest->revision + 1;
-        superseded_.insert(superseded_.end(), job.superseded.begin(), job.superseded.end());
         pruned_ |= job.is_disk_full;
         if (job.unreadable) on_kept_file_corrupt(*job.unreadable);
         if (job.unreadable && job.is_adoption) on_file_restored(job.unreadable->name());  // so that it is fetched again
         if (is_prune) prune_retry_at_ = context_.now + kCompactRetryDelay;
         return retry_later(job.error->message);
     }
-    current_ = std::move(job.manifest);
-    sweep_due_ |= !restored_.empty();
-    for (const snapshot::ArchiveInfo& archive : work.resized) update_file_size(archive);
+    current_ = std::move(job.published);
+    sweep_due_ |= !obsolete_.restored.empty();
     current_name_ = current_->name();
     next_revision_ = 0;
     pruned_ = was_pruned(*current_);
-    reader_.set_files(*current_);
+    reader_.set_files(current_);
     if (failures_ != 0) context_.log(LogLevel::info, "snapshot_recovered")("failures", failures_);
     failures_ = 0;
     last_error_.clear();
@@ -575,53 +572,39 @@ void Compaction::on_commit_done(Job& job, const Work& work) {
     select_next_target();
 }
 
-/// Returns true if an upcoming snapshot may include the file.
-bool Compaction::is_planned(const std::string& name) const {
-    const auto sort_key = [](const std::string& state) { return std::pair(state.size(), state); };
-    if (unlisted_.contains(name)) return true;
-    if (snapshot::is_state_file_name(name)) return !current_ || sort_key(name) > sort_key(current_->state.name);
-    return std::ranges::any_of(progress_.archives, [&](const auto& archive) { return archive.name() == name; });
-}
-
-/// Removes duplicates, the files of the current snapshot and the kept files for later snapshots from superseded_.
-void Compaction::exclude_live_files() {
-    std::sort(superseded_.begin(), superseded_.end());
-    superseded_.erase(std::unique(superseded_.begin(), superseded_.end()), superseded_.end());
-    std::erase_if(superseded_, [this](const std::string& name) {
-        return (current_ && current_->needs_file(name)) || unlisted_.contains(name);
-    });
-}
-
-void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifest) {
+void Compaction::on_snapshot_installed(SharedManifest manifest) {
     CHECK(is_paused());
     if (current_) {  // the installer reports these too, unless it cannot list the directory
-        superseded_.push_back(current_->state.name);
-        superseded_.push_back(current_name_);
-        for (size_t i = 0; i < current_->file_count(); ++i) superseded_.push_back(current_->file(i).name());
+        obsolete_.superseded.insert(obsolete_.superseded.end(), {current_->state.name, current_name_});
+        obsolete_.replaced.push_back(current_);
     }
-    current_ = manifest;
-    current_name_ = manifest.name();
+    current_ = std::move(manifest);
+    current_name_ = current_->name();
     next_revision_ = 0;
-    pruned_ = was_pruned(manifest);
+    pruned_ = was_pruned(*current_);
     record_digest(current_->at.index, current_->state);
     discard_outdated_targets();
-    reader_.set_files(*current_);
+    reader_.set_files(current_);
     drop_due_ = std::max(drop_due_, Drop::beyond_keep_bytes);
 }
 
 // The manifest on disk keeps the old size. snapshot::update_archive_sizes() corrects it at startup.
 void Compaction::on_archive_repaired(const snapshot::ArchiveInfo& archive) {
     if (!current_) return;
-    if (is_replacing_manifest()) work_.resized.push_back(archive);
-    update_file_size(archive);
-    reader_.set_files(*current_);
     ++repair_count_;
+    const snapshot::ArchiveInfo* listed = current_->find_file(archive.name());
+    const bool has_same_size = listed != nullptr && listed->file_bytes == archive.file_bytes;
+    if (!has_same_size || is_replacing_manifest() || !resized_.empty()) resized_.push_back(archive);
 }
 
-void Compaction::update_file_size(const snapshot::ArchiveInfo& archive) {
-    auto& files = archive.kind == snapshot::ArchiveKind::kept ? current_->kept : current_->archives;
-    const auto* existing = snapshot::find_archive(files, archive.first());
-    if (existing != nullptr && *existing == archive) files[static_cast<size_t>(existing - files.data())] = archive;
+void Compaction::resize() {
+    work_.activity = Activity::resizing;
+    auto job = std::make_unique<ResizeJob>(ResizeJob{current_, std::exchange(resized_, {})});
+    context_.world.worker.submit(io::WorkQueue::compact, std::move(job), [this](std::unique_ptr<ResizeJob> done) {
+        work_ = {};
+        current_ = std::move(done->manifest);
+        reader_.set_files(current_);
+    });
 }
 
 void Compaction::retry_later(const std::string& reason) {
@@ -641,15 +624,16 @@ void Compaction::report_error(const std::string& reason) {
 
 bool Compaction::check_invariants() const {
     switch (work_.activity) {
-        case Activity::idle: CHECK(work_.deleting.empty()); break;
-        case Activity::reading: CHECK(target_ && work_.deleting.empty()); break;
+        case Activity::idle:
+        case Activity::sweeping: break;
+        case Activity::reading: CHECK(target_.has_value()); break;
         case Activity::archiving: CHECK(target_ && !progress_.builder); break;
         case Activity::committing: CHECK(target_ && archived_upto().index == target_->point.at.index); break;
-        case Activity::pruning: CHECK(current_.has_value()); break;
-        case Activity::sweeping: CHECK(!work_.deleting.empty()); break;
+        case Activity::pruning:
+        case Activity::resizing: CHECK(current_ != nullptr); break;
     }
-    CHECK_IMPLIES(!work_.resized.empty(), is_replacing_manifest());
-    CHECK_IMPLIES(pruned_ || !pinned_.empty() || drop_due_ == Drop::all, current_.has_value());
+    CHECK_IMPLIES(!work_.dropping.empty() || work_.dropping_before != Index{}, is_replacing_manifest());
+    CHECK_IMPLIES(pruned_ || !pinned_.empty() || !resized_.empty() || drop_due_ == Drop::all, current_ != nullptr);
     if (!target_) {
         CHECK(queued_.empty() && progress_.archives.empty() && missing_.empty());
         return true;
@@ -741,10 +725,7 @@ void Compaction::stop_replicating_kept_entries() {
     const LogPoint end = std::ranges::min(current_->kept.back().end, current_->at, {}, &LogPoint::index);
     if (end.index > view.base.index && replica_.core().term_at(end.index) != end.term) return;  // inside a hole
     replication_checked_ = reader_.kept_version();
-    bool has_gaps = false;
-    applier_.state().topics().visit(
-        {}, [&](const snapshot::NamedTopic& topic) { has_gaps |= topic.details.has_gaps != 0; });
-    if (has_gaps) replica_.step(context_.now, raft::ev::Compacted{end.id()});
+    if (has_compacted_topic(applier_.state())) replica_.step(context_.now, raft::ev::Compacted{end.id()});
 }
 
 /// Drops the segments that the current snapshot covers, notifying the core first. After a restart, this waits

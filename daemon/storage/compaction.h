@@ -14,11 +14,13 @@
 // A disk error or a full disk raises an alarm, and the snapshot is retried. After a crash at any point before
 // the rename, the previous snapshot is still current, and startup removes the unfinished files.
 //
-// Loop thread only. See also snapshot/snapshot_dir.h.
+// Loop thread only. Work that takes time per archive belongs in a job (daemon/log/shared_manifest.h). See also
+// snapshot/snapshot_dir.h.
 #pragma once
 
 #include <algorithm>
 #include <deque>
+#include <list>
 #include <map>
 #include <memory>
 #include <optional>
@@ -28,10 +30,13 @@
 #include "daemon/log/applier.h"
 #include "daemon/log/log_reader.h"
 #include "daemon/storage/compaction_throttle.h"
+#include "daemon/storage/obsolete_files.h"
 #include "daemon/storage/transfer_pin.h"
-#include "snapshot/snapshot_dir.h"
 
 namespace raftd::daemon {
+
+/// Returns true if a topic is or was compacted by key, so that the kept files may have compacted batches.
+bool has_compacted_topic(const State& state);
 
 /// Archives the log, takes snapshots, and deletes the segments and snapshot files that are no longer needed.
 ///
@@ -44,12 +49,13 @@ namespace raftd::daemon {
 ///   pruning     A job replaces the current manifest with one that omits the trimmed archives; see also
 ///               adopt_kept_files().
 ///   sweeping    A job only deletes superseded files.
+///   resizing    A job copies the current manifest in memory to update the sizes of repaired files.
 ///
 /// Invariants, which check_invariants() verifies after each turn:
 /// - The current snapshot, the target and the queued states are in log order.
 /// - Queued states, new archives, `reading`, `archiving` and `committing` all require a target.
 /// - Archiving never passes the target.
-/// - Pins, pruning and discard_through() all require a current snapshot.
+/// - Pins, pruning, resizing and discard_through() all require a current snapshot.
 class Compaction final : public Component {
 public:
     /// Starts from the snapshot in the data directory. While `pin` is held, additional segments are kept.
@@ -62,8 +68,8 @@ public:
     Instant deadline() const override;
     void add_alarms(std::vector<std::string>& alarms) const override;
 
-    /// Returns the manifest of the current snapshot, or std::nullopt if there is only the genesis.
-    const std::optional<snapshot::SnapshotManifest>& current() const { return current_; }
+    /// Returns the manifest of the current snapshot, or nullptr if there is only the genesis.
+    const SharedManifest& current() const { return current_; }
     /// Returns true if the current snapshot needs the file `name` and no job is deleting it. A missing live
     /// file indicates corruption.
     bool is_live_file(const std::string& name) const;
@@ -100,9 +106,9 @@ public:
     /// Returns true if compaction is paused and its last read or job has finished.
     bool is_paused() const { return paused_ && is_idle(); }
     /// Adopts a snapshot installed from another member as the current snapshot. Requires is_paused().
-    void on_snapshot_installed(const snapshot::SnapshotManifest& manifest);
-    /// Updates the file size of a repaired archive. The new file has the same content but may be compressed
-    /// differently.
+    void on_snapshot_installed(SharedManifest manifest);
+    /// Schedules an update of the file size of a repaired archive. The new file has the same content but may be
+    /// compressed differently.
     void on_archive_repaired(const snapshot::ArchiveInfo& archive);
     /// Returns the number of archives repaired since startup.
     uint64_t repair_count() const { return repair_count_; }
@@ -126,7 +132,9 @@ public:
     void on_kept_file_unavailable(const std::string& reason);
     /// Reports a file that another component placed in the snapshot directory. The file is deleted unless a
     /// snapshot needs it.
-    void on_file_restored(std::string name);
+    void on_file_restored(std::string name) { on_files_restored({std::move(name)}); }
+    /// Reports several files like on_file_restored(). Takes no time per file.
+    void on_files_restored(std::list<std::string> names);
     /// Schedules the log's entries through `upto` to be dropped regardless of `wal_keep_bytes`, for use when
     /// they cannot be repaired. Returns false and does nothing unless the entries are trimmed, their live batches
     /// are copied, and the current snapshot covers either their segments or none of the entry `upto`. In the latter
@@ -137,12 +145,11 @@ public:
     void drop_covered_segments() { drop_due_ = Drop::all; }
     /// Returns true if the file `name` belongs to the current snapshot or may be part of an upcoming one.
     bool is_using(const std::string& name) const;
-    using PinnedManifest = std::shared_ptr<const snapshot::SnapshotManifest>;
     /// Protects the files of the current snapshot from deletion until unpin(holder) and returns its manifest.
-    /// `holder` is an id chosen by the caller. Returns nullptr if there is no snapshot or a new manifest is
-    /// being committed. If is_pruned() is true, also returns nullptr unless the snapshot's files and the log up to the
+    /// `holder` is an id chosen by the caller. Returns nullptr if there is no snapshot or its manifest is
+    /// being replaced. If is_pruned() is true, also returns nullptr unless the snapshot's files and the log up to the
     /// applied entry have everything that the applied state needs.
-    PinnedManifest pin(uint64_t holder);
+    SharedManifest pin(uint64_t holder);
     /// Protects the current state file and kept files from deletion while a member fetches one of them, `name`, over
     /// the connection `holder`. Returns the file's metadata if it is a state file that `holder` has pinned.
     std::optional<snapshot::StateFileInfo> pin_transfer(io::ConnId holder, const std::string& name);
@@ -162,13 +169,14 @@ public:
 private:
     struct ArchiveBuilder;
     struct Job;
+    struct ResizeJob;
     using Target = SavedState;
-    enum class Activity : uint8_t { idle, reading, archiving, committing, pruning, sweeping };
+    enum class Activity : uint8_t { idle, reading, archiving, committing, pruning, sweeping, resizing };
     /// The read or job that is running.
     struct Work {
         Activity activity = Activity::idle;
-        std::vector<std::string> deleting;           // files that the job deletes
-        std::vector<snapshot::ArchiveInfo> resized;  // archives that were repaired after the job got its manifest
+        std::vector<std::string> dropping;  // files other than archives that the job removes from the current snapshot
+        Index dropping_before{};            // the job also removes the archives that start before this entry
     };
     /// How far the log after the current snapshot has been archived.
     struct Progress {
@@ -181,7 +189,8 @@ private:
 
     bool is_idle() const { return work_.activity == Activity::idle; }
     bool is_replacing_manifest() const {
-        return work_.activity == Activity::committing || work_.activity == Activity::pruning;
+        return work_.activity == Activity::committing || work_.activity == Activity::pruning ||
+               work_.activity == Activity::resizing;
     }
     /// Maps a connection to a holder id that cannot collide with the ids passed to pin().
     static uint64_t holder_of(io::ConnId conn) { return 1ull << 63 | static_cast<uint64_t>(conn); }
@@ -199,7 +208,7 @@ private:
     void submit_archive_job(std::vector<Slice> entries, uint64_t log_bytes);
     void on_archive_done(Job& job);
     void commit();
-    void on_commit_done(Job& job, const Work& work);
+    void on_commit_done(Job& job, Activity activity);
     bool is_disk_low() const;
     uint64_t backlog_limit() const;
     void limit_log_size();
@@ -218,12 +227,9 @@ private:
     void prune_archives();
     std::unique_ptr<Job> make_prune_job() const;
     void drop_trimmed(Job& job, Index first_index);
-    void exclude_pinned(Job& job);
     void sweep();
-    std::vector<std::string> take_superseded();
-    void exclude_live_files();
-    bool is_planned(const std::string& name) const;
-    void update_file_size(const snapshot::ArchiveInfo& archive);
+    ObsoleteFiles take_obsolete();
+    void resize();
     bool was_pruned(const snapshot::SnapshotManifest& manifest) const;
     LogPoint snapshot_end() const { return current_ ? current_->at : context_.dir.base; }
     /// Returns the point up to which entries have been archived or skipped.
@@ -251,11 +257,12 @@ private:
     const TransferPin& transfer_pin_;
 
     // The current snapshot
-    std::optional<snapshot::SnapshotManifest> current_;
-    std::string current_name_;                   // file name of the current manifest
-    bool pruned_ = false;                        // see is_pruned()
-    std::map<uint64_t, PinnedManifest> pinned_;  // by holder
-    std::map<Index, uint64_t> digests_;          // see state_digests()
+    SharedManifest current_;
+    std::string current_name_;                    // file name of the current manifest
+    bool pruned_ = false;                         // see is_pruned()
+    std::map<uint64_t, SharedManifest> pinned_;   // by holder
+    std::map<Index, uint64_t> digests_;           // see state_digests()
+    std::vector<snapshot::ArchiveInfo> resized_;  // repaired files whose size in `current_` may be wrong
     uint64_t repair_count_ = 0;
     uint64_t replication_checked_ = 0;  // a LogReader::kept_version(); see stop_replicating_kept_entries()
 
@@ -287,9 +294,8 @@ private:
     uint64_t next_revision_ = 0;  // lowest revision that no failed attempt has used
 
     // Files to delete
-    std::vector<std::string> superseded_;
-    std::vector<std::string> restored_;  // see on_file_restored()
-    bool sweep_due_ = false;             // either list may have a file that can be deleted now
+    ObsoleteFiles obsolete_;  // lacks the files that the running job has taken
+    bool sweep_due_ = false;  // an obsolete file may have become deletable
 
     // The write-ahead log
     Drop drop_due_ = Drop::beyond_keep_bytes;

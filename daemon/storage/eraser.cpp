@@ -18,6 +18,7 @@ constexpr Duration kErasePollInterval = milliseconds(100), kEraseWaitInterval = 
 constexpr uint32_t kEraseRetryDoublings = 6;  // 0.1 s to 6.4 s between attempts
 constexpr uint64_t kCatchUpMsMax = 60'000;
 constexpr uint64_t kErasedFileBytesMax = 64;
+constexpr size_t kUnlistedNamesMax = 256;  // limits the work per turn; the next attempt finds the remaining files
 
 std::string encode_erased(Index index) {
     const std::string number = std::to_string(raw(index));
@@ -32,6 +33,11 @@ Index read_erased(io::Files& files, const std::string& dir) {
     return text == encode_erased(Index{index}) ? Index{index} : Index{};
 }
 
+/// Returns the name that the file has when it is complete.
+std::string final_name_of(const std::string& name) {
+    return name.ends_with(".part") ? std::string(snapshot::strip_partial_suffix(name)) : name;
+}
+
 Result<void> remove_if_present(io::Files& files, const std::string& path) {
     const int err = files.remove(path).error;
     return err == 0 || err == ENOENT ? Result<void>() : wal::io_error(path, "remove", err);
@@ -39,9 +45,12 @@ Result<void> remove_if_present(io::Files& files, const std::string& path) {
 
 }  // namespace
 
-/// Removes `temp_names` from the snapshot directory and lists the rest. Whatever is not listed is durably gone.
+/// Removes `temp_names` from the snapshot directory, and lists the remaining files with records that are not part of
+/// `current`. Unless the list is truncated, all other such files are durably gone.
 struct Eraser::ListJob {
     std::string dir;
+    SharedManifest current;
+    bool is_truncated = false;
     std::vector<std::string> temp_names{}, names{};
     Result<void> result{};
 
@@ -49,7 +58,13 @@ struct Eraser::ListJob {
     Result<void> list(io::Files& files) {
         for (const std::string& name : temp_names) TRY_VOID(remove_if_present(files, dir + "/" + name));
         int err = 0;
-        names = files.list(dir, err);
+        for (std::string& name : files.list(dir, err)) {
+            const std::string file = final_name_of(name);
+            if (!snapshot::is_archive_name(file) || current->needs_file(file)) continue;
+            is_truncated = names.size() == kUnlistedNamesMax;
+            if (is_truncated) break;
+            names.push_back(std::move(name));
+        }
         if (err == 0) err = files.sync_dir(dir).error;
         return err == 0 ? Result<void>() : wal::io_error(dir, "list", err);
     }
@@ -142,7 +157,7 @@ void Eraser::list_snapshot_dir() {
     const auto& current = compaction_.current();
     if (!current || current->at.index < round_->record.purged_at) return compaction_.request_boundary(missed_boundary_);
     if (current->archives.front().last() < round_->record.purged_first || is_fetching()) return;
-    auto job = std::make_unique<ListJob>(ListJob{context_.dir.path + "/snapshot"});
+    auto job = std::make_unique<ListJob>(ListJob{context_.dir.path + "/snapshot", current});
     // The writers of these files use the same work queue, so they cannot start before this job has run.
     for (const char* name : {snapshot::ArchiveWriter::kTempName, snapshot::ArchiveWriter::kKeptTempName})
         if (!compaction_.is_using(name) && !keeper_.is_using(name)) job->temp_names.emplace_back(name);
@@ -155,10 +170,10 @@ void Eraser::on_list_done(const ListJob& job) {
     is_job_running_ = false;
     if (!job.result) return retry_later(job.result.error().message);
     if (is_fetching()) return;
-    std::string remaining;
+    std::string remaining = job.is_truncated ? job.names.back() : std::string();
     for (const std::string& name : job.names) {
-        const std::string file(name.ends_with(".part") ? snapshot::strip_partial_suffix(name) : name);
-        if (!snapshot::is_archive_name(file) || compaction_.is_using(file) || keeper_.is_using(file)) continue;
+        const std::string file = final_name_of(name);
+        if (compaction_.is_using(file) || keeper_.is_using(file)) continue;
         remaining = name;
         compaction_.on_file_restored(name);
     }

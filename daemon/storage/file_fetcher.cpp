@@ -76,7 +76,7 @@ void FileFetcher::finish(Outcome::Kind kind, std::string text) {
     manifest_requested_ = false;
     name_.clear();
     requested_upto_ = file_bytes_ = 0;
-    outcomes_.push_back({kind, std::move(text), std::move(path)});
+    outcomes_.push_back({kind, std::move(text), std::move(path), std::exchange(manifest_, {})});
 }
 
 void FileFetcher::on_bulk_event(const Peers::BulkEvent& change) {
@@ -179,9 +179,9 @@ void FileFetcher::on_chunk(const proto::FileChunk& chunk, const Slice& bytes) {
     if (manifest_requested_) {
         if (file_bytes_ > snapshot::kManifestBytesMax)
             return finish(Outcome::Kind::failed, "the manifest exceeds the maximum size");
-        manifest_.append(as_text(bytes.view()));
+        manifest_.emplace_back(as_text(bytes.view()));
         received_upto_ += bytes.size();
-        if (received_upto_ == file_bytes_) return finish(Outcome::Kind::manifest, std::exchange(manifest_, {}));
+        if (received_upto_ == file_bytes_) return finish(Outcome::Kind::manifest);
     } else if (!is_probe) {
         received_upto_ += bytes.size();
         auto job = std::make_unique<WriteJob>();

@@ -10,6 +10,7 @@
 #include <map>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "daemon/peers/peers.h"
 #include "proto/peer.h"
@@ -30,7 +31,7 @@ public:
     /// The result of a request, or the loss of the connection.
     struct Outcome {
         enum class Kind : uint8_t {
-            manifest,      // `text` contains the manifest
+            manifest,      // `chunks` contains the manifest
             file,          // the download is complete; `path` is the .part file
             gone,          // the source deleted or replaced the file; restart with the manifest
             disconnected,  // the connection was closed or timed out
@@ -38,6 +39,7 @@ public:
         };
         Kind kind;
         std::string text, path;
+        std::vector<std::string> chunks{};  // not joined, because the loop thread would have to copy a large manifest
     };
 
     /// Abandons any current transfer and opens a bulk connection to `from`. Requires that the peer link to
@@ -95,7 +97,7 @@ private:
     bool connected_ = false, manifest_requested_ = false;
     bool probing_ = false;                      // the first response only identifies the file
     std::string name_;                          // the file being fetched; empty for the manifest
-    std::string manifest_;                      // the part of the manifest received so far
+    std::vector<std::string> manifest_;         // the chunks of the manifest received so far
     std::map<std::string, uint64_t> partials_;  // sizes of the current file's .part files
     uint64_t tag_ = 0, file_bytes_ = 0;         // the tag is 0 until the first chunk arrives
     uint64_t requested_upto_ = 0, received_upto_ = 0, written_upto_ = 0;

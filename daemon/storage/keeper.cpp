@@ -178,8 +178,10 @@ uint64_t Keeper::replaced_bytes() const {
     uint64_t stored = compaction_.unlisted_kept_bytes(), needed = 0;
     for (const ArchiveInfo& file : reader_.kept_files()) stored += file.content_bytes;
     const Index first_needed = state_.first_needed_index();
-    for (const ArchiveInfo& archive : reader_.archives())
-        if (archive.last() < first_needed) stored += archive.content_bytes;
+    for (const ArchiveInfo& archive : reader_.archives()) {
+        if (archive.last() >= first_needed) break;
+        stored += archive.content_bytes;
+    }
     for (const ArchiveInfo& file : keeping().files()) needed += file.content_bytes;
     return stored - std::min(stored, needed);
 }
@@ -432,19 +434,12 @@ bool Keeper::merge() {
     return false;
 }
 
-/// Returns true if the kept files may have compacted batches.
-bool Keeper::has_gaps() const {
-    bool found = false;
-    state_.topics().visit({}, [&](const snapshot::NamedTopic& topic) { found |= topic.details.has_gaps != 0; });
-    return found;
-}
-
 /// Starts writing the live batches among the entries from `first` to `last` to a kept file. Only Task::copy may stop
 /// before `last`, because the other tasks replace files.
 void Keeper::begin_copy(Task task, Index first, Index last) {
     CopyJob job{task, plan_.term, first, last, keeping().record().files_changed};
     std::optional<LogPoint> start;
-    if (task != Task::copy && has_gaps()) {
+    if (task != Task::copy && has_compacted_topic(state_)) {
         const std::span<const ArchiveInfo> replaced = snapshot::find_overlapping(keeping().files(), first, last);
         const std::span<const ArchiveInfo> sources = snapshot::find_overlapping(reader_.kept_files(), first, last);
         job.is_from_sources = !std::ranges::equal(replaced, sources);

@@ -120,7 +120,6 @@ private:
     bool is_space_tight() const { return available_bytes() < 4 * state_.limits().archive.bytes; }
     bool has_room() const;
     bool has_reserve() const;
-    bool has_gaps() const;
     const snapshot::KeptSummary& summary();
     Duration snapshot_delay() const;
     uint64_t replaced_bytes() const;

@@ -15,6 +15,12 @@ constexpr uint32_t kStateTriesMax = 3;
 constexpr Duration kScrubInterval = seconds(3600), kSimulatedScrubInterval = seconds(5);
 constexpr Duration kReportLifetime = seconds(60);
 
+/// Returns those of `files` that reach the record `from`.
+std::span<const snapshot::ArchiveInfo> skip_files_before(std::span<const snapshot::ArchiveInfo> files, Lsn from) {
+    const auto is_before = [from](const snapshot::ArchiveInfo& file) { return file.end.lsn_next <= from; };
+    return {std::ranges::partition_point(files, is_before), files.end()};
+}
+
 }  // namespace
 
 /// Verifies the next few frames of an archive. The job is resubmitted until the archive is complete.
@@ -87,7 +93,7 @@ void Scrubber::begin_verify(uint64_t run, Lsn from, Index upto) {
     report_ = {};
     report_.run = run;
     start(from, upto);
-    context_.log(LogLevel::info, "verify_started")("archives", archives_.size())("upto", raw(upto));
+    context_.log(LogLevel::info, "verify_started")("archives", kept_.size() + archives_.size())("upto", raw(upto));
 }
 
 uint64_t Scrubber::rate() const {
@@ -125,12 +131,12 @@ void Scrubber::start(Lsn from, Index upto) {
     repaired_files_.clear();
     report_.upto = upto;
     from_ = from;
-    archives_.clear();
     archive_job_.reset();
-    if (const auto& newest = compaction_.current())
-        for (size_t number = newest->file_count(); number-- > 0;)
-            if (newest->file(number).end.lsn_next > from) archives_.push_back(newest->file(number));
-    for (const auto& archive : archives_) report_.entries_total += archive.last() - archive.before.index;
+    manifest_ = compaction_.current() ? compaction_.current() : share_manifest({});
+    kept_ = skip_files_before(manifest_->kept, from);
+    archives_ = skip_files_before(manifest_->archives, from);
+    for (const auto& file : kept_) report_.entries_total += file.last() - file.before.index;
+    if (!archives_.empty()) report_.entries_total += archives_.back().last() - archives_.front().before.index;
     if (upto > wal_.base().index) report_.entries_total += upto - wal_.base().index;
     stage_ = Stage::archives;
     state_tries_ = 0;
@@ -142,7 +148,7 @@ void Scrubber::end_turn() {
     schedule_scrub();
     if (!is_running() || in_flight_ || context_.now < next_read_at_) return;
     switch (stage_) {
-        case Stage::archives: return archives_.empty() ? begin_segments() : read_archive();
+        case Stage::archives: return unread_files().empty() ? begin_segments() : read_archive();
         case Stage::segments: return read_segments();
         case Stage::state: return read_state();
         case Stage::idle: return;
@@ -159,8 +165,8 @@ void Scrubber::read_archive() {
     if (!archive_job_) {
         archive_job_ = std::make_unique<ArchiveJob>();
         archive_job_->dir = context_.dir.path + "/snapshot";
-        archive_job_->archive = archives_.back();
-        archive_job_->at = archives_.back().before;
+        archive_job_->archive = unread_files().front();
+        archive_job_->at = unread_files().front().before;
     }
     in_flight_ = true;
     context_.world.worker.submit(io::WorkQueue::read, std::move(archive_job_),
@@ -180,12 +186,13 @@ void Scrubber::on_archive_read(ArchiveJob& job) {
             {"snapshot/" + job.archive.name(), job.error->message, job.at.index + 1, {}, job.at.lsn_next});
     if (!job.complete && !job.error) return;
     ++report_.archives;
-    archives_.pop_back();
+    unread_files() = unread_files().subspan(1);
     archive_job_.reset();
 }
 
 void Scrubber::begin_segments() {
     stage_ = Stage::segments;
+    manifest_.reset();
     next_ = {};  // unknown, so read_segments() looks up from_ by LSN
     before_next_.reset();
     skip_entries_ = 0;

@@ -8,6 +8,7 @@
 #pragma once
 
 #include <memory>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -69,6 +70,8 @@ private:
     struct ArchiveJob;
     struct StateJob;
 
+    /// Returns the list that starts with the next file to read, or an empty list if all files have been read.
+    std::span<const snapshot::ArchiveInfo>& unread_files() { return kept_.empty() ? archives_ : kept_; }
     void read_archive();
     void on_archive_read(ArchiveJob& job);
     void begin_segments();
@@ -96,8 +99,9 @@ private:
     Instant next_read_at_{}, next_scrub_at_{}, throttled_at_{};
     Duration sync_time_{};  // Context::sync_time at throttled_at_
     Lsn from_{};
-    // The archives that remain to be read (next one last), and the job for the current archive.
-    std::vector<snapshot::ArchiveInfo> archives_;
+    // The files that remain to be read, which point into `manifest_`, and the job for the first of them.
+    SharedManifest manifest_;
+    std::span<const snapshot::ArchiveInfo> kept_, archives_;
     std::unique_ptr<ArchiveJob> archive_job_;
     // The position in the segments.
     Index next_{};

@@ -17,8 +17,30 @@ constexpr uint32_t kTooSlowFailures = 2;        // failed attempts
 constexpr size_t kUncheckedMax = 5;             // fetching pauses at this many unverified files
 /// The time after which Disk::free_bytes() reflects the files that an attempt has written.
 constexpr Duration kFreeSpaceDelay = milliseconds(1500);
+/// Files are identified by their number in SnapshotManifest::file(), or by this value for the state file.
+/// Numbers avoid lookups by name among tens of thousands of archives.
+constexpr size_t kStateFile = SIZE_MAX;
 
 NodeId highest_id(const std::set<NodeId>& ids) { return ids.empty() ? NodeId{} : *ids.rbegin(); }
+
+std::string file_name_of(const snapshot::SnapshotManifest& manifest, size_t file) {
+    return file == kStateFile ? manifest.state.name : manifest.file(file).name();
+}
+
+/// Returns the size of the file on the source.
+uint64_t file_bytes_of(const snapshot::SnapshotManifest& manifest, size_t file) {
+    return file == kStateFile ? manifest.state.bytes : manifest.file(file).file_bytes;
+}
+
+/// Returns the size of the file, less the part of it that an earlier attempt has fetched.
+uint64_t bytes_to_fetch(const snapshot::SnapshotManifest& manifest, size_t file,
+                        const std::map<std::string, uint64_t>& partials) {
+    const std::string prefix = file_name_of(manifest, file) + ".";
+    const uint64_t bytes = file_bytes_of(manifest, file);
+    const auto partial = partials.lower_bound(prefix);
+    const bool is_begun = partial != partials.end() && partial->first.starts_with(prefix);
+    return bytes - (is_begun ? std::min(partial->second, bytes) : 0);
+}
 
 }  // namespace
 
@@ -26,11 +48,14 @@ NodeId highest_id(const std::set<NodeId>& ids) { return ids.empty() ? NodeId{} :
 struct SnapshotInstaller::Job {
     enum class Kind : uint8_t { parse, list, check, commit, clean_up } kind = Kind::parse;
     std::string dir;
-    snapshot::SnapshotManifest manifest;  // unused by check and clean_up
-    // parse: the encoded manifest.
-    std::string text;
-    // list: the files to fetch, with the state file last, and the sizes of partial files.
+    SharedManifest manifest;  // set by parse, replaced by commit, and unused by check and clean_up
+    // parse: the encoded manifest, and this member's name for the genesis.
+    std::vector<std::string> chunks;
+    std::string genesis_name;
+    // list: the files to fetch, with the state file last, their total size with and without the parts that are on
+    // disk, and the sizes of partial files.
     std::vector<size_t> missing;
+    uint64_t bytes_total = 0, bytes_left = 0;
     std::map<std::string, uint64_t> partials;
     // check: the fetched file to verify. An archive is then renamed from `path` to `name`.
     std::string path, name;
@@ -39,7 +64,7 @@ struct SnapshotInstaller::Job {
     bool finished = true;  // if false, the job must be resubmitted
     io::WorkQueue lane() const { return fetched ? fetched->queue() : io::WorkQueue::transfer; }
     // list and clean_up: files that may be obsolete.
-    std::vector<std::string> leftovers;
+    std::list<std::string> leftovers;
     // commit: also uses `path` and `name` if the state file was fetched.
     StateLimits limits;
     std::optional<State> state;
@@ -53,23 +78,28 @@ struct SnapshotInstaller::Job {
             case Kind::list: result = list(files); break;
             case Kind::check: result = check(files); break;
             case Kind::commit: result = commit(files); break;
-            case Kind::clean_up: leftovers = snapshot::clear_incoming(files, dir); break;
+            case Kind::clean_up: set_leftovers(snapshot::clear_incoming(files, dir)); break;
         }
         if (!result) error = result.error();
     }
 
+    void set_leftovers(const std::vector<std::string>& names) { leftovers.assign(names.begin(), names.end()); }
+
     Result<void> parse() {
+        std::string text;
+        for (const std::string& chunk : std::exchange(chunks, {})) text += chunk;
         auto parsed = snapshot::parse_snapshot_manifest(text);
         if (!parsed && parsed.error().code == Errc::too_new) return parsed.error();
         if (!parsed) return raftd::error(Errc::damaged, "the source has no snapshot yet");
-        manifest = std::move(*parsed);
+        parsed->genesis_name = genesis_name;
+        manifest = share_manifest(std::move(*parsed));
         return {};
     }
 
     Result<void> list(io::Files& files) {
         // First free the space that earlier attempts use: the note may not fit otherwise.
-        leftovers = snapshot::remove_stale_partial_files(files, dir, manifest);
-        TRY_VOID(snapshot::write_incoming_manifest(files, dir, manifest));
+        set_leftovers(snapshot::remove_stale_partial_files(files, dir, *manifest));
+        TRY_VOID(snapshot::write_incoming_manifest(files, dir, *manifest));
         int err = 0;
         const std::vector<std::string> names = files.list(dir, err);
         if (err != 0) return raftd::os_error(Errc::io, dir, err);
@@ -82,15 +112,19 @@ struct SnapshotInstaller::Job {
             files.close(file);
         }
         // Archives from an earlier attempt may have become corrupt, and no other component checks them.
-        for (size_t file = manifest.file_count(); file-- > 0;) {
-            const std::string archive = manifest.file(file).name();
+        for (size_t file = manifest->file_count(); file-- > 0;) {
+            const std::string archive = manifest->file(file).name();
             if (!present.contains(archive) || !snapshot::ArchiveReader::open(files, dir + "/" + archive))
                 missing.push_back(file);
         }
         // Fetch the state file first, because the source's next snapshot replaces it. A corrupt file of the
         // same name is left in place for now, because this member's own snapshot may refer to it.
-        if (!present.contains(manifest.state.name) || !snapshot::StateFile::open(files, dir, manifest.state))
+        if (!present.contains(manifest->state.name) || !snapshot::StateFile::open(files, dir, manifest->state))
             missing.push_back(kStateFile);
+        for (const size_t file : missing) {
+            bytes_total += file_bytes_of(*manifest, file);
+            bytes_left += bytes_to_fetch(*manifest, file, partials);
+        }
         return {};
     }
 
@@ -114,17 +148,19 @@ struct SnapshotInstaller::Job {
     /// Publishes the manifest. Loads the state first, so that an unreadable snapshot never becomes current.
     Result<void> commit(io::Files& files) {
         if (!path.empty()) TRY_VOID(rename_into_place(files));
-        TRY(file, snapshot::StateFile::open(files, dir, manifest.state));
+        TRY(file, snapshot::StateFile::open(files, dir, manifest->state));
         TRY(loaded, State::load(limits, file));
-        if (loaded.point() != manifest.at)
+        if (loaded.point() != manifest->at)
             return raftd::error(Errc::damaged, fmt::format("{}/{}: the state does not match the snapshot's last entry",
-                                                           dir, manifest.state.name));
-        for (size_t number = 0; number < manifest.file_count(); ++number) {
-            snapshot::ArchiveInfo& archive = manifest.file(number);
+                                                           dir, manifest->state.name));
+        snapshot::SnapshotManifest local = *manifest;
+        for (size_t number = 0; number < local.file_count(); ++number) {
+            snapshot::ArchiveInfo& archive = local.file(number);
             TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
             archive.file_bytes = reader.info().file_bytes;  // the local size may differ
         }
-        TRY_VOID(snapshot::publish(files, dir, manifest));
+        TRY_VOID(snapshot::publish(files, dir, local));
+        manifest = share_manifest(std::move(local));
         state.emplace(std::move(loaded));
         return {};
     }
@@ -204,7 +240,7 @@ void SnapshotInstaller::on_fetch_done(FileFetcher::Outcome&& outcome) {
     // In the other stages a lost connection is harmless, because fetch_next_file() checks for it.
     if (stage_ != Stage::fetching_manifest && stage_ != Stage::fetching) return;
     switch (outcome.kind) {
-        case Kind::manifest: return on_manifest_fetched(std::move(outcome.text));
+        case Kind::manifest: return on_manifest_fetched(std::move(outcome.chunks));
         case Kind::file: return on_file_fetched(std::move(outcome.path));
         case Kind::gone:
             return retry_later(failures_ < kTooSlowFailures
@@ -217,23 +253,23 @@ void SnapshotInstaller::on_fetch_done(FileFetcher::Outcome&& outcome) {
 }
 
 /// Parses the manifest in a job, because a large manifest would block the loop thread.
-void SnapshotInstaller::on_manifest_fetched(std::string text) {
+void SnapshotInstaller::on_manifest_fetched(std::vector<std::string> chunks) {
     auto job = std::make_unique<Job>();
     job->kind = Job::Kind::parse;
-    job->text = std::move(text);
+    job->chunks = std::move(chunks);
+    job->genesis_name = context_.dir.current.genesis_name;
     submit(std::move(job), Stage::parsing);
 }
 
 void SnapshotInstaller::on_manifest_parsed(Job& job) {
     manifest_ = std::move(job.manifest);
-    if (manifest_.cluster_id != context_.dir.identity.cluster_id || manifest_.genesis_hash != context_.genesis)
+    if (manifest_->cluster_id != context_.dir.identity.cluster_id || manifest_->genesis_hash != context_.genesis)
         return retry_later("the source's snapshot belongs to another cluster");
     if (is_obsolete()) return cancel("the log has already caught up");
-    if (!divergence_.check_snapshot(fetcher_.source(), manifest_))
+    if (!divergence_.check_snapshot(fetcher_.source(), *manifest_))
         return retry_later("the source's archives differ from the local archives");
     // Otherwise this member's archives may have live batches, of which it has no other copy yet; see make_room().
-    if (manifest_.kept.empty()) compaction_.note_trim(manifest_.log_start().index + 1);
-    manifest_.genesis_name = context_.dir.current.genesis_name;
+    if (manifest_->kept.empty()) compaction_.note_trim(manifest_->log_start().index + 1);
     auto list = std::make_unique<Job>();
     list->kind = Job::Kind::list;
     list->manifest = manifest_;
@@ -258,10 +294,11 @@ void SnapshotInstaller::on_list_done(Job& job) {
     state_path_.clear();
     // The free space is UINT64_MAX if it is unknown.
     disk_full_at_ = fetcher_.bytes_fetched() + std::min(context_.world.disk.free_bytes(), UINT64_MAX / 2);
-    bytes_total_ = bytes_done_ = 0;
-    for (size_t file : missing_) bytes_total_ += bytes_of(file);
-    context_.log(LogLevel::info, "snapshot_fetching")("at", raw(manifest_.at.index))("from", raw(fetcher_.source()))(
-        "files", missing_.size())("archives", manifest_.archives.size());
+    bytes_total_ = job.bytes_total;
+    bytes_left_ = job.bytes_left;
+    bytes_done_ = 0;
+    context_.log(LogLevel::info, "snapshot_fetching")("at", raw(manifest_->at.index))("from", raw(fetcher_.source()))(
+        "files", missing_.size())("archives", manifest_->archives.size());
     fetch_next_file();
 }
 
@@ -274,7 +311,8 @@ void SnapshotInstaller::fetch_next_file() {
         return;
     }
     if (!fetcher_.is_connected()) return retry_later("the connection was closed");
-    const uint64_t needed = bytes_to_fetch(missing_.back()) + context_.options.settings.log.disk_free_reserve;
+    const uint64_t needed =
+        bytes_to_fetch(*manifest_, missing_.back(), partials_) + context_.options.settings.log.disk_free_reserve;
     // The disk's free space is only sampled, and a fast transfer can use up the reserve between two samples.
     const uint64_t free =
         std::min(context_.world.disk.free_bytes(), disk_full_at_ - std::min(disk_full_at_, fetcher_.bytes_fetched()));
@@ -283,15 +321,15 @@ void SnapshotInstaller::fetch_next_file() {
             "not enough disk space: {} bytes are free, but the next file and [log] disk_free_reserve need {}", free,
             needed));
     stage_ = Stage::fetching;
-    fetcher_.fetch(name_of(missing_.back()), partials_);
+    fetcher_.fetch(file_name_of(*manifest_, missing_.back()), partials_);
 }
 
 /// Ends the attempt, and lets compaction delete the files that the kept files fetched so far replace. This is a last
 /// resort, because the member's snapshot is then unusable for a recovery until the installation is complete.
 void SnapshotInstaller::make_room(std::string_view reason) {
     if (unchecked_ != 0) return;  // on_check_done() continues
-    const size_t stored = std::min(std::ranges::min(missing_), manifest_.kept.size());
-    if (compaction_.adopt_kept_files(manifest_, stored)) failures_ = 0;
+    const size_t stored = std::min(std::ranges::min(missing_), manifest_->kept.size());
+    if (compaction_.adopt_kept_files(*manifest_, stored)) failures_ = 0;
     retry_later(reason);
     retry_at_ = std::max(retry_at_, context_.now + kFreeSpaceDelay);
 }
@@ -303,17 +341,18 @@ void SnapshotInstaller::on_file_fetched(std::string path) {
     job->path = std::move(path);
     const size_t file = missing_.back();
     missing_.pop_back();
-    job->name = name_of(file);
+    job->name = file_name_of(*manifest_, file);
     job->is_state = file == kStateFile;
-    bytes_done_ += bytes_of(file);
+    bytes_done_ += file_bytes_of(*manifest_, file);
+    bytes_left_ -= bytes_to_fetch(*manifest_, file, partials_);
     snapshot::FetchedFile::Expected expected{.name = job->name};
     // Alternate between two queues, because hashing a file takes longer than fetching the next.
     if (missing_.size() % 2 != 0) expected.queue = io::WorkQueue::verify;
     expected.is_resumed = partials_.contains(job->path.substr(dir().size() + 1));
     if (job->is_state)
-        expected.state = manifest_.state;
+        expected.state = manifest_->state;
     else
-        expected.archive = manifest_.file(file);
+        expected.archive = manifest_->file(file);
     job->fetched.emplace(job->path, std::move(expected));
     submit(std::move(job), Stage::checking);
     if (++unchecked_ < kUncheckedMax) fetch_next_file();
@@ -333,9 +372,9 @@ void SnapshotInstaller::commit() {
     job->kind = Job::Kind::commit;
     job->manifest = manifest_;
     job->path = state_path_;
-    job->name = manifest_.state.name;
+    job->name = manifest_->state.name;
     job->limits = context_.options.state_limits;
-    applier_.skip_save_at(manifest_.at.index);
+    applier_.skip_save_at(manifest_->at.index);
     submit(std::move(job), Stage::committing);
 }
 
@@ -343,7 +382,7 @@ void SnapshotInstaller::on_job_done(std::unique_ptr<Job> done) {
     if (!done->finished && !done->error) return run(std::move(done));
     Job& job = *done;
     if (job.kind == Job::Kind::check) return on_check_done(job);
-    for (std::string& name : job.leftovers) compaction_.on_file_restored(std::move(name));
+    compaction_.on_files_restored(std::move(job.leftovers));
     if (job.kind == Job::Kind::clean_up) return;
     if (job.kind == Job::Kind::commit) applier_.skip_save_at({});
     if (job.error && job.error->code == Errc::too_new) fatal(ExitCode::too_new, job.error->message, job.error->hint);
@@ -357,11 +396,11 @@ void SnapshotInstaller::on_commit_done(Job& job) {
     manifest_ = std::move(job.manifest);
     compaction_.on_snapshot_installed(manifest_);
     compaction_.set_paused(false);
-    replica_.install(context_.now, manifest_.at, snapshot::to_cluster_config(manifest_.configs.back()),
-                     highest_id(manifest_.used_ids));
-    if (applier_.state().applied() < manifest_.at.index) applier_.replace(std::move(*job.state));
-    context_.log(LogLevel::info, "snapshot_installed")("index", raw(manifest_.at.index))(
-        "lsn", raw(manifest_.at.lsn_next) - 1)("from", raw(fetcher_.source()))("bytes", fetcher_.bytes_fetched())(
+    replica_.install(context_.now, manifest_->at, snapshot::to_cluster_config(manifest_->configs.back()),
+                     highest_id(manifest_->used_ids));
+    if (applier_.state().applied() < manifest_->at.index) applier_.replace(std::move(*job.state));
+    context_.log(LogLevel::info, "snapshot_installed")("index", raw(manifest_->at.index))(
+        "lsn", raw(manifest_->at.lsn_next) - 1)("from", raw(fetcher_.source()))("bytes", fetcher_.bytes_fetched())(
         "ms", (context_.now - started_at_).ns / 1'000'000);
     fetcher_.disconnect();
     failures_ = 0;
@@ -369,32 +408,14 @@ void SnapshotInstaller::on_commit_done(Job& job) {
     reset_at_ = kNever;
 }
 
-std::string SnapshotInstaller::name_of(size_t file) const {
-    return file == kStateFile ? manifest_.state.name : manifest_.file(file).name();
-}
-
-/// Returns the size of the file on the source.
-uint64_t SnapshotInstaller::bytes_of(size_t file) const {
-    return file == kStateFile ? manifest_.state.bytes : manifest_.file(file).file_bytes;
-}
-
-/// Returns the size of the file, less the part of it that an earlier attempt has fetched.
-uint64_t SnapshotInstaller::bytes_to_fetch(size_t file) const {
-    const std::string prefix = name_of(file) + ".";
-    const auto partial = partials_.lower_bound(prefix);
-    const bool is_begun = partial != partials_.end() && partial->first.starts_with(prefix);
-    return bytes_of(file) - (is_begun ? std::min(partial->second, bytes_of(file)) : 0);
-}
-
 /// Returns true if all missing files fit into `free` bytes and leave half of the reserve, as entries from the
 /// leader do. When all disks are full, the cluster may need this member to commit a trim.
 bool SnapshotInstaller::can_finish_within(uint64_t free) const {
-    uint64_t needed = context_.options.settings.log.disk_free_reserve / 2;
-    for (const size_t file : missing_) needed += bytes_to_fetch(file);
-    return needed <= free;
+    return bytes_left_ + context_.options.settings.log.disk_free_reserve / 2 <= free;
 }
 
 void SnapshotInstaller::remove_incoming_note() {
+    manifest_.reset();
     auto job = std::make_unique<Job>();
     job->kind = Job::Kind::clean_up;
     submit(std::move(job), Stage::idle);
@@ -422,7 +443,7 @@ void SnapshotInstaller::cancel(std::string_view reason) {
 
 std::optional<SnapshotInstaller::Progress> SnapshotInstaller::progress() const {
     if (stage_ == Stage::idle || stage_ == Stage::resetting) return std::nullopt;
-    const Index at = stage_ < Stage::listing ? offer_.last_included.index : manifest_.at.index;
+    const Index at = stage_ < Stage::listing ? offer_.last_included.index : manifest_->at.index;
     Progress progress{at, offer_.from, missing_.size() + unchecked_, bytes_done_, bytes_total_, {}};
     if (stage_ == Stage::fetching) progress.bytes += fetcher_.file_bytes_written();
     if (stage_ == Stage::waiting || stage_ == Stage::pausing_compaction || failures_ > kTooSlowFailures)

@@ -48,9 +48,6 @@ public:
     std::optional<Progress> progress() const;
 
 private:
-    /// Files are identified by their number in SnapshotManifest::file(), or by this value for the state file.
-    /// Numbers avoid lookups by name among tens of thousands of archives.
-    static constexpr size_t kStateFile = SIZE_MAX;
     enum class Stage : uint8_t {
         idle,
         waiting,  // for a link to the source, the retry delay, or the previous attempt's jobs
@@ -66,14 +63,11 @@ private:
     struct Job;
 
     void on_fetch_done(FileFetcher::Outcome&& outcome);
-    void on_manifest_fetched(std::string text);
+    void on_manifest_fetched(std::vector<std::string> chunks);
     void on_manifest_parsed(Job& job);
     void on_list_done(Job& job);
     void fetch_next_file();
     void make_room(std::string_view reason);
-    std::string name_of(size_t file) const;
-    uint64_t bytes_of(size_t file) const;
-    uint64_t bytes_to_fetch(size_t file) const;
     bool can_finish_within(uint64_t free) const;
     void remove_incoming_note();
     void on_file_fetched(std::string path);
@@ -85,7 +79,7 @@ private:
     void submit(std::unique_ptr<Job> job, Stage stage);
     void run(std::unique_ptr<Job> job);
     void on_job_done(std::unique_ptr<Job> done);
-    bool is_obsolete() const { return !replica_.core().can_install(manifest_.at.id()); }
+    bool is_obsolete() const { return !replica_.core().can_install(manifest_->at.id()); }
     Instant offer_expires_at() const { return offered_at_ + context_.options.settings.raft.election_timeout * 10; }
     std::string dir() const { return context_.dir.path + "/snapshot"; }
 
@@ -100,9 +94,10 @@ private:
     raft::Output::InstallRequest offer_{};
     Instant offered_at_{}, retry_at_{};
     uint32_t failures_ = 0;
-    snapshot::SnapshotManifest manifest_;  // the snapshot being installed
-    std::vector<size_t> missing_;          // files to fetch, next one last
-    size_t unchecked_ = 0;                 // fetched files that are being verified
+    SharedManifest manifest_;      // the snapshot being installed; not null from `listing` to `resetting`
+    std::vector<size_t> missing_;  // files to fetch, next one last
+    uint64_t bytes_left_ = 0;      // the size of those files, less the parts that earlier attempts have fetched
+    size_t unchecked_ = 0;         // fetched files that are being verified
     std::map<std::string, uint64_t> partials_;
     std::string state_path_;  // the fetched state file; empty if it already existed
     Instant started_at_{};

@@ -242,6 +242,10 @@ bool Cluster::is_serving(uint32_t member) const {
 
 daemon::FaultInjector& Cluster::link_faults(uint32_t member) { return members_[member]->process->node->faults(); }
 
+void Cluster::set_handler(uint32_t member, io::Handler* handler) {
+    members_[member]->process->machine.set_handler(handler);
+}
+
 std::string Cluster::dump(uint32_t member) const {
     const daemon::Node* running = node(member);
     return running == nullptr ? name_of(member) + " is down\n" : running->dump();

@@ -137,6 +137,8 @@ public:
     daemon::NodeOptions node_options(uint32_t member) const;
     /// Returns the daemon's own injector of link faults. Requires: the member is up.
     daemon::FaultInjector& link_faults(uint32_t member);
+    /// Delivers the member's events to `handler`, which must pass them on to node(). Requires: the member is serving.
+    void set_handler(uint32_t member, io::Handler* handler);
 
     SimStorage& storage(uint32_t member) { return members_[member]->storage; }
     SimStoreDisk& store(uint32_t member) { return members_[member]->store; }

@@ -33,7 +33,7 @@ struct BackupSource {
         std::string text;
         uint64_t timestamp_ms = 0;
     };
-    daemon::StateLimits limits{.archive = {.entries = 20}};
+    daemon::StateLimits limits;
     Genesis genesis = source_genesis();
     daemon::State state{limits, genesis_point(genesis), 1, daemon::genesis_config(genesis)};
     daemon::StateLog log;
@@ -44,7 +44,8 @@ struct BackupSource {
     std::function<void()> on_applied = [] {};
 
     /// Builds `rounds` rounds of about 13 entries each, followed by an archive boundary.
-    explicit BackupSource(uint64_t rounds = 6) {
+    explicit BackupSource(uint64_t rounds = 6, uint64_t marks_max = daemon::ArchiveLimits{}.marks_max)
+        : limits{.archive = {.entries = 20, .marks_max = marks_max}} {
         log.end = genesis_point(genesis);
         apply_entry(log.add(EntryKind::noop, {}));
         const uint64_t job = raw(log.end.index) + 1;

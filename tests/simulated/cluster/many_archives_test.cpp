@@ -1,12 +1,15 @@
 // Tests that startup, catch-up and backup scale linearly up to 10,000 archives. Work is measured in allocated
-// bytes, because code that scans all archives for each archive builds names or copies. An idle turn must not
-// allocate at all.
+// bytes, because code that scans all archives for each archive builds names or copies. For the same reason,
+// no turn may allocate in proportion to the number of archives. An idle turn must not allocate at all.
+#include <google/protobuf/text_format.h>
 #include <gtest/gtest.h>
 
+#include <array>
 #include <atomic>
 #include <cstdlib>
 #include <new>
 
+#include "base/format.h"
 #include "client/backup_fetcher.h"
 #include "sim/actors/cluster.h"
 #include "sim/actors/memory_backup_sink.h"
@@ -16,10 +19,19 @@
 
 namespace {
 std::atomic<uint64_t> allocated_bytes{0};
+uint64_t chunk_bytes = 0;  // the part of allocated_bytes that went to I/O buffers
+uint64_t live_chunk_bytes = 0;
+
+/// Attributes any growth of the I/O buffers since the previous call to chunk_bytes.
+void update_chunk_bytes() {
+    const uint64_t live = raftd::Chunk::live_bytes();
+    chunk_bytes += live - std::min(live, std::exchange(live_chunk_bytes, live));
 }
+}  // namespace
 
 // If these were inlined, the compiler would warn about mismatched allocation and deallocation functions.
 [[gnu::noinline]] void* operator new(size_t bytes) {
+    update_chunk_bytes();
     allocated_bytes.fetch_add(bytes, std::memory_order_relaxed);
     if (void* memory = std::malloc(bytes)) return memory;
     throw std::bad_alloc();
@@ -41,8 +53,8 @@ constexpr uint32_t kFormerMembers = 3, kFirstMember = 4,
 struct ManyArchives : SimContext {
     std::unique_ptr<Cluster> cluster;
 
-    explicit ManyArchives(uint32_t count) : SimContext(5) {
-        snapshot::BackupSource source(1);
+    explicit ManyArchives(uint32_t count, uint64_t marks_max = daemon::ArchiveLimits{}.marks_max) : SimContext(5) {
+        snapshot::BackupSource source(1, marks_max);
         source.add_archives(count);
         SimStorage storage;
         SimFiles files(storage);
@@ -154,6 +166,104 @@ TEST(SimManyArchives, WorkScalesLinearly) {
     EXPECT_LT(many.start, 15 * few.start);
     EXPECT_LT(many.catch_up, 15 * few.catch_up);
     EXPECT_LT(many.backup, 15 * few.backup);
+}
+
+/// Finds the most bytes that one turn of a member allocates, apart from I/O buffers. Jobs run outside of turns.
+class TurnMeter final : public io::Handler {
+public:
+    void attach(Cluster& cluster, uint32_t member) {
+        node_ = const_cast<daemon::Node*>(cluster.node(member));
+        cluster.set_handler(member, this);
+    }
+    void handle(io::Event& event) override {
+        const uint64_t before = count_bytes();
+        node_->handle(event);
+        turn_bytes_ += count_bytes() - before;
+    }
+    void end_turn(Instant now) override {
+        const uint64_t before = count_bytes();
+        node_->end_turn(now);
+        bytes_max_ = std::max(bytes_max_, std::exchange(turn_bytes_, 0) + count_bytes() - before);
+    }
+    uint64_t take_bytes_max() { return std::exchange(bytes_max_, 0); }
+
+private:
+    static uint64_t count_bytes() {
+        update_chunk_bytes();
+        return allocated_bytes - chunk_bytes;
+    }
+
+    daemon::Node* node_ = nullptr;
+    uint64_t turn_bytes_ = 0, bytes_max_ = 0;
+};
+
+/// Measures the turns of all members. The state keeps few marks, because their number has a limit of its own.
+struct SimTurnsWithManyArchives : testing::Test {
+    static constexpr uint32_t kArchives = 2000, kMarksMax = 16;
+
+    std::array<TurnMeter, 3> meters;
+    ManyArchives world{kArchives, kMarksMax};
+    RawClient client{world.kernel, world.network, 150};
+
+    const snapshot::SnapshotManifest* manifest(uint32_t member) { return world.cluster->node(member)->snapshot(); }
+    void until_all(const std::function<bool(uint32_t)>& done) {
+        world.until([&] { return done(kFirstMember) && done(kFirstMember + 1) && done(kJoiningMember); });
+    }
+    pb::Response call(const std::string& text) {
+        pb::Request request;
+        EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &request)) << text;
+        const uint32_t stream = client.send_request(request);
+        world.until([&] { return client.responses.control.contains(stream); });
+        EXPECT_FALSE(client.responses.control[stream].has_error()) << client.responses.control[stream].DebugString();
+        return client.responses.control[stream];
+    }
+    /// One copy of the list of archives, or of their names, exceeds the bound.
+    void expect_short_turns(std::string_view operation) {
+        world.kernel.run_until(world.kernel.now() + seconds(2));
+        for (TurnMeter& meter : meters) EXPECT_LT(meter.take_bytes_max(), kArchives * 64u) << operation;
+    }
+};
+
+TEST_F(SimTurnsWithManyArchives, DoNotCopyOrNameAllArchives) {
+    Cluster& cluster = *world.cluster;
+    world.reset_data_dir(kJoiningMember);
+    world.start_two();
+    cluster.start(kJoiningMember);
+    until_all([&](uint32_t member) { return cluster.is_serving(member); });
+    for (uint32_t i = 0; i < meters.size(); ++i) meters[i].attach(cluster, kFirstMember + i);
+    ASSERT_EQ(manifest(kJoiningMember), nullptr);
+    until_all([&](uint32_t member) { return manifest(member) != nullptr; });
+    expect_short_turns("installation");
+
+    const uint32_t leader = cluster.checker().leader();
+    client.connect_to(Cluster::name_of(leader));
+    for (const uint32_t level : {2u, 3u}) call(fmt::format("raise_feature {{ to: {} }}", level));
+    const Index end{call("take_snapshot {}").snapshot_started().index()};
+    ASSERT_GT(end, manifest(kJoiningMember)->archives.front().last() + kArchives);
+    until_all([&](uint32_t member) { return manifest(member)->at.index == end; });
+    expect_short_turns("snapshot");
+
+    while (!call("verify { run: 1 }").verify_progress().done() && !HasFailure())
+        world.kernel.run_until(world.kernel.now() + seconds(1));
+    call("status {}");
+    expect_short_turns("scrub");
+
+    const uint64_t backup = call("begin_backup {}").backup_started().id();
+    expect_short_turns("backup");
+
+    // The backup pins the leader's archives, so their deletion and the erasure have to wait.
+    const std::string oldest = std::string(Cluster::kDataDir) + "/snapshot/" + manifest(leader)->archives[0].name();
+    call(fmt::format("trim {{ before: {} }}", raw(manifest(leader)->at.lsn_next) - 1));
+    call("erase {}");
+    until_all([&](uint32_t member) { return member == leader || cluster.node(member)->erased_index() != Index{}; });
+    expect_short_turns("trim");
+    EXPECT_TRUE(cluster.storage(leader).exists(oldest));
+    EXPECT_EQ(cluster.node(leader)->erased_index(), Index{});
+
+    call(fmt::format("end_backup {{ id: {} }}", backup));
+    world.until([&] { return cluster.node(leader)->erased_index() != Index{}; });
+    expect_short_turns("deletion");
+    EXPECT_LT(cluster.storage(leader).paths().size(), 50u);
 }
 
 void expect_idle_turns_allocate_nothing(SimContext& run, Cluster& cluster, uint32_t first) {

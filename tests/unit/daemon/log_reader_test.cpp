@@ -16,7 +16,7 @@ struct LogReaderArchiveTest : testing::Test, LogComponents {
         log.now_ms = 10;
         write(log.records(1, 4));
         manifest.archives = {make_archive(10), make_archive(100'000)};
-        reader->set_files(manifest);
+        reader->set_files(share_manifest(manifest));
         rig.wal->reset(end);
         log.now_ms += 10;
         write(log.records(1, 4));
@@ -141,7 +141,7 @@ TEST(LogReader, ReadsTimeZeroFromSegmentsIfTheyHoldEntireLog) {
     never_opened.end = parts.write_archive();
     snapshot::SnapshotManifest manifest;
     manifest.archives = {never_opened};
-    parts.reader->set_files(manifest);
+    parts.reader->set_files(share_manifest(manifest));
     parts.reader->is_live_file = [](const std::string&) { return true; };
     Index first{};
     parts.reader->read_from_files({wal::ReadRequest::By::time_ms, 0, 1, parts.end.index},
