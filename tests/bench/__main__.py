@@ -14,7 +14,7 @@ append was faster than a sync.
 Subcommands, each with its own --help:
   restart     measure how long a member takes to rebuild its state after a restart
   state       measure how long applying entries blocks the event loop, with every table at its limit
-  scale       compare a member that has a very long log with one that has an empty log
+  scale       compare a member that has a very long log with one that has an empty log, or measure many archives
   build       measure full and incremental build times
   readers     measure the delivery of new records to many HTTP readers, and a writer next to many native tails
   topics      compare appends and reads with and without topics

@@ -17,6 +17,7 @@ namespace raftd::bench {
 namespace {
 
 constexpr uint64_t kWriteBytes = 4u << 20;
+constexpr const char* kTopicName = "rare";
 
 struct NullLog final : LogSink {
     bool is_enabled(LogLevel) const override { return false; }
@@ -32,7 +33,7 @@ public:
           options_(options),
           wal_(std::move(recovered.wal)),
           buffer_(recovered.last),
-          state_({}, dir_.base, 1, daemon::genesis_config(dir_.genesis)),
+          state_({}, dir_.base, dir_.genesis.feature_level, daemon::genesis_config(dir_.genesis)),
           store_factory_(dir_.path + "/state"),
           now_ms_(options.first_ms) {}
 
@@ -49,6 +50,7 @@ public:
         summary_.first_ms = now_ms_;
         archiving_ = options_.archived_fraction > 0;
         TRY_VOID(open_producers());
+        if (options_.topic_interval != 0) TRY_VOID(create_topic());
         const auto archived = static_cast<uint64_t>(options_.archived_fraction * static_cast<double>(options_.records));
         while (archiving_ && summary_.records < options_.records) {
             TRY_VOID(append());
@@ -83,6 +85,14 @@ private:
         return {};
     }
 
+    Result<void> create_topic() {
+        pb::Request request;
+        request.mutable_create_topics()->add_names(kTopicName);
+        TRY_VOID(apply_command(request));
+        if (state_.topics().find(kTopicName) == nullptr) return error(Errc::failed, "cannot create the topic");
+        return {};
+    }
+
     Result<void> append() {
         const uint64_t count = std::min(options_.batch_records, options_.records - summary_.records);
         body_.resize(body_bytes_for(count, count * options_.record_bytes));
@@ -97,6 +107,11 @@ private:
             draft.producer = producer_ids_[batches_ % producer_ids_.size()];
             draft.producer_epoch = 1;
             draft.sequence = batches_ / producer_ids_.size() + 1;
+        }
+        if (options_.topic_interval != 0 && batches_ % options_.topic_interval == 0) {
+            const auto& topic = *state_.topics().find(kTopicName);
+            draft.topic = topic.id;
+            draft.position = topic.next_position;
         }
         ++batches_;
         summary_.records += count;
@@ -148,6 +163,7 @@ private:
         if (!writer_) writer_.emplace(snapshot_dir(), before, 1);
         for (const Slice& slice : slices) TRY_VOID(writer_->add(loop_.world().files, slice.view()));
         if (!ended_archive_) return {};
+        if (state_.feature_level() >= kRecordTimesFeatureLevel) writer_->enable_row_times();
         TRY(info, writer_->finish(loop_.world().files));
         archives_.push_back(info);
         writer_.reset();

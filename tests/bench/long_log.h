@@ -18,6 +18,7 @@ struct LongLogOptions {
     uint64_t archive_records = 0;   // records per archive; 0 selects the default size
     uint64_t unstored_entries = 0;  // entries at the end of the log that the store has not applied
     uint64_t producers = 0;         // number of producers, used round-robin; 0 for none
+    uint64_t topic_interval = 0;    // if not 0, the first of every so many batches belongs to the topic `rare`
     uint64_t segment_bytes = 64u << 20;
     uint64_t first_ms = 1'700'000'000'000;  // timestamps start here and advance 1 ms per entry
 };

@@ -16,6 +16,7 @@ int main(int argc, char** argv) {
         {"--producers", &options.producers},
         {"--segment-bytes", &options.segment_bytes},
         {"--archive-records", &options.archive_records},
+        {"--topic-interval", &options.topic_interval},
     };
     bool is_valid = argc >= 2 && argc % 2 == 0;
     for (int i = 2; is_valid && i + 1 < argc; i += 2) {
@@ -33,7 +34,7 @@ int main(int argc, char** argv) {
         std::fputs(
             "usage: bench_long_log DATA_DIR [--records N] [--record-bytes B] [--batch-records N]\n"
             "       [--archived-fraction F] [--unstored ENTRIES] [--producers N] [--segment-bytes B]\n"
-            "       [--archive-records N]\n",
+            "       [--archive-records N] [--topic-interval BATCHES]\n",
             stderr);
         return 2;
     }

@@ -2,22 +2,33 @@
 
 Prints a Markdown table. The only check is that each read returns the requested record. Requires enough free disk space
 for the log plus 4 GiB. The performance goals apply to 100,000,000 records (20 GB, about five minutes).
+
+With --archives, measures the operations that take time per archive instead, on a log of archives with one record each.
+The table shows how long each operation takes, the most CPU time that an event loop uses between two status requests,
+which is an upper bound on its longest turn, and the memory of a member.
 """
 
+import contextlib
 import re
 import shutil
 import signal
 import statistics
 import subprocess
 import sys
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from pathlib import Path
 
 from tests.bench.common import fail, run, run_json
+from tests.bench.publish import table
+from tests.bench.topics import ping
 
 ENTRY_BYTES = 100  # overhead of an entry: its header and the record's length
 PROGRAMS = ["raftd", "raftctl", "bench_long_log", "bench_reads", "bench_load"]
+ARCHIVE_DISK_BYTES = 3 * 4096  # one block each on two members and in the backup
+SETTLE_S = 0.5  # for the work that follows an operation, such as freeing memory
 
 
 def add_arguments(add):
@@ -25,6 +36,7 @@ def add_arguments(add):
     add("--record-bytes", type=int, default=100, help="record size (default: %(default)s)")
     add("--archived-fraction", type=float, default=0,
         help="fraction of the records that start out only in archives, rounded up to whole archives (default: 0)")
+    add("--archives", type=int, help="measure a log with this many small archives, such as 100000")
     add("--rounds", type=int, default=5, help="number of alternating append runs on the two members (default: 5)")
     add("--seconds", type=float, default=3, help="duration of each append run after a 0.5 s warm-up (default: 3)")
     add("--port", type=int, default=18750, help="base port (default: %(default)s)")
@@ -42,13 +54,18 @@ def read_log(path):
     return events
 
 
+def read_memory_mib(pid):
+    text = Path(f"/proc/{pid}/status").read_text()
+    return {name: int(re.search(rf"{name}:\s+(\d+)", text)[1]) / 1024 for name in ("VmRSS", "VmHWM")}
+
+
 class Member:
     """A single-member cluster whose raftd runs as a child process."""
 
     def __init__(self, programs, directory, port):
         self.programs, self.directory, self.port = programs, directory / "n1", port
         self.process, self.log = None, self.directory / "bench.log"
-        run(programs / "raftctl", "init", directory, "--nodes", 1, "--base-port", port)
+        run(programs / "raftctl", "init", directory, "--nodes", 1, "--base-port", port, "--no-http")
 
     def fill(self, records, options, *flags):
         return run_json(self.programs / "bench_long_log", self.directory / "data", "--records", records,
@@ -83,8 +100,10 @@ class Member:
             self.process.wait()
 
     def memory_mib(self):
-        text = Path(f"/proc/{self.process.pid}/status").read_text()
-        return {name: int(re.search(rf"{name}:\s+(\d+)", text)[1]) / 1024 for name in ("VmRSS", "VmHWM")}
+        return read_memory_mib(self.process.pid)
+
+    def ctl(self, *arguments):
+        return run(self.programs / "raftctl", "--timeout", "10m", *arguments, cwd=self.directory.parent)
 
     def cpu_us(self):
         """Returns the CPU time of all live threads. No thread exits during a measurement."""
@@ -141,12 +160,110 @@ def raftctl_ms(full, arguments, times=20):
     return statistics.median(elapsed)
 
 
+@contextlib.contextmanager
+def observe(rows, members):
+    """Adds a row for each member's work during a `with` block. `members` maps a title to an address and a PID."""
+    stopping = threading.Event()
+    for _, pid in members.values():
+        Path(f"/proc/{pid}/clear_refs").write_text("5")  # resets the peak memory
+    with ThreadPoolExecutor(len(members)) as pool:
+        pings = {title: pool.submit(ping, *member, stopping) for title, member in members.items()}
+        begin = time.monotonic()
+        try:
+            yield
+            seconds = time.monotonic() - begin
+            time.sleep(SETTLE_S)
+        finally:
+            stopping.set()
+    for title, (_, pid) in members.items():
+        add_row(rows, title, seconds, pings[title].result()[1], pid)
+
+
+def add_row(rows, title, seconds, turn_ms, pid):
+    memory = read_memory_mib(pid)
+    rows.append([title, f"{seconds:.2f} s", "" if turn_ms is None else f"{turn_ms:.1f} ms",
+                 f"{memory['VmHWM']:.0f} MiB", f"{memory['VmRSS']:.0f} MiB"])
+    print("bench:", *rows[-1], sep="  ", file=sys.stderr)
+
+
+def wait_until(member, is_done):
+    while not is_done():
+        if member.process.poll() is not None:
+            fail(f"raftd exited: {member.log.read_text()}")
+        time.sleep(0.05)
+
+
+def measure_new_member(rows, member):
+    """Adds a learner, waits until it has installed the snapshot, and removes it."""
+    joining, port = member.directory.with_name("joining") / "n2", member.port + 1
+    log = joining / "bench.log"
+    add = ["member", "add", "n2", "--learner", "--peer", f"127.0.0.1:{port}"]
+    member.ctl(*add, "--prepare-dir", joining.parent)
+    process = subprocess.Popen([member.programs / "raftd", "--config", "raftd.toml", "--log-file", log], cwd=joining)
+    try:
+        wait_until(member, lambda: "peer_connected" in read_log(log) or process.poll() is not None)
+        with observe(rows, {"Sending the snapshot to a new member": (member.address, member.process.pid),
+                            "Installing that snapshot": (f"127.0.0.1:{port + 100}", process.pid)}):
+            member.ctl(*add)
+            wait_until(member, lambda: process.poll() is not None or "snapshot_installed" in read_log(log)
+                       and not (joining / "data/snapshot/incoming").exists())
+    finally:
+        process.kill()
+        process.wait()
+    member.ctl("member", "remove", "n2", "--yes")
+
+
+def measure_archives(options, member, work):
+    """Runs each operation once. The limit on small archives allows only one snapshot on request."""
+    rows, count, snapshot_dir = [], options.archives, member.directory / "data/snapshot"
+    member.fill(count, options, "--archived-fraction", 1, "--archive-records", 1, "--topic-interval", max(count - 1, 1))
+    manifest_bytes = max(path.stat().st_size for path in snapshot_dir.glob("manifest-*"))
+    add_row(rows, "Startup", member.start()[0]["became_leader"], None, member.process.pid)
+
+    def timed(title):
+        return observe(rows, {title: (member.address, member.process.pid)})
+
+    def trim(title, before):
+        previous = read_log(member.log).get("archives_released")
+        with timed(title):
+            member.ctl("trim", "--before", before, "--yes")
+            wait_until(member, lambda: read_log(member.log).get("archives_released") != previous)
+
+    with timed("`status` and metrics"):
+        member.ctl("status")
+        member.ctl("debug", "metrics", "n1")
+    with timed("`snapshot list`"):
+        member.ctl("snapshot", "list")
+    with timed("Reading a topic with records in the first and the last archive"):
+        found = member.ctl("tail", "--topic", "rare", "--from", "first").splitlines()
+    if len(found) != 2:
+        fail(f"the topic has 2 records, but the read returned {len(found)}")
+    with timed("Scrub (`verify --deep`)"):
+        member.ctl("verify", "--deep")
+    with timed("First backup to a directory"):
+        member.ctl("snapshot", "save", "--into", work / "backup")
+    member.ctl("append", "one more record")
+    with timed("`snapshot take`"):
+        member.ctl("snapshot", "take")
+    with timed("Incremental backup"):
+        member.ctl("snapshot", "save", "--into", work / "backup")
+    measure_new_member(rows, member)
+    trim("Trimming a third of the archives", count // 3)
+    member.ctl("retention", "set", "--topic", "rare", "--forever", "--yes")
+    trim("Trimming another third, with a rule that keeps the topic", 2 * count // 3)
+    return {"archives": count, "manifest_bytes": manifest_bytes, "rows": rows}
+
+
 def measure(options, programs, work):
     needed = options.records * (ENTRY_BYTES + options.record_bytes) * 1.1 + 4 * 2**30
+    if options.archives:
+        needed = options.archives * ARCHIVE_DISK_BYTES + 4 * 2**30
     if (free := shutil.disk_usage(work).free) < needed:
         fail(f"not enough space in {work}: {free / 2**30:.1f} GiB free, up to {needed / 2**30:.1f} GiB needed")
     full, empty = Member(programs, work / "full", options.port), Member(programs, work / "empty", options.port + 10)
     try:
+        if options.archives:
+            return measure_archives(options, full, work)
         result = {"options": vars(options).copy()}
         begin = time.monotonic()
         result["made"] = created = full.fill(options.records, options, "--archived-fraction", options.archived_fraction)
@@ -181,6 +298,11 @@ def measure(options, programs, work):
 
 
 def report(result):
+    if "rows" in result:
+        print(f"{result['archives']:,} archives; the manifest has {result['manifest_bytes'] / 2**20:.1f} MiB\n")
+        titles = ["Operation", "Time", "Longest turn", "Peak memory", "Memory afterward"]
+        print(*table(titles, result["rows"]), sep="\n")
+        return
     created = result["made"]
     print(f"{created['entries']:,} entries of {result['options']['record_bytes']}-byte records, "
           f"{created['archived_records']:,} of them in {created['archives']:,} archives; "

@@ -90,7 +90,7 @@ TEST_F(LogReaderArchiveTest, CacheHidesNoCorruptionFromOtherReadsAndEndsWithTheS
     ASSERT_TRUE(rig.storage.flip_bit(path_of_entry_4(), 20, 1));
     EXPECT_EQ(read_entry_4(Sharing::shared), wal::ReadCode::ok);
     EXPECT_EQ(read_entry_4(Sharing::none), wal::ReadCode::corrupt);
-    reader->set_files(manifest);
+    reader->set_files(share_manifest(manifest));
     for (int i = 0; i < 2; ++i) EXPECT_EQ(read_entry_4(Sharing::shared), wal::ReadCode::corrupt);
 }
 
