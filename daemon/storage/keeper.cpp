@@ -158,7 +158,11 @@ bool Keeper::request_snapshot() {
     }
     plan_.snapshot_at = std::min(plan_.snapshot_at, context_.now + snapshot_delay());
     if (plan_.snapshot_at > context_.now) next_check_at_ = std::min(next_check_at_, plan_.snapshot_at);
-    const bool is_urgent = record.purged_at >= open_first || !has_room();
+    // A snapshot that lists a lost file never finishes if that file was rebuilt with other content, or is obsolete.
+    const bool is_snapshot_stuck = std::ranges::any_of(compaction_.missing_kept_files(), [this](const auto& file) {
+        return !snapshot::contains_archive(keeping().files(), file);
+    });
+    const bool is_urgent = record.purged_at >= open_first || is_snapshot_stuck || !has_room();
     return (is_urgent || context_.now >= plan_.snapshot_at) && end_archive();
 }
 

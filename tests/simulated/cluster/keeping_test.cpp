@@ -121,6 +121,35 @@ TEST_F(SimKeeping, NextLeaderRebuildsAFileThatIsLostWithItsAuthor) {
     EXPECT_GT(coverage[CoveragePoint::kept_rebuilt], 0u);
 }
 
+/// The leader waits for hours before it ends an archive for new kept files, as it does in a log of many small archives.
+struct SimKeepingWithRareSnapshots : SimKeeping {
+    static ClusterOptions rare_snapshots() {
+        ClusterOptions options = small_archives();
+        options.state.keep.snapshot_delay_ms = 3 * 3'600'000;
+        return options;
+    }
+    SimKeepingWithRareSnapshots() : SimKeeping(rare_snapshots()) {}
+};
+
+// The rebuilt file lacks the deleted topic, so no member can ever complete the snapshot that lists the lost file.
+TEST_F(SimKeepingWithRareSnapshots, SnapshotThatListsALostFileIsSupersededAtOnce) {
+    const uint32_t author = leader();
+    trim_log();
+    run_until([&] { return !kept_files().empty(); });
+    run_for(seconds(5));
+    const std::vector<snapshot::ArchiveInfo> lost = kept_files();
+    cluster.retire(author);
+    pb::Request request;
+    request.mutable_delete_topics()->add_topics()->set_id(raw(topic("t2")));
+    call(request);
+    ASSERT_EQ(kept_files(), lost);
+    request.mutable_take_snapshot();
+    call(request);
+    await_replacement(cluster.machines());
+    EXPECT_NE(kept_files(), lost);
+    for (uint32_t member : cluster.machines()) EXPECT_FALSE(has_alarm(member, "snapshot"));
+}
+
 // The followers cannot fetch the file, so the leader must not give up its sources for it.
 TEST_F(SimKeeping, LeaderReplacesTheOnlyCopyOfAFileIfItIsCorrupt) {
     bool is_corrupted = false;
