@@ -4,14 +4,17 @@ A message is a list of fields, and its layout has one character for each field: 
 an error code, `s` for a string, `y` for bytes, and `I` and `S` for arrays of integers and strings. Brackets enclose the
 layout of the structures in an array."""
 
+import contextlib
 import io
 import socket
 import struct
 
 from tests.harness.cluster import TIMEOUT, until
+from tests.harness.wire import varint
 
-# The API key, the version, and the layouts of the request and of the response after its throttle time.
+# The API key, the version, and the layouts of the request and of the response after a leading throttle time.
 APIS = {
+    "Produce": (0, 9, "shi[s[iy]]", "[s[ieqqq[is]s]]i"),
     "Fetch": (1, 12, "iiiibii[s[iiqiqi]][sI]s", "ei[s[ieqqq[qq]iy]]"),
     "ListOffsets": (2, 6, "ib[s[iiq]]", "[s[ieqqi]]"),
     "Metadata": (3, 9, "[s]???", "[isis]si[es?[eiiiIII]i]i"),
@@ -28,12 +31,17 @@ APIS = {
     "DeleteRecords": (21, 2, "[s[iq]]i", "[s[iqe]]"),
     "DescribeAcls": (29, 2, "bsbssbb", "es[bsb[ssbb]]"),
     "DescribeConfigs": (32, 4, "[bsS]??", "[esbs[ss?b?[ssb]bs]]"),
+    "SaslAuthenticate": (36, 2, "y", "esyq"),
     "CreatePartitions": (37, 2, "[si[I]]i?", "[ses]"),
     "IncrementalAlterConfigs": (44, 1, "[bs[sbs]]?", "[esbs]"),
     "DescribeCluster": (60, 0, "?", "essi[isis]i"),
 }
+NO_LEADING_THROTTLE_TIME = {"Produce", "SaslAuthenticate"}
 # These errors report a missing or changed leader or coordinator, or a timeout.
 RETRIABLE = {5, 6, 7, 14, 15, 16, 19}
+CRC_TABLE = list(range(256))
+for _ in range(8):
+    CRC_TABLE = [entry >> 1 ^ (entry & 1) * 0x82F63B78 for entry in CRC_TABLE]
 
 
 def parse_layout(characters):
@@ -48,10 +56,7 @@ def parse_layout(characters):
 
 
 def encode_length(value):
-    number, data = 0 if value is None else len(value) + 1, b""
-    while number > 127:
-        number, data = number >> 7, data + bytes([number & 127 | 128])
-    return data + bytes([number])
+    return varint(0 if value is None else len(value) + 1)
 
 
 def encode(field, value):
@@ -90,20 +95,78 @@ def decode(field, stream, errors):
     return stream.read(length).decode() if field == "s" else stream.read(length)
 
 
-def exchange(address, api, fields, errors):
-    """Sends one request over a new connection and returns the response. Raises ConnectionError if there is none."""
-    key, version, request, response = APIS[api]
-    data = struct.pack(">hhih4sx", key, version, 1, 4, b"test") + encode(parse_layout(iter(request)), fields)
-    with socket.create_connection(address, TIMEOUT) as connection, connection.makefile("rb") as replies:
-        connection.sendall(struct.pack(">i", len(data)) + data)
-        size = int.from_bytes(replies.read(4), "big")
-        data = replies.read(size)
-    if not 0 < size == len(data):
-        raise ConnectionError
-    stream = io.BytesIO(data[9:])  # after the correlation ID, the header's tagged fields and the throttle time
-    values = decode(parse_layout(iter(response)), stream, errors)
-    assert not stream.read(), f"the response to {api} is too long"
-    return values
+def crc32c(data):
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc = CRC_TABLE[(crc ^ byte) & 255] ^ crc >> 8
+    return crc ^ 0xFFFFFFFF
+
+
+def encode_batch(records):
+    """Returns an uncompressed batch without a producer. Each record is a key and a value, which are text or None."""
+    def with_length(data):
+        return b"\1" if data is None else varint(2 * len(data)) + data  # zigzag encoding
+
+    covered = struct.pack(">hiqqqhii", 0, len(records) - 1, 0, 0, -1, -1, -1, len(records))
+    for index, record in enumerate(records):
+        fields = b"".join(with_length(None if text is None else text.encode()) for text in record)
+        covered += with_length(b"\0\0" + varint(2 * index) + fields + b"\0")
+    return struct.pack(">qiibI", 0, 9 + len(covered), -1, 2, crc32c(covered)) + covered
+
+
+def decode_batches(data):
+    """Returns the offset, key and value of each record, and the offset after the last batch or None without a batch."""
+    def read_field(stream):
+        length = read_varint(stream)
+        return None if length == 1 else stream.read(length // 2)
+
+    records, end = [], None
+    while data:
+        base, size, crc, last_delta, count = struct.unpack_from(">qi5xI2xi30xi", data)
+        assert crc == crc32c(data[21:12 + size]), f"the batch at offset {base} has a wrong checksum"
+        batch, data, end = io.BytesIO(data[61:12 + size]), data[12 + size:], base + last_delta + 1
+        for _ in range(count):
+            record = io.BytesIO(read_field(batch)[1:])  # after the attributes
+            _, delta, *fields = read_varint(record), read_varint(record), read_field(record), read_field(record)
+            records.append((base + delta // 2, *(None if field is None else field.decode() for field in fields)))
+    return records, end
+
+
+class Connection:
+    """A connection to a broker, with TLS if `context` is an SSLContext. Its methods raise OSError if it fails."""
+
+    def __init__(self, address, context=None, timeout=TIMEOUT):
+        self.sock = socket.create_connection(address, timeout)
+        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if context:
+            self.sock = context.wrap_socket(self.sock)
+
+    def close(self):
+        self.sock.close()
+
+    def authenticate(self, token, errors):
+        self._transfer(struct.pack(">hhihh5s", 17, 1, 1, -1, 5, b"PLAIN"))  # SaslHandshake has no flexible version
+        self.call("SaslAuthenticate", [f"\0user\0{token}"], errors)
+
+    def call(self, api, fields, errors):
+        """Returns the fields of the response, and adds its nonzero error codes to the set `errors`."""
+        key, version, request, response = APIS[api]
+        header = struct.pack(">hhih4sx", key, version, 1, 4, b"test")
+        data = self._transfer(header + encode(parse_layout(iter(request)), fields))
+        # Skip the correlation ID, the header's tagged fields and the throttle time.
+        stream = io.BytesIO(data[5 if api in NO_LEADING_THROTTLE_TIME else 9:])
+        values = decode(parse_layout(iter(response)), stream, errors)
+        assert not stream.read(), f"the response to {api} is too long"
+        return values
+
+    def _transfer(self, request):
+        self.sock.sendall(struct.pack(">i", len(request)) + request)
+        with self.sock.makefile("rb") as replies:
+            size = int.from_bytes(replies.read(4), "big")
+            response = replies.read(size)
+        if not 0 < size == len(response):
+            raise ConnectionError("the broker has closed the connection")
+        return response
 
 
 class Client:
@@ -122,7 +185,8 @@ class Client:
             if group:
                 address = self.call("FindCoordinator", group, 0)[3:]
             try:
-                response = exchange(address, api, fields, errors)
+                with contextlib.closing(Connection(address)) as connection:
+                    response = connection.call(api, fields, errors)
             except ConnectionError:
                 return None
             assert errors <= RETRIABLE | set(allowed), f"{api} {fields} has failed: {response}"

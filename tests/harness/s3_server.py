@@ -294,12 +294,18 @@ class StubServer(S3Server):
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_GET(self):
-                status, body = respond(self.command, urllib.parse.urlsplit(self.path),
-                                       self.rfile.read(int(self.headers["content-length"] or 0)))
+                length = int(self.headers["content-length"] or 0)
+                if len(upload := self.rfile.read(length)) < length:
+                    return  # The client was killed.
+                status, body = respond(self.command, urllib.parse.urlsplit(self.path), upload)
                 self.send_response_only(status)
                 self.send_header("content-length", len(body))
                 self.end_headers()
                 self.wfile.write(body)
+
+            def handle(self):
+                with contextlib.suppress(ConnectionError):
+                    super().handle()
 
             do_PUT = do_DELETE = do_GET
 

@@ -104,11 +104,14 @@ def start_restored(cluster, *flags):
     """Destroys the cluster, and replaces it with one member that is restored from LOCATION. Returns its records."""
     cluster.run("stop")
     assert not list(cluster.bugs()), list(cluster.bugs())
+    had_tls = (cluster.dir / "tls").exists()
     cluster.run("destroy", "--yes")
     cluster.dir, cluster.names = cluster.work, ["n1"]
     cluster.run("snapshot", "restore", LOCATION, "demo", "--nodes", 1, *flags)
     cluster.dir = cluster.work / "demo"
     cluster.configure("n1", "log", segment_bytes="4MiB")
+    if had_tls:
+        cluster.run("tls", "init")
     cluster.run("start")
     cluster.run("cursor", "list")  # waits until the member has replayed the log
     return dict(cluster.records("n1"))

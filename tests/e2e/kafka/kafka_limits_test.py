@@ -16,6 +16,7 @@ import zlib
 
 from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster
+from tests.harness.kafka_wire import crc32c
 
 MIB = 1 << 20
 PRODUCE, FETCH, OFFSET_COMMIT, OFFSET_FETCH, JOIN_GROUP, HEARTBEAT, SYNC_GROUP = 0, 1, 8, 9, 11, 12, 14
@@ -23,16 +24,6 @@ DESCRIBE_GROUPS, SASL_HANDSHAKE, API_VERSIONS, SASL_AUTHENTICATE = 15, 17, 18, 3
 MESSAGE_TOO_LARGE, COORDINATOR_NOT_AVAILABLE = 10, 15
 NONE, GZIP, SNAPPY, LZ4, ZSTD = range(5)
 RECORD = b"\x10\0\0\0\x01\x04ok\0"  # the value "ok" without a key or headers
-
-
-def crc32c(data):
-    table = list(range(256))
-    for _ in range(8):
-        table = [entry >> 1 ^ (entry & 1) * 0x82F63B78 for entry in table]
-    crc = 0xFFFFFFFF
-    for byte in data:
-        crc = table[(crc ^ byte) & 255] ^ crc >> 8
-    return crc ^ 0xFFFFFFFF
 
 
 def with_length(prefix, data):

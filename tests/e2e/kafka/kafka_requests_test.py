@@ -5,10 +5,11 @@ import json
 import os
 import struct
 
-from tests.e2e.kafka.kafka_limits_test import FETCH, PRODUCE, GatewayCase, crc32c, request, with_length
+from tests.e2e.kafka.kafka_limits_test import FETCH, PRODUCE, GatewayCase, request, with_length
 from tests.harness import wire
 from tests.harness.cluster import main, until
 from tests.harness.kafka import KafkaCluster
+from tests.harness.kafka_wire import crc32c
 
 LIST_OFFSETS, OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LIST_GROUPS, DELETE_TOPICS = 2, 8, 11, 12, 16, 20
 OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC, COORDINATOR_ERRORS = 1, 3, (14, 15, 16)

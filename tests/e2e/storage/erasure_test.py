@@ -16,6 +16,8 @@ def read_contents(file):
         raw = file.read_bytes()
     except FileNotFoundError:
         return b""
+    if b"\x28\xb5\x2f\xfd" not in raw:  # the magic number of a zstd frame
+        return raw
     return raw + subprocess.run(["zstd", "-dcq"], input=raw, capture_output=True, check=False).stdout
 
 
