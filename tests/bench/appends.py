@@ -363,6 +363,7 @@ def target_rows(single, many, calls):
     for title, measured, name, target in [
             ("Appends/s, 1,000 in flight", many, "per_second", "at least 0.8"),
             ("CPU per append, 1,000 in flight", many, "cpu_s_each", "at most 2"),
+            ("p99, 1,000 in flight", many, "p99_us", "at most 2"),
             ("p50, 1 in flight", single, "p50_us", "at most 1.5")]:
         on, off = (ratio(measured, system, "floor", name) for system in ("ours", "unbatched"))
         yield f"| {title} | {on:.2f} | {off:.2f} | {target} |"
@@ -487,5 +488,7 @@ def report(found):
     for (path, _), lines in importlib.import_module(f"tests.bench.{found['suite']}").sections(found).items():
         if path != "README.md":
             print(*lines, "", sep="\n")
+    if found["suite"] == "peers":
+        print(*target_rows(found["single"], found["many"], found["calls"]), "", sep="\n")
     for missed in found["missed"]:
         print(f"- missed: {missed}")

@@ -262,6 +262,4 @@ def sections(found):
               "Failover (ms)"]
     image = "![Throughput, latency and failover time of raftd, etcd and NATS JetStream](docs/results/peers.svg)"
     return {("README.md", "peers"): [image],
-            ("docs/reference/performance.md", "peers"): [*table(header, rows), "", *conditions(found)],
-            ("docs/reference/performance.md", "targets"):
-                list(appends.target_rows(found["single"], found["many"], found.get("calls")))}
+            ("docs/reference/performance.md", "peers"): [*table(header, rows), "", *conditions(found)]}
