@@ -86,7 +86,7 @@ struct SimKafkaBacklog : testing::Test, KafkaWorld {
 };
 
 TEST_F(SimKafkaBacklog, OnePassServesAllPartitionsInAnyOrder) {
-    for (; !is_done(all); std::ranges::rotate(all, all.begin() + 5)) fetch(all);
+    for (; !is_done(all); std::rotate(all.begin(), all.begin() + 5, all.end())) fetch(all);
     expect_one_pass();
     EXPECT_LE(fetch_count, 7);
 }
