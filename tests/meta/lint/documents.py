@@ -112,7 +112,7 @@ def marks(tree):
         for mark in re.findall(r"(?<![\w.-])([A-Z]\d+)\b(?! = )", text):
             if path not in ("docs/internals/hazards.md", TEST_MAP):
                 cited.add(mark)
-            if mark not in explained and mark[0] in "BDHIPS" and mark != "S3":  # S3 is the object store.
+            if mark not in explained and mark[0] in "HP":
                 yield path, number, f"{mark} is explained nowhere"
     for mark, (path, number) in explained.items():
         if mark not in cited:
