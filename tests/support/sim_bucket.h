@@ -11,8 +11,8 @@ namespace raftd::sim {
 
 class SimBucket final : public cli::Bucket {
 public:
-    using Objects = std::map<std::string, std::string>;  // the content, by name
-    /// The requests that a real server would receive, if it had no request for deleting several objects.
+    using Objects = std::map<std::string, std::string>;  // the content of each object, by name
+    /// Counts the requests that a real server would receive if it could not delete several objects in one request.
     struct Counts {
         uint64_t puts = 0, gets = 0, lists = 0, deletes = 0;
         uint64_t total() const { return puts + gets + lists + deletes; }
@@ -20,11 +20,12 @@ public:
 
     explicit SimBucket(Objects& objects, uint64_t seed = 0) : objects_(objects), random_(seed) {}
 
-    double failure_chance = 0;                // of a call
-    double late_chance = 0;                   // of each change in a failed call
-    double omit_chance = 0;                   // that a listing omits objects
-    std::function<void()> interfere = [] {};  // is called before and after each call takes effect
-    /// Is called after an object has been stored or deleted.
+    double failure_chance = 0;  // the probability that a call fails
+    double late_chance = 0;     // the probability that a change in a failed call waits for apply_late_change()
+    double omit_chance = 0;     // the probability that a listing omits objects
+    /// The bucket calls this function before and after each call takes effect.
+    std::function<void()> interfere = [] {};
+    /// The bucket calls this function after it has stored or deleted an object.
     std::function<void(const std::string& name, bool is_late)> on_changed = [](const std::string&, bool) {};
     Counts counts;
 
@@ -76,7 +77,7 @@ public:
 
 private:
     static constexpr size_t kPageSize = 1000;
-    using Change = std::pair<std::string, std::optional<std::string>>;  // the content is unset for a deletion
+    using Change = std::pair<std::string, std::optional<std::string>>;  // The content is unset for a deletion.
 
     Result<void> change(std::vector<Change> changes) {
         interfere();
