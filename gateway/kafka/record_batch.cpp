@@ -2,7 +2,6 @@
 
 #include <isa-l/crc.h>
 
-#include <bit>
 #include <memory>
 
 #include "base/checksum.h"
