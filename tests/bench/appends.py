@@ -5,6 +5,7 @@ import importlib
 import json
 import os
 import platform
+import re
 import signal
 import socket
 import statistics
@@ -141,6 +142,10 @@ class Cluster(Servers):
 
     def leader(self):
         return json.loads(self.ctl("status", "-o", "json"))["leader"]
+
+    def http_addresses(self):
+        """Returns the address of each member's gateway, in the order of `names`."""
+        return re.findall(r'^http\s*=\s*"(.*?)"', (self.directory / "cluster.toml").read_text(), re.MULTILINE)
 
     def pause(self):
         """Suspends the members, so that their background work does not slow down the baseline."""

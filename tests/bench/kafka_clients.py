@@ -26,7 +26,7 @@ import urllib.request
 from functools import partial
 from pathlib import Path
 
-from tests.bench.appends import Cluster, describe
+from tests.bench.appends import SMALL, Cluster, describe
 from tests.bench.common import ROOT, fail, run, run_json
 from tests.bench.disk import wait_for_idle
 from tests.bench.readers import positive
@@ -36,7 +36,6 @@ PROGRAMS = ["raftd", "raftctl", "raftgate"]
 NATIVE_BATCHES_IN_FLIGHT = 8
 IDLE_CONSUMERS = 100
 INTERLEAVED_PARTITIONS = 100
-RECORD_BYTES = 256
 
 
 def add_arguments(add):
@@ -191,7 +190,7 @@ def measure_catching_up(cluster, options):
     found = interleave({topic: partial(consume, topic) for topic in topics}, options.rounds)
     title = f"Catching up on {INTERLEAVED_PARTITIONS} interleaved partitions from archives"
     yield ratio_row(f"{title}: bytes read by the busiest member, against the records", found["many"],
-                    [{"MiB": count * RECORD_BYTES / 2**20}] * options.rounds, "MiB", "MiB", at_most=2)
+                    [{"MiB": count * SMALL / 2**20}] * options.rounds, "MiB", "MiB", at_most=2)
     yield ratio_row(f"{title}: CPU time of members and gateways, against one partition", found["many"], found["one"],
                     "us", "us/record", at_most=2)
 

@@ -8,7 +8,6 @@ Exits with code 1 unless every append has its own LSN and the log contains nothi
 """
 
 import asyncio
-import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -61,7 +60,7 @@ def measure(options, programs, work):
     facts, lsns, cluster = describe(options, programs, work), [], Cluster(programs, work)
     facts["each"] = f"{options.seconds:g} s, {options.rounds} rounds after a warm-up, records of {len(RECORD)} bytes"
     try:
-        url = "http://" + re.search(r'^http\s*=\s*"(.*?)"', (cluster.directory / "cluster.toml").read_text(), re.M)[1]
+        url = "http://" + cluster.http_addresses()[0]
         runs = {"one thread": partial(load, run_threads, 1), "one task": partial(load, run_tasks, 1),
                 f"{options.callers} threads": partial(load, run_threads, options.callers),
                 f"{options.callers} tasks": partial(load, run_tasks, options.callers)}

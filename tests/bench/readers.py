@@ -18,7 +18,6 @@ import contextlib
 import json
 import math
 import random
-import re
 import resource
 import select
 import socket
@@ -132,7 +131,7 @@ def measure_round(load, options, seconds, seed):
 def measure_http(options, programs, work):
     cluster, seconds = Cluster(programs, work), options.seconds or 10
     try:
-        addresses = re.findall(r'^http\s*=\s*"(.*?)"', (cluster.directory / "cluster.toml").read_text(), re.MULTILINE)
+        addresses = cluster.http_addresses()
         load = Load(addresses[0], addresses[1], options.readers)
         load.run([0, 0.5])  # Warm up: the first append opens the gateway's producer.
         rounds = [measure_round(load, options, seconds, seed) for seed in range(options.rounds)]

@@ -9,7 +9,6 @@ Exits with code 1 if a member does not have exactly the acknowledged records, or
 import base64
 import json
 import random
-import re
 import subprocess
 import time
 from functools import partial
@@ -29,8 +28,7 @@ def add_arguments(add):
 
 
 def leader_gateway(cluster):
-    addresses = re.findall(r'^http\s*=\s*"(.*?)"', (cluster.directory / "cluster.toml").read_text(), re.MULTILINE)
-    return addresses[cluster.names.index(cluster.leader())]
+    return cluster.http_addresses()[cluster.names.index(cluster.leader())]
 
 
 def measure_requests(bench):

@@ -1,4 +1,4 @@
-"""Counts the system calls of running processes with strace, for tests and benchmarks."""
+"""Counts the system calls of running processes with strace."""
 
 import collections
 import contextlib
