@@ -73,14 +73,14 @@ struct SimKafkaBacklog : testing::Test, KafkaWorld {
     void expect_one_pass() {
         EXPECT_LE(count("tail_bytes"), kTotalBytes * 21 / 20);
         EXPECT_LE(count("log_reads") - reads_before, 16);  // a pass takes two reads for each of the six archives
-        EXPECT_TRUE(errors.empty());
     }
     void SetUp() override { reads_before = count("log_reads"); }
+    void TearDown() override { EXPECT_EQ(errors, expected_errors); }
 
     TestClient client = connect();
     Indexes all = Indexes(kPartitions);
     std::map<int32_t, int64_t> offsets;
-    std::map<int32_t, ErrorCode> errors;
+    std::map<int32_t, ErrorCode> errors, expected_errors;
     int32_t bytes_min = INT32_MAX;  // makes the size of a response independent of the speed of the disk
     int64_t fetch_count = 0, reads_before = 0;
 };
@@ -156,7 +156,6 @@ TEST_F(SimKafkaBacklog, SeekingJoiningAndFailoverLoseNoRecord) {
     EXPECT_GE(count("tail_bytes", 1), count("tail_bytes") * 9 / 10) << "the gateway prefers its first endpoint";
     cluster.kill(1);
     while (!is_done(all)) fetch(all);
-    EXPECT_TRUE(errors.empty());
 }
 
 TEST_F(SimKafkaBacklog, TrimOrDeletionFailsOnlyItsPartition) {
@@ -169,7 +168,7 @@ TEST_F(SimKafkaBacklog, TrimOrDeletionFailsOnlyItsPartition) {
     administer(request);
     while (!is_done(all)) fetch(all);
     fetch(all);
-    EXPECT_EQ(errors, (std::map<int32_t, ErrorCode>{{3, offset_out_of_range}, {11, unknown_topic_or_partition}}));
+    expected_errors = {{3, offset_out_of_range}, {11, unknown_topic_or_partition}};
 }
 
 TEST_F(SimKafkaBacklog, NextResponseIsPreparedWithinTheReservedMemory) {
