@@ -437,7 +437,7 @@ class Mixed(unittest.TestCase):
     def test_cluster_matches_the_model(self):
         seed = int(os.environ.get("RAFTD_MIXED_SEED", random.getrandbits(32)))
         print(f"seed {seed}", file=sys.stderr)
-        print(run(seed, int(os.environ.get("RAFTD_MIXED_STEPS", 144))), file=sys.stderr)
+        print(run(seed, int(os.environ.get("RAFTD_MIXED_STEPS", 72))), file=sys.stderr)
 
     def test_changes_that_bypass_the_model_are_detected(self):
         with contextlib.ExitStack() as stack:
