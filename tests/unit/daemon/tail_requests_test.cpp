@@ -85,7 +85,7 @@ TEST_F(TailRequestsTest, RejectsInvalidTailOpen) {
     proto::TailOpen both = tail_from(Start::first, 0, proto::kTailLinearizable);
     both.max_lag_ms = 5;
     int row = 0;
-    for (const proto::TailOpen& invalid : {both, tail_from(Start::first, 0, 16), tail_from(Start{6}),
+    for (const proto::TailOpen& invalid : {both, tail_from(Start::first, 0, 1u << 31), tail_from(Start{6}),
                                            tail_from(Start::lsn, 0), tail_from(Start::index, 0)})
         EXPECT_EQ(collect_tail(open_tail(invalid)).code, Code::bad_request) << row++;
     EXPECT_EQ(status().tails(), 0u);
