@@ -18,7 +18,7 @@ constexpr uint64_t kReadGrowth = 4;
 constexpr uint64_t kReadBytesMax = 1u << 20;
 // Concurrent reads share a budget, because their results stay in memory until they are sent.
 constexpr uint64_t kTotalReadBytesMax = 4u << 20, kReadBytesMin = 16u << 10;
-constexpr uint64_t kTurnBytesMax = 4u << 20;            // for all tails of patterns, and for all other tails
+constexpr uint64_t kTurnBytesMax = 4u << 20;            // for all patterns, for all sets, and for all other tails
 constexpr int64_t kLagMsMax = int64_t{UINT32_MAX} * 2;  // larger than any max_lag_ms
 
 bool is_well_formed(const proto::TailOpen& open) {
@@ -228,14 +228,16 @@ bool TailService::can_send(const Tail& tail) const { return context_.world.netwo
 bool TailService::serve(const LogPoint& committed) {
     committed_ = committed;
     wake_tails();
-    // Visiting the topics of patterns needs no credit, so it has its own budget and cannot starve the other tails.
-    uint64_t budget = kTurnBytesMax, pattern_budget = kTurnBytesMax;
+    // Visiting the topics of patterns and sets needs no credit, so they have their own budgets and cannot starve the
+    // other tails.
+    uint64_t budget = kTurnBytesMax, pattern_budget = kTurnBytesMax, set_budget = kTurnBytesMax;
     bool more = false;
     has_waiters_ = false;
     for (auto at = tails_.begin(); at != tails_.end();) {
         Tail& tail = at->second;
         ++visit_count_;
-        const bool has_more = !tail.done && serve_one(tail, tail.pattern ? pattern_budget : budget);
+        uint64_t& visit_budget = tail.set ? set_budget : pattern_budget;
+        const bool has_more = !tail.done && serve_one(tail, tail.pattern || tail.set ? visit_budget : budget);
         more |= has_more;
         if (!tail.done) {
             if (tail.phase == Phase::catching_up || (tail.follow && tail.next > committed_.index)) has_waiters_ = true;
@@ -263,9 +265,10 @@ bool TailService::serve_one(Tail& tail, uint64_t& budget) {
             start_read_index(tail);
         return !tail.done;
     }
+    if (tail.set && budget == 0) return true;
     if (tail.phase == Phase::awaiting_start && !starts_in_future(tail)) seek(tail);
     if (tail.phase == Phase::catching_up && tail.read_index <= committed_.index)
-        tail.topic ? seek_topic(tail) : seek(tail);
+        tail.topic ? seek_topic(tail, budget) : seek(tail);
     if (tail.done) return false;
     // This member may stay behind for a long time, for example with a full disk. Let the client try another
     // member.

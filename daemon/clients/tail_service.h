@@ -9,6 +9,7 @@
 #pragma once
 
 #include <algorithm>
+#include <deque>
 #include <map>
 #include <vector>
 
@@ -184,7 +185,7 @@ private:
     void check_parked() const;
 
     // Topic tails
-    void seek_topic(Tail& tail);
+    void seek_topic(Tail& tail, uint64_t& budget);
     const snapshot::TopicRecord* start_topic_read(Tail& tail, TopicRead& read);
     std::optional<snapshot::NamedTopic> find_topic(Tail& tail, TopicRead& read);
     static std::span<TopicRead> reads_of(Tail& tail);
@@ -209,9 +210,11 @@ private:
 
     // Tails of a set of topics (daemon/clients/topic_set_tail.cpp)
     static bool read_set(ByteView starts, Tail& tail);
-    void seek_set(Tail& tail);
+    void seek_set(Tail& tail, uint64_t& budget);
     bool serve_set(Tail& tail, uint64_t& budget);
     bool check_set(Tail& tail);
+    void search_set(Tail& tail, uint64_t& budget);
+    void start_file_search();
     void send_set(Tail& tail, const TopicFrame& frame);
 
     // Pattern tails
@@ -251,6 +254,7 @@ private:
     Instant reports_at_ = kNever;           // when the parked tails report their progress
     uint64_t visit_count_ = 0;
     std::map<ReadId, std::pair<Key, uint64_t>> reads_;
+    std::deque<std::pair<Key, uint64_t>> file_searches_;  // of sets, with their generations; the first is running
     LogPoint committed_;
     Index last_applied_{}, floors_changed_{};  // as reported to on_applied()
     uint64_t last_generation_ = 0;

@@ -6,7 +6,10 @@
 namespace raftd::daemon {
 namespace {
 
-constexpr uint64_t kBudgetPerSetTopic = 64;  // in bytes, for each check of a topic
+// The costs of the work that sends nothing, in bytes of a turn's budget.
+constexpr uint64_t kBudgetPerSetStart = 256;         // for the start of each topic
+constexpr uint64_t kBudgetPerSetTopic = 64;          // for each check of a topic
+constexpr uint64_t kBudgetPerSetSearch = 64u << 10;  // for each search of the index in memory
 
 }  // namespace
 
@@ -23,7 +26,8 @@ bool TailService::read_set(ByteView starts, Tail& tail) {
     return true;
 }
 
-void TailService::seek_set(Tail& tail) {
+void TailService::seek_set(Tail& tail, uint64_t& budget) {
+    budget -= std::min(budget, tail.set->size() * kBudgetPerSetStart);
     Index first = state_.applied() + 1;
     for (TopicRead& read : *tail.set) {
         const snapshot::TopicRecord* topic = start_topic_read(tail, read);
@@ -44,7 +48,7 @@ bool TailService::serve_set(Tail& tail, uint64_t& budget) {
         budget -= std::min(budget, tail.set->size() * kBudgetPerSetTopic);
         if (!check_set(tail)) continue;
         if (tail.next > tail.topic->found.upto)
-            find_topic_ranges(tail);
+            search_set(tail, budget);
         else if (select_topic_range(tail))
             read_topic(tail, budget);
     }
@@ -75,6 +79,29 @@ bool TailService::check_set(Tail& tail) {
     tail.next = topic_index_.skip_files(tail.next, floor_min);
     if (tail.next <= last_index_min) return true;
     return skip_topic_gap(tail, *ends_first, state_.topics().find(ends_first->id)->next_position);
+}
+
+/// Searching a file for a set costs up to hundreds of times as much as for one topic, and uses the thread that also
+/// reads the log for other tails and for replication. Sets therefore take turns, in order of arrival.
+void TailService::search_set(Tail& tail, uint64_t& budget) {
+    if (!topic_index_.needs_files(tail.next)) {
+        budget -= std::min(budget, kBudgetPerSetSearch);
+        return find_topic_ranges(tail);
+    }
+    tail.phase = Phase::reading;
+    file_searches_.emplace_back(tail.key, tail.generation);
+    if (file_searches_.size() == 1) start_file_search();
+}
+
+/// Starts the search of the first tail in file_searches_ that still needs it. Requires that no such search is running.
+void TailService::start_file_search() {
+    for (; !file_searches_.empty(); file_searches_.pop_front()) {
+        Tail* tail = find(file_searches_.front().first, file_searches_.front().second);
+        if (tail == nullptr) continue;
+        tail->phase = Phase::streaming;
+        if (check_set(*tail) && topic_index_.needs_files(tail->next)) find_topic_ranges(*tail);
+        if (tail->phase == Phase::reading) return;
+    }
 }
 
 void TailService::send_set(Tail& tail, const TopicFrame& frame) {

@@ -25,12 +25,12 @@ bool has_record_since(const EntryHeader& batch, ByteView entry, uint64_t trimmed
 }  // namespace
 
 /// Converts the requested start to a position. Does nothing until the read index is applied.
-void TailService::seek_topic(Tail& tail) {
+void TailService::seek_topic(Tail& tail, uint64_t& budget) {
     using proto::TailFrom;
     TopicTail& read = *tail.topic;
     if (tail.read_index > state_.applied()) return;
     if (tail.pattern) return seek_pattern(tail);
-    if (tail.set) return seek_set(tail);
+    if (tail.set) return seek_set(tail, budget);
     const snapshot::TopicRecord* topic = start_topic_read(tail, read);
     if (topic == nullptr) return;
     const Position next = tail.initial_end = topic->next_position;
@@ -170,10 +170,13 @@ void TailService::find_topic_ranges(Tail& tail) {
         queries.push_back(
             {read.id, std::max(read.position, read.floor.position), tail.next, read.by_record_time ? read.time_ms : 0});
     topic_index_.find(queries, [this, key = tail.key, generation = tail.generation](TopicRanges found) {
-        Tail* waiting = find(key, generation);
-        if (waiting == nullptr) return;
-        waiting->topic->found = std::move(found);
-        waiting->phase = Phase::streaming;
+        if (Tail* waiting = find(key, generation)) {
+            waiting->topic->found = std::move(found);
+            waiting->phase = Phase::streaming;
+        }
+        if (file_searches_.empty() || file_searches_.front().second != generation) return;
+        file_searches_.pop_front();
+        start_file_search();
     });
 }
 

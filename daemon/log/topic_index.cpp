@@ -15,6 +15,8 @@ constexpr size_t kPagesMax = (32u << 20) / (kRowsPerPage * sizeof(TopicRow));
 /// Rows that are at most this many entries apart are read together, because a read has a high fixed cost.
 constexpr uint64_t kMergeDistance = 64;
 constexpr size_t kRangesPerSearch = 256, kArchivesPerSearch = 32;
+/// Limits the work of a search for many topics. A lookup searches one page or one archive for one topic.
+constexpr size_t kLookupsPerSearch = 1024;
 constexpr uint64_t kRebuildReadBytes = 1u << 20;
 
 /// Rows must be added in order of their first entries. The rows of different topics may overlap.
@@ -63,9 +65,13 @@ struct TopicIndex::ArchiveSearch {
     std::optional<std::string> corrupt_archive;
 
     void run(io::Files& files) noexcept {
-        for (const snapshot::ArchiveInfo& archive : archives) {
+        for (size_t i = 0, lookups = 0; i < archives.size() && lookups < kLookupsPerSearch; ++i) {
+            if (i == 1) drop_later_queries(files);
+            const snapshot::ArchiveInfo& archive = archives[i];
             found.upto = archive.last();
-            auto rows = read_rows(files, archive);
+            if (queries.empty()) continue;
+            lookups += queries.size();
+            auto rows = read_rows(files, archive, queries);
             if (!rows) {
                 found.ranges.push_back({archive.first(), archive.last()});
                 if (rows.error().code == Errc::damaged) corrupt_archive = archive.name();
@@ -77,9 +83,24 @@ struct TopicIndex::ArchiveSearch {
             if (!rows->empty()) return;
         }
     }
-    Result<std::vector<TopicRow>> read_rows(io::Files& files, const snapshot::ArchiveInfo& archive) const {
+    /// A search for many interleaved topics would read most rows of every archive before their positions. This function
+    /// therefore leaves the last archive to the next search, and drops the queries that start in that archive or later.
+    void drop_later_queries(io::Files& files) {
+        if (queries.size() < 2 || archives.size() < 4 || archives.back().kind != snapshot::ArchiveKind::log) return;
+        Queries all_rows;
+        for (const TopicQuery& query : queries) all_rows.push_back({query.topic});
+        const auto rows = read_rows(files, archives.back(), all_rows);
+        if (!rows) return;
+        archives.pop_back();
+        std::erase_if(queries, [&](const TopicQuery& query) {
+            const auto first = std::ranges::lower_bound(*rows, query.topic, {}, &TopicRow::topic);
+            return first != rows->end() && first->topic == query.topic && first->position <= query.position;
+        });
+    }
+    Result<std::vector<TopicRow>> read_rows(io::Files& files, const snapshot::ArchiveInfo& archive,
+                                            const Queries& selection) const {
         TRY(reader, snapshot::ArchiveReader::open(files, dir, archive, cache.get()));
-        return reader.find_topic_rows(queries);
+        return reader.find_topic_rows(selection);
     }
 };
 
@@ -194,6 +215,7 @@ TopicRanges TopicIndex::find_in_memory(const Queries& queries) const {
     const auto is_before = [from = queries.front().from](const TopicRow& row) { return row.last() < from; };
     TopicRanges found;
     std::vector<TopicRow> rows;
+    size_t lookups = 0;
     for (const Rows::Page& page : recent_.pages) {
         if (page.last < queries.front().from) continue;
         rows.clear();
@@ -209,7 +231,9 @@ TopicRanges TopicIndex::find_in_memory(const Queries& queries) const {
             add_range(found, row);
             if (found.ranges.size() == kRangesPerSearch) return found;
         }
-        if (rows.size() >= kRangesPerSearch) return found;
+        found.upto = page.last;
+        lookups += queries.size();
+        if (rows.size() >= kRangesPerSearch || lookups >= kLookupsPerSearch) return found;
     }
     found.upto = recent_.upto;
     return found;

@@ -60,6 +60,8 @@ public:
     /// skip_files(). Calls `callback` immediately if no file has to be read, and otherwise in a later turn. Each call
     /// searches at least one entry.
     void find(const Queries& queries, std::function<void(TopicRanges)> callback);
+    /// Returns true if a search from the entry `from` reads files.
+    bool needs_files(Index from) const { return from <= recent_.after && from <= archived_upto(); }
 
     void on_applied(const EntryHeader& header, const ApplyResult&) override;
     /// Drops the rows of archived entries and continues the rebuild.

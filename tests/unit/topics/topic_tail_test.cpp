@@ -1,5 +1,6 @@
 // Tests tails of one topic (P11) at the frame level. A reader must receive consecutive positions wherever the records
 // are stored and whatever the index contains, and must be told if records were trimmed.
+#include "daemon/log/topic_index.h"
 #include "tests/unit/topics/forged_rows.h"
 #include "tests/unit/topics/topic_fixture.h"
 
@@ -39,15 +40,17 @@ struct TopicTails : TopicFixture {
         });
     }
     using Starts = std::vector<std::pair<TopicId, uint64_t>>;
-    void open_set(const Starts& starts, uint32_t flags = proto::kTailLinearizable) {
+    Slice set_request(const Starts& starts, uint32_t flags = proto::kTailLinearizable) {
         const auto size = static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + starts.size() * 16);
         ByteWriter request;
         request.put(
             proto::TailOpenWithOptions{{size, flags | proto::kTailTopicSet, Start::first, 0, 0, 0, kAmpleCredit}, 0});
         for (const auto& [topic, position] : starts) request.put(proto::TopicStart{topic, Position{position}});
+        return proto::make_frame(proto::FrameType::tail_open, new_stream(), request.view());
+    }
+    void open_set(const Starts& starts, uint32_t flags = proto::kTailLinearizable) {
         harness.unhandled.clear();
-        harness.deliver(harness.client(), proto::make_frame(proto::FrameType::tail_open, new_stream(), request.view()),
-                        false);
+        harness.deliver(harness.client(), set_request(starts, flags), false);
         harness.run_for(milliseconds(500));
     }
     /// Reads a set of topics. Returns the positions of each topic, with the tail's end for those that it concerns.
@@ -71,6 +74,19 @@ struct TopicTails : TopicFixture {
                     results[header->topic].positions.push_back(raw(header->position) + i);
         }
         return results;
+    }
+    /// Opens `count` sets and then a tail of one topic in the same turn. Returns how many sets end before that tail.
+    size_t count_sets_ahead(size_t count) {
+        harness.unhandled.clear();
+        for (size_t i = 0; i < count; ++i) post_frame(harness.client(), set_request({{orders, 1}, {users, 1}}));
+        const uint32_t stream = open_tail(users, {.flags = proto::kTailLinearizable});
+        std::vector<uint32_t> ended;
+        EXPECT_TRUE(harness.run_until([&] {
+            for (const NodeHarness::SentFrame& sent : std::exchange(harness.unhandled, {}))
+                if (sent.type() == proto::FrameType::tail_end) ended.push_back(sent.header.stream);
+            return ended.size() == count + 1;
+        }));
+        return static_cast<size_t>(std::ranges::find(ended, stream) - ended.begin());
     }
     static TailResult part_of_set(uint64_t first, uint64_t last) { return {range(first, last), Code::end, 0}; }
     bool has_corruption_alarm() const { return harness.node().dump().find("alarm=corrupt") != std::string::npos; }
@@ -253,6 +269,38 @@ TEST_F(TopicTails, SetReadsEachTopicFromItsOwnPositionInOnePass) {
         EXPECT_EQ(results[orders], part_of_set(1, 96)) << number;
         EXPECT_EQ(results[users], part_of_set(31, 32)) << number;
     }
+}
+
+TEST_F(TopicTails, ManySetsDoNotDelayOtherTails) {
+    add_rounds(1);
+    EXPECT_LE(count_sets_ahead(300), 150u);  // a turn serves only some of the sets
+    append(20, 4000);                        // evicts the round from memory
+    take_snapshot();
+    EXPECT_LE(count_sets_ahead(50), 5u);  // the sets search the archive one at a time
+}
+
+TEST_F(TopicTails, SetSkipsTheArchivesBeforeItsPositions) {
+    const TopicId rare = create("rare");
+    for (int i = 1; i <= 16; ++i) {
+        add_rounds(1);
+        if (i % 6 == 0) add(rare);
+        take_snapshot();
+    }
+    add_rounds(1);
+    read(orders, {Start::lsn, 49});  // caches the indexes of the archives, but not their rows
+    uint64_t bytes = harness.storage.bytes_read();
+    read(orders, {Start::lsn, 49});
+    const uint64_t bytes_of_one = harness.storage.bytes_read() - bytes;
+    bytes += bytes_of_one;
+    EXPECT_EQ(read_set({{orders, 49}, {users, 17}})[users], part_of_set(17, 17));
+    EXPECT_LE(harness.storage.bytes_read() - bytes, bytes_of_one / 3);
+    for (uint64_t position = 1; position <= 17; ++position) {
+        auto results = read_set({{orders, 46}, {users, position}, {rare, 1 + position % 2}});
+        EXPECT_EQ(results[orders], part_of_set(46, 51));
+        EXPECT_EQ(results[users], part_of_set(position, 17));
+        EXPECT_EQ(results[rare], part_of_set(1 + position % 2, 2));
+    }
+    EXPECT_EQ(harness.node().topic_search_counts().misses, 0u);
 }
 
 TEST_F(TopicTails, SetEndsWithTheTopicThatFails) {
