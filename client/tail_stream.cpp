@@ -43,11 +43,17 @@ bool has_kept_up(const ConnectionPool::Link& link) {
     return link.stale_pongs < kStalePongsMax && !link.pong.is_behind && !link.pong.is_applying;
 }
 
-/// Returns the link for TailRequest::prefers_first_endpoint if it is ready, and otherwise nullptr.
-ConnectionPool::Link* find_preferred(ConnectionPool& pool, const SessionOptions& options, const TailRequest& tail) {
-    if (!tail.prefers_first_endpoint) return nullptr;
-    return pool.next_ready(
-        [&](const ConnectionPool::Link& link) { return link.is_seed && link.address == options.endpoints.front(); });
+/// Returns the name of the member for TailRequest::prefers_first_endpoint. Returns an empty name if the tail has no
+/// preference or the name is not known yet.
+std::string_view preferred_member(const ConnectionPool& pool, const TailRequest& tail) {
+    if (!tail.prefers_first_endpoint || pool.links().empty()) return {};
+    return pool.links().front().name;
+}
+
+/// Returns the link to preferred_member() if it is ready, and otherwise nullptr.
+ConnectionPool::Link* find_preferred(ConnectionPool& pool, const TailRequest& tail) {
+    const std::string_view name = preferred_member(pool, tail);
+    return name.empty() ? nullptr : pool.find_ready_by_name(name);
 }
 
 Result<void> check_pattern_start(const TailRequest& tail) {
@@ -108,7 +114,11 @@ void TailStream::check_invariants() const {
 }
 
 void TailStream::add_demand(ConnectionDemand& demand) const {
-    if (is_finished() || is_streaming()) return;
+    if (is_finished()) return;
+    // Nothing else connects to a follower again after its restart. This tail does not wait for that connection.
+    if (demand.member.empty() && find_preferred(pool_, tail_options_) == nullptr)
+        demand.member = preferred_member(pool_, tail_options_);
+    if (is_streaming()) return;
     demand.any = true;
     demand.exclude = failover_.avoid_conn;
     demand.leader |= failover_.needs_leader;
@@ -125,7 +135,7 @@ ConnectionPool::Link* TailStream::select_any_link() {
     const auto is_current = [&](const Link& link) { return is_other(link) && has_kept_up(link); };
     if (Link* leader = pool_.ready_leader(); failover_.needs_leader && leader != nullptr && is_current(*leader))
         return leader;
-    if (Link* link = find_preferred(pool_, options_, tail_options_); link != nullptr && is_current(*link)) return link;
+    if (Link* link = find_preferred(pool_, tail_options_); link != nullptr && is_current(*link)) return link;
     if (Link* link = pool_.next_ready(is_current)) return link;
     if (Link* link = pool_.next_ready(is_other)) return link;
     if (Link* link = pool_.find_ready(failover_.avoid_conn);
@@ -447,7 +457,7 @@ void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
     const bool can_move = tail_options_.member.empty();
     pool_.watch(link, can_move && !failover_.is_link_slow ? pool_.silence_timeout() : ConnectionPool::kNoTimeout);
     // Nothing else pings an unused link, so its member may have caught up long ago. A tail that has failed stays.
-    ConnectionPool::Link* const preferred = find_preferred(pool_, options_, tail_options_);
+    ConnectionPool::Link* const preferred = find_preferred(pool_, tail_options_);
     if (preferred != nullptr && preferred != &link && !progress_.last_error) {
         if (!has_kept_up(*preferred))
             pool_.ping_if_due(*preferred, kDistantPast, now);

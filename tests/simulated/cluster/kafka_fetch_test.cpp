@@ -158,6 +158,19 @@ TEST_F(SimKafkaBacklog, SeekingJoiningAndFailoverLoseNoRecord) {
     while (!is_done(all)) fetch(all);
 }
 
+// The gateway needs no connection to a follower for any other purpose.
+TEST_F(SimKafkaBacklog, GatewayReturnsToItsFirstEndpointAfterARestart) {
+    cluster.kill(1);
+    run_for(seconds(3));
+    fetch(all);
+    cluster.start(1);
+    run_for(seconds(3));
+    fetch(all);
+    const int64_t before = count("tail_bytes", 1);
+    for (offsets.clear(); !is_done(all);) fetch(all);
+    EXPECT_GE(count("tail_bytes", 1) - before, kTotalBytes);
+}
+
 TEST_F(SimKafkaBacklog, TrimOrDeletionFailsOnlyItsPartition) {
     fetch(all);
     pb::Request request;
