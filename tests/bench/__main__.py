@@ -36,6 +36,7 @@ from pathlib import Path
 from tests.bench import (appends, build_time, kafka_clients, python_client, readers, restart, retention, s3, scale,
                          state, topics, transports)
 from tests.bench.common import ROOT, fail
+from tests.harness.cluster import ENVIRONMENT
 
 # Each module defines PROGRAMS (the targets to build), add_arguments(), measure() and report().
 SUBCOMMANDS = {"restart": restart, "scale": scale, "build": build_time, "readers": readers, "topics": topics,
@@ -66,6 +67,8 @@ def main(arguments):
     add("--json", type=Path, help="also write all results to this file")
     options = parser.parse_args(arguments)
     programs = find_programs(benchmark.PROGRAMS, options.build) if benchmark.PROGRAMS else None
+    if programs:  # The clusters of the test harness would otherwise use the development build.
+        ENVIRONMENT["PATH"] = f"{programs}:{ENVIRONMENT['PATH']}"
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with tempfile.TemporaryDirectory(prefix="raftd-bench.", dir=options.dir, ignore_cleanup_errors=True) as work:
         results = benchmark.measure(options, programs, Path(work).resolve())

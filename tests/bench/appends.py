@@ -443,7 +443,6 @@ def report_appends(found):
 
 
 def measure_snapshots(options, programs, work):
-    os.environ["RAFTD_BUILD"] = str(programs)
     from tests.bench import snapshots
     facts = describe(options, programs, work)
     tempfile.tempdir = str(work)  # The test library creates its clusters there.

@@ -11,7 +11,6 @@ import contextlib
 import importlib
 import itertools
 import json
-import os
 import re
 import shutil
 import signal
@@ -244,15 +243,9 @@ def measure_idle(cluster, options):
                    at_most=2)
 
 
-def import_test_module(cluster, name):
-    """Imports a module of the end-to-end tests, which then starts its own clusters from the same programs."""
-    os.environ["RAFTD_BUILD"] = str(cluster.programs)
-    return importlib.import_module(name)
-
-
 def measure_first_write(cluster, options):
     partitions, producers = 1024, itertools.count(1)
-    wire = import_test_module(cluster, "tests.e2e.kafka.kafka_limits_test")
+    wire = importlib.import_module("tests.e2e.kafka.kafka_limits_test")
     cluster.ctl("topic", "create", "t", "--partitions", partitions)
     cluster.ctl("topic", "create", "other", "--partitions", 32)
 
@@ -295,7 +288,7 @@ def measure_first_write(cluster, options):
 
 
 def measure_attacks(cluster, _):
-    tests = import_test_module(cluster, "tests.e2e.kafka.kafka_limits_test")
+    tests = importlib.import_module("tests.e2e.kafka.kafka_limits_test")
     waits, peaks = [], []
 
     class Timed(tests.TwoCallers):
@@ -319,7 +312,7 @@ def measure_attacks(cluster, _):
 
 
 def measure_faults(cluster, _):
-    machines = import_test_module(cluster, "tests.harness.kafka_machines")
+    machines = importlib.import_module("tests.harness.kafka_machines")
     if reason := machines.namespaces.skip_reason():
         fail(f"the part `faults` needs network namespaces: {reason}")
     with machines.KafkaMachines() as hosts, machines.KafkaLoad(hosts, "bench", request_timeout_ms=30_000,

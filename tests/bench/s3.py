@@ -156,7 +156,6 @@ def measure_transfers(options, server, cluster):
 
 
 def measure(options, programs, work):
-    ENVIRONMENT["PATH"] = f"{programs}:{ENVIRONMENT['PATH']}"
     tempfile.tempdir = str(work)
     facts, rows = describe(options, programs, work), []
     facts["each"] = f"{options.rounds} rounds, random records of 16 KiB"
