@@ -247,17 +247,14 @@ def stop_processes(pids):
 
 
 def running(pid):
-    """Returns True while any thread is alive. A disk thread can outlive the main thread and keep the lock held."""
+    """Returns True while any thread is alive. A disk thread can outlive the main thread and keep the lock held.
+
+    Uses the kernel's count of the threads, because a listing of /proc/PID/task omits threads while others exit."""
     try:
-        threads = os.listdir(f"/proc/{pid}/task")
+        status = pathlib.Path(f"/proc/{pid}/status").read_text(errors="replace")
     except OSError:
         return False
-    for thread in threads:
-        with contextlib.suppress(OSError):
-            stat = pathlib.Path(f"/proc/{pid}/task/{thread}/stat").read_text()
-            if stat.rsplit(")", 1)[1].split()[0] not in "ZX":
-                return True
-    return False
+    return not (re.search(r"^State:\s+[ZX]", status, re.M) and re.search(r"^Threads:\s+[01]$", status, re.M))
 
 
 def run_foreground(cluster, name):
