@@ -4,7 +4,7 @@
 #ifdef __x86_64__
 #include <immintrin.h>
 // Selects the widest vector instructions at run time. The baseline instructions produce the same values but
-// take up to 17 times as long (docs/reference/performance.md).
+// take up to 17 times as long.
 #include <xxh_x86dispatch.h>
 #endif
 
