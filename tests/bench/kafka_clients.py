@@ -1,7 +1,7 @@
 """Compares librdkafka with the native client, and prints a Markdown table with the goals.
 
 Each ratio is the median of the ratios of interleaved runs with records of 256 bytes. docs/reference/performance.md
-describes the measurements. A run takes up to five minutes, and needs a C compiler, librdkafka-dev and 20 GiB of disk
+reports the results. A run takes up to five minutes, and needs a C compiler, librdkafka-dev and 20 GiB of disk
 space. The part `faults` also needs network namespaces and python3-confluent-kafka.
 
 Exits with code 1 if a topic does not have exactly the acknowledged records, or if a consumer misses a record.

@@ -17,7 +17,7 @@ def number(value):
 
 
 def conditions(found):
-    facts, path = found["facts"], f"results/{found['suite']}.json"
+    facts, path = found["facts"], f"../results/{found['suite']}.json"
     return [f"- Measured on {facts['date']} at commit `{facts['commit']}` ([raw results]({path}))",
             f"- Processor: {facts['cores']}", f"- Disk: {facts['disk']}; one sync takes {facts['sync alone']}",
             f"- Runs: {facts['each']}"]

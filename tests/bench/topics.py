@@ -1,6 +1,6 @@
 """Compares appends and reads with and without topics, and prints a Markdown table with the goals.
 
-Each ratio is the median of the ratios of interleaved runs. docs/reference/performance.md describes the measurements. A
+Each ratio is the median of the ratios of interleaved runs. docs/reference/performance.md reports the results. A
 run takes about four minutes and needs disk space for the long log plus 20 GiB, and enough memory to cache the long log.
 
 Exits with code 1 if an append gets an unexpected position or a read does not return exactly the acknowledged records.
