@@ -247,14 +247,19 @@ def stop_processes(pids):
 
 
 def running(pid):
-    """Returns True while any thread is alive. A disk thread can outlive the main thread and keep the lock held.
-
-    Uses the kernel's count of the threads, because a listing of /proc/PID/task omits threads while others exit."""
+    """Returns True while any thread is alive. A disk thread can outlive the main thread and keep the lock held."""
     try:
-        status = pathlib.Path(f"/proc/{pid}/status").read_text(errors="replace")
+        # The listing can omit threads while others exit, so each of the threads counted before it must be found dead.
+        count = int(re.search(rb"^Threads:\s+(\d+)", pathlib.Path(f"/proc/{pid}/status").read_bytes(), re.M)[1])
+        threads = os.listdir(f"/proc/{pid}/task")
     except OSError:
         return False
-    return not (re.search(r"^State:\s+[ZX]", status, re.M) and re.search(r"^Threads:\s+[01]$", status, re.M))
+    for thread in threads:
+        with contextlib.suppress(OSError):
+            stat = pathlib.Path(f"/proc/{pid}/task/{thread}/stat").read_text()
+            if stat.rsplit(")", 1)[1].split()[0] not in "ZX":
+                return True
+    return 0 < len(threads) < count
 
 
 def run_foreground(cluster, name):
