@@ -63,9 +63,8 @@ endif()
 
 # The target fast_tier builds all default targets except the programs that only the long tier runs. This section must
 # come after all other targets.
-set(long_tier_programs test_cli test_cluster test_crash test_disk_calls test_eraser test_flips test_io test_kafka
-                       test_keeping test_sim test_snapshot test_topics test_wal fuzz_replay_long raft_model
-                       raft_scenario)
+get_property(long_tier_programs GLOBAL PROPERTY RAFTD_LONG_UNIT_PROGRAMS)
+list(APPEND long_tier_programs test_crash test_disk_calls test_flips fuzz_replay_long raft_model raft_scenario)
 add_custom_target(fast_tier)
 set(directories ${PROJECT_SOURCE_DIR})
 while(directories)
