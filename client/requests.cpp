@@ -79,7 +79,7 @@ Result<RetentionInfo> change_rule(Client::Impl& impl, pb::RuleChange::Op op, std
     request.mutable_change_rule()->set_age_ms(rule.age ? static_cast<uint64_t>(rule.age->count()) : 0);
     if (rule.compact)
         request.mutable_change_rule()->set_tombstone_ms(
-            static_cast<uint64_t>(rule.tombstone_age.value_or(std::chrono::days(1)).count()));
+            rule.tombstone_age ? static_cast<uint64_t>(rule.tombstone_age->count()) : kDefaultTombstoneMs);
     TRY(state, impl.call_retention(request));
     return client::decode_retention(*state);
 }

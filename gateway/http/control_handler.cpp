@@ -20,7 +20,6 @@ namespace {
 
 using client::LeaderResponse;
 
-constexpr uint64_t kDayMs = 86'400'000;
 /// Bounds the memory for a list of groups, whose JSON can take 1 KB for each group.
 constexpr size_t kListedGroupsMax = 2000;
 
@@ -193,7 +192,8 @@ pb::Request rule_change_request(const ParsedRequest& parsed, pb::RuleChange::Op 
     change.set_pattern(parsed.text("pattern"));
     change.set_age_ms(parse_age_ms(parsed));
     if (parsed.flag("compact"))
-        change.set_tombstone_ms(parsed.has("tombstone_age") ? parse_age_ms(parsed, "tombstone_age") : kDayMs);
+        change.set_tombstone_ms(parsed.has("tombstone_age") ? parse_age_ms(parsed, "tombstone_age")
+                                                            : kDefaultTombstoneMs);
     return request;
 }
 

@@ -3,13 +3,13 @@
 #include <charconv>
 
 #include "base/format.h"
+#include "base/topic.h"
 
 namespace raftd::gateway::kafka {
 namespace {
 
 using Settings = pb::TopicSettings;
 
-constexpr uint64_t kDefaultDeleteRetentionMs = 86'400'000;  // the members' default tombstone time
 static_assert(Settings::COMPACT_AND_DELETE == (Settings::COMPACT | Settings::DELETE));
 
 /// The settings of Kafka 2.3 to 4.2 that have no effect, and the types that are checked for them.
@@ -218,7 +218,7 @@ std::vector<ConfigEntry> describe_retention(const TopicConfig& config, const pb:
     add("cleanup.policy", kCleanupNames[config.cleanup() & Settings::COMPACT_AND_DELETE],
         own.cleanup() != Settings::UNSET);
     const uint64_t tombstone_ms = std::max(own.tombstone_ms(), config.rule_tombstone_ms);
-    add("delete.retention.ms", to_kafka_number(tombstone_ms != 0 ? tombstone_ms : kDefaultDeleteRetentionMs),
+    add("delete.retention.ms", to_kafka_number(tombstone_ms != 0 ? tombstone_ms : kDefaultTombstoneMs),
         own.tombstone_ms() != 0);
     // A rule without compaction keeps every record until its age limit.
     const bool is_delayed = config.cleanup() != Settings::DELETE && config.rule_tombstone_ms == 0;

@@ -12,6 +12,9 @@ namespace raftd {
 inline constexpr uint32_t kTopicsFeatureLevel = 2;
 inline constexpr size_t kTopicNameBytesMax = 255;
 inline constexpr uint64_t kTopicsPerCommandMax = 1024;
+/// How long a compacted topic keeps a tombstone unless its rule or its settings say otherwise. The replicated state
+/// uses this value, so it is a constant of feature level 3.
+inline constexpr uint64_t kDefaultTombstoneMs = 86'400'000;
 
 /// Returns the name of the topic that stores `partition` of the Kafka topic `name` (docs/guides/kafka.md).
 inline std::string partition_name(std::string_view name, uint64_t partition) {

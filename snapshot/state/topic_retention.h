@@ -49,7 +49,7 @@ struct LsnRange {
     void extend(const LsnRange& other);
 };
 
-inline constexpr uint64_t kForeverMs = UINT64_MAX, kDefaultTombstoneMs = 86'400'000;
+inline constexpr uint64_t kForeverMs = UINT64_MAX;
 
 /// What a retention rule demands.
 struct Rule {
