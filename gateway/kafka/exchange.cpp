@@ -12,7 +12,7 @@ namespace {
 /// Members accept a request of 4 KiB from any client. Protobuf adds up to kLookupBytesPerName to each name.
 constexpr size_t kLookupBytesMax = 4000, kLookupBytesPerName = 3;
 /// A reader reserves memory for a fetch response, a tail's window, and one frame beyond that window.
-constexpr uint64_t kReservedResponseBytes = kFetchBytesMax, kReservedEntryBytesMin = 1u << 20;
+constexpr uint64_t kReservedEntryBytesMin = 1u << 20;
 /// With the small window, a batch of 4 MiB fits in the share that remains next to a greedy caller.
 constexpr uint64_t kWindowBytes = 1u << 20, kSmallWindowBytes = 256u << 10;
 constexpr size_t kCachedPoliciesMax = 32'768;  // about 1.5 MiB
@@ -66,7 +66,7 @@ bool Client::reserve_download() {
     if (has_download) return true;
     window_bytes = usage.has_headroom(Resource::download_bytes) ? kWindowBytes : kSmallWindowBytes;
     const uint64_t entry_bytes = std::max({kReservedEntryBytesMin, limits.record_bytes_max, limits.batch_bytes_max});
-    return has_download = usage.acquire(Resource::download_bytes, kReservedResponseBytes + window_bytes + entry_bytes);
+    return has_download = usage.acquire(Resource::download_bytes, kFetchBytesMax + window_bytes + entry_bytes);
 }
 
 void Client::release_download() {

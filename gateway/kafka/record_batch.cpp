@@ -112,20 +112,11 @@ std::optional<DecodedBatch> convert_records(const BatchHeader& header, std::stri
     return decoded;
 }
 
-/// A few signed varints, encoded on the stack.
-class Varints {
-public:
-    void put(int64_t number) {
-        uint64_t value = to_zigzag(number);
-        for (; value >= 0x80; value >>= 7) bytes_[size_++] = static_cast<char>(value | 0x80);
-        bytes_[size_++] = static_cast<char>(value);
-    }
-    std::string_view view() const { return {bytes_, size_}; }
-
-private:
-    char bytes_[40];  // enough for four numbers
-    size_t size_ = 0;
-};
+std::string encode_varints(std::initializer_list<int64_t> numbers) {
+    std::string encoded;
+    for (const int64_t number : numbers) put_varint(encoded, to_zigzag(number));
+    return encoded;
+}
 
 }  // namespace
 
@@ -184,23 +175,19 @@ bool RecordBatchWriter::try_add(const client::StreamRecord& record, int64_t offs
     const auto time_delta =
         static_cast<int64_t>(static_cast<uint64_t>(time_ms) - static_cast<uint64_t>(header_.base_time_ms));
     const std::string_view key = metadata.key.value_or(""), value = as_text(record.data);
-    Varints length, before_key, before_value, before_headers;
-    before_key.put(0);  // attributes
-    before_key.put(time_delta);
-    before_key.put(offset_delta);
-    before_key.put(metadata.key ? std::ssize(key) : -1);
-    before_value.put(metadata.is_null && value.empty() ? -1 : std::ssize(value));
-    before_headers.put(metadata.header_count);
-    const std::string_view parts[] = {before_key.view(), key, before_value.view(), value, before_headers.view(),
-                                      metadata.headers};
+    constexpr int64_t kAttributes = 0;
+    const std::string before_key =
+        encode_varints({kAttributes, time_delta, offset_delta, metadata.key ? std::ssize(key) : -1});
+    const std::string before_value = encode_varints({metadata.is_null && value.empty() ? -1 : std::ssize(value)});
+    const std::string before_headers = encode_varints({metadata.header_count});
+    const std::string_view parts[] = {before_key, key, before_value, value, before_headers, metadata.headers};
     uint64_t record_bytes = 0;
     for (std::string_view part : parts) record_bytes += part.size();
-    length.put(static_cast<int64_t>(record_bytes));
-    const uint64_t start = std::max(bytes_.size(), BatchHeader::kBytes),
-                   end = start + length.view().size() + record_bytes;
+    const std::string length = encode_varints({static_cast<int64_t>(record_bytes)});
+    const uint64_t start = std::max(bytes_.size(), BatchHeader::kBytes), end = start + length.size() + record_bytes;
     if (end > bytes_max) return false;
     bytes_.resize(end);
-    char* out = std::copy_n(length.view().data(), length.view().size(), bytes_.data() + start);
+    char* out = std::copy_n(length.data(), length.size(), bytes_.data() + start);
     for (std::string_view part : parts) out = std::copy_n(part.data(), part.size(), out);
     header_.last_offset_delta = static_cast<int32_t>(offset_delta);
     ++header_.record_count;
