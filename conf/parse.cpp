@@ -15,7 +15,6 @@
 namespace raftd::conf {
 namespace {
 
-constexpr size_t kVotersMax = 9, kMembersMax = 16;
 constexpr uint64_t kMemberIdMax = uint64_t{1} << 32;  // IDs are never reused, so leave room above
 
 /// Explains the two most common syntax errors: mixing [table] with [[table]], and an unquoted string. Returns

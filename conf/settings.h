@@ -99,6 +99,8 @@ struct MemberSpec {
     std::string kafka = {};  // address of the gateway's Kafka listener; empty if it has none
     bool operator==(const MemberSpec&) const = default;
 };
+/// The most voters and the most members that a ClusterSpec may have.
+inline constexpr uint32_t kVotersMax = 9, kMembersMax = 16;
 /// The contents of cluster.toml: the identity and desired membership of a cluster.
 struct ClusterSpec {
     std::string name;

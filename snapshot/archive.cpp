@@ -12,6 +12,7 @@
 #include "base/codec.h"
 #include "base/format.h"
 #include "base/sha256.h"
+#include "base/text.h"
 #include "snapshot/archive_index.h"
 #include "snapshot/file_io.h"
 
@@ -53,10 +54,7 @@ Result<std::vector<TopicBlockRecord>> write_topic_blocks(std::deque<TimedRow>& r
 
 std::string to_hex(const ContentHash& hash) {
     std::string text;
-    for (uint8_t byte : hash) {
-        text += kHexDigits[byte >> 4];
-        text += kHexDigits[byte & 15];
-    }
+    for (uint8_t byte : hash) append_hex(text, "", byte);
     return text;
 }
 

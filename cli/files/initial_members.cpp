@@ -10,18 +10,13 @@
 #include "conf/units.h"
 
 namespace raftd::cli {
-namespace {
-
-constexpr uint32_t kVotersMax = 9, kMembersMax = 16;
-
-}  // namespace
 
 Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec& spec) {
     uint32_t count = options.voters + options.learners;
-    if (options.voters == 0 || options.voters > kVotersMax)
+    if (options.voters == 0 || options.voters > conf::kVotersMax)
         return error(Errc::bad_input, fmt::format("--nodes {}: a cluster must have 1 to 9 voters", options.voters),
                      "three voters tolerate one failure, and five tolerate two");
-    if (count > kMembersMax)
+    if (count > conf::kMembersMax)
         return error(Errc::bad_input, fmt::format("cannot create {} members: a cluster has at most 16", count));
     PortAllocator ports(options.host, options.parent_directory, options.replaced_cluster);
     PortAllocator other_host_ports(options.http_host, options.parent_directory, options.replaced_cluster);

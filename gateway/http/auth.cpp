@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "conf/units.h"
 
 namespace raftd::gateway {
@@ -184,13 +185,6 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
                                    permission_name, text_of(auth.self.permissions)),
                        fmt::format("raftctl tls gateway {} --permissions {}", auth.self.name, permission_name))};
     return std::nullopt;
-}
-
-std::string to_lower(std::string_view text) {
-    std::string lower(text);
-    for (char& c : lower)
-        if (c >= 'A' && c <= 'Z') c = static_cast<char>(c + 32);
-    return lower;
 }
 
 std::string_view strip_authority(std::string_view target) {

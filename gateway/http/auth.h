@@ -35,9 +35,6 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
 /// is the case for status, metrics and stale reads.
 bool allows_stale_tokens(const ParsedRequest& parsed);
 
-/// Returns `text` with A to Z converted to lower case.
-std::string to_lower(std::string_view text);
-
 /// Returns the path and query of a request target. Removes the scheme and host from a target in absolute form
 /// (`http://HOST/PATH`), which clients send to proxies.
 std::string_view strip_authority(std::string_view target);

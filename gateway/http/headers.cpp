@@ -2,6 +2,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "gateway/http/auth.h"
 #include "gateway/http/request_handler.h"
 

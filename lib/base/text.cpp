@@ -57,6 +57,13 @@ bool is_utf8(std::string_view text) {
     return true;
 }
 
+std::string to_lower(std::string_view text) {
+    std::string lower(text);
+    for (char& c : lower)
+        if (c >= 'A' && c <= 'Z') c = static_cast<char>(c + 32);
+    return lower;
+}
+
 void append_hex(std::string& text, const char* prefix, unsigned char byte) {
     static constexpr char kDigits[] = "0123456789abcdef";
     text.append(prefix).push_back(kDigits[byte >> 4]);

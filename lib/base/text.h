@@ -13,6 +13,9 @@ size_t utf8_sequence_length(std::string_view text);
 /// or is a control character other than a tab.
 size_t printable_length(std::string_view text);
 bool is_utf8(std::string_view text);
+/// Returns `text` with its ASCII letters in lowercase.
+std::string to_lower(std::string_view text);
+
 /// Appends `prefix` and then `byte` as two hexadecimal digits to `text`.
 void append_hex(std::string& text, const char* prefix, unsigned char byte);
 /// Returns the value of a lowercase hexadecimal digit, or -1 if `c` is not one.

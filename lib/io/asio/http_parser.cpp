@@ -7,6 +7,8 @@
 #include <boost/beast/http/write.hpp>
 #include <sstream>
 
+#include "base/text.h"
+
 namespace raftd::io::asio {
 namespace {
 
@@ -18,13 +20,6 @@ constexpr size_t kChunkHeaderBytesMax = 8192;
 /// A parsed header takes about 100 bytes of memory, however short the header is.
 constexpr size_t kHeaderLinesMax = 128;
 constexpr size_t kKeptInputBytes = 2048;
-
-std::string to_lower(std::string_view text) {
-    std::string out(text);
-    std::transform(out.begin(), out.end(), out.begin(),
-                   [](char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c + 32) : c; });
-    return out;
-}
 
 HttpParseError to_parse_error(const beast::error_code& code) {
     return code == http::error::header_limit ? HttpParseError::headers_too_large : HttpParseError::malformed;
