@@ -352,6 +352,7 @@ void Compaction::submit_archive_job(std::vector<Slice> entries, uint64_t log_byt
 void Compaction::commit() {
     auto job = std::make_unique<Job>();
     job->manifest = build_manifest();
+    job->appended = progress_.archives;
     constexpr uint64_t kStride = snapshot::SnapshotManifest::kRevisionsPerAttempt;
     job->manifest->revision = (next_revision_ + kStride - 1) / kStride * kStride;
     job->obsolete = take_obsolete();
@@ -407,8 +408,8 @@ void Compaction::drop_trimmed(Job& job, Index first_index) {
         const auto first = std::ranges::lower_bound(archives, first_index, {}, &snapshot::ArchiveInfo::last);
         return static_cast<size_t>(first - archives.begin());
     };
-    job.needed.current = current_;
-    const size_t count = (current_ ? count_trimmed(current_->archives) : 0) + count_trimmed(job.manifest->archives);
+    job.base = current_;
+    const size_t count = (current_ ? count_trimmed(current_->archives) : 0) + count_trimmed(job.appended);
     job.trimmed_count = std::min(count, job.archive_count() - 1);
     const State& state = applier_.state();
     if (job.has_sources() && state.keeping().is_active()) job.kept_topics = collect_kept_topics(state.topics());
@@ -477,7 +478,7 @@ bool Compaction::adopt_kept_files(const snapshot::SnapshotManifest& offered, siz
     return true;
 }
 
-/// Returns the manifest of the target, but with only the archives that the current snapshot lacks.
+/// Returns the manifest of the target, without its list of archives.
 snapshot::SnapshotManifest Compaction::build_manifest() const {
     const snapshot::CurrentManifest& current = context_.dir.current;
     snapshot::SnapshotManifest result;
@@ -495,7 +496,6 @@ snapshot::SnapshotManifest Compaction::build_manifest() const {
         file = current_ && contains_archive(current_->kept, file)
                    ? *snapshot::find_archive(current_->kept, file.first())
                    : unlisted_.at(file.name());
-    result.archives = progress_.archives;
     return result;
 }
 

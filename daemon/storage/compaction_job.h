@@ -49,8 +49,9 @@ struct Compaction::Job {
     uint64_t log_bytes = 0;
     std::vector<snapshot::ArchiveInfo> new_archives;
     // For committing:
-    /// The next manifest, but with only the archives that `needed.current` lacks. The job adds the other archives.
-    std::optional<snapshot::SnapshotManifest> manifest;
+    std::optional<snapshot::SnapshotManifest> manifest;  // the next manifest, without its list of archives
+    SharedManifest base;                                 // the current manifest, or null if there is none
+    std::vector<snapshot::ArchiveInfo> appended;         // the archives that follow those of `base`
     size_t trimmed_count = 0;   // the number of archives, counted as by archive_at(), that the next manifest omits
     bool is_disk_full = false;  // allows deleting trimmed archives before the manifest is written
     bool is_adoption = false;   // see Compaction::adopt_kept_files()
@@ -73,12 +74,11 @@ struct Compaction::Job {
         dropped.push_back(file.name());
     }
     bool has_sources() const { return !sources.empty() || trimmed_count != 0; }
-    size_t old_archive_count() const { return needed.current ? needed.current->archives.size() : 0; }
-    size_t archive_count() const { return old_archive_count() + manifest->archives.size(); }
-    /// Returns an archive by its number. The archives of the current snapshot precede those of `manifest`.
+    size_t old_archive_count() const { return base ? base->archives.size() : 0; }
+    size_t archive_count() const { return old_archive_count() + appended.size(); }
+    /// Returns an archive by its number. The archives of `base` precede those of `appended`.
     const snapshot::ArchiveInfo& archive_at(size_t number) const {
-        return number < old_archive_count() ? needed.current->archives[number]
-                                            : manifest->archives[number - old_archive_count()];
+        return number < old_archive_count() ? base->archives[number] : appended[number - old_archive_count()];
     }
     /// Returns the first entry in the archives of the next manifest.
     Index first_archived() const { return archive_at(trimmed_count).first(); }
@@ -135,7 +135,6 @@ struct Compaction::Job {
     Result<void> publish(io::Files& files, const std::list<std::string>& deletable) {
         TRY_VOID(check_replacements(files));
         snapshot::SnapshotManifest next = *manifest;
-        next.archives.clear();
         next.archives.reserve(archive_count() - trimmed_count);
         for (size_t i = trimmed_count; i < archive_count(); ++i) next.archives.push_back(archive_at(i));
         if (is_adoption) snapshot::update_archive_sizes(files, dir, next);  // the source's sizes may differ
