@@ -13,7 +13,6 @@
 
 namespace raftd::pb {
 class GatewayInfo;
-class GatewayLease;
 class Status;
 }  // namespace raftd::pb
 

@@ -16,7 +16,6 @@ struct FakeResponse {
     std::string body;
     io::HttpHeaders headers;
     bool begun = false, ended = false, aborted = false;
-    bool body_requested = false;
     uint64_t queued = 0;           // extra bytes to report as queued, to simulate a slow client
     uint64_t window = UINT64_MAX;  // the client accepts only this much of the body, and the rest is queued
 

@@ -134,8 +134,6 @@ public:
     std::function<void(const Packet&)> on_send;             // also called for blocked links
     uint64_t append_messages = 0;
     uint64_t changes_committed = 0;  // excludes joint configurations
-    /// Returns the latest committed configuration.
-    const Configuration& committed_members() const { return committed_config_.members; }
     size_t uncommitted_configs(const TestNode& member) const;
 
 private:

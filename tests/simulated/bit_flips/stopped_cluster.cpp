@@ -95,10 +95,6 @@ StoppedCluster::StoppedCluster() {
     for (SimStorage* disk : {&disks[kVictim], &state}) disk->crash(random, sim::CrashPolicy::keep_all());
 }
 
-const SimStorage& StoppedCluster::disk_of(const std::string& path) const {
-    return path.starts_with(kStateDir) ? state : disks[kVictim];
-}
-
 BitSpace::BitSpace(const StoppedCluster& stopped) {
     for (const SimStorage* disk : {&stopped.disks[kVictim], &stopped.state})
         for (const std::string& path : disk->durable_paths()) {

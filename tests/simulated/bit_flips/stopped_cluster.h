@@ -31,7 +31,6 @@ struct StoppedCluster {
     SimStorage state;
 
     StoppedCluster();
-    const SimStorage& disk_of(const std::string& path) const;
 };
 
 /// Numbers all bits in the victim's files.
