@@ -104,8 +104,8 @@ struct Client::Impl {
     client::Session session;
     Instant pumped_at{};
     std::vector<client::AppendReceipt> finished_appends;  // collected by append() and kept for poll()
-    std::vector<client::AppendReceipt> reported_appends;  // by the latest call to poll()
-    bool with_topic_names = true;                         // for new tails of the entire log
+    std::vector<client::AppendReceipt> reported_appends;  // the outcomes that the latest call to poll() reported
+    bool with_topic_names = true;                         // new tails of the entire log request topic names
     bool awaits_tail_start = true;                        // see client::Admin::start_tails_lazily()
 };
 
@@ -129,7 +129,7 @@ struct Tail::Impl {
     bool has_reported_failure = false;
     std::array<client::StreamRecord, 128> buffer;
     size_t index = 0, count = 0;        // next() has yet to return the records in [index, count)
-    std::vector<RecordHeader> headers;  // of the record that next() has returned last
+    std::vector<RecordHeader> headers;  // the headers of the record that next() has returned last
 };
 
 }  // namespace raftd

@@ -97,7 +97,7 @@ private:
     std::string request_;
     std::string precondition_;             // a serialized Request with only that field; empty if the call adds none
     bool has_precondition_ = false;        // the leader issued precondition_
-    proto::RequestProperties properties_;  // of `request_`
+    proto::RequestProperties properties_;  // the properties of `request_`
     bool is_in_doubt_ = false;
     bool accept_any_ = false;
     std::optional<LeaderResponse> response_;

@@ -15,7 +15,7 @@ public:
     /// The positions of a scope, as a linearizable request to the leader has reported them.
     struct Extent {
         Position first{1};  // 1 for a topic, because the leader does not know which of its positions were trimmed
-        Position end{1};    // after the last record
+        Position end{1};    // the position after the last record
     };
 
     /// `scope` must have an ID if it is a topic. For a pattern, `extent` is that of the log, and the locator always

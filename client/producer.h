@@ -31,7 +31,8 @@ public:
 
     State state() const { return state_; }
     bool is_open() const { return state_ == State::open; }
-    const ProducerInfo& info() const { return info_; }  // as of the last successful open
+    /// Returns the state of the producer as of the last successful open.
+    const ProducerInfo& info() const { return info_; }
     uint64_t id() const { return info_.id; }
     uint32_t epoch() const { return info_.epoch; }
     /// Returns true if another session may have used the producer between two epochs of this session. A

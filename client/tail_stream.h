@@ -74,7 +74,8 @@ public:
     /// to another topic, and a tail that resumes there needs accepted_loss().
     Position next_position() const { return next_; }
     Lsn accepted_loss() const { return tail_options_.accepted_loss; }
-    Position last_position() const { return last_; }  // of the last committed record, as of the last frame
+    /// Returns the position of the last committed record, as of the last frame.
+    Position last_position() const { return last_; }
     /// Returns the oldest available position if earlier records were trimmed and a start other than a number may have
     /// included them. For a pattern, returns accepted_loss() in that case. Otherwise returns 0. The result is final
     /// once the tail has returned a record or ended.

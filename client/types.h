@@ -95,26 +95,26 @@ enum class Refusal : uint8_t {
 
 /// The result of one append. Appends that were combined into one batch share its outcome and sequence number.
 struct AppendReceipt {
-    uint64_t ticket = 0;  // as returned by Session::submit()
+    uint64_t ticket = 0;  // the ticket that Session::submit() returned
     Outcome outcome = Outcome::refused;
     uint32_t count = 0;   // number of records in the append
     uint32_t offset = 0;  // number of records of other appends that precede them in the same batch
     /// If committed, the LSN of the first record; the other records follow consecutively. Is 0 in the rare
     /// case that the batch was resent after the cluster had forgotten its position.
     Lsn first_lsn{};
-    TopicId topic = kNoTopic;   // if the batch was sent to a topic, its ID
-    Position first_position{};  // like `first_lsn`, for the position in the topic; 0 without a topic
-    Term term{};                // if committed, the Raft term of the batch
-    uint64_t timestamp_ms = 0;  // if committed, the batch's time in milliseconds since the Unix epoch
+    TopicId topic = kNoTopic;   // the ID of the batch's topic, or kNoTopic
+    Position first_position{};  // the first record's position in the topic; 0 if unknown or without a topic
+    Term term{};                // the Raft term of a committed batch
+    uint64_t timestamp_ms = 0;  // a committed batch's time in milliseconds since the Unix epoch
     /// If committed, the time that the leader took to commit the batch. When one response acknowledges
     /// several batches, only the first has this value and the others have 0.
     Duration leader_latency{};
     bool is_duplicate = false;           // an earlier attempt had already committed the batch
     uint64_t producer = 0;               // ID of the producer that sent the batch; 0 if none
     uint64_t sequence = 0;               // the batch's sequence number within the producer
-    Refusal refusal = Refusal::other;    // if not committed, the category of the reason
-    uint64_t observed = 0;               // for Refusal::fenced and out_of_order; see SequencedAppender
-    Position next_position{};            // for Refusal::condition, the next position in the scope of the condition
+    Refusal refusal = Refusal::other;    // the reason why the batch was not committed
+    uint64_t observed = 0;               // the epoch after Refusal::fenced, or the last sequence after out_of_order
+    Position next_position{};            // the next position in the condition's scope, after Refusal::condition
     bool has_topic_condition = false;    // that scope is the topic instead of the entire log
     std::shared_ptr<const Error> error;  // set if not committed; may be shared between batches
     /// Returns the position of the first record of a committed append in `scope`, or 0 if it is no longer known.
@@ -129,13 +129,13 @@ struct BatchInfo {
     uint32_t count = 0;
     Term term{};
     uint64_t timestamp_ms = 0;
-    uint64_t body_checksum = 0;  // see EncodedBatch::body_checksum()
+    uint64_t body_checksum = 0;  // the result of EncodedBatch::body_checksum()
     Position first_position{};   // 0 if the batch has no topic or the position is no longer known
 };
 
 /// What the cluster knows about the batch with one sequence number of a producer.
 struct SequenceStatus : Resolution {
-    uint32_t count = 0;  // of a committed batch; 0 if no longer remembered
+    uint32_t count = 0;  // the number of records in a committed batch; 0 if no longer remembered
     ProducerInfo producer;
 };
 
@@ -176,13 +176,13 @@ inline bool is_reversed(const Location& from, const Location& to) {
 /// How far a tail of a set of topics has received one of them.
 struct TopicProgress {
     TopicId id = kNoTopic;
-    Position next{};  // of the first record that has not been received; initially the start
-    Position last{};  // of the topic's last record as of its latest batch, or 0 before its first batch
+    Position next{};  // the position of the first record that has not been received; initially the start
+    Position last{};  // the topic's last position as of its latest batch, or 0 before its first batch
 };
 
 /// The argument of Session::open_tail(). By default, the tail reads the entire log and then ends.
 struct TailRequest {
-    Location from = Location::first();  // with `follow`, waits if a number is beyond the end
+    Location from = Location::first();  // the start; with `follow`, it may be beyond the end
     std::optional<Position> to = {};    // the last record to read
     uint64_t to_ms = UINT64_MAX;        // the latest timestamp to read
     bool follow = false;                // wait for new records at the end of the log
@@ -198,7 +198,7 @@ struct TailRequest {
     Scope scope = {};                  // the name of a topic is looked up only if the scope has no ID
     bool with_topic_names = false;     // set StreamRecord::topic_name in a tail of the entire log
     bool with_deletions = false;       // collect the deletions for TailStream::take_deleted_topics()
-    bool by_record_time = false;       // see proto::kTailRecordTime
+    bool by_record_time = false;       // compare a start time with record times (proto::kTailRecordTime)
     /// If true, trimmed_before() also works for a tail of one topic that starts at a time. That costs one more read.
     bool with_trim_check = false;
     /// With `follow`, whether to wait until a missing topic is created; see Location::in_new_topic(). A tail never
@@ -224,11 +224,11 @@ struct StreamRecord {
     Term term{};                // the Raft term in which the record was appended
     uint64_t timestamp_ms = 0;  // append time in milliseconds since the Unix epoch
     TopicId topic = kNoTopic;   // kNoTopic if the record has no topic
-    Position position{};        // within the topic
+    Position position{};        // the record's position in its topic
     /// Is empty if the record has no topic, its topic was deleted, or the tail does not provide names.
     std::string_view topic_name = {};
-    ByteView metadata = {};    // for RecordMetadata::decode(); empty if the record has no metadata
-    int64_t base_time_ms = 0;  // what RecordMetadata::time_delta_ms is relative to
+    ByteView metadata = {};    // the input of RecordMetadata::decode(); empty if the record has no metadata
+    int64_t base_time_ms = 0;  // the time to which RecordMetadata::time_delta_ms is relative
 
     /// Returns the record's position in `scope`, which must contain the record.
     Position position_in(const Scope& scope) const { return scope.position_of(lsn, position); }

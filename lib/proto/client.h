@@ -68,7 +68,7 @@ struct AppendResponse {
     uint32_t size;
     uint32_t count;
     uint64_t leader;             // ID of the presumed leader, or 0 if unknown
-    uint64_t commit_latency_ns;  // from receipt to commit of the first item's batch; 0 if not reported
+    uint64_t commit_latency_ns;  // the time from receipt to commit of the first item's batch; 0 if not reported
 };
 /// The result of the AppendRequest that was sent on `stream`.
 struct AppendResponseItem {
@@ -82,12 +82,12 @@ static_assert(sizeof(AppendResponse) == 24 && sizeof(AppendResponseItem) == 32);
 
 /// Selects the start position of a tail and the meaning of TailOpen::value.
 enum class TailFrom : uint32_t {
-    lsn = 0,      // at LSN `value`; with kTailFollow, waits if that LSN is beyond the end
-    first = 1,    // at the oldest available record
-    end = 2,      // after the last record
-    last_n = 3,   // `value` records before the end
-    index = 4,    // at the entry with index `value`; used to resume an interrupted stream
-    time_ms = 5,  // at the first record whose timestamp is at least `value`
+    lsn = 0,      // Starts at LSN `value`. With kTailFollow, waits if that LSN is beyond the end.
+    first = 1,    // Starts at the oldest available record.
+    end = 2,      // Starts after the last record.
+    last_n = 3,   // Starts `value` records before the end.
+    index = 4,    // Starts at the entry with index `value`, in order to resume an interrupted stream.
+    time_ms = 5,  // Starts at the first record whose timestamp is at least `value`.
 };
 /// TailOpen flag: wait for new records at the end of the log.
 inline constexpr uint32_t kTailFollow = 1;
@@ -144,13 +144,13 @@ struct PatternTailOpen {
 /// One topic in the request for a tail with kTailTopicSet.
 struct TopicStart {
     TopicId topic;
-    Position position;  // of the first record to send
+    Position position;  // the position of the first record to send
 };
 /// Grants a tail additional flow-control credit.
 struct TailCredit {
     uint32_t size;
     uint32_t reserved;
-    uint64_t bytes;  // added to the remaining credit
+    uint64_t bytes;  // the amount that is added to the remaining credit
 };
 /// Cancels the tail identified by the frame's `stream`.
 struct TailClose {
@@ -199,7 +199,7 @@ struct PatternData {
     uint64_t batch_count;
     Lsn next;           // all requested records before this LSN were sent; 0 until the requested time is reached
     Lsn last;           // the log's last LSN
-    Lsn accepted_loss;  // to present when resuming at `next`
+    Lsn accepted_loss;  // the value to present when resuming at `next`
 };
 /// Carries batches of a set of topics. The struct is followed, within `size`, by one PatternBatch per entry and then by
 /// one u64 per entry, which is the last position of the entry's topic. Everything after the struct consumes credit.

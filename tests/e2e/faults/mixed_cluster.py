@@ -24,7 +24,7 @@ from tests.harness.cluster import BASE_PORT, TIMEOUT, running, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.saver import Saver
 
-HTTP_PORT, KAFKA_PORT = BASE_PORT + 200, BASE_PORT + 250  # of the first gateway
+HTTP_PORT, KAFKA_PORT = BASE_PORT + 200, BASE_PORT + 250  # These are the ports of the first gateway.
 OUT_OF_RANGE, UNKNOWN_TOPIC, TIMED_OUT, TOPIC_DENIED, GROUP_DENIED, WRONG_TOKEN = 1, 3, 7, 29, 30, 58
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
@@ -100,8 +100,8 @@ class MixedCluster(KafkaCluster):
         super().__init__(nodes, start=False, flags=["--tls"])
         self.pids, self.saver, self.idle = {}, None, collections.defaultdict(list)
         self.cleanup = contextlib.ExitStack()
-        self.tokens = {}  # by tenant
-        self.victim = None  # the name of the member that the current fault affects
+        self.tokens = {}  # The keys are the tenants.
+        self.victim = None  # The current fault affects the member with this name.
 
     def __enter__(self):
         super().__enter__()
@@ -158,7 +158,7 @@ class MixedCluster(KafkaCluster):
         """Reuses connections, so that they outlive topics, and so that a paused gateway receives requests."""
         try:
             connection = self.idle[port, token].pop()
-            while not connection.sock or select.select([connection.sock], [], [], 0)[0]:  # closed by the gateway
+            while not connection.sock or select.select([connection.sock], [], [], 0)[0]:  # The gateway has closed it.
                 connection.close()
                 connection = self.idle[port, token].pop()
         except IndexError:
