@@ -37,10 +37,9 @@ This page is generated from the files in `gateway/api/`. Edit those files to cha
 
 ## Authentication and permissions
 
-A gateway without a certificate listens only on loopback and does not authenticate callers. It accepts requests whose
-`Host` header is `localhost`, a loopback address or a name in the `hosts` setting. Web pages from other origins cannot
-write unless you allow their origin. [Configuring the gateway](../guides/gateway.md) describes these settings, as
-well as quotas, upload timeouts and proxies.
+A gateway without a certificate does not authenticate callers, and by default listens only on loopback. It checks the
+`Host` header, and web pages from other origins cannot write unless you allow their origin.
+[Configuring the gateway](../guides/gateway.md) describes these settings, as well as quotas, timeouts and proxies.
 
 A gateway [with a certificate](../guides/running.md#http-access) serves HTTPS and can listen on any address. Callers
 must authenticate with a bearer token or a client certificate, each of which grants a set of permissions:
@@ -235,10 +234,8 @@ and number your batches. You can then resend a batch through any gateway, and th
    after that. If another client has taken the name, the response is 409 `fenced` and that client keeps the name.
 
 The `key` proves that the producer was opened over HTTP and in this cluster. After a restore from a backup, requests
-with an old key fail with 409 `wrong_cluster`. In a cluster with TLS, keys and receipts are signed with a secret that
-`raftctl` derives from the client certificate authority (CA) and stores in each `gate.key`. Replacing that CA
-invalidates them. Without TLS, callers are not authenticated and keys can be forged, so keys only guard against
-mistakes.
+with an old key fail with 409 `wrong_cluster`. With TLS, keys and receipts are valid only as long as the gateways keep
+their [signing secret](../guides/gateway.md#the-signing-secret).
 
 Responses that contain records, topics, cursors, checkpoints or the retention policy include a `Raftd-Cluster` header
 with the first eight digits of the cluster's ID. If that value changes, LSNs and topic IDs from earlier responses may
