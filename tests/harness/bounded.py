@@ -33,7 +33,7 @@ class Settings:
         return self.retention + ARCHIVE_BYTES + MIB
 
     def disk_max(self):
-        """Returns a member's disk bound from "Disk and memory requirements" in docs/reference/operations.md."""
+        """Returns a member's disk bound, which is two segments below the formula in docs/reference/operations.md."""
         wal = max(2 * self.wal_keep, self.wal_keep + self.transfer_keep)
         return self.retention + wal + 6 * ARCHIVE_BYTES + 3 * self.segment + 64 * MIB
 
