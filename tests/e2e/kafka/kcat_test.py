@@ -123,7 +123,11 @@ class Interfaces(unittest.TestCase):
             self.skipTest("NOT TESTED: Kafka groups in the dashboard (chromium-headless-shell is not installed)")
         with Browser() as browser:
             browser.open(self.cluster.url() + "/")
-            row = browser.wait(f"{CURSOR_ROWS}.find((cells) => cells[0].includes('sender'))", "the group on the page")
+            # Once the groups have loaded, the page lists a group's cursors only while that group is selected.
+            button = "[...document.querySelectorAll('#groups button')].find((b) => b.textContent === 'sender')"
+            browser.wait(f"Boolean({button})", "the group on the page")
+            browser.run(f"{button}.click()")
+            row = browser.wait(f"{CURSOR_ROWS}.find((cells) => cells[0].includes('sender'))", "the group's cursor")
         self.assertEqual(row[:3], ["kafka/sender in mail", "4", "7"])
 
 
