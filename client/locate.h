@@ -33,7 +33,7 @@ Result<Start> find_start(Client& client, const Location& location, const Scope& 
 /// The result of find_record().
 struct FoundRecord {
     Position available{};  // the requested position or, if that was trimmed, the first available position
-    Lsn lsn{};             // the LSN of the first record from the position on; 0 if it was trimmed or is the end
+    Lsn lsn{};  // of the first record at or after the position; 0 if the position was trimmed or is at the end
 };
 
 /// Reads the record at `position` in `scope`. Fails with the errors of a tail, except that a position outside the scope
