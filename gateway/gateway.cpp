@@ -190,13 +190,16 @@ void Gateway::set_tokens(Result<conf::Tokens> tokens) {
 /// the table is in effect.
 void Gateway::update_tokens(Instant now) {
     TokenVerifier& tokens = auth_->tokens;
-    const bool was_current = tokens.is_current();
+    const TokenFreshness before = tokens.freshness();
     if (tokens.set_table(registration_.tokens())) on_tokens_changed();
     if (tokens.set_freshness(registration_.token_freshness(now)) || now >= retry_unverified_at_) retry_unverified();
     // A follower may still deliver new records, while no revocation can reach this gateway.
-    if (was_current && !tokens.is_current())
+    if (before.is_current && !tokens.is_current())
         end_streams([](const RequestHandler& handler) { return handler.needs_current_token; },
                     "the gateway cannot reach the cluster's leader");
+    if (before.is_known && !tokens.freshness().is_known)
+        end_streams([](const RequestHandler& handler) { return handler.token_id != 0; },
+                    "the gateway is not registered with the cluster's leader");
 }
 
 void Gateway::on_tokens_changed() {

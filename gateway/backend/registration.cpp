@@ -126,7 +126,8 @@ void Registration::on_refusal(const Error& cause, Instant now) {
     if (state_ == State::live) expires_at_ = now;
     if (state_ == State::joining || state_ == State::unsupported)
         state_ = is_unsupported ? State::unsupported : State::joining;
-    if (state_ == State::unsupported) confirmed_at_ = call_.sent_at();
+    // A gateway that the leader refuses can still read new records, but no revocation will ever reach it.
+    confirmed_at_ = state_ == State::unsupported ? call_.sent_at() : kDistantPast;
     if (std::exchange(last_refusal_, cause.message) == cause.message || log_ == nullptr) return;
     if (is_unsupported)
         LogLine(*log_, LogLevel::warn, "not_registered")(

@@ -137,6 +137,22 @@ class Tokens(unittest.TestCase):
                 os.kill(pid, signal.SIGCONT)
             self.assertEqual(status(cluster.dir, token), 200)
 
+    def test_the_gateway_of_a_removed_member_accepts_no_token(self):
+        """The gateway can still read from the other members, but it would never learn of a revocation."""
+        with Cluster(1, flags=["--tls"]) as cluster:
+            token, directory = create(cluster.dir, "alice"), cluster.work / "machine2"
+            add = ["member", "add", "n2", "--learner", "--peer", f"127.0.0.1:{BASE_PORT + 5}"]
+            cluster.run(*add, "--prepare-dir", directory)
+            raftctl("start", "--wait", "ready", cwd=directory)
+            cluster.run(*add)
+            until(lambda: status(directory, token, name="n2") == 200, "the new gateway registers")
+            with send(directory, token, "/v1/records?stale&follow", "n2") as stream:
+                self.assertEqual(stream.status, 200)
+                cluster.run("member", "remove", "n2", "--yes")
+                cluster.run("token", "revoke", "alice")
+                until(lambda: status(directory, token, "/v1/records?stale", "n2") == 503, "the token stops working")
+                self.assertRaises((http.client.IncompleteRead, ConnectionError, ssl.SSLError), stream.read)
+
     def test_below_level_3_the_file_is_edited(self):
         with Cluster(1, start=False) as cluster:
             shutil.rmtree(cluster.dir)
