@@ -217,12 +217,16 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     link.reason = Reason::none;
     link.last_attempt = "ok";
     has_connected_ = true;
-    if (accept.record_bytes_max() != 0) limits_ = {accept.record_bytes_max(), accept.batch_bytes_max()};
-    lowest_limits_ = {std::min(lowest_limits_.record_bytes_max, limits_.record_bytes_max),
-                      std::min(lowest_limits_.batch_bytes_max, limits_.batch_bytes_max)};
     if (accept.leader() != 0 && (accept.leader_term() == 0 || accept.leader_term() >= leader_term_)) {
         leader_ = NodeId{accept.leader()};
         leader_term_ = std::max(leader_term_, accept.leader_term());
+    }
+    if (accept.record_bytes_max() != 0) {
+        // Only the leader enforces its limits. Another member may not have applied the feature level that raises them.
+        if (const Link* leader = ready_leader(); leader == nullptr || leader->id == link.id)
+            limits_ = {accept.record_bytes_max(), accept.batch_bytes_max()};
+        lowest_limits_ = {std::min<uint64_t>(lowest_limits_.record_bytes_max, accept.record_bytes_max()),
+                          std::min<uint64_t>(lowest_limits_.batch_bytes_max, accept.batch_bytes_max())};
     }
     election_timeout_ = milliseconds(static_cast<int64_t>(std::min<uint64_t>(accept.election_timeout_ms(), 60'000)));
     if (accept.config_index() < config_index_) return;  // the member's view is out of date

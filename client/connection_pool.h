@@ -145,7 +145,7 @@ public:
     /// Closes the connection of `link`, records the error and schedules the next attempt with backoff.
     void fail(Link& link, Instant now, Errc code, std::string_view description, Reason reason = Reason::none);
 
-    /// Returns the limits from the latest handshake.
+    /// Returns the leader's limits while the leader is connected, and otherwise those from the latest handshake.
     const Limits& limits() const { return limits_; }
     /// Returns the lowest limits from all handshakes, in case the members have different settings.
     const Limits& lowest_limits() const { return lowest_limits_; }

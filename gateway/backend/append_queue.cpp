@@ -85,7 +85,7 @@ void AppendQueue::abandon(uint64_t ticket) {
 
 void AppendQueue::set_signing_secret(std::string secret) {
     signing_secret_ = std::move(secret);
-    if (cluster_) cluster_->signer.set_secret(signing_secret_);
+    if (signer_) signer_->set_secret(signing_secret_);
 }
 
 bool AppendQueue::is_backlogged() const { return queued_bytes_ >= options_.window_bytes / 2; }
@@ -271,10 +271,8 @@ void AppendQueue::handle(io::Event& event) {
         lane->current.session->handle(event);
     }
     sequenced_.appender.handle(event);
-    if (const client::ConnectionPool& links = plain_.current.session->pool(); links.has_connected()) {
-        if (!cluster_) cluster_.emplace(ClusterFacts{{}, Signer(*links.cluster(), links.genesis(), signing_secret_)});
-        cluster_->limits = links.limits();
-    }
+    if (const client::ConnectionPool& links = plain_.current.session->pool(); links.has_connected() && !signer_)
+        signer_.emplace(*links.cluster(), links.genesis(), signing_secret_);
     collect_results();
 }
 

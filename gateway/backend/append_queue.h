@@ -56,10 +56,8 @@ public:
     void set_read_deadline(Instant when) { read_deadline_ = when; }
     Instant read_deadline() const { return read_deadline_; }
 
-    /// Returns the cluster's limits, or nullptr until a member has responded.
-    const client::Limits* limits() const { return cluster_ ? &cluster_->limits : nullptr; }
     /// Returns the cluster's signer, or nullptr until a member has responded.
-    const Signer* signer() const { return cluster_ ? &cluster_->signer : nullptr; }
+    const Signer* signer() const { return signer_ ? &*signer_ : nullptr; }
     /// Replaces the secret with which signer() signs.
     void set_signing_secret(std::string secret);
     /// Describes the state of the connections to the members, for use in an error message.
@@ -119,11 +117,6 @@ private:
         Shares shares = {};
         bool is_idle() const { return queue.empty() && in_flight.empty(); }
     };
-    /// What is known once a member has responded.
-    struct ClusterFacts {
-        client::Limits limits;
-        Signer signer;
-    };
 
     static void insert_fairly(Queue& queue, QueuedBatch batch);
     LaneSession open_session();
@@ -155,7 +148,7 @@ private:
     std::map<TopicId, ConditionInFlight> conditions_;
     SequencedLane sequenced_;
     std::string signing_secret_;
-    std::optional<ClusterFacts> cluster_;
+    std::optional<Signer> signer_;  // set once a member has responded
     /// Has each ticket that is neither released nor abandoned, with its outcome once the batch is decided.
     std::map<uint64_t, std::optional<client::AppendReceipt>> results_;
     uint64_t last_ticket_ = 0, queued_bytes_ = 0;

@@ -302,17 +302,17 @@ private:
         context_.http.read_body(id_);
     }
 
-    /// Starts processing the body once the cluster's size limits are known. A new gateway learns the limits
-    /// from the first member that responds. Returns false if the request has to keep waiting.
+    /// Starts processing the body once the cluster's size limits are known. They come from the session for queries,
+    /// because its heartbeats keep it connected to the leader. Returns false if the request has to keep waiting.
     bool try_start(Instant now) {
-        const client::Limits* limits = context_.append_queue.limits();
-        if (limits == nullptr) {
+        if (context_.append_queue.signer() == nullptr || !context_.session.pool().has_connected()) {
             if (now >= start_deadline_)
                 error_ = to_http_error(error(Errc::unreachable, context_.append_queue.connection_summary()));
             return now >= start_deadline_;
         }
-        record_bytes_max_ = limits->record_bytes_max;
-        batch_bytes_max_ = is_atomic_ ? limits->batch_bytes_max : limits->combined_bytes_max();
+        const client::Limits& limits = context_.session.pool().limits();
+        record_bytes_max_ = limits.record_bytes_max;
+        batch_bytes_max_ = is_atomic_ ? limits.batch_bytes_max : limits.combined_bytes_max();
         // A line has room for the largest record and the largest headers in Base64.
         splitter_.emplace(framing_, is_json_ ? record_bytes_max_ / 3 * 4 + (96u << 10) : record_bytes_max_);
         if (batch_id_) error_ = context_.append_queue.signer()->check_key(batch_id_->producer, key_);

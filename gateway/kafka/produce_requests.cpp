@@ -122,8 +122,6 @@ public:
     Produce& operator=(const Produce&) = delete;
 
     static void start(const std::shared_ptr<Produce>& self) {
-        // Only a member can report the size limits, so the first request waits for a lookup in any case.
-        if (self->queue_.limits() == nullptr) self->missing_.emplace(kAllTopic);
         self->exchange_.look_up(std::move(self->missing_), [self](const Result<TopicListing>& listing) {
             self->resolve(listing);
             self->exchange_.await([self](Instant now) { return self->run(now); });
@@ -352,12 +350,10 @@ private:
 
     /// Sets decoded_ and returns true. Returns false if the item has to wait, or after failing an invalid item.
     bool decode(Item& item) {
-        const client::Limits& limits =
-            queue_.limits() != nullptr ? *queue_.limits() : exchange_.backend.session.pool().limits();
         if (in_flight_bytes_ >= kRequestInFlightBytes ||
-            !exchange_.acquire_buffer(decoded_bytes_max(item.records, limits)))
+            !exchange_.acquire_buffer(decoded_bytes_max(item.records, client_.limits)))
             return false;
-        DecodedBatch decoded = decode_batch(item.records, limits);
+        DecodedBatch decoded = decode_batch(item.records, client_.limits);
         item.fail(std::move(decoded.failure));
         item.lacks_key = decoded.lacks_key;
         if (!item.has_failed()) decoded_ = std::move(decoded);

@@ -16,7 +16,7 @@ import zlib
 
 from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster
-from tests.harness.kafka_wire import crc32c
+from tests.harness.kafka_wire import Client, crc32c, encode_batch
 
 MIB = 1 << 20
 PRODUCE, FETCH, OFFSET_COMMIT, OFFSET_FETCH, JOIN_GROUP, HEARTBEAT, SYNC_GROUP = 0, 1, 8, 9, 11, 12, 14
@@ -285,6 +285,21 @@ class WithTls(GatewayCase):
         self.assertTrue(self.can_authenticate(self.connect(), other))
         connections[0].close()
         until(lambda: self.http_status(greedy) == 200, "the gateway releases the closed connection's quota")
+
+
+class DifferentLimits(unittest.TestCase):
+    def test_a_gateway_applies_the_batch_limit_of_the_leader(self):
+        """A member also reports a lower limit while it has not applied the command that raises the feature level."""
+        with KafkaCluster(2, start=False) as cluster:
+            cluster.configure("n1", "raft", batch_bytes_max="4KiB")
+            cluster.run("start")
+            cluster.run("transfer-leader", "n2")
+            cluster.run("topic", "create", "t")
+            cluster.run("restart", "n1")
+            records = [(None, "x" * 3000)] * 2
+            Client([cluster.brokers()["n1"]]).call("Produce", None, -1, 5000, [["t", [[0, encode_batch(records)]]]])
+            body = "\n".join(value for _, value in records).encode()
+            urllib.request.urlopen(cluster.url() + "/v1/records?topic=t&format=lines&atomic", body, TIMEOUT).close()
 
 
 if __name__ == "__main__":
