@@ -74,6 +74,15 @@ std::optional<ExitCode> erase_if_requested(const Context& context, ClusterConnec
     return std::nullopt;
 }
 
+/// Fails if the credential is limited to patterns. Such a credential may trim its topics, but cannot erase, and cannot
+/// read the retention rules either.
+Result<void> check_may_erase(Client& client) {
+    const auto retention = client.retention();
+    if (retention || retention.error().code != Errc::denied) return {};
+    return wrap_error(retention.error(), Errc::denied, "cannot erase: " + retention.error().message,
+                      "omit --erase, or use a credential that was created with --permissions admin");
+}
+
 Result<ExitCode> run_erase(const Context& context, const TrimOptions& options) {
     TRY(connection, connect(context));
     if (auto exit = confirm(context, connection.cluster, options.confirm, {})) return *exit;
@@ -88,6 +97,7 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     TRY(location, parse_location_argument(options.before, "raftctl trim"));
     TRY(connection, connect(context));
     Client& client = connection.client;
+    if (options.erase) TRY_VOID(check_may_erase(client));
     const auto scope = find_scope(context, client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
     const auto position = resolve_location(context, client, *scope, location, options.before);

@@ -111,6 +111,7 @@ class Sharing(unittest.TestCase):
         self.assertIsNone(json.loads(run("topic describe old -o json").stdout)["first_position"])
         for line in ("trim --topic old --before 2", "topic delete old"):
             self.assertIn("--yes", run(line, check=2).stderr)
+        self.assertIn("cannot erase", run("trim --topic old --before end --erase --yes", check=DENIED).stderr)
         self.assertIsNone(json.loads(run("trim --topic old --before 2 --yes -o json").stdout)["overtaken_cursors"])
         self.assertEqual(self.cluster.run("tail", "--topic", "old").stdout, "b\n")
         run("topic delete old --yes")
