@@ -295,7 +295,6 @@ class DifferentLimits(unittest.TestCase):
             cluster.run("start")
             cluster.run("transfer-leader", "n2")
             cluster.run("topic", "create", "t")
-            cluster.run("restart", "n1")
             records = [(None, "x" * 3000)] * 2
             Client([cluster.brokers()["n1"]]).call("Produce", None, -1, 5000, [["t", [[0, encode_batch(records)]]]])
             body = "\n".join(value for _, value in records).encode()
