@@ -452,7 +452,7 @@ bool TailStream::is_held_back(const ConnectionPool::Pong& pong) const {
 }
 
 /// Leaves a member that is silent, is behind or would never send new records, unless the caller has named the member.
-/// Also moves to the preferred member once a ping has shown it to be current.
+/// Also moves to the preferred member once a ping has shown it to be current, and away from that member if it hangs.
 void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
     const bool can_move = tail_options_.member.empty();
     pool_.watch(link, can_move && !failover_.is_link_slow ? pool_.silence_timeout() : ConnectionPool::kNoTimeout);
@@ -463,6 +463,12 @@ void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
             pool_.ping_if_due(*preferred, kDistantPast, now);
         else if (!preferred->pinged && now < preferred->pong.at + pool_.silence_timeout() / 4)
             return retry(now, Errc::unavailable, display_name(&link) + " was left for the preferred member");
+    }
+    // A member whose reads hang still responds to pings, so every new tail would time out on the preferred member.
+    const bool is_overdue = !tail_options_.follow && now >= progress_.at + options_.timeout / 2;
+    if (is_overdue && preferred == &link && !std::exchange(failover_.is_link_slow, true)) {
+        progress_.at = now;  // the next member gets the entire timeout, because the search may just be long
+        return retry(now, Errc::unavailable, display_name(&link) + " did not send records in time");
     }
     if (!can_move || !tail_options_.follow) return;
     // Other traffic on the connection says nothing about the member's log.

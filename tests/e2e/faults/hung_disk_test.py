@@ -9,8 +9,9 @@ import re
 import subprocess
 import unittest
 
-from tests.harness import stopped_thread
+from tests.harness import kafka_wire, stopped_thread
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, until, verify
+from tests.harness.kafka import KafkaCluster
 
 MIB = 1 << 20
 DISK = "raftd-disk"
@@ -126,6 +127,25 @@ class HungDisk(unittest.TestCase):
         for name in cluster.names:
             cluster.run("wait", "caught-up", name)
         verify(cluster, load.writers)
+
+
+@long_tier
+class HungReads(unittest.TestCase):
+    def test_a_gateway_fetches_from_another_member_if_the_reads_of_its_own_member_hang(self):
+        if reason := stopped_thread.skip_reason():
+            self.skipTest(f"NOT TESTED: hung reads (cannot stop a thread: {reason})")
+        with KafkaCluster(2) as cluster:
+            cluster.run("retention", "set", "--topic", "t", "--forever")
+            cluster.run("append", "--topic", "t", "old")
+            cluster.run("trim", "--before", "end", "--erase", "--yes")  # leaves the record only in a kept file
+            cluster.run("tail", "--topic", "t", "--member", "n1")  # starts the thread
+            connection = kafka_wire.Connection(cluster.brokers()["n1"].split(":"))
+            self.addCleanup(connection.close)
+            errors, partitions = set(), [["t", [[0, -1, 0, -1, -1, MIB]]]]
+            with stopped_thread.held(cluster.pid("n1"), "raftd-read"):
+                response = connection.call("Fetch", [-1, 0, 1, MIB, 0, 0, -1, partitions, [], ""], errors)
+            self.assertEqual(errors, set())
+            self.assertEqual(kafka_wire.decode_batches(response[2][0][1][0][-1])[0], [(0, None, "old")])
 
 
 if __name__ == "__main__":
