@@ -85,6 +85,18 @@ Result<GroupOffsets> read_idle_offsets(Client& client, const std::string& name) 
     return std::move(group.offsets);
 }
 
+/// Returns the error for a failure after `done` of `total` offsets have been changed. The codes for an unavailable
+/// cluster would promise that nothing was changed.
+Error partial_change_error(const Error& cause, size_t done, size_t total) {
+    const bool is_outage = cause.code == Errc::unavailable || cause.code == Errc::unreachable;
+    const Errc code = is_outage ? Errc::unknown : cause.code;
+    const char* const bound = code == Errc::unknown ? "at least" : "only";
+    const std::string progress = done == total ? "changed all offsets, but cannot check whether a consumer joined"
+                                               : fmt::format("changed {} {} of {} offsets", bound, done, total);
+    return wrap_error(cause, code, progress + ": " + (is_interrupted() ? "interrupted" : cause.message),
+                      "raftctl group list; then repeat the command");
+}
+
 /// Stores each of `targets`, or removes the cursor if the target has no offset.
 Result<void> change_offsets(Client& client, const std::string& name, const GroupOffsets& targets) {
     const std::string cursor = std::string(kGroupCursorPrefix) + name;
@@ -95,21 +107,17 @@ Result<void> change_offsets(Client& client, const std::string& name, const Group
         const Result<void> changed =
             target.offset ? client.set_cursor(cursor, client::in_scope(position, target.scope), {.topic = target.scope})
                           : client.delete_cursor(cursor, target.scope);
-        if (!changed && done == 0) return changed;
-        if (!changed)
-            return wrap_error(
-                changed.error(), changed.error().code,
-                fmt::format("changed only {} of {} offsets: {}", done, targets.size(), changed.error().message),
-                "repeat the command");
+        if (!changed) return done == 0 ? changed.error() : partial_change_error(changed.error(), done, targets.size());
         ++done;
     }
     // A member is stored before it can fetch offsets, so this read detects every consumer that may have an old one.
-    TRY(group, read_group(client, name));
+    const Result<GroupDetails> group = read_group(client, name);
+    if (!group) return partial_change_error(group.error(), done, targets.size());
     const bool is_intact = std::ranges::all_of(targets, [&](const auto& target) {
-        const auto found = group.offsets.find(target.first);
-        return target.second.offset == (found == group.offsets.end() ? std::nullopt : found->second.offset);
+        const auto found = group->offsets.find(target.first);
+        return target.second.offset == (found == group->offsets.end() ? std::nullopt : found->second.offset);
     });
-    if (is_intact && (!group.summary || group.summary->members == 0)) return {};
+    if (is_intact && (!group->summary || group->summary->members == 0)) return {};
     return error(Errc::conflict, fmt::format("a consumer used group {} while its offsets were being changed", name),
                  "stop the consumers and repeat the command");
 }

@@ -84,7 +84,7 @@ std::string help_exit_codes() {
            "2    invalid usage, configuration or input\n"
            "3    unreachable: no endpoint responded; nothing was sent\n"
            "4    unavailable: no leader, no quorum, busy or disk full; nothing was changed\n"
-           "5    unknown outcome: an append may have been committed; see append --resolve\n"
+           "5    unknown outcome: a change may have taken effect; see append --resolve\n"
            "6    not found, trimmed, or past the end of the log\n"
            "7    conflict: already exists, in use, condition not met, or fenced\n"
            "8    corruption or mismatch found\n"

@@ -4,15 +4,17 @@ partition or race with a running consumer."""
 import base64
 import json
 import os
+import select
 import signal
 import socket
 import struct
 import subprocess
+import threading
 import time
 import unittest
 import urllib.request
 
-from tests.harness.cluster import TIMEOUT, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, TIMEOUT, long_tier, main, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.terminal import run_on_tty
 
@@ -163,6 +165,38 @@ class LimitedCredentials(GroupTest):
         self.assertEqual(self.offsets("shop-g"), [("bank-a", 0, 0), ("shop-a", 0, 0), ("shop-a", 1, 1)])
         cluster.run("group", "delete", "shop-g", "--yes", *shop)
         self.assertEqual(self.offsets("shop-g"), [("bank-a", 0, 0)])
+
+
+@long_tier
+class Outage(GroupTest):
+    def relay_until_partitions(self, listener, count):
+        """Forwards one connection to the member. Kills the member instead of sending it a request once only `count`
+        partitions have an offset."""
+        with listener.accept()[0] as client, socket.create_connection(("127.0.0.1", BASE_PORT + 100)) as member:
+            while True:
+                source = select.select([member, client], [], [])[0][0]
+                data = source.recv(1 << 16)
+                if not data:
+                    return
+                if source is client and sum(group["partitions"] for group in self.over_http()["groups"]) == count:
+                    listener.close()
+                    self.cluster.kill("n1")
+                    return
+                (member if source is client else client).sendall(data)
+
+    def test_a_command_that_has_changed_offsets_does_not_report_that_nothing_was_changed(self):
+        self.cluster = cluster = self.enterContext(KafkaCluster(1))
+        cluster.run("topic", "create", "t", "t:1")
+        for remaining, message in ((1, "changed at least 1 of 2 offsets"), (0, "changed all offsets")):
+            cluster.run("start")
+            cluster.run("group", "reset", "g", "first", "--topic", "t", "--yes")
+            with socket.create_server(("127.0.0.1", BASE_PORT + 150)) as listener:
+                relay = threading.Thread(target=self.relay_until_partitions, args=(listener, remaining), daemon=True)
+                relay.start()
+                done = cluster.run("group", "delete", "g", "--yes", "--endpoint", f"127.0.0.1:{BASE_PORT + 150}",
+                                   "--timeout", "5s", check=5)
+                relay.join()
+            self.assertIn(message, done.stderr)
 
 
 @long_tier
