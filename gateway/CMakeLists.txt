@@ -25,6 +25,7 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         http/topic_selector.cpp
         kafka/admin_requests.cpp
         kafka/backlog.cpp
+        kafka/backlog_planner.cpp
         kafka/brokers.cpp
         kafka/codec.cpp
         kafka/compression.cpp

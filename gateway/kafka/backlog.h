@@ -1,6 +1,6 @@
 // Reads the records of the partitions that a consumer is catching up on, in one pass over the log, and sorts them into
 // a record batch per partition (docs/decisions/0051-topic-sets.md). The batches are filled between fetches as well, so
-// that encoding overlaps with the consumer's work. gateway/kafka/fetch_requests.cpp chooses the partitions.
+// that encoding overlaps with the consumer's work. gateway/kafka/backlog_planner.h chooses the partitions.
 // Single-threaded.
 #pragma once
 

@@ -8,7 +8,7 @@
 
 #include "base/kafka_numbers.h"
 #include "base/random.h"
-#include "gateway/kafka/backlog.h"
+#include "gateway/kafka/backlog_planner.h"
 #include "gateway/kafka/coordinator.h"
 #include "gateway/kafka/topic_config.h"
 
@@ -79,28 +79,6 @@ struct BatchKey {
     auto operator<=>(const BatchKey&) const = default;
 };
 
-/// A connection's position in a partition that it fetches.
-struct PartitionReader {
-    std::optional<TopicId> topic = {};  // empty until the partition has been looked up
-    Position next{};                    // the position that the next fetch is expected to request
-    Position end{};                     // all earlier positions are committed
-    int64_t log_start_offset = kNoOffset;
-    std::shared_ptr<TailFanout::Channel> channel = {};
-    uint64_t bytes_max = 0;  // the limit on the partition's batch in the last fetch that requested it
-    /// The value of Client::fetch_count in the last fetch that returned records, and in the last that requested them.
-    uint64_t served_in = 0, requested_in = 0;
-    Instant requested_at{};
-    uint64_t cohort = 0;       // is equal for the readers that the client has requested together
-    uint64_t passed_over = 0;  // how many fetches have returned only other records since this reader fell behind
-
-    /// Returns true if the shared tail can serve the next record.
-    bool is_shared() const { return channel && channel->can_serve(next); }
-    /// Returns true if the next record is known to be committed.
-    bool is_behind() const { return topic && next < end; }
-    /// Returns true if the next record has to come from the connection's Backlog.
-    bool needs_backlog() const { return is_behind() && !is_shared(); }
-};
-
 /// The client at the other end of a connection.
 struct Client {
     Client(const Backend& backend, std::string name)
@@ -129,27 +107,20 @@ struct Client {
     std::shared_ptr<client::BatchSeries> series = std::make_shared<client::BatchSeries>();
     bool has_stale_topic = false;  // `series` has failed because a batch had the ID of a deleted topic
 
-    std::map<std::string, PartitionReader> readers;  // by the name of the raftd topic
+    PartitionReaders readers;
+    BacklogPlanner planner{readers};
     /// The positions at which a client would continue after its last fetch of a partition.
     struct LastRead {
         TopicId topic;
         Position first, next;  // both inclusive
     };
     std::map<uint64_t, LastRead> read_topics;  // by a hash of the partition's name; outlives `readers`
-    uint64_t fetch_count = 0;
-    bool has_download = false;          // reserve_download() has succeeded
-    uint64_t window_bytes = 0;          // for the tail of `backlog`, as reserved by reserve_download()
-    std::unique_ptr<Lookahead> search;  // the tail of find_offset(); never open together with `backlog`
+    bool has_download = false;                 // reserve_download() has succeeded
+    uint64_t window_bytes = 0;                 // for the tail of `backlog`, as reserved by reserve_download()
+    std::unique_ptr<Lookahead> search;         // the tail of find_offset(); never open together with `backlog`
     /// Reads records that the shared tail does not have. Stays open between fetches in order to read ahead.
     /// A fetch closes it unless each of its partitions continues a reader that needs_backlog().
     std::unique_ptr<Backlog> backlog;
-    /// How a fetch has chosen the partitions of the latest backlog.
-    struct Turn {
-        enum class Kind : uint8_t { all, as_many_as_fit, starved };
-        Kind kind = Kind::all;
-        uint64_t started_in = 0;  // the value of `fetch_count` in that fetch
-    };
-    Turn turn;
 };
 
 /// The components that all requests share.

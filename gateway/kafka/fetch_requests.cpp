@@ -1,8 +1,8 @@
 // Fetch and ListOffsets.
 //
 // A partition near its end is served from the gateway's shared tail. The other partitions are read together by the
-// connection's Backlog (docs/decisions/0051-topic-sets.md). An offset or a topic is reported as missing only after a
-// linearizable read, because such an error makes a consumer reset its position.
+// connection's Backlog, whose partitions the BacklogPlanner chooses. An offset or a topic is reported as missing only
+// after a linearizable read, because such an error makes a consumer reset its position.
 //
 // A compacted partition has offsets without records. If it ends with such offsets, the last batch of a response spans
 // them, even if that batch has no records, so that a consumer reaches the end offset.
@@ -17,12 +17,6 @@ namespace {
 
 /// A reader subscribes to the shared tail once it is at most this many records behind.
 constexpr uint64_t kSubscribeDistance = 10'000;
-/// If partitions take turns with the backlog, a turn lasts this many fetches, so that little read-ahead is wasted.
-constexpr uint64_t kFetchesPerTurn = 8;
-/// The Java client omits a partition while it has buffered records of it, and fetches after every 500 records. A
-/// partition counts as paused once it has been omitted from this many fetches or for this long.
-constexpr uint64_t kOmittedFetchesMax = 128;
-constexpr Duration kOmissionTimeMax = seconds(5);
 /// A fetch that has its minimum waits this long for the backlog to fill up. A client often starts with a few of its
 /// partitions, and a full response of those would take them far ahead of the others.
 constexpr Duration kFillTimeMax = milliseconds(10);
@@ -67,12 +61,13 @@ public:
     Fetch(Exchange& exchange, const FetchRequest& request, Instant now)
         : exchange_(exchange),
           client_(exchange.client),
+          planner_(client_.planner),
           response_{.topics = mirror_topics<FetchResponse>(request.topics)},
           bytes_max_(std::min(to_unsigned(request.max_bytes), kFetchBytesMax)),
           bytes_min_(std::min(to_unsigned(request.min_bytes), kFetchBytesMax)),
           started_at_(now),
           deadline_(now + std::min(milliseconds(request.max_wait_ms), kFetchWaitMax)) {
-        ++client_.fetch_count;
+        planner_.start_fetch();
         std::erase_if(client_.readers,
                       [&](const auto& entry) { return now > entry.second.requested_at + kReaderLifetime; });
         for (size_t t = 0; t < request.topics.size(); ++t)
@@ -81,8 +76,6 @@ public:
                          now);
         for (Item& item : items_) order_.push_back(&item);
         std::ranges::stable_sort(order_, {}, [](const Item* item) { return item->reader.served_in; });
-        for (Item& item : items_) cohort_ = std::min(cohort_, item.reader.cohort);
-        for (Item& item : items_) item.reader.cohort = cohort_;
     }
 
     void start() {
@@ -111,13 +104,10 @@ private:
         if (result.error == ErrorCode::none) {
             auto& [name, reader] =
                 *client_.readers.try_emplace(partition_name(topic, to_unsigned(request.index))).first;
-            if (std::exchange(reader.requested_in, client_.fetch_count) == client_.fetch_count) return;  // a duplicate
+            if (!planner_.add_to_fetch(reader)) return;
             reader.requested_at = now;
             const Position position = to_position(request.offset);
-            if (std::exchange(reader.next, position) != position || reader.cohort == 0) {
-                reset_reader(reader);
-                reader.cohort = client_.fetch_count;
-            }
+            if (std::exchange(reader.next, position) != position) reset_reader(reader);
             reader.bytes_max = std::min(to_unsigned(request.max_bytes), bytes_max_);
             items_.push_back({topic, name, reader, result, position});
         }
@@ -151,7 +141,7 @@ private:
     bool run(Instant now) {
         DCHECK(check_invariants());
         if (bytes_ == 0 && now >= look_up_at_ && start_lookup()) return true;
-        if (!std::exchange(has_reviewed_backlog_, true) && client_.backlog && !can_keep_backlog())
+        if (!std::exchange(has_reviewed_backlog_, true) && client_.backlog && !planner_.can_keep(*client_.backlog, now))
             client_.backlog.reset();
         const bool has_pending_records = !std::ranges::all_of(order_, [&](Item* item) { return read(*item, now); });
         DCHECK(check_invariants());
@@ -164,9 +154,9 @@ private:
             return false;
         }
         const bool holds_scarce_memory = (client_.has_download && is_contended) || exchange_.holds_scarce_memory();
-        // A backlog that remains is for omitted partitions, which the client cannot request during a long poll.
-        if (has_pending_records || client_.backlog || bytes_ >= bytes_min_ || is_full_ || has_error_ ||
-            now >= deadline_ || holds_scarce_memory) {
+        // The client cannot request an omitted partition during a long poll.
+        if (has_pending_records || bytes_ >= bytes_min_ || is_full_ || has_error_ || now >= deadline_ ||
+            holds_scarce_memory || planner_.expects_omitted_partition()) {
             respond();
             return true;
         }
@@ -198,7 +188,7 @@ private:
         for (const Item& item : items_) {
             if (item.reader.is_shared()) {
                 awaited_.push_back(*item.reader.topic);
-            } else if (bytes_ != 0) {  // the next fetch looks the partition up
+            } else if (bytes_ != 0) {  // The next fetch looks the partition up.
                 respond();
                 return true;
             } else {
@@ -284,7 +274,7 @@ private:
         if (source != nullptr && source->batch.size() != 0 && source->batch.size() <= batch_bytes_max(item)) {
             item.batch = client_.backlog->take(*source);
             bytes_ += item.batch.size();
-            reader.served_in = client_.fetch_count;
+            reader.served_in = planner_.fetch_number();
             reader.next = source->next;
             reader.end = std::max(reader.end, client_.backlog->end_of(*source));
             if (!reader.needs_backlog()) client_.backlog->remove(*source);
@@ -297,7 +287,7 @@ private:
     /// Opens the backlog if necessary, and lets it encode records. Returns true if this fetch gets no more from it.
     bool fill_backlog(Instant now) {
         while (std::ranges::any_of(items_, &Item::awaits_backlog)) {
-            if (!client_.backlog) open_backlog();
+            if (!client_.backlog) open_backlog(now);
             const bool is_complete = client_.backlog->fill(kFetchBytesMax - std::min(bytes_, kFetchBytesMax));
             if (const uint64_t bytes = count_backlog_bytes(); bytes != 0) {
                 // While memory is contended, the backlog is closed after each fetch, so each fetch should be full.
@@ -308,13 +298,12 @@ private:
                 return false;
             }
             if (!is_complete) return false;
-            const bool has_ended = client_.backlog->has_ended();
-            if (has_ended && client_.backlog->stream().failure())
+            if (client_.backlog->has_ended() && client_.backlog->stream().failure())
                 fail_backlog();
-            else if (client_.turn.started_in != client_.fetch_count && (has_ended || (bytes_ == 0 && has_outsider())))
+            else if (planner_.should_replace(*client_.backlog, bytes_ != 0))
                 client_.backlog.reset();
             else
-                return true;  // the records of omitted partitions come first in the log
+                return true;  // The records of omitted partitions come first in the log.
         }
         return true;
     }
@@ -334,7 +323,7 @@ private:
         for (Item& item : items_)
             if (item.is_open() && has_failed(item.reader)) fail(item, error);
         for (auto& [name, reader] : client_.readers)
-            if (reader.requested_in != client_.fetch_count && has_failed(reader)) reset_reader(reader);
+            if (reader.requested_in != planner_.fetch_number() && has_failed(reader)) reset_reader(reader);
     }
 
     Backlog::Partition* find_in_backlog(const PartitionReader& reader) const {
@@ -349,69 +338,11 @@ private:
         return bytes;
     }
 
-    /// Returns true if a requested partition needs the backlog, but is not part of it.
-    bool has_outsider() const {
-        return std::ranges::any_of(
-            items_, [this](const Item& item) { return item.awaits_backlog() && !find_in_backlog(item.reader); });
-    }
-
-    /// Returns the readers that need the backlog, and that the client has requested or will probably request soon.
-    std::vector<const PartitionReader*> list_candidates() const {
-        std::vector<const PartitionReader*> candidates;
-        for (const Item* item : order_)
-            if (item->awaits_backlog()) candidates.push_back(&item->reader);
-        if (client_.usage.is_contended(Resource::download_bytes)) return candidates;  // nothing can be read ahead
-        for (const auto& [name, reader] : client_.readers)
-            if (const uint64_t omissions = client_.fetch_count - reader.requested_in;
-                omissions != 0 && omissions < kOmittedFetchesMax && reader.cohort == cohort_ &&
-                started_at_ < reader.requested_at + kOmissionTimeMax && reader.needs_backlog())
-                candidates.push_back(&reader);
-        return candidates;
-    }
-
-    /// Returns the requested `candidates` that have waited for longer than a turn of each other candidate would take.
-    /// The records of such a partition are probably much later in the log.
-    std::vector<const PartitionReader*> list_starved(std::vector<const PartitionReader*> candidates) const {
-        const uint64_t wait_max = kFetchesPerTurn * (std::max<size_t>(candidates.size(), 2) - 1);
-        std::erase_if(candidates, [&](const PartitionReader* reader) {
-            return reader->requested_in != client_.fetch_count || reader->passed_over < wait_max;
-        });
-        return candidates;
-    }
-
-    /// Opens a backlog for all candidates. Every other turn is reserved for the starved ones, if there are any.
-    void open_backlog() {
-        using Kind = Client::Turn::Kind;
-        std::vector<const PartitionReader*> chosen = list_candidates(), starved = list_starved(chosen);
-        const size_t candidate_count = chosen.size();
-        const bool is_for_starved = !starved.empty() && client_.turn.kind != Kind::starved;
-        if (is_for_starved) chosen = std::move(starved);
-        std::vector<Backlog::Partition> partitions;
-        const bool is_log = chosen.at(0)->topic == kNoTopic;  // the entire log needs a tail of its own
-        for (const PartitionReader* reader : chosen)
-            if ((reader->topic == kNoTopic) == is_log && partitions.size() < proto::kTopicSetSizeMax)
-                partitions.push_back({*reader->topic, reader->next, reader->bytes_max});
-        client_.turn = {partitions.size() == candidate_count ? Kind::all : Kind::as_many_as_fit, client_.fetch_count};
-        if (is_for_starved) client_.turn.kind = Kind::starved;
+    void open_backlog(Instant now) {
+        const bool can_read_ahead = !client_.usage.is_contended(Resource::download_bytes);
         client_.search.reset();
-        client_.backlog =
-            std::make_unique<Backlog>(exchange_.backend.session, std::move(partitions), client_.window_bytes);
-    }
-
-    /// Applies the limits of this fetch to the backlog of an earlier one. Returns false if that backlog must be closed.
-    bool can_keep_backlog() {
-        const std::vector<const PartitionReader*> candidates = list_candidates();
-        size_t still_needed = 0;
-        for (const PartitionReader* reader : candidates) {
-            Backlog::Partition* source = find_in_backlog(*reader);
-            if (source == nullptr || source->first != reader->next) continue;  // the reader has expired in between
-            source->bytes_max = reader->bytes_max;
-            if (source->batch.size() <= source->bytes_max || source->batch.record_count() <= 1) ++still_needed;
-        }
-        if (still_needed != client_.backlog->size()) return false;
-        const bool is_turn_over = client_.fetch_count >= client_.turn.started_in + kFetchesPerTurn;
-        if (has_outsider()) return !is_turn_over && client_.turn.kind != Client::Turn::Kind::all;
-        return !is_turn_over || list_starved(candidates).empty();
+        client_.backlog = std::make_unique<Backlog>(exchange_.backend.session, planner_.start_turn(can_read_ahead, now),
+                                                    client_.window_bytes);
     }
 
     /// Returns the limit on the size of the item's batch. The first record of a response always fits.
@@ -429,15 +360,14 @@ private:
             return false;
         }
         bytes_ = other_bytes + item.batch.size();
-        item.reader.served_in = client_.fetch_count;
+        item.reader.served_in = planner_.fetch_number();
         item.reader.next = position + 1;
         return true;
     }
 
     void respond() {
+        planner_.end_fetch(bytes_ != 0);
         for (Item& item : items_) {
-            const bool is_unserved = item.batch.size() == 0 && item.reader.needs_backlog();
-            item.reader.passed_over = is_unserved ? item.reader.passed_over + (bytes_ != 0) : 0;
             if (item.result.error != ErrorCode::none) continue;
             item.result.high_watermark = item.result.last_stable_offset =
                 to_offset(std::max(item.reader.end, item.reader.next));
@@ -472,13 +402,13 @@ private:
 
     Exchange& exchange_;
     Client& client_;
+    BacklogPlanner& planner_;
     FetchResponse response_;
     std::vector<Item> items_;
     std::vector<Item*> order_;  // least recently served first
     std::vector<TopicId> awaited_;
     const uint64_t bytes_max_, bytes_min_;
     const Instant started_at_, deadline_;
-    uint64_t cohort_ = UINT64_MAX;  // the PartitionReader::cohort of all items
     Instant look_up_at_{};
     uint64_t bytes_ = 0;
     bool is_full_ = false;    // records were left for the next fetch

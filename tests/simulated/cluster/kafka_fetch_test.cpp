@@ -132,9 +132,51 @@ TEST_F(SimKafkaBacklog, PausedPartitionsDelayTheOthersOnlyBriefly) {
     fetch(all);
     const Indexes active{2, 3};
     while (!is_done(active)) fetch(active);
-    EXPECT_LE(fetch_count, 135);
+    EXPECT_LE(fetch_count, 5);
     while (!is_done(all)) fetch(all);
     EXPECT_LE(count("tail_bytes"), 2 * kTotalBytes);
+}
+
+// Kafka Streams pauses a partition whenever it has enough of its records. Each response has one batch per partition.
+TEST_F(SimKafkaBacklog, OccasionalPartitionDoesNotSetThePace) {
+    int64_t empty_count = 0;
+    while (!is_done({0}))
+        empty_count += fetch(fetch_count % 10 == 0 ? Indexes{0, 1} : Indexes{0}, 2 * kRecordBytes + 500).empty();
+    EXPECT_LE(empty_count, fetch_count - empty_count + 32);
+}
+
+// The client requests the omitted partition once it has processed its records, which a long poll would delay.
+TEST_F(SimKafkaBacklog, IdlePartitionDoesNotDelayABufferedOne) {
+    bytes_min = 1;
+    offsets[1] = kRecords;
+    EXPECT_EQ(fetch({0, 1}, 2 * kRecordBytes + 500), Indexes{0});
+    run_for(seconds(3));  // The gateway closes the backlog.
+    const Instant start = kernel.now();
+    EXPECT_EQ(fetch({1}), Indexes{});
+    EXPECT_LT(kernel.now() - start, milliseconds(100));
+}
+
+TEST_F(SimKafkaBacklog, ShortPausesCauseNoSecondPass) {
+    for (int32_t round = 0; !is_done(all); ++round) {
+        Indexes requested = all;
+        if (round != 0) std::erase(requested, round / 2 % kPartitions);
+        fetch(requested);
+    }
+    expect_one_pass();
+}
+
+// Small fetches could otherwise make the records that were read ahead last for hours.
+TEST_F(SimKafkaBacklog, SlowConsumerSoonNoticesADeletion) {
+    fetch({0}, INT32_MAX, 3 * kRecordBytes);
+    fetch({0}, INT32_MAX, 3 * kRecordBytes);
+    EXPECT_EQ(connect(1).call(kDeleteTopics, {{"wide"}}).results.at(0).error, none);
+    for (int round = 0; round < 12; ++round) {
+        run_for(milliseconds(500));
+        client.describe("t");  // Any request keeps the connection from being idle.
+    }
+    EXPECT_EQ(fetch({0}, INT32_MAX, 3 * kRecordBytes), Indexes{});
+    fetch({0});
+    expected_errors = {{0, unknown_topic_or_partition}};
 }
 
 TEST_F(SimKafkaBacklog, PartitionsThatAreNeverRequestedTogetherDoNotWaitForEachOther) {
