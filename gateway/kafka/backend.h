@@ -61,6 +61,8 @@ public:
         if (now < deadline_) return std::nullopt;
         return error(Errc::unavailable, has_cause ? call_->last_error()->message : "no leader responded in time");
     }
+    /// Returns true if the leader may have executed an attempt whose response was lost. Call this once, after poll().
+    bool take_lost_attempt() { return call_ != nullptr && call_->take_lost_attempts() != 0; }
     /// Makes the first poll() send the request without waiting for the caller's other queries.
     void skip_queue() { usage_.set(resource_, 1); }
     Instant deadline() const { return deadline_; }

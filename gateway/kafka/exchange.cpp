@@ -179,8 +179,11 @@ void Exchange::query(const pb::Request& message, std::function<void(const QueryR
     await([this, message, then = std::move(then), pending = std::shared_ptr<Query>()](Instant now) mutable {
         if (!pending) pending = std::make_shared<Query>(backend, caller(), message);
         if (usage_.held(Resource::lists) != 0) pending->skip_queue();  // other callers may be waiting to list
-        const std::optional<QueryResult> result = pending->poll(now);
+        std::optional<QueryResult> result = pending->poll(now);
         wake_at(pending->deadline());
+        // The repetition of an exclusive creation is refused if the first attempt has succeeded.
+        if (result && !*result && message.has_create_topics() && pending->take_lost_attempt())
+            result = error(Errc::unknown, "the topic may have been created: " + result->error().message);
         if (result && message.has_change_settings()) services.compaction.clear();  // the lease may lag by a second
         if (result) then(*result);
         return result.has_value();

@@ -169,6 +169,17 @@ TEST_F(SimKafkaAdmin, AddingPartitionsDuringADeletionLeavesAllOrNone) {
     EXPECT_EQ(counts, (std::set<size_t>{0, 4}));
 }
 
+// The gateway repeats the request, and the next leader finds the topic that the first attempt has created.
+TEST_F(SimKafkaAdmin, CreationDuringAFailoverDoesNotReportAnExistingTopic) {
+    const uint32_t first = leader();
+    client.send(kCreateTopics, {{{"u"}}});
+    for (int step = 0; step < 100'000 && state(first).topics().find("u") == nullptr; ++step) run_for(microseconds(10));
+    block_responses(first, 0, true);
+    cluster.kill(first);
+    EXPECT_EQ(client.receive(kCreateTopics).results.at(0).error, request_timed_out);
+    EXPECT_EQ(client.create({"u"}), topic_already_exists);
+}
+
 TEST_F(SimKafkaAdmin, LargeRequestsGetTheSettingsOfEveryTopic) {
     CreateTopicsRequest creation{.only_validates = true};
     creation.topics.resize(1100, {"u"});
