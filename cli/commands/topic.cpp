@@ -3,6 +3,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "base/kafka_numbers.h"
 #include "cli/cluster/retention_rules.h"
 #include "cli/records/trim_preview.h"
 #include "client/partitions.h"
@@ -257,9 +258,10 @@ Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std:
             const Error exists = partitions.error();
             partitions = client::find_partitions(client, name);
             if (!partitions && partitions.error().reason == Reason::no_topic)
-                return wrap_error(exists, Errc::conflict,
-                                  fmt::format("cannot create topic {}: {}", name, exists.message),
-                                  fmt::format("delete the partitions that remain; see raftctl topic list {}:", name));
+                return wrap_error(
+                    exists, Errc::conflict, fmt::format("cannot create topic {}: {}", name, exists.message),
+                    fmt::format("delete the partitions that remain with raftctl topic delete {} --all-partitions",
+                                name));
         }
         if (!partitions) return partitions.error();
         if (std::ssize(*partitions) != count)
@@ -315,12 +317,23 @@ Result<std::string> preview_topic_deletion(Client& client, const std::vector<std
         kept.empty() ? "" : ", and lose the older records that rules or settings keep for " + format_short_list(kept));
 }
 
+/// Returns the partitions of `name`. If partition 0 has been deleted, returns all that remain, regardless of gaps.
+Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const std::string& name) {
+    const auto partitions = client::find_partitions(client, name);
+    if (partitions || partitions.error().reason != Reason::no_topic) return partitions;
+    TRY(remaining, client.topics(name + ":"));
+    std::erase_if(remaining, [&](const TopicInfo& topic) { return partition_of(topic.name).first != name; });
+    if (remaining.empty()) return partitions;
+    return remaining;
+}
+
 /// Returns `names`, with their partitions if `all_partitions` is set. Otherwise warns of partitions that would remain.
 Result<std::vector<std::string>> select_deleted_topics(const Context& context, Client& client,
                                                        const std::vector<std::string>& names, bool all_partitions) {
     std::vector<std::string> selected;
     for (const std::string& name : names) {
-        TRY(partitions, client::find_partitions(client, name));
+        TRY(partitions,
+            all_partitions ? find_remaining_partitions(client, name) : client::find_partitions(client, name));
         for (const TopicInfo& partition : partitions) {
             if (all_partitions || partition.name == name) {
                 selected.push_back(partition.name);

@@ -114,6 +114,10 @@ class Partitions(unittest.TestCase):
         self.run_line("topic delete t missing --all-partitions --yes", check=6)
         self.assertEqual(self.run_line("topic delete t --all-partitions --yes").stderr, "")
         self.assertEqual(self.names(), [*SIMILAR, "u:1", "u:2"])
+        self.run_line("topic create u:5")
+        self.run_line("topic delete u --all-partitions --yes")  # Partition 0 is already gone.
+        self.run_line("topic delete t --all-partitions --yes", check=6)
+        self.assertEqual(self.names(), list(SIMILAR))
 
 
 if __name__ == "__main__":
