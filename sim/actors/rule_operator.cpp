@@ -82,8 +82,7 @@ void RuleOperator::check_response(const pb::Response& response) const {
     const RetentionChecker& model = *cluster_.checker().retention;
     const Errc code = static_cast<Errc>(response.error().code());
     if (!request_.has_trim_topic()) {
-        if (code == Errc::bad_input && !request_.has_create_topics())  // which may exceed the limit on topics
-            fail_run("a valid request was refused: {}", response.error().message());
+        if (code == Errc::bad_input) fail_run("a valid request was refused: {}", response.error().message());
         return;
     }
     const TopicId id{request_.trim_topic().topic()};

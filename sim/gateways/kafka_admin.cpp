@@ -32,7 +32,8 @@ private:
             &KafkaAdmin::describe_cluster, &KafkaAdmin::describe_acls};
         if (now() < send_at_) return;
         const auto action = kSequence[next_ % std::size(kSequence)];
-        const bool is_for_group = action == &KafkaAdmin::commit_offset || action == &KafkaAdmin::delete_offset;
+        const bool is_for_group = action == &KafkaAdmin::commit_offset || action == &KafkaAdmin::list_groups ||
+                                  action == &KafkaAdmin::delete_offset;
         Channel* const to = is_for_group ? coordinator(kManagedGroup) : &channel(any_broker(), Purpose::discovery);
         if (to == nullptr) return;
         send_at_ = kNever;
@@ -166,17 +167,37 @@ private:
     }
 
     void commit_offset(Channel& to) {
+        ++unsettled_commits_;
         send(to, kafka::kOffsetCommit, {.sender = {kManagedGroup}, .topics = {{kManagedTopic, {{0, last_offset_}}}}},
-             [](const auto& response) { return response.topics.at(0).partitions.at(0).error; });
+             [this, connection = to.connection](const auto& response) {
+                 const ErrorCode error = response.topics.at(0).partitions.at(0).error;
+                 if (error == ErrorCode::none) --unsettled_commits_;
+                 committed_through_ = connection;
+                 return error;
+             });
     }
 
     void list_groups(Channel& to) {
-        send(to, kafka::kListGroups, {{"Empty"}}, [](const auto& response) { return response.error; });
+        send(to, kafka::kListGroups, {{"Empty"}}, [this](const auto& response) {
+            is_listed_ = false;
+            for (const auto& group : response.groups) {
+                // Version 3 has no states.
+                expect(group.state == "Empty" || group.state.empty(),
+                       fmt::format("a list of empty groups has the state {}", group.state));
+                is_listed_ |= group.name == kManagedGroup;
+            }
+            return response.error;
+        });
     }
 
+    // Only the coordinator lists groups, and it accepts changes only through connections from its own epoch. If one
+    // connection has committed and deleted the offset, the list in between therefore came from the coordinator.
     void delete_offset(Channel& to) {
-        send(to, kafka::kOffsetDelete, {kManagedGroup, {{kManagedTopic, {{0}}}}}, [](const auto& response) {
-            return response.error != ErrorCode::none ? response.error : response.topics.at(0).partitions.at(0).error;
+        const bool must_be_listed = to.connection == committed_through_ && unsettled_commits_ == 0;
+        send(to, kafka::kOffsetDelete, {kManagedGroup, {{kManagedTopic, {{0}}}}}, [=, this](const auto& response) {
+            if (response.error != ErrorCode::none) return response.error;
+            expect(is_listed_ || !must_be_listed, "its group was not listed");
+            return response.topics.at(0).partitions.at(0).error;
         });
     }
 
@@ -200,6 +221,9 @@ private:
     std::string value_;
     std::set<std::string> unsettled_values_;
     uint64_t value_count_ = 0;
+    uint64_t unsettled_commits_ = 0;  // Each of these may create the group at any later time.
+    std::shared_ptr<GatewayConnection> committed_through_;
+    bool is_listed_ = false;  // The latest list of groups had kManagedGroup.
 };
 
 }  // namespace
