@@ -49,9 +49,9 @@ Failure append_failure(const client::AppendReceipt& result) {
 
 /// The place of a batch among those that its producer sends to a partition.
 struct Place {
-    uint64_t partition = 0;  // see BatchKey::partition
-    uint64_t stream = 0;     // a hash of the producer, its epoch and the partition
-    int32_t sequence = -1;   // of the first record; negative if the batch is not idempotent
+    uint64_t partition = 0;  // This equals BatchKey::partition.
+    uint64_t stream = 0;     // This is a hash of the producer, its epoch and the partition.
+    int32_t sequence = -1;   // This numbers the first record, and is negative if the batch is not idempotent.
 };
 
 Place place_of(std::string_view encoded, const std::string& topic, int32_t index) {
@@ -81,10 +81,10 @@ bool has_predecessor(const std::set<BatchKey>& batches, const BatchKey& key) {
 /// The requests to the leader for a batch that does not have the expected sequence number. The first request opens the
 /// producer. If the number is still unexpected, the second one asks for the producer's recent batches.
 struct Inquiry {
-    std::optional<Query> query;           // the request in progress
-    std::optional<ProducerState> opened;  // the response to the first request
-    bool may_be_first = false;            // the batch may become the first one of its producer
-    bool has_recent_batches = false;      // the second request is complete
+    std::optional<Query> query;           // This is the request in progress.
+    std::optional<ProducerState> opened;  // This is the response to the first request.
+    bool may_be_first = false;            // The batch may become the first one of its producer.
+    bool has_recent_batches = false;      // The second request is complete.
 };
 
 /// Appends the batches of one Produce request, in order for each partition, and collects their outcomes.
@@ -135,17 +135,19 @@ private:
         std::string_view records;
         Place place = place_of(records, topic_name, result.index);
         TopicId topic = kNoTopic;
-        std::string producer = {};  // the key in Client::producers; empty without idempotence
+        std::string producer = {};  // This is the key in Client::producers, or empty without idempotence.
         uint64_t ticket = 0, bytes = 0;
-        bool is_confirmed = false;                               // `topic` does not come from the cache
-        bool is_compacted = false, lacks_key = false;            // of the topic, and of some record in the batch
-        std::shared_ptr<const client::TopicLookup> lookup = {};  // confirms `topic`
+        bool is_confirmed = false;                               // `topic` does not come from the cache.
+        bool is_compacted = false;                               // The topic is compacted.
+        bool lacks_key = false;                                  // Some record in the batch has no key.
+        std::shared_ptr<const client::TopicLookup> lookup = {};  // The lookup confirms `topic`.
         Instant lookup_deadline{};
-        client::EncodedBatch batch = {};  // kept while a batch without idempotence may have to be submitted again
-        std::unique_ptr<const DecodedBatch> decoded = {};  // likewise for an idempotent batch
-        uint32_t epoch = 0;                                // of the proxied producer with which the batch was sent
-        BatchKey key = {};  // Invariant: in Client::undecided_batches if and only if `decoded` is set
-        std::unique_ptr<Inquiry> inquiry = {};  // Invariant: set only while the item is in `waiting_`
+        /// One of these keeps the batch while it may have to be submitted again. An idempotent batch uses `decoded`.
+        client::EncodedBatch batch = {};
+        std::unique_ptr<const DecodedBatch> decoded = {};
+        uint32_t epoch = 0;  // The batch was sent with this epoch of the proxied producer.
+        BatchKey key = {};   // Invariant: The key is in Client::undecided_batches if and only if `decoded` is set.
+        std::unique_ptr<Inquiry> inquiry = {};  // Invariant: This is set only while the item is in `waiting_`.
 
         std::string partition() const { return partition_name(topic_name, static_cast<uint64_t>(result.index)); }
         bool has_failed() const { return result.error != ErrorCode::none; }
@@ -222,7 +224,7 @@ private:
             exchange_.respond(std::move(response_));
         else if (failed == items_.end())
             exchange_.finish();
-        else  // like Kafka, because the client has no other way to notice the error
+        else  // Kafka also disconnects, because the client has no other way to notice the error.
             exchange_.disconnect("kafka_produce",
                                  fmt::format("an append with acks=0 failed with Kafka error code {}: {}",
                                              static_cast<int>(failed->result.error),
@@ -249,10 +251,10 @@ private:
         item.is_confirmed = true;
         item.is_compacted = lookup->is_compacted;
         item.check_keys();
-        item.producer.clear();  // the name contains the topic's ID
+        item.producer.clear();  // The name contains the topic's ID.
         if (lookup->error && lookup->error->reason == Reason::no_topic)
             item.fail({ErrorCode::unknown_topic_or_partition, lookup->error->message});
-        else if (lookup->id == kNoTopic)  // an earlier attempt of this batch may have been committed
+        else if (lookup->id == kNoTopic)  // An earlier attempt of this batch may have been committed.
             item.fail({ErrorCode::request_timed_out,
                        lookup->error ? lookup->error->message : std::string("no leader responded in time")});
         return true;
@@ -320,14 +322,15 @@ private:
     /// and all later ones have to wait.
     bool submit(Item& item, Instant now) {
         if (!decoded_ && !decode(item)) return item.has_failed();
-        if (item.is_compacted && item.lacks_key) {  // only a lookup may establish an error
+        if (item.is_compacted && item.lacks_key) {  // Only a lookup may establish an error.
             if (!item.is_confirmed && !item.lookup) start_lookup(item, now);
             if (!complete_lookup(item, now)) return false;
             item.check_keys();
         }
         if (!item.has_failed() && decoded_->header.producer_id < 0) {
             if (client_.series->has_failed) {
-                if (!exchange_.is_oldest() || !in_flight_.empty()) return false;  // earlier batches may be resubmitted
+                // Earlier batches may have to be submitted again.
+                if (!exchange_.is_oldest() || !in_flight_.empty()) return false;
                 client_.series = std::make_shared<client::BatchSeries>();
                 client_.has_stale_topic = false;
             }
@@ -523,7 +526,7 @@ private:
     }
 
     void collect_outcomes(Instant now) {
-        if (client_.series->has_failed && !exchange_.is_oldest()) return;  // an earlier request may find the cause
+        if (client_.series->has_failed && !exchange_.is_oldest()) return;  // An earlier request may find the cause.
         for (; !in_flight_.empty() && !exchange_.is_finished(); in_flight_.pop_front()) {
             Item& item = *in_flight_.front();
             const std::optional<client::AppendReceipt> result = queue_.take_result(item.ticket);
@@ -579,13 +582,13 @@ private:
     const bool needs_response_;
     ProduceResponse response_;
     std::vector<Item> items_;
-    std::set<std::string> missing_;  // the topics to look up
+    std::set<std::string> missing_;  // These topics have to be looked up.
     std::deque<Item*> in_flight_;
-    std::vector<Item*> refused_;  // to be submitted again; they still count in `in_flight_bytes_`
-    std::set<size_t> waiting_;    // likewise for the items in Client::waiting_batches, as indexes in `items_`
-    uint64_t in_flight_bytes_ = 0;
+    std::vector<Item*> refused_;    // These items have to be submitted again.
+    std::set<size_t> waiting_;      // These are the indexes of the items in Client::waiting_batches.
+    uint64_t in_flight_bytes_ = 0;  // This includes the items in `refused_` and `waiting_`.
     size_t next_ = 0;
-    std::optional<DecodedBatch> decoded_;  // of the item at `next_`
+    std::optional<DecodedBatch> decoded_;  // This is the batch of the item at `next_`.
 };
 
 }  // namespace
