@@ -228,6 +228,7 @@ bool TailService::can_send(const Tail& tail) const { return context_.world.netwo
 bool TailService::serve(const LogPoint& committed) {
     committed_ = committed;
     wake_tails();
+    has_read_backlog_ = reads_in_flight_ > tails_.size();
     // Visiting the topics of patterns and sets needs no credit, so they have their own budgets and cannot starve the
     // other tails.
     uint64_t budget = kTurnBytesMax, pattern_budget = kTurnBytesMax, set_budget = kTurnBytesMax;
@@ -256,6 +257,7 @@ bool TailService::serve(const LogPoint& committed) {
 }
 
 bool TailService::serve_one(Tail& tail, uint64_t& budget) {
+    if (tail.resume_in && !has_read_backlog_) tail.phase = *std::exchange(tail.resume_in, std::nullopt);
     if (tail.phase == Phase::catching_up && exceeds_max_lag(tail)) {
         // A read index reused from another tail may simply be too old. If the tail's own read index is not
         // reached in time, this member lags more than the client accepts.
@@ -383,16 +385,30 @@ void TailService::start_streaming(Tail& tail, Index next) {
 }
 
 void TailService::locate(Tail& tail, wal::ReadRequest::By by, uint64_t value) {
+    if (defer_read(tail, Phase::catching_up)) return;
     tail.phase = Phase::locating;
     tail.next = committed_.index + 1;  // used if the lookup finds no entry
     read(tail, {by, value, kFrameBytesMax, committed_.index});
 }
 
 void TailService::read_files(Tail& tail, uint64_t budget) {
+    if (defer_read(tail, Phase::streaming)) return;
     tail.phase = Phase::reading;
     const uint64_t bytes = std::min(std::max(budget, kFrameBytesMax), tail.credit);
     const Index upto = std::min(committed_.index, tail.stop_at);
     read(tail, {wal::ReadRequest::By::index, raw(tail.next), bytes, upto});
+}
+
+/// Returns true if `tail` must not read or search files in this turn. The tail then waits, and later continues in the
+/// phase `resume_in`. Call this before each read or search.
+///
+/// A queued read cannot be canceled, so a client that keeps opening and closing tails could queue any number of reads.
+/// New reads therefore wait while more reads are queued than tails exist. They would have run after those reads anyway.
+bool TailService::defer_read(Tail& tail, Phase resume_in) const {
+    if (!has_read_backlog_) return false;
+    tail.phase = Phase::reading;
+    tail.resume_in = resume_in;
+    return true;
 }
 
 void TailService::read(Tail& tail, wal::ReadRequest request) {

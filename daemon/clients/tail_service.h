@@ -77,42 +77,42 @@ private:
         Pattern pattern;
         Lsn accepted_loss{};
         PatternExtent extent{};
-        std::pair<Index, Lsn> extent_as_of{};  // floors_changed() and first_lsn() when `extent` was computed
-        Lsn start_min{1};                      // all earlier records precede the requested time
-        bool is_located = false;               // files have been searched for the start
-        Position reported{};                   // the position as of the latest frame
-        bool was_caught_up = false;            // the status in the latest frame
-        Instant report_at{};                   // progress alone is not reported before this time
+        std::pair<Index, Lsn> extent_as_of{};  // `extent` is valid for this floors_changed() and first_lsn().
+        Lsn start_min{1};                      // All earlier records precede the requested time.
+        bool is_located = false;               // Files have been searched for the start.
+        Position reported{};                   // The latest frame had this position.
+        bool was_caught_up = false;            // The latest frame had this status.
+        Instant report_at{};                   // Progress alone is not reported before this time.
     };
     /// How far a tail has read one topic or its pattern. The positions of a pattern are LSNs.
     struct TopicRead {
         TopicId id = kNoTopic;
-        Position position{};           // position of the next record to send
-        Position stop{UINT64_MAX};     // the position after the last record to send
-        bool is_start_open = false;    // the tail starts at the first suitable record at or after `position`
-        bool by_record_time = false;   // `time_ms` refers to record times, which may be in any order
-        bool uses_index = true;        // false once the index has proven wrong
-        uint64_t time_ms = 0;          // while is_start_open, records before this time are not suitable
-        Lsn lsn_min{1};                // the record at `position` has at least this LSN; 0 if unknown
-        Index index_min{};             // and is in this entry or a later one
-        uint64_t kept_version = 0;     // LogReader::kept_version() when the search last started over
-        snapshot::TopicFloor floor{};  // updated by find_topic()
+        Position position{};           // The next record to send has this position.
+        Position stop{UINT64_MAX};     // No record at or after this position is sent.
+        bool is_start_open = false;    // The tail starts at the first suitable record at or after `position`.
+        bool by_record_time = false;   // `time_ms` refers to record times, which may be in any order.
+        bool uses_index = true;        // This is false once the index has proven wrong.
+        uint64_t time_ms = 0;          // While is_start_open, records before this time are not suitable.
+        Lsn lsn_min{1};                // The record at `position` has at least this LSN, which is 0 if unknown.
+        Index index_min{};             // That record is in this entry or a later one.
+        uint64_t kept_version = 0;     // The search last started over at this LogReader::kept_version().
+        snapshot::TopicFloor floor{};  // find_topic() updates the floor.
     };
     /// The state of a tail that filters the log. A tail of a set of topics has its TopicReads in Tail::set instead.
     struct TopicTail : TopicRead {
-        Position to{};  // the last requested position, or 0 for no limit
+        Position to{};  // This is the last requested position, or 0 for no limit.
         TopicRanges found{};
-        Index after_empty_read{};  // where the tail continues if the pending read finds no entries
+        Index after_empty_read{};  // The tail continues here if the pending read finds no entries.
     };
     /// The batches for one frame of a topic tail. The views point into `owners`.
     struct TopicFrame {
         Position position{};
-        ByteWriter descriptions{};      // the previous chain or a proto::PatternBatch for each batch
-        std::vector<TopicId> topics{};  // the topic of each batch, if the tail reads a pattern or a set
+        ByteWriter descriptions{};      // Each batch has its previous chain or a proto::PatternBatch here.
+        std::vector<TopicId> topics{};  // For a pattern or a set, this has the topic of each batch.
         std::vector<ByteView> batches{};
         std::vector<Slice> owners{};
         uint64_t bytes = 0;
-        uint64_t bytes_max = UINT64_MAX;  // the batch that reaches this size is the last
+        uint64_t bytes_max = UINT64_MAX;  // The batch that reaches this size is the last.
     };
     struct Tail {
         Key key;
@@ -142,8 +142,10 @@ private:
         std::optional<std::vector<TopicRead>> set{};  // the topics that have records left to send, in order of ID
         std::optional<PatternTail> pattern{};
         std::shared_ptr<const Principal> caller{};
-        uint32_t idle_turns = 0;  // visits since the tail last sent entries, up to the number that allows parking
-        TailWait wait{};          // valid while the tail is parked
+        std::optional<Phase> resume_in{};  // See defer_read().
+        /// The number of visits since the tail last sent entries, up to the number that allows parking.
+        uint32_t idle_turns = 0;
+        TailWait wait{};  // This is valid only while the tail is parked.
     };
     /// The values apart from new batches on which a tail at the end of its topic or pattern depends.
     struct TailInputs {
@@ -166,6 +168,7 @@ private:
     void locate(Tail& tail, wal::ReadRequest::By by, uint64_t value);
     bool send_from_memory(Tail& tail, uint64_t& budget);
     void read_files(Tail& tail, uint64_t budget);
+    bool defer_read(Tail& tail, Phase resume_in) const;
     void read(Tail& tail, wal::ReadRequest request);
     Instant catch_up_deadline(const Tail& tail) const;
     void on_read_done(const Key& key, uint64_t generation, const wal::ReadResult& result);
@@ -245,20 +248,22 @@ private:
     TopicIndex& topic_index_;
     Clients& clients_;
     const State& state_;
-    std::map<Key, Tail> tails_;   // the tails that each turn visits
-    std::map<Key, Tail> parked_;  // Invariant: exactly these tails are in waits_, and none has a pending read
+    std::map<Key, Tail> tails_;   // Each turn visits these tails.
+    std::map<Key, Tail> parked_;  // Invariant: exactly these tails are in waits_, and none has a pending read.
     TailWaits waits_;
-    LogPoint scanned_;                      // no parked tail selects an applied entry up to this point
-    std::vector<TopicId> appended_topics_;  // the topics of the batches after scanned_, if any tail is parked
-    TailInputs inputs_;                     // as of scanned_
-    Instant reports_at_ = kNever;           // when the parked tails report their progress
+    LogPoint scanned_;                      // No parked tail selects an applied entry up to this point.
+    std::vector<TopicId> appended_topics_;  // If a tail is parked, these topics have batches after scanned_.
+    TailInputs inputs_;                     // These are the values as of scanned_.
+    Instant reports_at_ = kNever;           // The parked tails report their progress at this time.
     uint64_t visit_count_ = 0;
     std::map<ReadId, std::pair<Key, uint64_t>> reads_;
-    std::deque<std::pair<Key, uint64_t>> file_searches_;  // of sets, with their generations; the first is running
+    /// The sets that have to search files, with their generations. The search of the first one is running.
+    std::deque<std::pair<Key, uint64_t>> file_searches_;
     LogPoint committed_;
-    Index last_applied_{}, floors_changed_{};  // as reported to on_applied()
+    Index last_applied_{}, floors_changed_{};  // on_applied() updates both.
     uint64_t last_generation_ = 0;
-    uint64_t reads_in_flight_ = 0;  // file reads, including those of ended tails
+    uint64_t reads_in_flight_ = 0;   // This counts reads and searches of files, including those of closed tails.
+    bool has_read_backlog_ = false;  // See defer_read().
     /// The result of a ReadIndex round. Every append acknowledged before `read_started` is at or below
     /// `index`.
     struct ConfirmedRead {

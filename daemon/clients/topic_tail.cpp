@@ -164,12 +164,16 @@ void TailService::find_topic_ranges(Tail& tail) {
         tail.topic->found = {{{tail.next, state_.applied()}}, state_.applied()};
         return;
     }
+    // Sets wait for their searches in file_searches_ instead.
+    if (!tail.set && topic_index_.needs_files(tail.next) && defer_read(tail, Phase::streaming)) return;
     tail.phase = Phase::reading;
+    ++reads_in_flight_;
     TopicIndex::Queries queries;
     for (const TopicRead& read : reads_of(tail))
         queries.push_back(
             {read.id, std::max(read.position, read.floor.position), tail.next, read.by_record_time ? read.time_ms : 0});
     topic_index_.find(queries, [this, key = tail.key, generation = tail.generation](TopicRanges found) {
+        --reads_in_flight_;
         if (Tail* waiting = find(key, generation)) {
             waiting->topic->found = std::move(found);
             waiting->phase = Phase::streaming;
@@ -186,6 +190,7 @@ void TailService::read_topic(Tail& tail, uint64_t& budget) {
     // Memory may still have records that compaction has removed from the kept files, and whose tombstones are gone.
     const bool is_in_kept_files = state_.keeping().is_active() && tail.next <= reader_.base().index;
     if (is_in_kept_files || !reader_.is_in_memory(tail.next)) {
+        if (defer_read(tail, Phase::streaming)) return;
         tail.phase = Phase::reading;
         // The read may stop short of the range's end. The credit does not limit it, because most entries may be
         // filtered out; filter_topic() enforces the credit instead.

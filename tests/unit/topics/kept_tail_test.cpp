@@ -420,6 +420,29 @@ TEST_F(KeptTails, ConcurrentTailsReadEachFrameOnce) {
     }
 }
 
+// Each queued read has a buffer and delays the reads of other clients.
+TEST_F(KeptTails, ClosedTailsDoNotAccumulateReads) {
+    fill();
+    const auto open_each_kind = [&] {
+        return std::array{open_tail(a, {}), open_pattern("audit/*", {}), follow_log(Start::lsn, 2),
+                          follow_log(Start::first, 0)};
+    };
+    const uint64_t before = dump_value("log_reads");
+    hang_disk(true);
+    for (int round = 0; round < 20; ++round)
+        for (const uint32_t stream : open_each_kind())
+            send_fixed(proto::FrameType::tail_close, stream, proto::TailClose{sizeof(proto::TailClose), 0});
+    const auto streams = open_each_kind();
+    EXPECT_LE(dump_value("log_reads") - before, 2 * streams.size());
+    hang_disk(false);
+    EXPECT_EQ(collect(streams[0], seconds(2)), through(1, 96));
+    EXPECT_EQ(collect_lsns(streams[1]), ended(audit(1, 160)));
+    for (const uint32_t stream : streams)
+        EXPECT_TRUE(std::ranges::any_of(harness.unhandled, [&](auto& sent) {
+            return sent.header.stream == stream && sent.type() == proto::FrameType::tail_data;
+        }));
+}
+
 // Any reader may list the rules. With many topics, several lists in one turn would delay the leader's heartbeats.
 TEST_F(KeptTails, RulesAreListedOncePerTurn) {
     std::vector<uint32_t> streams;
