@@ -120,7 +120,9 @@ void Keeper::on_applied(const EntryHeader& header, const ApplyResult& effects) {
     if (effects.keeping->changed_rules || !effects.keeping->died.empty()) plan_.summary.reset();
     next_check_at_ = {};
     plan_.died.extend(effects.keeping->died);
-    if (effects.keeping->changed_rules) plan_.expiries.clear();
+    // A request for erasure covers the records that have expired since the last search.
+    if (effects.keeping->changed_rules || keeping().record().erase_requested == Index{header.index})
+        plan_.expiries.clear();
     // Unlike a change of a policy, a file that is written from its sources undoes the work of earlier passes.
     if (!effects.keeping->changed_rules && keeping().record().compaction_outdated == Index{header.index}) {
         plan_.compaction.finished_as_of = {};
@@ -130,13 +132,14 @@ void Keeper::on_applied(const EntryHeader& header, const ApplyResult& effects) {
         context_.log(LogLevel::debug, "kept_files_changed")("index", header.index)("files", keeping().files().size());
 }
 
-/// Starts the most urgent step. Expiry precedes copying, so that expired records are not copied.
+/// Starts the most urgent step. Expiry precedes copying, so that expired records are not copied. It also precedes a
+/// round of erasure, which ignores the records that die after its start.
 bool Keeper::decide() {
     // A task that has had no reason to try again no longer fails.
     std::erase_if(plan_.failures,
                   [this](const auto& item) { return context_.now > item.second.retry_at + kKeepCheckInterval * 10; });
     if (plan_.compaction.as_of < keeping().record().compaction_outdated) restart_compaction();
-    return rebuild() || request_snapshot() || begin_round() || expire() || survey() || finish_round() || rewrite() ||
+    return rebuild() || request_snapshot() || expire() || begin_round() || survey() || finish_round() || rewrite() ||
            copy() || compact() || merge();
 }
 
@@ -529,6 +532,8 @@ void Keeper::propose_copy(const CopyJob& job) {
     // Later deaths are in `plan_.died`, because no survey was queued during the copy.
     plan_.unsurveyed.erase(plan_.unsurveyed.lower_bound(first), plan_.unsurveyed.upper_bound(last));
     plan_.wasteful.erase(plan_.wasteful.lower_bound(first), plan_.wasteful.upper_bound(last));
+    // A change of a policy can make the state reject a compacted file, in which case the dead batches remain.
+    if (job.task == Task::compact) plan_.unsurveyed.insert(first);
     if (file && snapshot::contains_archive(keeping().files(), *file)) return;  // a rebuild gave the same content
     pb::Command command;
     pb::KeepStep::Copy& step = *command.mutable_request()->mutable_keep()->mutable_copy();

@@ -2,6 +2,7 @@
 // leader's choices, and the check against a leader whose copy is wrong.
 #include <google/protobuf/text_format.h>
 
+#include "base/record_metadata.h"
 #include "tests/unit/daemon/fake_leader.h"
 #include "tests/unit/topics/topic_fixture.h"
 
@@ -100,6 +101,44 @@ TEST_F(Keeping, FrequentChangesOfAnotherTopicDoNotStopCompactionOrErasure) {
     EXPECT_FALSE(change(1000).has_error());
 }
 
+// A leader that forgot the dead batches when it proposed the compacted file would end the round without a rewrite.
+TEST_F(Keeping, ErasesTheDeadBatchesOfAFileWhoseCompactionWasRejected) {
+    ASSERT_TRUE(rpc("change_rule { pattern: 'debug' }").has_retained());
+    const std::string item = RecordMetadata{.key = "key"}.encode_if_needed();
+    const ByteView items[] = {as_bytes(item)};
+    const std::string block = encode_metadata_block(kNoProducerTime, items);
+    AppendDraft keyed = AppendDraft::of({"value"});
+    std::ranges::copy(as_bytes(block), std::back_inserter(keyed.body));
+    keyed.header = make_batch_header(1, keyed.body);
+    keyed.header.flags = kEntryHasMetadata;
+    add(debug);
+    for (int i = 0; i < 3; ++i)
+        ASSERT_EQ(harness.append_and_wait(keyed.with_topic(audit)).code, proto::AppendCode::committed);
+    take_snapshot();
+    trim(5);
+    ASSERT_TRUE(settle());
+    rpc(deletion_of(debug));
+    ASSERT_TRUE(settle());
+    const std::vector<snapshot::ArchiveInfo> with_debug = state().keeping().files();
+
+    harness.disk.archive_delay = milliseconds(50);
+    ASSERT_TRUE(rpc("change_rule { pattern: 'audit' tombstone_ms: 1 }").has_retained());
+    hold_acks(true);
+    const Index change_at = last() + 1;
+    const uint32_t change = post("change_rule { pattern: 'audit' }");
+    run_turn();
+    ASSERT_TRUE(harness.run_until([&] { return last() > change_at; })) << "the compacted file is proposed";
+    hold_acks(false);
+    ASSERT_TRUE(wait_for_response(change).has_retained());
+    ASSERT_TRUE(settle());
+    ASSERT_EQ(state().keeping().files(), with_debug);
+
+    rpc("erase {}");
+    ASSERT_TRUE(settle());
+    ASSERT_GE(state().keeping().record().purged_upto, state().keeping().record().erase_requested);
+    EXPECT_NE(state().keeping().files(), with_debug);
+}
+
 struct KeepingTwoFiles : Keeping {
     KeepingTwoFiles() { harness.options.state_limits.keep.files_max = 2; }
 };
@@ -172,6 +211,21 @@ TEST_F(Keeping, ExpiresRecordsWithinAFile) {
     ASSERT_TRUE(settle());
     EXPECT_EQ(read(audit, {}), through(14, 13));
     EXPECT_EQ(count_files(".kept.zst"), 0u);
+}
+
+// A round ignores the records that die after its start, so the expiry must come first.
+TEST_F(Keeping, ErasesTheRecordsThatHaveExpiredAtTheTimeOfTheRequest) {
+    add(audit, 3);
+    harness.run_for(seconds(60));
+    add_and_trim();
+    ASSERT_TRUE(settle());
+    const std::vector<snapshot::ArchiveInfo> before = state().keeping().files();
+    post("change_rule { pattern: 'audit' age_ms: 50000 }");
+    ASSERT_TRUE(wait_for_response(post("erase {}")).has_retained());
+    ASSERT_TRUE(settle());
+    ASSERT_GE(state().keeping().record().purged_upto, state().keeping().record().erase_requested);
+    EXPECT_EQ(read(audit, {}), through(4, 13));
+    EXPECT_NE(state().keeping().files(), before);
 }
 
 // Startup deletes the files that no snapshot lists, and the other members do not serve the file.
