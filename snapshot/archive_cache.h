@@ -2,8 +2,9 @@
 // place in the log read, decompress and verify each frame once. A hit says nothing about the bytes on disk, so code
 // that verifies or copies a file must not use the cache.
 //
-// Not thread-safe. The daemon uses the cache only in jobs on io::WorkQueue::read, which run one at a time, so the
-// second of two readers that need the same frame always finds it. Read next: snapshot/archive_reader.h.
+// Not thread-safe. The daemon uses the cache only in jobs on io::WorkQueue::read, which run one at a time, so two
+// readers never decode the same frame concurrently. The second reader finds the frame unless the frame was too large,
+// has been evicted, or a new manifest has replaced the cache. Read next: snapshot/archive_reader.h.
 #pragma once
 
 #include <deque>

@@ -20,7 +20,7 @@ namespace {
 
 constexpr uint64_t kIndexBytesMin = sizeof(ArchiveHeader) + sizeof(FrameRecord) + sizeof(ArchiveFooter);
 constexpr uint64_t kVersionMask = 0xffull << 56;
-constexpr uint64_t kZstdHeaderBytesMax = 18;  // magic number and frame header (RFC 8878, section 3.1.1)
+constexpr uint64_t kZstdHeaderBytesMax = 18;  // This includes the magic number (RFC 8878, section 3.1.1).
 constexpr const char* kFrameEndMismatch = "the frame's entries do not end where the next frame begins";
 
 constexpr uint64_t index_bytes_for(uint64_t frames, uint64_t topic_rows) {
@@ -64,7 +64,7 @@ Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& d
                                           ArchiveCache* cache) {
     TRY(reader, open_file(files, dir + "/" + expected.name()));
     reader.cache_ = cache;
-    reader.info_.hash = expected.hash;  // selects the cached index, which then replaces this value
+    reader.info_.hash = expected.hash;  // The hash selects the cached index, which then replaces this value.
     TRY_VOID(reader.read_index());
     if (reader.info() != expected)
         return reader.corruption_error(0, "the archive does not match the snapshot manifest");
@@ -84,7 +84,7 @@ Result<FrameRecord> ArchiveReader::locate_frame(const LogPoint& before) {
     compressed_.resize(std::min(kZstdHeaderBytesMax, remaining));
     TRY_VOID(read_at(frames_bytes_, compressed_, "a frame"));
     const uint64_t content_bytes = ZSTD_getFrameContentSize(compressed_.data(), compressed_.size());
-    if (content_bytes == 0 || content_bytes > kFrameContentBytesMax)  // includes zstd's error values
+    if (content_bytes == 0 || content_bytes > kFrameContentBytesMax)  // This includes zstd's error values.
         return corruption_error(frames_bytes_, "invalid frame header");
     compressed_.resize(std::min<uint64_t>(ZSTD_compressBound(content_bytes), remaining));
     TRY_VOID(read_at(frames_bytes_, compressed_, "a frame"));
@@ -358,7 +358,7 @@ Result<std::vector<TimedRow>> ArchiveReader::read_topic_block(size_t block) {
 
 Result<std::vector<TopicRow>> ArchiveReader::find_topic_rows(const std::vector<TopicQuery>& queries) {
     std::vector<TopicRow> selected;
-    std::vector<TimedRow> rows;  // of the block `loaded`
+    std::vector<TimedRow> rows;  // These are the rows of the block `loaded`.
     auto loaded = topic_blocks_.end();
     for (const TopicQuery& query : queries) {
         auto block = std::partition_point(topic_blocks_.begin(), topic_blocks_.end(),
