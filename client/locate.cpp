@@ -53,7 +53,10 @@ Result<FoundRecord> find_record(Client& client, const Scope& scope, Position pos
         tail = client.tail(location, {.topic = scope});
         record = tail.next();
     }
-    if (record) return FoundRecord{position, *record ? (*record)->lsn : Lsn{}};
+    if (record) {
+        const auto [batch_begin, batch_end] = Internals::of(tail).stream->first_batch();
+        return FoundRecord{position, *record ? (*record)->lsn : Lsn{}, batch_begin, batch_end};
+    }
     if (record.error().reason == Reason::beyond_end) return FoundRecord{position};
     if (record.error().reason != Reason::trimmed) return record.error();
     return FoundRecord{Internals::of(tail).stream->nearest_position()};

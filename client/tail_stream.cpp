@@ -573,6 +573,7 @@ size_t TailStream::next(std::span<StreamRecord> out) {
         }
         const uint32_t offset = record->offset;
         const Position position = first_position(scope(), header) + offset;
+        if (first_batch_.first == Position{}) first_batch_ = {position, position - offset + header.record_count};
         if (position < next_ || position < first_ || offset < entry_->skipped) continue;
         if (is_compacted(header)) next_ = position;  // the range may end in the gap before this record
         if ((tail_options_.to && position > *tail_options_.to) || header.timestamp_ms > tail_options_.to_ms) {

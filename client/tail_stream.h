@@ -89,6 +89,9 @@ public:
     TopicId topic_id() const { return topic_.is_confirmed ? topic_.id : kNoTopic; }
     /// Returns true once a member has reported that the tail's topic is or was compacted.
     bool has_gaps() const { return topic_.has_gaps; }
+    /// Returns the position of the first record in the first batch that next() has decoded, and the position after that
+    /// batch. The batch can begin before the tail's start. Both positions are 0 until next() has decoded a record.
+    std::pair<Position, Position> first_batch() const { return first_batch_; }
     /// For a tail of one topic that is caught up, returns an LSN up to which the topic has no further record.
     Lsn caught_up_lsn() const { return topic_.caught_up_lsn; }
     /// Returns how far each of TailRequest::topics has been received, which may be ahead of next().
@@ -252,6 +255,7 @@ private:
     std::vector<TopicId> deleted_topics_;
     std::optional<Error> failure_;
     TopicId failed_topic_ = kNoTopic;
+    std::pair<Position, Position> first_batch_{};
 };
 
 }  // namespace raftd::client

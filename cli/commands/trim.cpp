@@ -2,14 +2,18 @@
 #include "base/format.h"
 #include "cli/cluster/erasure.h"
 #include "cli/cluster/retention_rules.h"
+#include "cli/cluster/snapshots.h"
 #include "cli/framework/flags.h"
 #include "cli/records/cursor_hint.h"
 #include "cli/records/location_argument.h"
 #include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
+#include "client/locate.h"
 
 namespace raftd::cli {
 namespace {
+
+constexpr const char* kErasedSummary = "all members have erased what was due\n";
 
 struct TrimOptions {
     std::string before;
@@ -19,14 +23,13 @@ struct TrimOptions {
 };
 
 /// Warns users of topics that an erasure has not reached the records that are still in the log.
-void warn_of_untrimmed_records(const Context& context, Client& client) {
-    const auto log = client.retention();
-    if (!log || log->first_lsn == log->next_lsn) return;
-    if (log->rules.empty())
+void warn_of_untrimmed_records(const Context& context, Client& client, const RetentionInfo& log) {
+    if (log.first_lsn == log.next_lsn) return;
+    if (log.rules.empty())
         if (const auto topics = client.topics(); topics && topics->empty()) return;
     print_note(context, fmt::format("warning: the records from LSN {} on stay on disk until the log is trimmed past "
                                     "them, even those of deleted or trimmed topics",
-                                    log->first_lsn));
+                                    log.first_lsn));
 }
 
 Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
@@ -51,27 +54,79 @@ void note_kept_topics(const Context& context, Client& client) {
         print_note(context, kept);
 }
 
-/// Names the trimmed records that cannot be erased yet.
-void note_remaining_records(const Context& context, const TrimOptions& options, const TrimResult& result) {
-    if (!result.erasable_before) return;
-    const char* const reason = options.topic.empty()
-                                   ? "the trim ends inside an archive, so some trimmed records stay on disk"
-                                   : "trimmed records stay on disk, and readers of the entire log may see them,";
-    print_note(context, fmt::format("{}{} until the log is trimmed before LSN {}", options.erase ? "warning: " : "",
-                                    reason, *result.erasable_before));
+/// Warns that an erasure has not reached the records that the rules would otherwise have removed.
+void warn_of_paused_rules(const Context& context, const RetentionInfo& log) {
+    if (log.is_expiry_paused)
+        print_note(context,
+                   "warning: since the restore, the rules delete nothing, so expired and superseded records stay on "
+                   "disk; resume the rules with raftctl retention set --resume");
 }
 
-/// Erases if the user asked for that, and notes it in `json`. Returns an exit code if the erasure failed.
-std::optional<ExitCode> erase_if_requested(const Context& context, ClusterConnection& connection,
-                                           const TrimOptions& options, Json& json) {
-    if (!options.erase) return std::nullopt;
-    if (const Result<void> erased = erase_and_wait(context, connection); !erased)
-        return fail_with_cluster(context, connection, erased.error(),
-                                 options.before.empty() ? "" : "the trim succeeded, but ");
-    if (context.output == Output::text) write_summary(context, "all members have erased what was due\n");
-    if (options.before.empty()) warn_of_untrimmed_records(context, connection.client);
-    json.add("erased", true);
-    return std::nullopt;
+/// Explains that some of the records that were trimmed from `scope` wait for a trim of the log before `lsn`.
+std::string describe_remaining_records(const Scope& scope, Lsn lsn) {
+    return fmt::format("{} until the log is trimmed before LSN {}",
+                       scope.is_topic()
+                           ? "trimmed records may stay on disk, and readers of the entire log may see them,"
+                           : "some trimmed records share an archive with later records or a checkpoint, "
+                             "so they stay on disk",
+                       lsn);
+}
+
+/// A trim that the user has confirmed.
+struct Trim {
+    Scope scope;
+    Position before{};
+    std::optional<Lsn> last_max{};  // If this is set, no record of the scope before `before` has a higher LSN.
+};
+
+/// Returns a value for Trim::last_max. Call this before the trim, because the result is otherwise too high.
+std::optional<Lsn> find_last_trimmed(Client& client, const Trim& trim) {
+    if (!trim.scope.is_topic()) return as_lsn(trim.before) - 1;
+    auto found = client::find_record(client, trim.scope, std::max(trim.before - 1, Position{1}));
+    if (found && found->lsn == Lsn{}) found = client::find_record(client, trim.scope, found->available);
+    if (!found || found->lsn == Lsn{}) return std::nullopt;
+    return found->lsn;
+}
+
+/// Performs `trim`, which has no effect if it is repeated. The leader's `erasable_before` also covers the records of
+/// other trims, and is an estimate for a topic. It is cleared if a member shows that the archives in question are gone.
+Result<TrimResult> apply_trim(const Context& context, ClusterConnection& connection, const Trim& trim) {
+    TRY(result, connection.client.trim(client::in_scope(trim.before, trim.scope), trim.scope));
+    if (!result.erasable_before || !trim.last_max) return result;
+    const LocatedCluster& cluster = connection.cluster;
+    for (const auto& reply : query_snapshots(cluster.endpoints, UINT64_MAX, context.timeout, known_cluster_id(cluster)))
+        if (reply.response && Lsn{reply.response->snapshots().first_lsn()} > *trim.last_max)
+            result.erasable_before.reset();
+    return result;
+}
+
+/// Explains why some trimmed records could not be erased, and which command would erase them.
+struct ErasureObstacle {
+    std::string message, hint;
+};
+
+/// Erases the records that `trim` has removed with `result`, and updates `result`. Returns why some of those records
+/// remain, if any do. Fails if the erasure or the check does.
+Result<std::optional<ErasureObstacle>> erase_trimmed(const Context& context, ClusterConnection& connection,
+                                                     const Trim& trim, TrimResult& result) {
+    TRY_VOID(erase_and_wait(context, connection));
+    // An append can have joined the trimmed records in the open archive before the erasure began.
+    TRY(repeated, apply_trim(context, connection, trim));
+    // Conversely, another trim can have passed the rest of their archive after the erasure began.
+    if (result.erasable_before && !repeated.erasable_before) TRY_VOID(erase_and_wait(context, connection));
+    result.erasable_before = repeated.erasable_before;
+    if (const std::optional<Lsn> lsn = result.erasable_before)
+        return std::optional(ErasureObstacle{describe_remaining_records(trim.scope, *lsn),
+                                             fmt::format("raftctl trim --before {} --erase", *lsn)});
+    if (!trim.scope.is_topic()) return std::optional<ErasureObstacle>();
+    TRY(first, connection.client.locate(Location::first(), trim.scope));
+    TRY(next, client::find_record(connection.client, trim.scope, first));
+    if (next.lsn == Lsn{} || next.batch_begin >= trim.before) return std::optional<ErasureObstacle>();
+    return std::optional(ErasureObstacle{
+        fmt::format("the trimmed records from position {} on share a batch with later records, so they stay on "
+                    "disk until the topic is trimmed before position {}",
+                    next.batch_begin, next.batch_end),
+        fmt::format("raftctl trim{} --before {} --erase", topic_flag(trim.scope), next.batch_end)});
 }
 
 /// Fails if the credential is limited to patterns. Such a credential may trim its topics, but cannot erase, and cannot
@@ -86,10 +141,40 @@ Result<void> check_may_erase(Client& client) {
 Result<ExitCode> run_erase(const Context& context, const TrimOptions& options) {
     TRY(connection, connect(context));
     if (auto exit = confirm(context, connection.cluster, options.confirm, {})) return *exit;
-    Json json = Json::object();
-    if (auto exit = erase_if_requested(context, connection, options, json)) return *exit;
-    if (context.output != Output::text) print_json(json);
+    if (const Result<void> erased = erase_and_wait(context, connection); !erased)
+        return fail_with_cluster(context, connection, erased.error());
+    Client& client = connection.client;
+    const auto log = client.retention();
+    // This trim removes nothing, but reports whether the last one has left records on disk.
+    const auto trimmed = log ? client.trim(log->first_lsn) : log.error();
+    if (!trimmed) return fail_with_cluster(context, connection, trimmed.error(), "cannot confirm the erasure: ");
+    if (context.output == Output::text) write_summary(context, kErasedSummary);
+    if (trimmed->erasable_before)
+        print_note(context, "warning: " + describe_remaining_records({}, *trimmed->erasable_before));
+    warn_of_untrimmed_records(context, client, *log);
+    warn_of_paused_rules(context, *log);
+    if (context.output != Output::text)
+        print_json(Json::object().add("erasable_before_lsn", trimmed->erasable_before).add("erased", true));
     return finish_output(ExitCode::success);
+}
+
+/// Erases the records of `trim`, and prints `json` with the outcome. Succeeds only if none of the records remains.
+ExitCode finish_with_erasure(const Context& context, ClusterConnection& connection, const Trim& trim, TrimResult result,
+                             Json json) {
+    const auto obstacle = erase_trimmed(context, connection, trim, result);
+    if (!obstacle) return fail_with_cluster(context, connection, obstacle.error(), "the trim succeeded, but ");
+    const bool is_erased = !obstacle->has_value();
+    if (context.output != Output::text)
+        print_json(json.add("erasable_before_lsn", result.erasable_before).add("erased", is_erased));
+    else if (is_erased)
+        write_summary(context, kErasedSummary);
+    if (const auto log = connection.client.retention()) warn_of_paused_rules(context, *log);
+    if (is_erased) return finish_output(ExitCode::success);
+    Context text_context = context;  // The JSON output must remain a single document.
+    text_context.output = Output::text;
+    return finish_output(fail_with_cluster(text_context, connection,
+                                           error(Errc::conflict, (*obstacle)->message, (*obstacle)->hint),
+                                           "the trim succeeded, but "));
 }
 
 Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
@@ -110,7 +195,10 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     if (auto exit = confirm_trim(with_resolved_location(context, options.before, *position), connection,
                                  options.confirm, effect, json))
         return *exit;
-    auto result = client.trim(client::in_scope(*position, *scope), *scope);
+    Trim trim{*scope, *position};
+    // If the preview could not read the topic, another read would only wait for its timeout.
+    if (options.erase && effect && effect->are_cursors_known) trim.last_max = find_last_trimmed(client, trim);
+    const auto result = apply_trim(context, connection, trim);
     if (!result) return fail_with_cluster(context, connection, result.error());
     if (effect && !effect->overtaken.empty())
         print_note(context, "warning: this trim overtakes " + format_overtaken_cursors(effect->overtaken));
@@ -126,15 +214,13 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
                                                                options.topic, *position)
                                                  : fmt::format("the first record is LSN {}\n", result->first_lsn));
     if (!scope->is_topic()) note_kept_topics(context, client);
-    if (auto exit = erase_if_requested(context, connection, options, json)) return *exit;
-    // An append can have joined the trimmed records in the open archive before the erasure began. Repeating the trim
-    // changes nothing, but reports that.
-    if (options.erase && !result->erasable_before) result = client.trim(client::in_scope(*position, *scope), *scope);
-    if (!result) return fail_with_cluster(context, connection, result.error(), "cannot confirm the erasure: ");
-    const bool is_log_unchanged = !scope->is_topic() && effect && effect->loss.empty();
-    if (options.erase || !is_log_unchanged) note_remaining_records(context, options, *result);
     if (!scope->is_topic()) json.add("first_lsn", result->first_lsn).add("rules", rules_to_json(result->rules));
-    json.add("overtaken_cursors", overtaken_cursors_json(effect)).add("erasable_before_lsn", result->erasable_before);
+    json.add("overtaken_cursors", overtaken_cursors_json(effect));
+    if (options.erase) return finish_with_erasure(context, connection, trim, *result, std::move(json));
+    const bool is_log_unchanged = !scope->is_topic() && effect && effect->loss.empty();
+    if (result->erasable_before && !is_log_unchanged)
+        print_note(context, describe_remaining_records(*scope, *result->erasable_before));
+    json.add("erasable_before_lsn", result->erasable_before);
     if (context.output != Output::text) print_json(json);
     return finish_output(ExitCode::success);
 }
@@ -154,10 +240,10 @@ void add_trim(Command& raftctl) {
                            "first record to keep: an LSN, first, @TIME or -2h; end deletes all records");
     add_topic_flag(command, options.topic, "trim only this topic, even if a rule keeps it; a number is then a position")
         .needs(before);
-    const Flag erase =
-        command.add_flag("--erase", options.erase,
-                         "erase deleted records from the members' disks now instead of within a day, and wait for it; "
-                         "works without --before");
+    const Flag erase = command.add_flag(
+        "--erase", options.erase,
+        "erase deleted records from the members' disks now instead of within a day, and wait for it; "
+        "works without --before; exits with code 7 if some of the trimmed records cannot be erased yet");
     command.require_one_of(before, erase);
     command.add_confirm_flags(options.confirm);
 }

@@ -172,9 +172,10 @@ class World:
         self.model.rules[pattern] = rule
         self.model.apply_retention()
 
-    def trim_log(self, before=None, *flags):
+    def trim_log(self, before=None, *flags, allowed=()):
         before = before or self.random.randint(self.model.first_lsn, len(self.model.log) + 1)
-        result = json.loads(self.admin("trim", "--before", before, *flags, "--yes", "-o", "json").stdout)
+        done = self.admin("trim", "--before", before, *flags, "--yes", "-o", "json", allowed=allowed)
+        result = json.loads(done.stdout)
         assert result["first_lsn"] == before, result
         self.model.first_lsn = before
         self.model.apply_retention()
@@ -188,7 +189,7 @@ class World:
 
     def erase(self):
         before = self.cluster.markers_on_disk()
-        if self.trim_log(len(self.model.log) + 1, "--erase")["erasable_before_lsn"]:
+        if not self.trim_log(len(self.model.log) + 1, "--erase", allowed=[7])["erased"]:
             return False  # A delayed append has joined the trimmed records in their archive.
         due = self.model.erasable_markers()
         left = {found: file for found, file in self.cluster.markers_on_disk().items() if found in due}

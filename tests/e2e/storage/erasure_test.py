@@ -57,9 +57,12 @@ class Erasure(unittest.TestCase):
             self.expect_erased(cluster, first)
 
             # A trim that ends inside an archive erases nothing from that archive.
-            cluster.run("trim", "--before", 3, "--erase", "--yes")
+            refused = cluster.run("trim", "--before", 3, "--erase", "--yes", "-q", check=7)
+            self.assertIn("hint: raftctl trim --before 4 --erase", refused.stderr)
+            self.assertIn("until the log is trimmed before LSN 4", cluster.run("trim", "--erase").stderr)
             self.expect_found(cluster, second, ".zst")
             self.assertEqual(cluster.records("n1"), [(3, "b")])
+            cluster.run("trim", "--before", 2, "--erase", "--yes")
 
             # A trim to the end of an idle log also erases the records that have not been archived.
             cluster.run("append", third)
@@ -95,6 +98,30 @@ class Erasure(unittest.TestCase):
                 self.assertEqual(cluster.run("get", "--topic", "user/a", 2, "--member", name).stdout.strip(), kept)
 
     @long_tier
+    def test_trim_of_a_topic_succeeds_only_if_its_records_are_erased(self):
+        def erase_before(position, exit_code):
+            return cluster.run("trim", "--topic", "t", "--before", position, "--erase", "--yes", check=exit_code).stderr
+
+        with Cluster(1) as cluster:
+            cluster.run("retention", "set", "--topic", "t", "--forever")
+            cluster.run("append", "--topic", "t", secret("first"), "in the same batch")
+            cluster.run("trim", "--before", "end", "--erase", "--yes")
+            for _ in range(2):  # A repeated command must not report success either.
+                self.assertIn("hint: raftctl trim --topic t --before 3 --erase", erase_before(2, 7))
+            self.expect_found(cluster, secret("first"), "kept")
+
+            # With these records, the leader cannot tell that position 2 precedes the log.
+            for topic, record in ("t", secret("recent")), ("other", "x"), ("t", "last"):
+                cluster.run("append", "--topic", topic, record)
+            self.assertNotIn("stay on disk", erase_before(3, 0))
+            self.expect_erased(cluster, secret("first"))
+
+            self.assertIn("hint: raftctl trim --before 6 --erase", erase_before(4, 7))
+            self.expect_found(cluster, secret("recent"), ".zst")
+            cluster.run("trim", "--before", 6, "--erase", "--yes")
+            self.expect_erased(cluster, "SECRET")
+
+    @long_tier
     def test_trim_reports_the_records_that_a_later_append_keeps(self):
         with Cluster(1) as cluster, ThreadPoolExecutor() as pool:
             # The erasure must wait for an earlier round, which cannot write its kept file.
@@ -106,11 +133,13 @@ class Erasure(unittest.TestCase):
             cluster.run("trim", "--before", 2, "--yes")
             cluster.run("trim", "--erase", "--timeout", "1s", check=4)
             cluster.run("append", secret("old"))
-            trim = pool.submit(cluster.run, "trim", "--before", 3, "--erase", "--yes", "--timeout", "60s", "-o", "json")
+            trim = pool.submit(cluster.run, "trim", "--before", 3, "--erase", "--yes", "--timeout", "60s", "-o", "json",
+                               check=7)
             until(lambda: cluster.run("get", 2, check=False).returncode == 6, "the trim")
             cluster.run("append", "new")
             shutil.rmtree(obstacle)
-            self.assertEqual(json.loads(trim.result().stdout)["erasable_before_lsn"], 4)
+            result = json.loads(trim.result().stdout)
+            self.assertEqual((result["erased"], result["erasable_before_lsn"]), (False, 4))
             self.expect_found(cluster, secret("old"), ".zst")
 
     @long_tier

@@ -68,6 +68,7 @@ class KeptFiles(unittest.TestCase):
             created = start_restored(cluster, "../backup.tar", "new")
             self.assertEqual(read_audit(cluster), AUDIT)
             self.assertTrue(document(cluster, "retention", "show")["expiry_paused"])
+            self.assertIn("the rules delete nothing", cluster.run("trim", "--erase").stderr)
             cluster.run(*created["resume_rules"].split()[1:], "--yes")
             self.assertFalse(document(cluster, "retention", "show")["expiry_paused"])
 
