@@ -54,7 +54,7 @@ private:
 
 /// The content of the file BACKUP, which distinguishes a backup directory from a member's snapshot directory.
 struct BackupLabel {
-    std::string cluster_id;  // 32 hex digits
+    std::string cluster_id;  // The ID has 32 hex digits.
     bool has_tls = false;
     bool operator==(const BackupLabel&) const = default;
 };
@@ -120,7 +120,8 @@ private:
     std::function<Result<void>(uint64_t)> check_space_;
     std::optional<BackupLabel> label_;
     std::optional<snapshot::SnapshotManifest> previous_, manifest_;
-    std::map<std::string, snapshot::ArchiveInfo> archives_;  // the verified archives in the directory, by name
+    /// This maps the names of the directory's verified archives to their descriptions.
+    std::map<std::string, snapshot::ArchiveInfo> archives_;
     std::vector<std::string> corruptions_;
     bool has_tls_ = false, has_genesis_ = false, has_state_ = false;
     uint64_t fetched_archives_ = 0, written_bytes_ = 0;
@@ -131,7 +132,7 @@ private:
     uint64_t size_ = 0, offset_ = 0;
     io::FileId file_ = io::kNoFile;
     bool has_temp_file_ = false;
-    std::string current_line_;  // the content of the member's file CURRENT
+    std::string current_line_;  // This is the content of the member's file CURRENT.
 };
 
 }  // namespace raftd::cli

@@ -25,7 +25,7 @@ Result<wal::OfflineReader> open_member_log(io::Files& files, const snapshot::Dat
     options.durable_end = dir.boots.durable_end;
     options.was_installing = snapshot::is_installing(files, dir.path);
     options.allow_lost_end = true;
-    options.allow_holes = true;  // reading them fails, but the records before them can still be recovered
+    options.allow_holes = true;  // Reading a hole fails, but the records before it can still be recovered.
     return wal::OfflineReader::open(files, options);
 }
 
@@ -78,7 +78,7 @@ Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
             member.warnings.push_back(loss + "; the new cluster will lack any later records and will reuse their LSNs");
     };
     const auto walk = open_member_log(files, member.dir);
-    if (!walk && walk.error().code == Errc::not_found) {  // only the snapshot is left
+    if (!walk && walk.error().code == Errc::not_found) {  // Only the snapshot is left.
         member.last = member.dir.base;
         warn_of_loss(walk.error().message);
         TRY_VOID(load_membership(wal::RecoveryResult{}, member));
@@ -210,7 +210,7 @@ Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
     if (!source.has_log_entries()) return {};
     if (source.bucket != nullptr) return source.bucket->read_log(source.dir.base, source.last.index, visit);
     TRY(walk, open_member_log(files, source.dir));
-    walk.seek_after(source.dir.base.index);  // earlier entries are in the archives
+    walk.seek_after(source.dir.base.index);  // Earlier entries are in the archives.
     walk.set_last_index(source.last.index);
     for (Lsn next = source.dir.base.lsn_next;;) {
         Result<Slice> entries = walk.next(kLogChunkBytes);
@@ -309,7 +309,7 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
                 retention.has_kafka_groups = !shared.groups().empty();
             }
             const auto cursor = snapshot::parse_cursor_key(key);
-            if (!cursor || source.truncation) return;  // a restore point in the archives drops all cursors
+            if (!cursor || source.truncation) return;  // A restore point in the archives drops all cursors.
             if (const auto record = snapshot::decode_cursor_record(value); record && record->hold != 0)
                 retention.holds.emplace(cursor->name, *record);
         }));

@@ -19,19 +19,19 @@ namespace raftd::cli {
 
 /// The data from which a new cluster is restored: a snapshot, a member's log, or both.
 struct RestoreSource {
-    snapshot::DataDir dir;  // the stopped member's directory; for a backup, only `genesis` and `base` are set
+    snapshot::DataDir dir;  // This is the stopped member's directory. For a backup, only `genesis` and `base` are set.
     /// The archives and the state at their end. Unset if the source has only a log.
     std::optional<snapshot::BackupReader> backup;
-    std::optional<bool> backup_has_tls;                // whether the saved cluster used TLS, if the backup records that
-    std::optional<snapshot::RestorePoint> truncation;  // set if the restore ends within the archives
-    bool has_log = false;                              // a log continues after the archives
-    BucketReader* bucket = nullptr;                    // set if the archives and the log are in a bucket
-    Index complete_at{};                               // a restore from a bucket must include the log up to this entry
-    LogPoint last;                                     // the point after the last entry to restore
-    snapshot::ClusterConfig config;                    // the newest configuration, committed or not
-    Lsn first_lsn{};                                   // the LSN of the oldest available record
-    NodeId next_id{};                                  // higher than every member ID ever used
-    std::vector<std::string> warnings;                 // corruption that does not prevent a restore
+    std::optional<bool> backup_has_tls;                // This is unset unless the backup records the use of TLS.
+    std::optional<snapshot::RestorePoint> truncation;  // This is set if the restore ends within the archives.
+    bool has_log = false;                              // A log continues after the archives.
+    BucketReader* bucket = nullptr;                    // This is set if the archives and the log are in a bucket.
+    Index complete_at{};                               // A restore from a bucket must include the log up to this entry.
+    LogPoint last;                                     // This point follows the last entry to restore.
+    snapshot::ClusterConfig config;                    // This is the newest configuration, committed or not.
+    Lsn first_lsn{};                                   // This is the LSN of the oldest available record.
+    NodeId next_id{};                                  // This is higher than every member ID ever used.
+    std::vector<std::string> warnings;                 // These describe corruption that does not prevent a restore.
     /// Returns true if the source has log entries after its archives.
     bool has_log_entries() const { return has_log && last.index != dir.base.index; }
     /// Returns the stopped member's own entry in `config`. Must not be called for a backup.
@@ -67,17 +67,17 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
 
 /// Describes what protects and deletes records at the end of a RestoreSource, and which features are in use there.
 struct SourceRetention {
-    snapshot::RetentionRecord state{1, 0, 0, 0};          // the first LSN and the policy
-    std::map<std::string, snapshot::CursorRecord> holds;  // the cursors that have a hold, by name
-    bool has_had_policy = false;                          // a policy was set in the snapshot or anywhere in the log
-    std::set<std::string> expiring_rules;                 // the patterns of the rules that have an age limit or compact
-    bool has_self_kept_topics = false;                    // the settings of a topic may expire or compact records
-    std::vector<std::string> incomplete_topics;           // see snapshot::RestoredTopics
+    snapshot::RetentionRecord state{1, 0, 0, 0};          // This has the first LSN and the policy.
+    std::map<std::string, snapshot::CursorRecord> holds;  // These cursors have a hold.
+    bool has_had_policy = false;                          // A policy was set in the snapshot or anywhere in the log.
+    std::set<std::string> expiring_rules;                 // The rules with these patterns have an age limit or compact.
+    bool has_self_kept_topics = false;                    // The settings of a topic may expire or compact records.
+    std::vector<std::string> incomplete_topics;           // See snapshot::RestoredTopics.
     /// The last entry in the member's log that trims or expires records, or removes topics or a rule.
     std::optional<EntryHeader> last_deletion;
     uint32_t feature_level = 1;
-    bool has_token_command = false;  // gateways no longer use their token files
-    bool has_kafka_groups = false;   // the members of a consumer group were stored
+    bool has_token_command = false;  // Gateways no longer use their token files.
+    bool has_kafka_groups = false;   // The members of a consumer group were stored.
 
     /// Returns true if the new cluster could delete the records of kept topics unless that is paused.
     bool needs_pause() const { return !expiring_rules.empty() || has_self_kept_topics; }

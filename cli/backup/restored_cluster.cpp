@@ -64,7 +64,7 @@ Result<snapshot::Genesis> create_restored_data_dir(io::Files& files, const std::
     genesis.cluster_id = plan.cluster_id;
     genesis.cluster_name = plan.cluster_name;
     genesis.chain_before = source.dir.base.chain;
-    genesis.min_members = 0;  // the minimum applied only to the old membership
+    genesis.min_members = 0;  // The minimum applied only to the old membership.
     genesis.members = plan.members;
     TRY_VOID(snapshot::create_data_dir(files, data_dir, genesis, self));
     return genesis;

@@ -9,12 +9,12 @@ namespace raftd::cli {
 
 /// Describes the cluster that create_restored_cluster() creates.
 struct RestoredCluster {
-    std::string dir;              // the new cluster directory; must be absent or empty
-    conf::ClusterSpec spec;       // must have a new cluster ID; members with `data` are created locally
-    std::string cluster_toml;     // optional existing text, which is edited to match `spec`
-    conf::NodeSettings settings;  // for each local member; the name and paths are overridden
-    int compression_level = 1;    // zstd level for rewriting a truncated archive
-    uint64_t salt_seed = 0;       // seeds the salts of the new write-ahead logs
+    std::string dir;              // The new cluster's directory must be absent or empty.
+    conf::ClusterSpec spec;       // The cluster ID must be new. Members with `data` are created locally.
+    std::string cluster_toml;     // If this text is not empty, it is edited to match `spec`.
+    conf::NodeSettings settings;  // Each local member gets these, with its own name and paths.
+    int compression_level = 1;    // A truncated archive is rewritten at this zstd level.
+    uint64_t salt_seed = 0;       // This seeds the salts of the new write-ahead logs.
     std::function<bool()> should_continue = [] { return true; };
     /// Called once this call has created the staging directory. After that, the caller may delete the staging
     /// directory if the restore fails.

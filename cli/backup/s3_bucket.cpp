@@ -64,11 +64,11 @@ const Libcurl& libcurl() {
 /// A request and, once it has succeeded, its result.
 struct S3Request {
     S3RequestHead head;
-    std::string key;                // for a listing, the prefix of the keys
+    std::string key;                // For a listing, this is the prefix of the keys.
     std::string_view body;          // The caller owns these bytes.
     size_t response_bytes_max = 0;  // The rest of a successful response is discarded.
     bool is_done = false;
-    std::optional<std::string> content;  // the object's content, if the object exists
+    std::optional<std::string> content;  // This is the object's content, if the object exists.
     S3Page page;
 
     bool is_listing() const { return !head.query.empty(); }
@@ -113,7 +113,7 @@ struct S3Transfer {
         const long stall_seconds = stall.ns / seconds(1).ns;
         set(CURLOPT_CONNECTTIMEOUT, stall_seconds);
         set(CURLOPT_LOW_SPEED_TIME, stall_seconds);
-        set(CURLOPT_LOW_SPEED_LIMIT, 1024L);  // bytes per second
+        set(CURLOPT_LOW_SPEED_LIMIT, 1024L);  // The unit is bytes per second.
         set(CURLOPT_NOSIGNAL, 1L);
         set(CURLOPT_QUICK_EXIT, 1L);  // Otherwise, aborting the attempt would wait for a DNS lookup.
         CHECK(libcurl().multi_add_handle(multi, easy) == CURLM_OK);

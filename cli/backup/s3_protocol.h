@@ -17,10 +17,10 @@ struct S3Credentials {
 
 /// Everything that is needed to address and sign the requests for one location.
 struct S3Config {
-    std::string location;      // the location of the backup, without a trailing slash
+    std::string location;      // The location of the backup has no trailing slash.
     std::string prefix;        // The prefix of all keys is empty or ends with a slash.
-    std::string scheme, host;  // `host` can include the bucket's name and a port
-    std::string path;          // the bucket's path on `host`, without a trailing slash
+    std::string scheme, host;  // `host` can include the bucket's name and a port.
+    std::string path;          // The bucket's path on `host` has no trailing slash.
     std::string region, ca_bundle;
     S3Credentials credentials;
 };
@@ -36,7 +36,7 @@ std::string encode_uri(std::string_view text, std::string_view keep = {});
 struct S3RequestHead {
     std::string method;
     std::string path, query;                     // Both are percent-encoded. The query is sorted by parameter.
-    std::map<std::string, std::string> headers;  // the values, by lowercase name
+    std::map<std::string, std::string> headers;  // The names are in lowercase.
 };
 
 /// Adds the headers that let the server verify `body`: x-amz-content-sha256 and, for a PUT, content-md5.

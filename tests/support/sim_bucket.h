@@ -11,7 +11,7 @@ namespace raftd::sim {
 
 class SimBucket final : public cli::Bucket {
 public:
-    using Objects = std::map<std::string, std::string>;  // the content of each object, by name
+    using Objects = std::map<std::string, std::string>;  // This maps the name of each object to its content.
     /// Counts the requests that a real server would receive if it could not delete several objects in one request.
     struct Counts {
         uint64_t puts = 0, gets = 0, lists = 0, deletes = 0;
@@ -20,9 +20,9 @@ public:
 
     explicit SimBucket(Objects& objects, uint64_t seed = 0) : objects_(objects), random_(seed) {}
 
-    double failure_chance = 0;  // the probability that a call fails
-    double late_chance = 0;     // the probability that a change in a failed call waits for apply_late_change()
-    double omit_chance = 0;     // the probability that a listing omits objects
+    double failure_chance = 0;  // A call fails with this probability.
+    double late_chance = 0;     // A change in a failed call waits for apply_late_change() with this probability.
+    double omit_chance = 0;     // A listing omits objects with this probability.
     /// The bucket calls this function before and after each call takes effect.
     std::function<void()> interfere = [] {};
     /// The bucket calls this function after it has stored or deleted an object.
