@@ -74,7 +74,8 @@ Result<void> check_backup_continues(const std::string& location, const snapshot:
     const snapshot::ArchiveInfo* archive = snapshot::find_archive(next.archives, old_end.index + 1);
     const bool is_continued = new_end.index == old_end.index ? new_end == old_end && next.state == previous.state
                                                              : archive == nullptr || archive->before == old_end;
-    if (is_continued && next.genesis_hash == previous.genesis_hash) return {};
+    const bool is_later = new_end.term >= old_end.term && new_end.lsn_next >= old_end.lsn_next;
+    if (is_continued && is_later && next.genesis_hash == previous.genesis_hash) return {};
     return error(Errc::conflict,
                  fmt::format("{} contains a backup of a different history: the cluster ID is the same, but the data "
                              "up to entry {} differs",
@@ -202,7 +203,7 @@ Result<void> BackupDirWriter::begin_file(std::string_view name, uint64_t bytes) 
     if (bytes > snapshot::backup_file_bytes_max(name)) return invalid_download_error(name_);
     if (!snapshot::is_archive_name(name) && !snapshot::is_state_file_name(name)) return {};
     if (!manifest_ || !manifest_->needs_file(name)) return invalid_download_error(name_);
-    files_.remove(temp_path());  // a killed save may have left the file behind
+    files_.remove(temp_path());  // A killed save may have left the file behind.
     int err = 0;
     file_ = files_.open(temp_path(), io::OpenMode::create_new, err);
     if (file_ == io::kNoFile) return file_error("create", temp_path(), err);

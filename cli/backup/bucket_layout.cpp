@@ -15,9 +15,9 @@ namespace {
 
 using ObjectKind = BackupObject::Kind;
 
-constexpr std::string_view kObjectDirectories[] = {"files/", "snapshots/", "log/"};  // indexed by ObjectKind
+constexpr std::string_view kObjectDirectories[] = {"files/", "snapshots/", "log/"};  // The index is an ObjectKind.
 constexpr size_t kObjectHashDigits = 32;
-constexpr uint64_t kLogObjectBytesMax = 32u << 20;  // a saver ends an object with the entry that reaches 4 MiB
+constexpr uint64_t kLogObjectBytesMax = 32u << 20;  // A saver ends an object with the entry that reaches 4 MiB.
 constexpr std::string_view kBucketManifestMagic = "raftd bucket manifest ";
 
 std::string_view directory_of(ObjectKind kind) { return kObjectDirectories[static_cast<size_t>(kind)]; }
@@ -126,6 +126,19 @@ Result<std::vector<std::optional<std::string>>> fetch_objects(Bucket& bucket,
         if (contents[i] && (contents[i]->size() != infos[i].bytes || hash_object(*contents[i]) != objects[i]->hash()))
             contents[i].reset();
     return contents;
+}
+
+Result<bool> has_unverified_gap(Bucket& bucket) {
+    TRY(contents, bucket.get(std::array{ObjectInfo{kUnverifiedGapName, 1}}));
+    return contents.front().has_value();
+}
+
+std::string describe_unverified_gap(const Bucket& bucket) {
+    return fmt::format(
+        "{0} has a gap during which all members were restarted or created again, so its restorable periods may belong "
+        "to different clusters with the same ID. --keep deletes nothing until you delete the object {0}/{1}. If the "
+        "cluster was created again, give it a new prefix instead",
+        bucket.location(), kUnverifiedGapName);
 }
 
 std::string compress_entries(std::string_view entries) {

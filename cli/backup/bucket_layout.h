@@ -3,6 +3,7 @@
 //     files/FILE/SINCE-HISTORY-HASH                    a part of a snapshot's file
 //     snapshots/AFTER-LAST-LSN-TIME-HISTORY-HASH       a manifest, which lists the parts of one snapshot
 //     log/LAST-AFTER-LSN-TIME-BASED-HISTORY-HASH       compressed log entries
+//     unverified-gap                                   a marker that suspends expiry until an operator deletes it
 //
 // HASH covers the stored bytes, so an object never changes, and a repeated or late write is harmless. The names alone
 // tell which points can be restored. All calls block. Read next: cli/backup/bucket_saver.h.
@@ -27,10 +28,11 @@ struct BackupObject {
     /// A log object has the entries in (after, last]. A manifest has the snapshot at `after`, which can be restored
     /// only together with the log up to `last`. A part was first uploaded for the snapshot at `after`.
     Index after{}, last{};
-    Lsn lsn_next{};        // the first LSN after the entry `last`
-    uint64_t time_ms = 0;  // the timestamp of the entry `last`
-    bool is_based = true;  // false for a log object that was written before a manifest from which the log leads to it
-    uint64_t history = 0;  // the hash of the cluster's genesis
+    Lsn lsn_next{};        // This is the first LSN after the entry `last`.
+    uint64_t time_ms = 0;  // This is the timestamp of the entry `last`.
+    /// This is false for a log object that was written before a manifest from which the log leads to it.
+    bool is_based = true;
+    uint64_t history = 0;  // This is the hash of the cluster's genesis.
 
     /// Sets `info` for the stored bytes `content`. `file` is the name of a part's file.
     void set_content(std::string_view content, std::string_view file = {});
@@ -46,6 +48,13 @@ std::optional<BackupObject> parse_object(ObjectInfo info);
 Result<std::vector<std::optional<std::string>>> fetch_objects(Bucket& bucket,
                                                               std::span<const BackupObject* const> objects);
 
+/// The name of the object that a saver stores before it continues a backup that may be of another history.
+inline constexpr const char* kUnverifiedGapName = "unverified-gap";
+/// Returns true if `bucket` has the object kUnverifiedGapName. Does not depend on a listing.
+Result<bool> has_unverified_gap(Bucket& bucket);
+/// Returns a warning that explains the object kUnverifiedGapName and says what to do.
+std::string describe_unverified_gap(const Bucket& bucket);
+
 /// Returns the content of a log object for the complete entries `entries`.
 std::string compress_entries(std::string_view entries);
 /// Returns the entries in `content`, or std::nullopt unless they are valid and are those that `object` names.
@@ -58,7 +67,7 @@ std::vector<const BackupObject*> follow_log(const std::vector<BackupObject>& log
 
 /// The content of a manifest.
 struct BucketManifest {
-    std::string predecessor{};  // the newest manifest that the saver knew of; empty if there was none
+    std::string predecessor{};  // This names the newest manifest that the saver knew of, if there was one.
     bool has_tls = false;
     /// The parts of the snapshot manifest, the genesis, the state file, the kept files and the archives, in this order.
     std::vector<BackupObject> parts{};

@@ -14,7 +14,7 @@ namespace {
 
 using snapshot::RestoreTarget;
 
-constexpr uint64_t kBucketCacheBytes = 128u << 20;  // a restore reads the state file and the log several times
+constexpr uint64_t kBucketCacheBytes = 128u << 20;  // A restore reads the state file and the log several times.
 
 std::string format_log_time(uint64_t time_ms) { return view::format_time_ms(static_cast<int64_t>(time_ms)); }
 
@@ -41,8 +41,10 @@ bool starts_by(const RestorablePeriod& period, const BackupObject& manifest) {
 }  // namespace
 
 std::string format_period(const RestorablePeriod& period) {
-    return fmt::format("{}, {} to {}", view::format_record_range(period.first_lsn, period.last_lsn + 1),
-                       format_log_time(period.first_time_ms), format_log_time(period.last_time_ms));
+    const std::string lsns =
+        period.first_lsn > period.last_lsn ? "no LSN" : fmt::format("LSN {} to {}", period.first_lsn, period.last_lsn);
+    return fmt::format("{}, {} to {}", lsns, format_log_time(period.first_time_ms),
+                       format_log_time(period.last_time_ms));
 }
 
 Result<std::unique_ptr<BucketReader>> BucketReader::open(Bucket& bucket) {
@@ -77,6 +79,7 @@ const BackupObject& BucketReader::log_end(const BackupObject& manifest) const {
 
 /// Serves the files of `manifest` from now on. Returns false if it lacks a part or the log that completes it.
 Result<bool> BucketReader::mount(const BackupObject& manifest) {
+    if (!first_choice_) first_choice_ = manifest.after;
     if (log_end(manifest).last < manifest.last) {
         damage_ = fmt::format("{} lacks log entries after entry {}", bucket_.location(), manifest.after);
         return false;
@@ -130,8 +133,8 @@ Result<std::optional<RestorablePeriod>> BucketReader::find_archived_period(const
 
 Result<std::vector<RestorablePeriod>> BucketReader::periods() {
     std::vector<RestorablePeriod> periods;
-    std::optional<Index> end;  // the last entry of the last period
-    bool is_extended = false;  // true if the last period starts with the first record of a snapshot
+    std::optional<Index> end;  // This is the last entry of the last period.
+    bool is_extended = false;  // This is true if the last period starts with the first record of a snapshot.
     for (const BackupObject& manifest : catalog_.manifests()) {
         const bool is_pruned = manifest.last != manifest.after, is_covered = end && manifest.last <= *end;
         if (is_covered && (is_extended || is_pruned) && starts_by(periods.back(), manifest)) continue;
@@ -194,8 +197,10 @@ Result<BucketReader::Selection> BucketReader::select(const std::optional<Restore
         TRY(last_choice, try_replay(target, true));
         selection = std::move(last_choice);
     }
+    if (!selection && !damage_.empty()) TRY_VOID(check_not_expired());
     if (!selection && damage_.empty()) damage_ = find_log_gap(target);
     if (!selection) return unrestorable_error(target, std::string(damage_));
+    if (std::optional<std::string> warning = find_gap_warning()) selection->warnings.push_back(std::move(*warning));
     if (!damage_.empty()) selection->warnings.push_back(damage_ + "; the restore does not need that object");
     if (!target && !log_.empty() && log_.back().last > selection->last)
         selection->warnings.push_back(
@@ -226,6 +231,16 @@ std::string BucketReader::find_log_gap(Index from) const {
             return fmt::format("{} lacks the log entries {} to {}", bucket_.location(), from + 1, object.after);
     }
     return {};
+}
+
+/// Tells expiry from corruption. Expiry deletes the oldest manifests, and only afterward the objects that they need.
+Result<void> BucketReader::check_not_expired() {
+    TRY(current, BucketCatalog::load(bucket_, std::nullopt));
+    if (!first_choice_ || current.manifests().empty() || current.manifests().front().after <= *first_choice_) return {};
+    return error(Errc::unavailable,
+                 fmt::format("the snapshot at entry {} in {} has expired since this command started", *first_choice_,
+                             bucket_.location()),
+                 "run the command again; if it takes longer than the period of --keep, stop the saver meanwhile");
 }
 
 Error BucketReader::unrestorable_error(const std::optional<RestoreTarget>& target, const std::string& damage) {
@@ -316,6 +331,11 @@ Result<void> BucketReader::verify() {
         if (damage.empty() && !has_expired) damage = cause.message;
     }
     return damage.empty() ? Result<void>() : unrestorable_error(std::nullopt, damage);
+}
+
+std::optional<std::string> BucketReader::find_gap_warning() {
+    const Result<bool> is_marked = has_unverified_gap(bucket_);
+    return is_marked && *is_marked ? std::optional(describe_unverified_gap(bucket_)) : std::nullopt;
 }
 
 Result<SavedSnapshot> BucketReader::newest_snapshot() {

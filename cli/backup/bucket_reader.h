@@ -13,12 +13,13 @@
 
 namespace raftd::cli {
 
-/// A range of the log in which every point can be restored. All bounds are inclusive.
+/// A range of the log in which every point can be restored. All bounds are inclusive. The range does not count records,
+/// because a point lacks the records that were trimmed by then, which can include the record `first_lsn`.
 struct RestorablePeriod {
-    uint64_t first_lsn = 0, last_lsn = 0;  // first_lsn is last_lsn + 1 if the period has no record
+    uint64_t first_lsn = 0, last_lsn = 0;  // If the period has no LSN, first_lsn is last_lsn + 1.
     uint64_t first_time_ms = 0, last_time_ms = 0;
 };
-/// Returns a description such as "LSN 1-20, 2026-11-20T10:00:00.000Z to 2026-11-20T11:00:00.000Z".
+/// Returns a description such as "LSN 1 to 20, 2026-11-20T10:00:00.000Z to 2026-11-20T11:00:00.000Z".
 std::string format_period(const RestorablePeriod& period);
 
 /// Provides read access to the backup in a bucket, as of one listing. Remembers the objects that turn out to be missing
@@ -42,7 +43,8 @@ public:
     /// Returns the restorable periods in log order. Checks that the objects are listed, but not their content.
     Result<std::vector<RestorablePeriod>> periods();
     /// Chooses the snapshot for a restore to `target`, or to the end of the backup. Errors: not_found if `target` is in
-    /// no period; damaged, naming the newest restorable point, if an object is missing or corrupt; too_new.
+    /// no period; damaged, naming the newest restorable point, if an object is missing or corrupt; unavailable if the
+    /// snapshot has expired since the listing; too_new.
     Result<Selection> select(const std::optional<snapshot::RestoreTarget>& target);
     /// Calls `visit` with the verified entries after `point` up to the entry `last`. Errors: damaged.
     Result<void> read_log(LogPoint point, Index last, const EntryVisitor& visit);
@@ -52,6 +54,9 @@ public:
 
     /// Returns the LSN after the last record that a saver has reported as restorable.
     Lsn end_lsn_next() const { return end_lsn_next_; }
+    /// Returns a warning if the bucket has the object kUnverifiedGapName. Ignores a failure to read that object, which
+    /// must not prevent a restore.
+    std::optional<std::string> find_gap_warning();
     /// Returns the newest manifest that can be read. Errors: damaged.
     Result<SavedSnapshot> newest_snapshot();
     /// Returns the cause of `failure` if it comes from reading a Selection's files, which report only errno values.
@@ -74,6 +79,7 @@ private:
     Result<void> verify_snapshot(const BackupObject& manifest, std::set<std::string>& verified);
     std::string find_log_gap(const std::optional<snapshot::RestoreTarget>& target) const;
     std::string find_log_gap(Index from) const;
+    Result<void> check_not_expired();
     Error unrestorable_error(const std::optional<snapshot::RestoreTarget>& target, const std::string& damage);
     Result<const std::string*> fetch(std::span<const BackupObject* const> objects);
     Error mark_lost(const BackupObject& object);
@@ -86,20 +92,21 @@ private:
 
     Bucket& bucket_;
     BucketCatalog catalog_;
-    std::vector<BackupObject> log_;  // the log objects, in the order that follow_log() requires
-    Index end_{};                    // the last entry that a saver has reported as restorable
+    std::vector<BackupObject> log_;  // The log objects are in the order that follow_log() requires.
+    Index end_{};                    // This is the last entry that a saver has reported as restorable.
     Lsn end_lsn_next_{};
-    std::set<std::string> lost_;  // the names of the objects that were found missing or corrupt
-    std::string damage_;          // a description of the latest such object
+    std::set<std::string> lost_;  // The objects with these names were found missing or corrupt.
+    std::string damage_;          // This describes the latest such object.
     std::optional<Error> failure_;
+    std::optional<Index> first_choice_;  // This is the index of the first snapshot that was passed to mount().
 
     // The snapshot whose files are served. A FileId is one more than the number of the file's first part.
     std::optional<SavedSnapshot> mounted_;
     std::map<std::string_view, std::span<const BackupObject>> files_;
     std::vector<const BackupObject*> parts_;
 
-    std::map<std::string, std::string> cache_;  // the contents of objects, by name
-    std::deque<std::string> cache_order_;       // the keys of `cache_`, oldest first
+    std::map<std::string, std::string> cache_;  // This maps the names of objects to their contents.
+    std::deque<std::string> cache_order_;       // These are the keys of `cache_`, oldest first.
     uint64_t cache_bytes_ = 0, fetched_bytes_ = 0;
 };
 

@@ -11,8 +11,8 @@ namespace raftd::cli {
 namespace {
 
 constexpr Duration kMaintenanceRetryDelay = seconds(60), kGapReportTime = seconds(3600);
-constexpr uint32_t kShorterLogsMax = 3;  // a deposed leader has a shorter log only for an election timeout
-constexpr size_t kDeletionsMax = 100'000, kDeletionsPerCall = 64;  // the rest waits for the next round
+constexpr uint32_t kShorterLogsMax = 3;  // A deposed leader has a shorter log only for an election timeout.
+constexpr size_t kDeletionsMax = 100'000, kDeletionsPerCall = 64;  // The rest waits for the next round.
 
 uint64_t to_millis(Duration duration) { return static_cast<uint64_t>(duration.ns / 1'000'000); }
 
@@ -94,8 +94,10 @@ private:
     Result<void> accept_manifest() {
         TRY(manifest, parse_downloaded_manifest(info_.current(), name_, std::exchange(manifest_text_, {})));
         if (manifest.genesis_hash != saver_.member_.genesis()) return invalid_download_error(name_);
-        if (contents_.newest)
+        if (contents_.newest) {
             TRY_VOID(check_backup_continues(saver_.bucket_.location(), *contents_.newest->current.snapshot, manifest));
+            if (saver_.is_overtaken_) TRY_VOID(saver_.mark_gap_unless_verified());
+        }
         const LogPoint at = manifest.at;
         object_ = {BackupObject::Kind::manifest, {}, at.index, at.index, at.lsn_next, at.timestamp_ms, true,
                    manifest.genesis_hash};
@@ -143,18 +145,21 @@ private:
     const Contents& contents_;
     const pb::BackupStarted& info_;
     std::map<std::string_view, std::span<const BackupObject>> previous_files_;
-    std::map<std::string, std::vector<BackupObject>> files_;  // the parts of each downloaded file
+    std::map<std::string, std::vector<BackupObject>> files_;  // These are the parts of each downloaded file.
     std::optional<snapshot::SnapshotManifest> snapshot_;
-    BackupObject object_;  // the object that stores the manifest
+    BackupObject object_;  // This object stores the manifest.
     std::string name_, manifest_text_, part_;
-    uint64_t remaining_ = 0;  // the bytes of the file `name_` that have not arrived yet
+    uint64_t remaining_ = 0;  // This many bytes of the file `name_` have not arrived yet.
     std::vector<Bucket::Upload> queued_;
     uint64_t queued_bytes_ = 0, fetched_archives_ = 0;
 };
 
 Result<BucketSaver::Summary> BucketSaver::save() {
     TRY(contents, load());
-    if (std::optional<LogPoint> point = position_) TRY_VOID(read_after(*point));  // This compares the histories.
+    if (std::optional<LogPoint> point = position_) {
+        TRY(log, read_after(*point));  // This compares the histories.
+        is_overtaken_ = log.is_trimmed();
+    }
     TRY(index, origin_.take_snapshot());
     if (index == Index{}) return empty_log_error();
     TRY(summary, save_snapshot(contents, index));
@@ -164,7 +169,7 @@ Result<BucketSaver::Summary> BucketSaver::save() {
 
 Result<Duration> BucketSaver::follow() {
     is_following_ = true;
-    if (!position_ && empty_at_) {  // the bucket is not polled for a cluster that has nothing to save
+    if (!position_ && empty_at_) {  // The bucket is not polled for a cluster that has nothing to save.
         TRY(member, origin_.read_entries(Index{UINT64_MAX}));
         if (Index{member.commit_index()} == *empty_at_) return options_.log_interval;
     }
@@ -180,14 +185,9 @@ Result<Duration> BucketSaver::follow() {
 }
 
 Result<void> BucketSaver::flush() {
-    if (!is_based_ || is_overtaken_) return {};
+    if (!is_based_) return error(Errc::unavailable, "the save of a snapshot has not completed");
     TRY_VOID(save_entries());
-    for (const Index end{member_.commit_index()}; position_->index < end && !is_overtaken_;) {
-        const Index before = position_->index;
-        TRY_VOID(save_entries());
-        if (position_->index == before) break;
-    }
-    return {};
+    return save_log_until(Index{member_.commit_index()});
 }
 
 /// Lists the bucket, and continues from the end of its newest snapshot and log. That also replaces lost log objects.
@@ -203,7 +203,7 @@ Result<BucketSaver::Contents> BucketSaver::load() {
         contents.has_unreadable |= !saved;
         if (saved) contents.newest = std::move(*saved);
     }
-    if (!contents.newest && is_based_) {  // the backup was deleted
+    if (!contents.newest && is_based_) {  // The backup was deleted.
         position_.reset();
         restorable_.reset();
         is_based_ = is_overtaken_ = false;
@@ -285,6 +285,19 @@ Result<void> BucketSaver::save_entries() {
     return report(is_caught_up && first->is_leader() ? first->time_ms() : end.timestamp_ms);
 }
 
+Result<void> BucketSaver::save_log_until(Index last) {
+    while (position_->index < last) {
+        const Index before = position_->index;
+        TRY_VOID(save_entries());
+        if (position_->index == before)
+            return error(Errc::unavailable,
+                         fmt::format("cannot read the entries after entry {}{}", before,
+                                     is_overtaken_ ? ", because they were trimmed" : ""),
+                         "run raftctl snapshot save again");
+    }
+    return {};
+}
+
 /// Keeps the log flowing during other work.
 Result<void> BucketSaver::keep_up() {
     if (!is_following_ || !position_ || is_overtaken_ || clock_.now() < log_due_at_) return {};
@@ -308,7 +321,7 @@ Result<void> BucketSaver::maintain() {
     const Duration interval = std::min(options_.snapshot_interval, options_.keep.value_or(Duration{INT64_MAX}) / 4);
     retry_at_ = clock_.now() + std::min(interval, kMaintenanceRetryDelay);
     {
-        TRY(contents, load());  // another saver may have done the work
+        TRY(contents, load());  // Another saver may have done the work.
         const SavedSnapshot* newest = contents.newest ? &*contents.newest : nullptr;
         const Index saved = newest != nullptr ? newest->object.after : Index{};
         const bool is_needed = !is_based_ || is_overtaken_ || newest == nullptr ||
@@ -346,6 +359,19 @@ Result<BucketSaver::Summary> BucketSaver::save_snapshot(const Contents& contents
     return Summary{info, fetcher.kept_files(), upload.fetched_archives()};
 }
 
+/// The chain cannot be compared across a gap, and a cluster that is created again from one cluster file has the same
+/// genesis. But a running member never changes its history, so one that started before the entry `position_` was
+/// written belongs to the saved cluster. Without such a member, only an operator can tell.
+Result<void> BucketSaver::mark_gap_unless_verified() {
+    TRY(uptime, origin_.find_longest_uptime());
+    TRY(member, origin_.read_entries(Index{UINT64_MAX}));  // In this order, a delay makes the start appear later.
+    if (member.time_ms() <= position_->timestamp_ms + to_millis(uptime)) return {};
+    const Bucket::Upload marker{kUnverifiedGapName, describe_unverified_gap(bucket_) + "\n"};
+    TRY_VOID(put({&marker, 1}));
+    origin_.warn(describe_unverified_gap(bucket_));
+    return {};
+}
+
 /// Uploads the log from the snapshot point `at` up to `complete_at`, unless the bucket has it.
 Result<void> BucketSaver::prepare_log(const LogPoint& at, Index complete_at) {
     const bool can_continue = position_ && !is_overtaken_ && at.index >= log_start_ &&
@@ -357,14 +383,7 @@ Result<void> BucketSaver::prepare_log(const LogPoint& at, Index complete_at) {
         is_based_ = is_overtaken_ = false;
         TRY_VOID(report(at.timestamp_ms));
     }
-    while (position_->index < complete_at) {
-        const Index before = position_->index;
-        TRY_VOID(save_entries());
-        if (position_->index == before)
-            return error(Errc::unavailable, fmt::format("cannot read the entries after {} for the snapshot", before),
-                         "run raftctl snapshot save again");
-    }
-    return {};
+    return save_log_until(complete_at);
 }
 
 // Nothing here depends on what a listing omits. Every snapshot from the base on, listed or not, lacks the deleted files
@@ -384,6 +403,14 @@ Result<void> BucketSaver::delete_expired() {
     TRY(log, catalog.list_log(Index{}, expiry->base + 1, kDeletionsMax));
     for (const BackupObject& object : log)
         if (object.last <= expiry->base) others.push_back(object.info.name);
+    if (manifests.empty() && others.empty()) return {};
+    // The marker is stored before the manifest that follows its gap, so it must be read after the listing.
+    TRY(is_suspended, has_unverified_gap(bucket_));
+    if (is_suspended) {
+        gap_until_ = clock_.now() + kGapReportTime;
+        origin_.warn(describe_unverified_gap(bucket_));
+        return {};
+    }
     TRY_VOID(remove(manifests, 1));
     return remove(others, kDeletionsPerCall);
 }
@@ -426,7 +453,7 @@ void BucketSaver::free_space() {
     if (!is_based_ || clock_.now() < std::max(maintenance_due_at_, free_space_at_)) return;
     free_space_at_ = clock_.now() + kMaintenanceRetryDelay;
     const Instant log_due_at = std::exchange(log_due_at_, kNever);  // No upload may interrupt the deletions.
-    (void)delete_expired();                                         // the caller reports the failed upload instead
+    (void)delete_expired();                                         // The caller reports the failed upload instead.
     log_due_at_ = log_due_at;
 }
 

@@ -15,8 +15,8 @@ namespace raftd::cli {
 struct SaverProgress {
     /// The newest point that can be restored. Its time is one before which the backup lacks no committed entry.
     std::optional<pb::BackupPoint> restorable;
-    Lsn saved_lsn_next{};  // the saver needs no earlier record from the log
-    bool has_gap = false;  // a trim has overtaken the saver within the last hour
+    Lsn saved_lsn_next{};  // The saver needs no earlier record from the log.
+    bool has_gap = false;  // Within the last hour, a trim has overtaken the saver or a gap has blocked expiry.
 };
 
 /// The cluster that a saver copies. The errors unavailable, unreachable and closed are temporary.
@@ -33,12 +33,16 @@ public:
     virtual Result<void> download(client::BackupFetcher& fetcher) = 0;
     /// Returns true if the member of the current backup uses TLS.
     virtual bool has_tls() const = 0;
+    /// Returns the longest uptime among the member that is read and the members that are connected to the leader.
+    virtual Result<Duration> find_longest_uptime() = 0;
     /// Publishes the progress of BucketSaver::follow().
     virtual Result<void> report(const SaverProgress& progress) = 0;
+    /// Shows `warning` to the operator.
+    virtual void warn(const std::string& warning) = 0;
 };
 
 struct SaverOptions {
-    std::optional<Duration> keep;  // how long points stay restorable; forever if unset
+    std::optional<Duration> keep;  // Points stay restorable for this long, or forever if this is unset.
     Duration log_interval = seconds(5);
     /// A new snapshot of the cluster is saved after this time or this much log. `keep` can shorten the time.
     Duration snapshot_interval = seconds(3600);
@@ -69,7 +73,8 @@ public:
     Result<Summary> save();
     /// Uploads the new entries, and a snapshot if one is due. Returns how long to wait before the next call.
     Result<Duration> follow();
-    /// Uploads the entries that are committed now, if the bucket has a snapshot for them.
+    /// Uploads the entries that are committed now. Fails with unavailable if they need a snapshot that the bucket
+    /// lacks.
     Result<void> flush();
 
     uint64_t written_bytes() const { return written_bytes_; }
@@ -81,11 +86,11 @@ private:
     struct Contents {
         BucketCatalog catalog;
         std::optional<SavedSnapshot> newest{};
-        bool has_unreadable = false;  // a later manifest, or its snapshot manifest or genesis, is missing or corrupt
+        bool has_unreadable = false;  // A later manifest, or its snapshot manifest or genesis, is missing or corrupt.
     };
     /// What may be deleted. See find_expiry().
     struct Expiry {
-        Index base;  // the index of the base's snapshot
+        Index base;  // This is the index of the base's snapshot.
         SavedSnapshot bound;
     };
 
@@ -93,10 +98,12 @@ private:
     Result<LogPoint> find_log_end(BucketCatalog& catalog, const LogPoint& from);
     Result<pb::LogEntries> read_after(LogPoint& point);
     Result<void> save_entries();
+    Result<void> save_log_until(Index last);
     Result<void> keep_up();
     Result<void> report(uint64_t time_ms);
     Result<void> maintain();
     Result<Summary> save_snapshot(const Contents& contents, Index index_min);
+    Result<void> mark_gap_unless_verified();
     Result<void> prepare_log(const LogPoint& at, Index complete_at);
     Result<void> delete_expired();
     Result<std::optional<Expiry>> find_expiry(BucketCatalog& catalog);
@@ -109,19 +116,19 @@ private:
     io::Clock& clock_;
     const SaverOptions options_;
     bool is_following_ = false;
-    pb::LogEntries member_;  // the latest response, without its entries
+    pb::LogEntries member_;  // This is the latest response, without its entries.
 
     // Invariant: the bucket has the entries after `log_start_` up to `position_`. If `is_based_`, it also has a
     // complete snapshot from which they lead to `position_`.
     std::optional<LogPoint> position_;
     Index log_start_{};
     bool is_based_ = false;
-    bool is_overtaken_ = false;  // the cluster has trimmed the entry after `position_`
+    bool is_overtaken_ = false;  // The cluster has trimmed the entry after `position_`.
 
-    std::optional<Index> empty_at_;  // a commit index up to which the log has nothing to save
+    std::optional<Index> empty_at_;  // Up to this commit index, the log has nothing to save.
     std::optional<pb::BackupPoint> restorable_;
-    uint64_t log_bytes_ = 0;     // the bytes of log that were uploaded since the last snapshot
-    uint32_t shorter_logs_ = 0;  // consecutive responses from a leader whose log ends before `position_`
+    uint64_t log_bytes_ = 0;     // This much log was uploaded since the last snapshot.
+    uint32_t shorter_logs_ = 0;  // This counts consecutive responses from a leader whose log ends before `position_`.
     Instant log_due_at_{}, maintenance_due_at_{}, retry_at_{}, free_space_at_{}, gap_until_{};
     uint64_t written_bytes_ = 0, deleted_objects_ = 0;
 };

@@ -213,6 +213,7 @@ Result<ExitCode> inspect_bucket(const Context& context, const std::string& locat
     Result<void> checked = verify_contents ? reader->verify() : Result<void>();
     if (!checked && checked.error().code != Errc::damaged) return checked.error();
     TRY(periods, reader->periods());
+    if (const auto warning = reader->find_gap_warning()) print_note(context, "warning: " + *warning);
     if (checked && periods.empty()) checked = reader->select(std::nullopt).error();
     Json file = Json::object(), list = Json::array();
     for (const RestorablePeriod& period : periods) list.add(period_to_json(period));

@@ -254,17 +254,6 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     return {};
 }
 
-/// A clock for code that runs no event loop. A loop's own clock would report the same wall time forever.
-class UncachedClock final : public io::Clock {
-public:
-    Instant now() override { return runner_->clock().now(); }
-    int64_t wall_ms() override { return client::make_asio_runner({})->clock().wall_ms(); }
-    void wake_at(Instant) override {}
-
-private:
-    const std::unique_ptr<client::Runner> runner_ = client::make_asio_runner({});
-};
-
 /// Gives a saver access to a running cluster, and publishes its progress.
 class ClusterOrigin final : public BackupOrigin {
 public:
@@ -313,6 +302,11 @@ public:
     void record_tls(bool has_tls) { has_tls_ = has_tls; }
     bool has_tls() const override { return has_tls_; }
 
+    Result<Duration> find_longest_uptime() override {
+        TRY_VOID(connect());
+        return longest_uptime_;
+    }
+
     Result<void> report(const SaverProgress& progress) override {
         pb::EndBackup report;
         report.set_has_gap(progress.has_gap);
@@ -336,7 +330,7 @@ public:
     }
 
     /// Prints a warning even with -q, unless it repeats the previous one and nothing has been saved since.
-    void warn(const std::string& warning) {
+    void warn(const std::string& warning) override {
         Context unquiet = context_;
         unquiet.quiet = false;
         if (std::exchange(warning_, warning) != warning) print_note(unquiet, "warning: " + warning);
@@ -372,6 +366,10 @@ private:
                          next_step_hint(view, cluster_));
         }
         first_lsn_ = Lsn{best->status->first_lsn()};
+        uint64_t uptime_ms = best->status->uptime_ms();
+        for (const MemberView& member : view.members)
+            if (member.status && member.is_connected) uptime_ms = std::max(uptime_ms, member.status->uptime_ms());
+        longest_uptime_ = milliseconds(static_cast<int64_t>(uptime_ms));
         // Another cluster may take over the address of a removed member, and must not get the reports or the hold.
         if (!cluster_.spec && view.id) cluster_.spec = conf::ClusterSpec{view.name, *view.id, 0, {}};
         // Keeps the given endpoints, which may be the only ones that this machine can reach.
@@ -426,6 +424,7 @@ private:
     bool has_tls_ = false, had_gap_ = false;
     Index requested_snapshot_{};
     Lsn first_lsn_{}, held_lsn_{};
+    Duration longest_uptime_{};
     Deadline last_record_held_{kLastRecordHoldTime};
     std::optional<uint64_t> printed_lsn_;
     std::string warning_;
@@ -461,9 +460,9 @@ Result<void> follow_log_into(BucketSaver& saver, ClusterOrigin& origin) {
 
 Result<void> save_into_bucket(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     TRY(bucket, open_s3_bucket(options.dir));
-    UncachedClock clock;
+    const std::unique_ptr<client::Runner> runner = client::make_asio_runner({});
     ClusterOrigin origin(context, cluster, options, bucket->location());
-    BucketSaver saver(*bucket, origin, clock,
+    BucketSaver saver(*bucket, origin, runner->clock(),
                       {.keep = options.keep == Duration{} ? std::nullopt : std::optional(options.keep)});
     if (options.follow) return follow_log_into(saver, origin);
     TRY(saved, saver.save());

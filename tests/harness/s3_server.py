@@ -278,11 +278,12 @@ class StubServer(S3Server):
     """Keeps the objects in this process, for the fast tier. Checks no signatures, and cannot be paused or restarted.
 
     While `refusal` is a status and an error code, every request fails with them. While `is_full` is true,
-    uploads fail."""
+    uploads fail. The server calls `on_request` with the method and the key before it handles a request."""
 
     def __init__(self, port=BASE_PORT + 290):
         super().__init__(port)
         self.objects, self.refusal, self.is_full, self.server = {}, None, False, None
+        self.on_request = lambda method, key: None
 
     def kill(self):
         if self.server:
@@ -315,6 +316,7 @@ class StubServer(S3Server):
 
     def _respond(self, method, url, body):
         key = urllib.parse.unquote(url.path).removeprefix(f"/{self.bucket}/")
+        self.on_request(method, key)
         if self.refusal or (method == "GET" and not url.query and key not in self.objects):
             status, code = self.refusal or (404, "NoSuchKey")
             return status, f"<Error><Code>{code}</Code></Error>".encode()

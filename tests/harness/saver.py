@@ -92,6 +92,10 @@ def append(cluster, *arguments):
     return int(cluster.run("append", "-q", "--batch", 1, *arguments).stdout.split()[-1])
 
 
+def erase_all(cluster, **options):
+    return cluster.run("trim", "--before", "end", "--erase", "--yes", "--timeout", "60s", **options)
+
+
 def cursors(cluster):
     return {cursor["name"]: cursor["lsn"] for cursor in document(cluster, "cursor", "list")["cursors"]}
 

@@ -5,11 +5,7 @@ import unittest
 
 from tests.harness.cluster import Cluster, main, raftctl, until
 from tests.harness.s3_server import Garage, requires
-from tests.harness.saver import LOCATION, Saver, append, cursors, document, periods, start_restored
-
-
-def erase_all(cluster, **options):
-    return cluster.run("trim", "--before", "end", "--erase", "--yes", "--timeout", "60s", **options)
+from tests.harness.saver import LOCATION, Saver, append, cursors, document, erase_all, periods, start_restored
 
 
 def lsn_ranges(cluster):
@@ -92,8 +88,9 @@ class Follow(unittest.TestCase):
                 saver.wait_for(4)
                 until(lambda: "backup_gap" in cluster.status()["members"][0]["alarms"], "the alarm")
                 self.assertIn("a trim has removed records before they were saved", saver.errors())
-            self.assertEqual(lsn_ranges(cluster), [(1, 1), (3, 4)])  # a period includes the last LSN of its snapshot
-            cluster.run("snapshot", "verify", LOCATION)
+            # The point after LSN 3 can be restored, but that record is trimmed and must not be counted.
+            self.assertEqual(lsn_ranges(cluster), [(1, 1), (3, 4)])
+            self.assertIn("restorable  LSN 3 to 4, ", cluster.run("snapshot", "verify", LOCATION).stdout)
             refused = cluster.run("snapshot", "restore", LOCATION, "../new", "--to", 2, check=6).stderr
             self.assertIn("for the closest earlier point (LSN 1)", refused)
             self.assertEqual(start_restored(cluster), {4: "d"})

@@ -2,13 +2,29 @@
 
 import os
 import re
+import shutil
 import struct
 import unittest
 
 from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, Cluster, long_tier, main, raftctl, until
+from tests.harness.corruption import archives, flip, small_log
 from tests.harness.s3_server import StubServer
-from tests.harness.saver import LOCATION, Saver, append, cursors, document, start_restored
+from tests.harness.saver import LOCATION, Saver, append, cursors, document, erase_all, periods, start_restored
+
+MARKER = "demo/unverified-gap"
+
+
+def save(cluster, *flags, **options):
+    return cluster.run("snapshot", "save", "--into", LOCATION, *flags, **options)
+
+
+def create_again(cluster):
+    """Replaces the cluster with an empty one that has the same ID and genesis."""
+    cluster.run("stop")
+    shutil.rmtree(cluster.dir / "n1/data")
+    shutil.copytree(cluster.work / "empty", cluster.dir / "n1/data")
+    cluster.run("start")
 
 
 class Commands(unittest.TestCase):
@@ -25,7 +41,7 @@ class Commands(unittest.TestCase):
                 saved = document(cluster, "snapshot", "save", "--into", LOCATION)
                 self.assertEqual((saved["archives"], saved["fetched_archives"]), (archives, 1))
             self.assertRegex(cluster.run("snapshot", "verify", LOCATION).stdout,
-                             r"(?s)demo  good\n.*2 snapshots.*restorable  2 records \(LSN 1 to 2\)")
+                             r"(?s)demo  good\n.*2 snapshots.*restorable  LSN 1 to 2, ")
             self.assertEqual(start_restored(cluster), {1: "a", 2: "b"})
 
             before = dict(self.server.objects)
@@ -103,6 +119,112 @@ class Commands(unittest.TestCase):
             until(lambda: document(cluster, "snapshot", "save", "--into", LOCATION, "--keep", "1s")["deleted_objects"],
                   "the expiry")
             self.server.objects = ListedEarlier(self.server.objects)
+            cluster.run("snapshot", "verify", LOCATION)
+
+    @long_tier
+    def test_restore_tells_expiry_from_corruption(self):
+        def expire(method, key):
+            if method == "GET" and key.startswith("demo/snapshots/"):
+                self.server.objects = expired
+
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            save(cluster)
+            listed = dict(self.server.objects)
+            append(cluster, "b")
+            until(lambda: save(cluster, "--keep", "1s") and not listed.keys() <= self.server.objects.keys(), "expiry")
+            expired, self.server.objects, self.server.on_request = self.server.objects, listed, expire
+            refused = cluster.run("snapshot", "restore", LOCATION, "../new", check=4).stderr
+            self.assertIn("has expired since this command started", refused)
+            self.assertEqual(start_restored(cluster), {1: "a", 2: "b"})
+
+    @long_tier
+    def test_keep_spares_the_backup_of_a_cluster_that_was_created_again(self):
+        with Cluster(1, start=False, gateways=0) as cluster:
+            shutil.copytree(cluster.dir / "n1/data", cluster.work / "empty")
+            cluster.run("start")
+            append(cluster, "old")
+            save(cluster)
+            old = set(self.server.objects)
+            create_again(cluster)
+            append(cluster, *"abcdefgh")
+            erase_all(cluster)
+            append(cluster, "new")
+            with Saver(cluster, "--keep", "1s") as saver:
+                saver.wait_for(9)
+                self.assertIn(MARKER, saver.errors())
+            # These saves see no gap, so they warn only once there is something to delete.
+            until(lambda: MARKER in save(cluster, "--keep", "1s").stderr, "the expiry is due")
+            self.assertLessEqual(old, self.server.objects.keys())
+            for command in ("inspect", LOCATION), ("restore", LOCATION, "../new", "--dry-run"):
+                self.assertIn(MARKER, cluster.run("snapshot", *command).stderr)
+            self.assertEqual([period["last_lsn"] for period in periods(cluster)], [1, 9])
+
+            self.server.delete(MARKER)
+            self.assertEqual(save(cluster, "--keep", "1s").stderr, "")
+            self.assertEqual([period["last_lsn"] for period in periods(cluster)], [9])
+
+    @long_tier
+    def test_single_save_marks_only_a_gap_during_which_all_members_restarted(self):
+        with Cluster(2, gateways=0) as cluster:
+            append(cluster, "a")
+            save(cluster)
+            for restarted in ["n1"], ["n1", "n2"]:
+                cluster.run("stop", *restarted)
+                cluster.run("start")
+                append(cluster, "b")
+                erase_all(cluster)
+                save(cluster)
+                self.assertEqual(MARKER in self.server.objects, len(restarted) == 2)
+
+    @long_tier
+    def test_history_with_fewer_records_is_refused_after_a_trim(self):
+        with Cluster(1, start=False, gateways=0) as cluster:
+            shutil.copytree(cluster.dir / "n1/data", cluster.work / "empty")
+            cluster.run("start")
+            cluster.run("append", stdin="old\n" * 100)
+            for location in LOCATION, "../backup":
+                cluster.run("snapshot", "save", "--into", location)
+            create_again(cluster)
+            append(cluster, *"abcdefghijklmnop")
+            erase_all(cluster)
+            for location in LOCATION, "../backup":
+                self.assertIn("different history", cluster.run("snapshot", "save", "--into", location, check=7).stderr)
+
+    @long_tier
+    def test_sigterm_warns_if_a_trim_has_overtaken_the_saver(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            with Saver(cluster) as saver:
+                saver.wait_for(1)
+                saver.pause()
+                append(cluster, "b")
+                erase_all(cluster)
+                append(cluster, "c")
+                saver.process.terminate()
+                saver.resume()
+                self.assertEqual((saver.wait(), saver.lsn), (0, 1))
+                self.assertIn("the newest entries may be missing from the backup", saver.errors())
+
+    @long_tier
+    def test_saver_retries_a_snapshot_that_a_repair_has_aborted(self):
+        def repair_once(method, _key):
+            if method == "PUT":
+                self.server.on_request = lambda *_: None
+                flip(archive := archives(cluster, "n1")[0], archive.stat().st_size // 3)
+                cluster.run("verify", "--deep", check=False)
+                until(lambda: "repaired" in (cluster.dir / "n1/raftd.log").read_text(), "the repair")
+
+        with Cluster(2, start=False, gateways=0) as cluster:
+            small_log(cluster)
+            cluster.run("start")
+            for record in range(24):  # The first upload then starts before the saver has requested all files.
+                append(cluster, record)
+                cluster.run("snapshot", "take")
+            self.server.on_request = repair_once
+            with Saver(cluster, "--member", "n1") as saver:
+                saver.wait_for(24)
+                self.assertIn("an archive was repaired during the backup; retrying", saver.errors())
             cluster.run("snapshot", "verify", LOCATION)
 
     @long_tier

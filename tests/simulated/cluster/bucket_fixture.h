@@ -291,6 +291,9 @@ public:
         return {};
     }
     bool has_tls() const override { return false; }
+    // A simulation has one history, so no gap needs an operator.
+    Result<Duration> find_longest_uptime() override { return seconds(86'400); }
+    void warn(const std::string& warning) override { fail_run("the saver has warned: {}", warning); }
     Result<void> report(const cli::SaverProgress& latest) override {
         progress = latest;
         on_report();
