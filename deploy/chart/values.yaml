@@ -25,7 +25,7 @@ tls:
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it.
   secretName: ""
   # The permissions of client certificates by name, such as {shop.example.org: append+read}. Grants such as
-  # "append:shop.*+read:shop.*" limit a client to some topics.
+  # "append:shop.*+read:shop.*" limit a client to some topics. A name takes precedence over a wildcard.
   clients: {}
   # A Secret whose key `signing-secret` has at least 32 random characters. By default, the chart generates one. Set this
   # value if you render the chart with `helm template`, which would generate a different secret each time.

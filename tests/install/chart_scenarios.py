@@ -104,6 +104,9 @@ class Chart(Scenarios):
         assert "requiredDuringScheduling" in output
         output = self.shell(f"helm template raftd deploy/chart {PLAIN} --set 'hosts={{a.test,b.test}}'")
         assert f'{SERVICE},a.test,b.test"' in output, output
+        values = f"--set 'image.repository={IMAGE},tls.secretName=a,tls.clients.*\\.b=admin,tls.clients.a\\.b=read'"
+        output = self.shell(f"helm template raftd deploy/chart {values}")
+        assert '"a.b=read,*.b=admin"' in output, output  # The first matching entry applies.
         values = f"{WITH_S3},backup.into=s3://a/new,restore.from=s3://a/old,restore.to=33554432"
         output = self.shell(f"helm lint --strict deploy/chart {values} && helm template raftd deploy/chart {values}")
         assert '{name: RAFTD_RESTORE_TO, value: "33554432"}' in output and '"--into=s3://a/new"' in output, output

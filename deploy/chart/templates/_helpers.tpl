@@ -48,12 +48,18 @@ RAFTD_KAFKA: {{ ternary "9092" "off" .Values.kafka.enabled | quote }}
 {{- end }}
 RAFTD_KAFKA_EXTERNAL: {{ join "," $external | quote }}
 {{- if .Values.tls.secretName }}
-{{- $clients := list }}
+{{- /* The first matching entry applies, and a map has no order, so each name must precede the wildcards. */}}
+{{- $names := list }}
+{{- $wildcards := list }}
 {{- range $client, $permissions := .Values.tls.clients }}
-  {{- $clients = append $clients (printf "%s=%s" $client $permissions) }}
+  {{- if hasPrefix "*" $client }}
+    {{- $wildcards = append $wildcards (printf "%s=%s" $client $permissions) }}
+  {{- else }}
+    {{- $names = append $names (printf "%s=%s" $client $permissions) }}
+  {{- end }}
 {{- end }}
 RAFTD_TLS_DIR: /etc/raftd/tls
-RAFTD_TLS_CLIENTS: {{ join "," $clients | quote }}
+RAFTD_TLS_CLIENTS: {{ concat $names $wildcards | join "," | quote }}
 RAFTD_GATEWAY_SIGNING_SECRET_FILE: /etc/raftd/signing/signing-secret
 {{- else if .Values.unencrypted }}
 {{- $service := printf "%s.%s" $name .Release.Namespace }}
