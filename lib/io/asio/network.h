@@ -75,6 +75,11 @@ private:
         std::optional<uint64_t> awaited_after;  // Resolution::completed_lookups before the awaited lookup
         bool is_failing = false;                // as last logged
     };
+    /// Limits the log lines for one kind of failed handshake.
+    struct RefusalLog {
+        Instant next_line_at = kDistantPast;
+        uint64_t suppressed = 0;  // since the last line
+    };
     using Notice = std::variant<Opened, Closed, Writable>;
     static constexpr size_t kConnClassCount = 4;
 
@@ -153,6 +158,7 @@ private:
     std::shared_ptr<const TlsKeys> tls_;
     Instant expiry_checked_at_{};        // last check for expired certificates
     std::vector<std::byte> ciphertext_;  // receive buffer for TLS
+    std::map<TlsSession::Failure, RefusalLog> refusal_logs_;
     BlockPool pool_;
     uint64_t last_id_ = 0;
     std::unordered_map<uint64_t, std::unique_ptr<Connection>> connections_;

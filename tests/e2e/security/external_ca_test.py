@@ -3,8 +3,10 @@ startup, and renewal and CA rotation without a signal."""
 
 import contextlib
 import json
+import re
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
 import unittest
@@ -128,6 +130,14 @@ class Permissions(unittest.TestCase):
                           self.cluster.run("--credentials", holder, "append", "x", check=9).stderr)
             self.assert_refused_over_http(holder)
         self.cluster.run("--credentials", self.cluster.holder("reader.corp.test", uri), "append", "x", check=9)
+
+    def test_failed_handshakes_do_not_flood_the_log(self):
+        def is_summarized():
+            with socket.create_connection(("127.0.0.1", BASE_PORT + 100), TIMEOUT) as connection:
+                connection.sendall(b"\x16\x03\x01\x00\x04junk")
+                connection.recv(1)
+            return re.search("tls_refused .* suppressed=", self.cluster.log("n1"))
+        until(is_summarized, "a line that counts the suppressed ones")
 
     def test_client_verifies_the_dialed_host(self):
         output = self.cluster.run("--endpoint", f"n2.raftd.test:{BASE_PORT + 100}", "--credentials", "tls", "append",
