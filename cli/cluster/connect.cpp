@@ -82,6 +82,8 @@ ExitCode fail_with_cluster(const Context& context, const ClusterConnection& conn
         if (view.state == ClusterState::unavailable)
             error = raftd::error(Errc::unavailable, Reason::no_leader, format_summary(view),
                                  next_step_hint(view, connection.cluster));
+        else if (!view.reported_leader.empty())
+            error.message += fmt::format("; leader {} is unreachable from this machine", view.reported_leader);
     }
     if (error.reason == Reason::disk_full)
         if (std::string hint = find_kept_space_hint(connection.cluster); !hint.empty()) error.hint = std::move(hint);

@@ -124,6 +124,15 @@ class Lookups(unittest.TestCase):
             cluster.run("stop", "n3")
             self.assertIn(" stopped ", cluster.log("n3"))
 
+    @long_tier
+    def test_an_error_names_the_leader_whose_name_does_not_resolve(self):
+        with NamedCluster(2) as cluster:
+            cluster.run("start")
+            leader = cluster.status()["leader"]
+            cluster.resolve(leader, None)
+            self.assertIn(f"leader {leader} is unreachable from this machine",
+                          cluster.run("cursor", "list", "--timeout", "2s", check=4).stderr)
+
     def test_the_last_known_address_is_used_until_lookups_recover(self):
         with NamedCluster(2) as cluster:
             # n1 listens on numeric addresses, so that it starts while its name does not resolve.
