@@ -10,6 +10,7 @@
 #include <csignal>
 #include <filesystem>
 
+#include "base/check.h"
 #include "base/format.h"
 #include "base/uuid.h"
 #include "cli/cluster/gateways.h"
@@ -38,6 +39,8 @@ struct RunOptions {
 /// How often the gateway is restarted, the membership is read and a waiting volume reloads its certificate.
 constexpr Duration kRunCheckInterval = seconds(1);
 constexpr Duration kBootstrapTurnInterval = milliseconds(50), kRunQueryTimeout = milliseconds(500);
+/// A member dials a missing peer at least every 1.5 seconds (daemon/peers/peers.cpp).
+constexpr Duration kClusterCreationDelay = seconds(2);
 
 ExitCode log_start_failure(Supervisor& supervisor, const Error& failure) {
     const ExitCode exit = to_exit_code(effective_error_code(failure));
@@ -186,7 +189,8 @@ Result<bool> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
                                                .cluster_id = volume.pinned_cluster_id(),
                                                .survivor = settings.survivor,
                                                .recover_from = settings.recover_from,
-                                               .has_backup = !settings.restore_from.empty()});
+                                               .has_backup = !settings.restore_from.empty(),
+                                               .creation_delay = kClusterCreationDelay});
     TRY_VOID(bootstrap.start());
     for (Instant reload_at{}; !is_interrupted(); supervisor.wait(kBootstrapTurnInterval, loop.wait_descriptor())) {
         loop.turn(bootstrap, Instant{});
@@ -287,6 +291,15 @@ bool has_been_removed(const Context& context, const Volume& volume, const pb::St
     return shows_removal(lists, NodeId{status.node_id()});
 }
 
+/// Logs `reason` as `event`, and reports it to probes until the command is interrupted. Exiting instead would only make
+/// the container restart.
+ExitCode wait_until_stopped(Supervisor& supervisor, const Volume& volume, std::string_view event, const Error& reason) {
+    LogLine(supervisor, LogLevel::warn, event)("message", reason.message)("hint", reason.hint);
+    supervisor.set_waiting_reason(volume.dir(), reason);
+    while (!is_interrupted()) supervisor.wait(kRunCheckInterval);
+    return ExitCode::success;
+}
+
 Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volume& volume, const std::string& daemon) {
     const RunSettings& settings = volume.settings();
     const LocalMember& member = volume.member();
@@ -312,15 +325,18 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
         return !is_removed;
     };
     TRY(exit, supervise_member(supervisor, volume.dir() + "/cluster.toml", member, std::move(args), check_status));
-    if (!is_removed) return exit;
-
-    // Exiting would only make the container restart.
-    const Error reason = error(Errc::unavailable, member.spec.name + " was removed from the cluster",
-                               "stop this member; its volume must be deleted before the name is used again");
-    LogLine(supervisor, LogLevel::warn, "volume_removed")("message", reason.message)("hint", reason.hint);
-    supervisor.set_waiting_reason(volume.dir(), reason);
-    while (!is_interrupted()) supervisor.wait(kRunCheckInterval);
-    return ExitCode::success;
+    if (is_removed)
+        return wait_until_stopped(supervisor, volume, "volume_removed",
+                                  error(Errc::unavailable, member.spec.name + " was removed from the cluster",
+                                        "stop this member; its volume must be deleted before the name is used again"));
+    // Each start shortens the history by which the others recognize an old copy of a volume (H6), so they would accept
+    // that copy after BootState::kPreviousNoncesMax restarts. A missing certificate has the same exit code.
+    if (static_cast<int>(exit) != static_cast<int>(raftd::ExitCode::directory_in_use) || !load_run_keys(settings))
+        return exit;
+    return wait_until_stopped(
+        supervisor, volume, "volume_rejected",
+        error(Errc::unavailable, member.spec.name + " cannot run with this volume; the log has the reason",
+              "mount the volume that this member used last; or, if the other members have a quorum, delete this one"));
 }
 
 Result<ExitCode> run_from_environment(const Context& context, Environment environment, const std::string& dir) {

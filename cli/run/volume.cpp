@@ -73,6 +73,7 @@ Result<void> Volume::open() {
     TRY_VOID(finish_recovery());
     TRY_VOID(read_identity());
     TRY_VOID(identity_ ? check_identity() : check_blank());
+    TRY_VOID(check_recovered());
     TRY_VOID(save_user_files());
     builder.commit();
     TRY_VOID(write_if_changed(member_.config_file(), settings_.node_toml));
@@ -136,6 +137,19 @@ Result<void> Volume::check_identity() const {
                              listed->peer, listed->client, member_.spec.peer, member_.spec.client),
                  "correct RAFTD_INITIAL_MEMBERS, RAFTD_DOMAIN or RAFTD_ADDRESS; to move a cluster, restore a backup "
                  "with a --config that has the new addresses");
+}
+
+/// Fails if RAFTD_RECOVER is set and the volume belongs to neither the old cluster nor one that the survivor has
+/// founded alone. Such a cluster would accept appends next to the recovered one.
+Result<void> Volume::check_recovered() {
+    if (!identity_ || !settings_.survivor || identity_->cluster_id == settings_.recover_from) return {};
+    TRY(data, snapshot::inspect_data_dir(files_, member_.data_dir));
+    if (data.genesis.members.size() == 1 && data.genesis.members.front().name == settings_.survivor->name) return {};
+    return error(Errc::conflict,
+                 fmt::format("{} belongs to cluster {}, which is neither the cluster that RAFTD_RECOVER names nor its "
+                             "recovery by {}",
+                             dir_, to_hex(identity_->cluster_id), settings_.survivor->name),
+                 "correct or unset RAFTD_RECOVER; to discard this cluster's records instead, delete this volume");
 }
 
 /// Takes over a directory that another command has created, such as a restored cluster.

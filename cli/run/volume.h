@@ -55,6 +55,7 @@ private:
     Result<void> read_identity();
     Result<void> check_blank() const;
     Result<void> check_identity() const;
+    Result<void> check_recovered();
     Result<void> save_user_files();
     std::string recovered_data_dir() const { return recovery_dir() + "/" + member_.spec.name + "/data"; }
     std::string restore_config() const { return member_.dir + "/restore.toml"; }

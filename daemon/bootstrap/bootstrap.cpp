@@ -67,6 +67,13 @@ NodeId find_founder_id(const snapshot::Genesis& genesis, Incarnation incarnation
     return found == genesis.members.end() ? NodeId{} : found->id;
 }
 
+bool has_founder_among(const std::string& genesis_text, const std::vector<conf::MemberSpec>& members) {
+    const auto genesis = snapshot::parse_genesis(genesis_text);
+    return genesis && std::ranges::any_of(genesis->members, [&](const snapshot::GenesisMember& founder) {
+               return std::ranges::count(members, founder.peer, &conf::MemberSpec::peer) != 0;
+           });
+}
+
 }  // namespace
 
 Result<bool> is_blank_volume(io::Files& files, const std::string& member_dir) {
@@ -98,6 +105,7 @@ Result<void> Bootstrap::start() {
     const std::string& address = options_.listen_address.empty() ? options_.self.peer : options_.listen_address;
     if (const int err = world_.network.listen(io::ConnClass::peer_control, address))
         return os_error(Errc::bad_input, "cannot listen on " + address, err);
+    creation_at_ = world_.clock.now() + options_.creation_delay;
     begin_round();
     world_.clock.wake_at(round_deadline_);
     return {};
@@ -192,9 +200,10 @@ void Bootstrap::on_frame(const io::Frame& frame) {
     if (accepted_.erase(frame.conn) != 0) {
         if (type == proto::FrameType::join_request) respond(frame.conn);
         // A Hello comes from a member that expects this volume's predecessor, and that will try again.
-        if (pb::Hello hello; type == proto::FrameType::hello && proto::decode_payload(frame.bytes.view(), hello) &&
-                             options_.cluster_id == proto::get_id(hello.cluster_id()) &&
-                             conf::parse_host_port(hello.peer()))
+        if (pb::Hello hello;
+            type == proto::FrameType::hello && proto::decode_payload(frame.bytes.view(), hello) &&
+            (options_.cluster_id ? options_.cluster_id == proto::get_id(hello.cluster_id()) : !options_.survivor) &&
+            conf::parse_host_port(hello.peer()))
             caller_address_ = hello.peer();
         return world_.network.close(frame.conn);
     }
@@ -292,9 +301,22 @@ Result<void> Bootstrap::evaluate_round() {
     // The other members could not reach a volume that does not even find itself at its address.
     const Query& own = *std::ranges::find(queries_, options_.self.peer, &Query::address);
     if (!own.response) return keep_waiting(fmt::format("cannot reach this member at {}: {}", own.address, own.failure));
+    if (!options_.cluster_id && !options_.survivor) ignore_foreign_response();
     const auto started = find_clusters(Stage::STARTED);
     if (started.size() > 1) return describe_conflict(started);
     return started.empty() ? form_cluster() : join_started(started.begin()->first);
+}
+
+/// Discards the response of the leader or caller unless it is from the cluster in which the initial members run or, if
+/// there is none, from a cluster that one of them has founded. An outdated address can lead any cluster to this volume.
+void Bootstrap::ignore_foreign_response() {
+    Query& query = queries_.back();
+    if (!query.name.empty() || !query.response) return;
+    std::optional<pb::JoinResponse> response = std::exchange(query.response, std::nullopt);
+    const auto started = find_clusters(Stage::STARTED);
+    if (started.empty() ? has_founder_among(response->genesis(), options_.initial_members)
+                        : started.contains(response->genesis()))
+        query.response = std::move(response);
 }
 
 /// Returns the encoded genesis of each cluster for which a response has `stage`, with the name of one such responder.
@@ -391,6 +413,8 @@ Result<void> Bootstrap::create_genesis() {
                             "RAFTD_INITIAL_MEMBERS");
     if (queries_.front().name != options_.self.name)
         return keep_waiting("waiting until " + queries_.front().name + " has created the cluster");
+    if (round_deadline_ < creation_at_ + kRoundTimeout)
+        return keep_waiting("listening for members of an existing cluster");
     snapshot::Genesis genesis;
     genesis.cluster_id = {random_.next(), random_.next()};
     genesis.cluster_name = options_.cluster_name;

@@ -36,6 +36,8 @@ struct BootstrapOptions {
     std::optional<conf::MemberSpec> survivor;
     std::optional<ClusterId> recover_from;  // set only if `self` is the survivor; that cluster is not joined
     bool has_backup = false;                // the caller restores a backup instead of creating an empty cluster
+    /// How long the volume listens before it creates a cluster, so that a member of an existing one can dial it first.
+    Duration creation_delay{};
     uint64_t first_segment_bytes = 2u << 20;
 };
 
@@ -94,6 +96,7 @@ private:
 
     void begin_round();
     Result<void> evaluate_round();
+    void ignore_foreign_response();
     Result<void> join_started(const std::string& genesis_text);
     Result<void> form_cluster();
     Result<void> create_genesis();
@@ -115,9 +118,10 @@ private:
     /// Set if the last round found exactly one started cluster, so that this round may ask for admission.
     std::optional<ClusterId> cluster_to_join_;
     std::string leader_address_;  // from the last round, if known
-    /// The last member of the pinned cluster that has dialed this volume, or else the survivor. It leads to the cluster
-    /// even if no initial member does.
+    /// The last member that has dialed this volume from a cluster that the settings allow, or else the survivor. It
+    /// leads to the cluster even if no initial member does.
     std::string caller_address_;
+    Instant creation_at_{};  // only a round that begins at this time or later may create a cluster
     /// The initial members in order, then this volume unless it is among them, then possibly the leader or the caller.
     /// Empty between rounds.
     std::vector<Query> queries_;

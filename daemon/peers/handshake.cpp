@@ -276,6 +276,9 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
                 Code::other_node,
                 fmt::format("expected to reach the previous incarnation of {}, which has been replaced", expected_name),
                 ""};
+        if (remote.id != NodeId{} && remote.expected_id < self.id && !context.members.contains(remote.expected_id))
+            return HandshakeError{Code::other_node,  // a member that has just joined replays old configurations
+                                  fmt::format("expected to reach {}, which has left the cluster", expected_name), ""};
         return HandshakeError{Code::other_node, fmt::format("expected {} but reached {}", expected_name, self.name),
                               "check the addresses in cluster.toml"};
     }

@@ -369,6 +369,32 @@ class SeveralMembers(RunTest):
         self.assertEqual(n1.records("n1"), [(1, "one")])
 
     @long_tier
+    def test_a_blank_volume_ignores_another_cluster_that_dials_it(self):
+        n1, n2, n3 = (self.container(name, INITIAL_MEMBERS=f"n1={address('n1')},n2={address('n2')}", HTTP="off")
+                      for name in ("n1", "n2", "n3"))
+        self.assert_healthy(n1.start(), n2.start(), n3.start())
+        n3.wipe()
+        n3.start(INITIAL_MEMBERS=f"n3={address('n3')}").ready()
+        self.assertEqual(n3.names, ["n3"])
+
+    @long_tier
+    def test_an_old_copy_of_a_volume_is_not_restarted(self):
+        n1, n2, n3 = self.three(HTTP="off")
+        n1.wipe()
+        self.assert_healthy(n1.start(), n2, n3)
+        n3.stop()
+        shutil.copytree(n3.dir, self.work / "copy")
+        self.assert_healthy(n3.start())
+        n3.wipe()
+        (self.work / "copy").rename(n3.dir)
+        n3.start().wait_for("ready", "cannot run with this volume")
+        self.assertRegex(n3.probe("live"), "^live: ")
+        self.assertEqual(n3.children(), [])
+        n3.wipe()
+        self.assert_healthy(n3.start())
+        self.assertNotRegex(n3.log(), "error +refused_by_peer")  # The genesis has the previous ID of n1.
+
+    @long_tier
     def test_a_paused_bootstrap_is_not_live(self):
         n1 = self.member("n1").start()
         n1.wait_for("live", "^live: n1 has not joined")
@@ -575,6 +601,32 @@ class Restore(RunTest):
         for member in (n1, n2, n3):
             member.start(CLUSTER_ID=cluster_id)
         n1.wait_for("ready", "no initial member has data")
+
+    @long_tier
+    def test_a_later_member_prevents_a_second_restore(self):
+        n1, n2, n3 = (self.container(name, INITIAL_MEMBERS=f"n1={address('n1')},n2={address('n2')}",
+                                     RESTORE=self.backup, HTTP="off") for name in ("n1", "n2", "n3"))
+        self.assert_healthy(n1.start(), n2.start(), n3.start())
+        n3.run("append", "new")
+        n3.ready()
+        setting = f"n3:{n3.status()['cluster_id']}"
+        n1.wipe(), n2.wipe()
+        n1.start(), n2.start()
+        n1.wait_for("ready", f"^ready|lost its quorum.*RAFTD_RECOVER={setting}")
+        self.assertNotIn("cluster_restored", n1.log())
+
+        # Nothing prevents the restore while n3 is down, but a recovery must then not leave two clusters.
+        n3.stop(), n1.wipe(), n2.wipe()
+        self.assert_healthy(n1.start(), n2.start())
+        n2.stop()
+        self.assertIn("neither the cluster that RAFTD_RECOVER names", n2.refusal(7, RECOVER=setting))
+        # The old cluster dials n2, but does not keep it from joining the cluster of the other initial member.
+        shutil.rmtree(n2.dir)
+        n3.start(), n2.start()
+        until(lambda: "blank=n2" in str(n1.status()["members"]), "n2 asks n1 for admission")
+        self.assertNotIn("different clusters", n2.log())
+        n3.stop()
+        self.assertEqual(n3.start(RECOVER=setting).ready().records("n3")[-1], (4, "new"))
 
     def test_a_failed_restore_creates_no_cluster(self):
         one = self.container("n1", RESTORE=self.backup, HTTP="off")
