@@ -52,7 +52,8 @@ struct TailRange {
     std::optional<Position> to;   // the last record to include
     uint64_t to_ms = UINT64_MAX;  // last timestamp to include, if --to is a time
     uint64_t count = UINT64_MAX;
-    bool counts_back_from_to = false;  // -n with --to: select the `from.count()` records ending at --to
+    bool counts_back_from_to = false;   // -n with --to: select the `from.count()` records ending at --to
+    std::optional<Cursor> exec_cursor;  // with --exec: the cursor, if it exists
 };
 
 Result<void> set_range_start(const TailFlags& options, int64_t now_ms, TailRange& range) {
@@ -200,32 +201,6 @@ Result<void> count_back_over_gaps(Client& client, TailRange& range, uint64_t cou
     return {};
 }
 
-/// Looks up the topic of `range`. With -f, waits for a leader, and waits for a missing topic and then starts at its
-/// first record. Returns false if the wait was interrupted or standard output was closed.
-Result<bool> resolve_range_scope(const Context& context, const TailFlags& options, Client& client, TailRange& range) {
-    const auto wait = options.exec.empty() ? sleep_while_following : sleep_interruptibly;
-    auto scope = find_scope(context, client, options.topic);
-    for (bool was_missing = false, has_noted = false; !scope && options.follow; has_noted = true) {
-        const Error& cause = scope.error();
-        if (cause.reason == Reason::no_topic) {
-            if (!std::exchange(was_missing, true)) {
-                print_note(context, fmt::format("{}; waiting for it ({})", cause.message, cause.hint));
-                range.from = range.from.in_new_topic();
-                range.counts_back_from_to = false;
-            }
-        } else if (cause.code != Errc::unavailable && cause.code != Errc::unreachable) {
-            break;
-        } else if (!has_noted) {
-            print_note(context, cause.message + "; waiting for a leader");
-        }
-        if (!wait(kTopicPollInterval)) return false;
-        scope = find_scope(context, client, options.topic);
-    }
-    if (!scope) return scope.error();
-    range.scope = *scope;
-    return true;
-}
-
 /// Returns the cursor `name`. Fails with `not_found` and a hint if there is no such cursor.
 Result<Cursor> find_cursor(Client& client, const Scope& scope, const std::string& name) {
     const auto cursor = client.cursor(name, scope);
@@ -237,6 +212,53 @@ Result<Cursor> find_cursor(Client& client, const Scope& scope, const std::string
         "cursor " + name + " does not exist; create it, or pass --exec COMMAND to start a consumer" +
             (scope.is_log() ? " (the cursor of a topic requires --topic)" : ""),
         cursor_set_command(name, scope.is_pattern() ? "first" : std::to_string(raw(first)), topic_flag(scope)));
+}
+
+/// Returns `range` with everything that the cluster has to supply before the first record: the topic, the bounds and
+/// the cursor. Creates and moves no cursor, so it can be repeated after any failure.
+Result<TailRange> resolve_range(const Context& context, const TailFlags& options, Client& client, TailRange range) {
+    TRY(scope, find_scope(context, client, options.topic));
+    range.scope = scope;
+    const std::optional<uint64_t> last_count = options.cursor.empty() ? range.from.count() : std::nullopt;
+    if (range.counts_back_from_to || (options.follow && !options.to.empty()))
+        TRY_VOID(resolve_range_end(client, range, options.stale));
+    if (last_count) TRY_VOID(count_back_over_gaps(client, range, *last_count));
+    if (!options.exec.empty()) {
+        TRY(cursor, find_writable_cursor(client, range.scope, options.cursor));
+        range.exec_cursor = cursor;
+    } else if (!options.cursor.empty()) {
+        TRY(cursor, find_cursor(client, range.scope, options.cursor));
+        range.from = cursor.position;
+        range.options.accepted_loss = cursor.accepted_loss;
+    }
+    return range;
+}
+
+/// Replaces `range` with the result of resolve_range(). With -f, waits for a leader, and waits for a missing topic and
+/// then starts at its first record. Returns false if the wait was interrupted or standard output was closed.
+Result<bool> wait_for_range(const Context& context, const TailFlags& options, Client& client, TailRange& range) {
+    const auto wait = options.exec.empty() ? sleep_while_following : sleep_interruptibly;
+    auto resolved = resolve_range(context, options, client, range);
+    for (bool was_missing = false, has_noted = false; !resolved && options.follow; has_noted = true) {
+        if (is_interrupted()) return false;
+        const Error& cause = resolved.error();
+        if (cause.reason == Reason::no_topic) {
+            if (!std::exchange(was_missing, true)) {
+                print_note(context, fmt::format("{}; waiting for it ({})", cause.message, cause.hint));
+                range.from = range.from.in_new_topic();
+                range.counts_back_from_to = false;
+            }
+        } else if (cause.code != Errc::unavailable && cause.code != Errc::unreachable && cause.code != Errc::unknown) {
+            break;
+        } else if (!has_noted) {
+            print_note(context, cause.message + "; waiting for a leader");
+        }
+        if (!wait(kTopicPollInterval)) return false;
+        resolved = resolve_range(context, options, client, range);
+    }
+    if (!resolved) return resolved.error();
+    range = *resolved;
+    return true;
 }
 
 class TailCommand {
@@ -501,34 +523,21 @@ Result<ExitCode> run_tail(const Context& context, const TailFlags& flags) {
     if (options.follow) requirement = Requirement::starting_member;
     TRY(connection, connect(context, session, requirement));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
-    const auto has_scope = resolve_range_scope(context, options, connection.client, range);
-    if (!has_scope) return fail_with_cluster(context, connection, has_scope.error());
-    if (!*has_scope) return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
+    const auto has_range = wait_for_range(context, options, connection.client, range);
+    if (!has_range) return fail_with_cluster(context, connection, has_range.error());
+    if (!*has_range) return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
     can_cancel = options.exec.empty();
-    const std::optional<uint64_t> last_count = options.cursor.empty() ? range.from.count() : std::nullopt;
-    if (range.counts_back_from_to || (options.follow && !options.to.empty())) {
-        auto resolved = resolve_range_end(connection.client, range, options.stale);
-        if (!resolved) return fail_with_cluster(context, connection, resolved.error());
-    }
-    if (auto counted = last_count ? count_back_over_gaps(connection.client, range, *last_count) : Result<void>();
-        !counted)
-        return fail_with_cluster(context, connection, counted.error());
     if (!options.exec.empty())
         return run_exec_consumer(context, connection,
                                  {.scope = range.scope,
                                   .cursor = options.cursor,
+                                  .stored = range.exec_cursor,
                                   .command = options.exec,
                                   .follow = range.options.follow,
                                   .skip_trimmed = options.skip_trimmed,
                                   .to = range.to.value_or(Position{UINT64_MAX}),
                                   .to_ms = range.to_ms,
                                   .count = range.count});
-    if (!options.cursor.empty()) {
-        const auto cursor = find_cursor(connection.client, range.scope, options.cursor);
-        if (!cursor) return fail_with_cluster(context, connection, cursor.error());
-        range.from = cursor->position;
-        range.options.accepted_loss = cursor->accepted_loss;
-    }
     return TailCommand(context, options, connection, range).run();
 }
 

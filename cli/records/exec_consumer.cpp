@@ -18,7 +18,7 @@ public:
         : context_(context), client_(client), options_(options), scope_(options.scope) {}
 
     Result<void> run() {
-        TRY_VOID(prepare_cursor());
+        if (!options_.stored) TRY_VOID(announce_new_cursor());
         const Result<void> result = client_.consume(
             options_.cursor, [this](const Record& record) { return process(record); },
             {.follow = options_.follow,
@@ -38,19 +38,6 @@ private:
         reached_end,  // process() has declined a record, which it can only do by returning an error
         command_failed,
     };
-
-    /// Writes the cursor even if it exists, so that no command runs if this client cannot record its progress.
-    Result<void> prepare_cursor() {
-        const Result<Cursor> cursor = client_.cursor(options_.cursor, scope_);
-        if (!cursor && (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic))
-            return cursor.error();
-        if (!cursor) return announce_new_cursor();
-        cursor_ = *cursor;
-        next_ = cursor->position;
-        const Location next = client::in_scope(next_, scope_);
-        const Result<void> written = client_.advance_cursor(options_.cursor, next, next, scope_);
-        return written || written.error().reason == Reason::trimmed ? Result<void>() : written;
-    }
 
     /// Tells the user where a new cursor starts, because earlier records may have been trimmed, and because a cursor
     /// that was deleted or lost in a restore causes all records to be delivered again.
@@ -119,14 +106,25 @@ private:
     const ExecConsumerOptions& options_;
     const Scope& scope_;
     State state_ = State::running;
-    Cursor cursor_;    // as it was before the first record, if it existed
-    Position next_{};  // the first record that has not been processed
+    const Cursor cursor_ = options_.stored.value_or(Cursor{});  // as it was before the first record
+    Position next_ = cursor_.position;                          // the first record that has not been processed
     uint64_t processed_ = 0;
     std::optional<Error> save_failure_;  // of the save that follows the end of State::running
     bool has_noted_interrupt_ = false;
 };
 
 }  // namespace
+
+Result<std::optional<Cursor>> find_writable_cursor(Client& client, const Scope& scope, const std::string& name) {
+    const Result<Cursor> cursor = client.cursor(name, scope);
+    if (!cursor && (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic))
+        return cursor.error();
+    if (!cursor) return std::optional<Cursor>();
+    const Location next = client::in_scope(cursor->position, scope);
+    const Result<void> written = client.advance_cursor(name, next, next, scope);
+    if (!written && written.error().reason != Reason::trimmed) return written.error();
+    return std::optional(*cursor);
+}
 
 ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection, const ExecConsumerOptions& options) {
     const auto result = ExecConsumer(context, connection.client, options).run();

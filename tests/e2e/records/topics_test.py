@@ -133,15 +133,27 @@ class Topics(unittest.TestCase):
             self.assertEqual(cluster.run("tail", "--topic", "t:1").stderr, "")
 
     @long_tier
-    def test_a_following_reader_waits_for_a_leader(self):
-        with Cluster(2, gateways=0) as cluster:
+    def test_following_readers_wait_for_a_leader(self):
+        with Cluster(2, gateways=0) as cluster, contextlib.ExitStack() as stack:
+            def follow(line):
+                return stack.enter_context(background(cluster, "tail", "-f", "--count", "1", "--timeout", "1s",
+                                                      *line.split()))
+
             append(cluster, "t", "a", "b")
+            cluster.run("cursor", "set", "log", 2)
+            cluster.run("cursor", "set", "pattern", 2, "--topic", "t*")
             cluster.kill("n2")
-            with background(cluster, "tail", "-f", "--topic", "t", "-n", "1", "--count", "1", "--timeout",
-                            "500ms") as reader:
-                self.assertIn("waiting for a leader", reader.stderr.readline())
-                cluster.run("start")
-                self.assertEqual((reader.communicate(timeout=TIMEOUT)[0], reader.returncode), ("b\n", 0))
+            readers = [follow(line) for line in ("--topic t -n 1", "--from 2 --to 9", "--cursor log",
+                                                 "--topic t* --cursor pattern --exec cat")]
+            interrupted = follow("--cursor new --exec cat")
+            for reader in (*readers, interrupted):
+                self.assertIn("waiting for a leader", reader.stderr.readline(), reader.args)
+            interrupted.send_signal(signal.SIGINT)
+            self.assertEqual(interrupted.wait(TIMEOUT), -signal.SIGINT)
+            cluster.run("start")
+            for reader in readers:
+                output, errors = reader.communicate(timeout=TIMEOUT)
+                self.assertEqual((output.strip(), reader.returncode), ("b", 0), errors)
 
     def test_following_readers_can_start_first(self):
         with Cluster(1, gateways=0, start=False) as cluster, contextlib.ExitStack() as stack:
