@@ -178,6 +178,13 @@ Result<TrimEffect> predict_retention_change(Client& client, const client::Retent
     return effect;
 }
 
+bool has_any_limit(const RetentionPolicy& policy) { return policy.bytes || policy.age || policy.records; }
+
+void note_no_compaction(const Context& context) {
+    print_note(context, "the log has no retention policy, so nothing is compacted until the log is trimmed");
+    print_hint(context, "set rules for all topics that must stay, and then run raftctl retention set --age 1d");
+}
+
 Result<ExitCode> retention_show(const Context& context) {
     TRY(connection, connect(context));
     auto retention = connection.client.retention();
@@ -186,6 +193,9 @@ Result<ExitCode> retention_show(const Context& context) {
     if (!erasure) return fail_with_cluster(context, connection, erasure.error());
     print_retention(context, *retention, Json::object().add("erasure", erasure->json), erasure->text);
     note_retained(context, *retention);
+    if (context.output == Output::text && !has_any_limit(retention->policy) &&
+        std::ranges::any_of(retention->rules, &RetentionRule::compact))
+        note_no_compaction(context);
     return finish_output(ExitCode::success);
 }
 
@@ -202,15 +212,13 @@ void note_ineffective_rule(const Context& context, const RetentionInfo& retentio
     if (rule == retention.rules.end()) return;
     const RetentionPolicy& policy = retention.policy;
     if (rule->topics == 0) print_note(context, "the rule applies to no topic yet");
-    const bool lacks_policy = !policy.bytes && !policy.age && !policy.records;
-    if (rule->compact && lacks_policy) {
-        print_note(context, "the log has no retention policy, so nothing is compacted until the log is trimmed");
-        print_hint(context, "set rules for all topics that must stay, and then run raftctl retention set --age 1d");
-    } else if (rule->age && policy.age && *rule->age < *policy.age)
+    if (rule->compact && !has_any_limit(policy))
+        note_no_compaction(context);
+    else if (rule->age && policy.age && *rule->age < *policy.age)
         print_note(context,
                    "the rule is shorter than the log's policy, so only records that have left the log "
                    "expire at the rule's age");
-    else if (rule->age && lacks_policy)
+    else if (rule->age && !has_any_limit(policy))
         print_note(context,
                    "the log has no retention policy, so only records that a trim has removed from the log "
                    "expire at the rule's age");

@@ -81,6 +81,7 @@ class Keys(unittest.TestCase):
 
     def test_readers_skip_what_compaction_has_removed(self):
         self.assertIn("nothing is compacted until", self.rule("t", "--compact").stderr)
+        self.assertIn("nothing is compacted until", self.run_("retention", "show").stderr)
         self.append("--key-separator", "=", "a=1", "gone=2", "b=3", *(f"a={n}" for n in range(4, 21)))
         self.append("--key", "gone", "--tombstone")
         self.append("--key", "c", "22")
