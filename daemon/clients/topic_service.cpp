@@ -304,11 +304,13 @@ void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
     const RankRanges ranges = find_ranks(topics, to.permissions(), Permission::describe);
     if (to.permissions().is_limited()) pending_.defer_other_queries();  // an exact grant visits all of its partitions
     page.set_total(count_ranks(ranges));
-    const size_t first = topics.rank_of(std::max(query.prefix(), query.after() + '\0'));
+    std::string prefix = query.prefix();
+    if (prefix.ends_with('*')) prefix.pop_back();  // Reads and rules write a prefix this way, and no name has a `*`.
+    const size_t first = topics.rank_of(std::max(prefix, query.after() + '\0'));
     for (const auto& [begin, end] : ranges)
         for (size_t rank = std::max(begin, first); rank < end && !page.more(); ++rank) {
             const snapshot::NamedTopic topic = topics.at_rank(rank);
-            if (!topic.name.starts_with(query.prefix())) break;
+            if (!topic.name.starts_with(prefix)) break;
             page.set_more(page.topics_size() == static_cast<int>(limit));
             if (!page.more()) add_topic_info(response, state_, topic.record.id);
         }
