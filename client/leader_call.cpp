@@ -23,6 +23,12 @@ bool is_from_leader(const pb::Response& response) {
            response.has_gateway_lease() || response.has_gateways() || response.has_tokens();
 }
 
+/// Returns true if the serialized `request` has a precondition that a leader issued to the caller, as in a gateway.
+bool has_issued_precondition(const std::string& request) {
+    pb::Request parsed;
+    return parsed.ParseFromString(request) && parsed.precondition().term() != 0;
+}
+
 /// Returns bytes that set the precondition of the serialized request that they are appended to.
 std::string encode_precondition(const pb::Precondition& precondition) {
     pb::Request request;
@@ -180,7 +186,8 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
             failure = error(Errc::conflict, Reason::feature_level, "the leader's version does not support topics",
                             "upgrade all members, then run raftctl feature raise");
         // Version 0.2.0 does the same with these requests, before it issues a precondition. Their arguments are valid.
-        if (properties_.needs_topic_retention && failure->code == Errc::bad_input && !has_precondition_) {
+        if (properties_.needs_topic_retention && failure->code == Errc::bad_input && !has_precondition_ &&
+            !has_issued_precondition(request_)) {
             failure = error(Errc::conflict, Reason::feature_level,
                             "the leader's version does not support retention rules, trims of one topic or erasure",
                             "upgrade all members, then run raftctl feature raise");
