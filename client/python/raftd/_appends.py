@@ -29,14 +29,14 @@ class Append:
     outcome = None  # Committed or an exception
 
     def __init__(self, *records, expect_lsn=None, topic=None, expect_position=None, key=None, headers=(),
-                 tombstone=False):
+                 is_tombstone=False):
         if len(records) == 1 and isinstance(records[0], list | tuple):
             records = records[0]
-        if key is not None or headers or tombstone:
-            if len(records) != (0 if tombstone else 1) or any(isinstance(item, Record) for item in records):
+        if key is not None or headers or is_tombstone:
+            if len(records) != (0 if is_tombstone else 1) or any(isinstance(item, Record) for item in records):
                 raise ValueError("key and headers apply to the data of one record, or to a tombstone without data; "
                                  "pass a NewRecord for each of several records")
-            records = (NewRecord(to_bytes(records[0]) if records else b"", key, headers, tombstone),)
+            records = (NewRecord(to_bytes(records[0]) if records else b"", key, headers, is_tombstone),)
         if not records:
             raise ValueError("cannot append an empty batch: pass at least one record")
         self.options = condition_query(topic, expect_lsn, expect_position)

@@ -76,7 +76,7 @@ class Consumer:
                 if refusal.code != "trimmed":
                     raise
                 if self._stored and not self._skip_trimmed:
-                    refusal.add_note("pass skip_trimmed=True to continue at the oldest available record")
+                    refusal.add_note("pass skip_trimmed=True to continue with the remaining records")
                     raise
                 if is_pattern(self._topic):  # Jumping ahead would skip the records of other topics.
                     self._topic = Pattern(self._topic.name, refusal.details["accepted_loss"])
@@ -126,7 +126,7 @@ class Consumer:
         if not is_pattern(self._topic):
             return self._log.tail(self._next, self._follow, topic=self._topic)
         to, timeout = (math.inf, math.inf) if self._follow else (last, self._log._timeout)
-        return self._log._read(None, self._next, to, timeout, self._topic, {})
+        return self._log._read(None, self._next, to, self._follow, timeout, self._topic, {})
 
     def _retry(self, action):
         """Returns action(). A consumer that follows the log repeats the action until an outage is over."""

@@ -26,10 +26,11 @@ from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, TEMPORARY_CODES, Gateways, TlsCont
 from ._producer import Producer, encode_records, to_bytes
 from ._retention import RetentionMethods
 from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, position_of, topic_path, topic_query, unit_of
-from ._types import (Checkpoint, CheckpointData, Committed, Cursor, Data, Error, Headers, NewRecord, Record, Refused,
-                     Topic, Unknown)
+from ._types import (Checkpoint, CheckpointData, Committed, Cursor, Data, Error, Headers, NewRecord, ReadTimeout,
+                     Record, Refused, Topic, Unknown)
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
+_RESUME_HINT = "for an input that goes to several topics, skip as many records as take_over() returns"
 
 _Path = str | os.PathLike[str]
 _DataT = TypeVar("_DataT", bound=Data | Record | NewRecord)
@@ -92,6 +93,8 @@ class Log(RetentionMethods):
         if producer is not None:
             check_text("producer", producer)
         check_seconds("timeout", timeout)
+        if isinstance(certificate, str | os.PathLike):
+            raise TypeError('certificate must be a pair of paths, like ("app-tls/client.pem", "app-tls/client.key")')
         headers = dict(headers or {})
         if token:
             if any(not url.startswith("https:") for url in urls):
@@ -167,14 +170,14 @@ class Log(RetentionMethods):
 
     def append(self, *records: Data | Record | NewRecord | Sequence[Data | Record | NewRecord],
                expect_lsn: int | None = None, topic: str | Topic | None = None, expect_position: int | None = None,
-               key: Data | None = None, headers: Headers = (), tombstone: bool = False) -> Committed:
+               key: Data | None = None, headers: Headers = (), is_tombstone: bool = False) -> Committed:
         """Appends records atomically and exactly once, and returns their position in the log.
 
         Args:
             *records: The records, or a single list or tuple of records. Text is encoded as UTF-8. A NewRecord or a
                 Record also has a key and headers.
             key, headers: The key and headers of a single record.
-            tombstone: If True, appends a tombstone for `key`. `records` must be empty.
+            is_tombstone: If True, appends a tombstone for `key`. `records` must be empty.
             expect_lsn: If set, the append succeeds only if the first record gets this LSN.
             topic: The topic of the records. A name that does not exist is created, unless `expect_position` is above 1.
             expect_position: If set, the append succeeds only if the first record gets this position in the topic. If
@@ -187,7 +190,7 @@ class Log(RetentionMethods):
             Unknown: The records may have been committed. Call resolve() to find out.
         """
         append = Append(*records, expect_lsn=expect_lsn, topic=topic, expect_position=expect_position, key=key,
-                        headers=headers, tombstone=tombstone)
+                        headers=headers, is_tombstone=is_tombstone)
         if self._needs_lookup(topic):
             self._find_last(topic)
         producer, pid = self._get_own_producer(), os.getpid()
@@ -231,8 +234,9 @@ class Log(RetentionMethods):
     def resume(self, records: Iterable[_DataT], *, topic: str | Topic | None = None) -> Iterator[_DataT]:
         """Skips the records that were committed under the producer's name, and returns an iterator over the rest.
 
-        Like take_over(), this method fences all other writers that use the name. If the records were appended to a
-        topic, pass that topic.
+        Like take_over(), this method fences all other writers that use the name. It compares the latest batches with
+        the input, so pass the records with the keys and headers that append() receives, and pass their topic. If they
+        go to several topics, skip as many records as take_over() returns instead.
 
         Raises:
             Refused: With the code `different_input` if `records` is too short or differs from the latest committed
@@ -244,6 +248,8 @@ class Log(RetentionMethods):
             return producer, state, [batch for batch in found["batches"] if batch["sequence"] <= state["last_sequence"]]
 
         self._check_named()
+        if is_pattern(topic):
+            raise ValueError(f"resume() does not accept a pattern; {_RESUME_HINT}")
         # The cluster ignores the condition of a repeated batch. The expected position 2 only keeps the gateway from
         # recreating a deleted topic.
         options = condition_query(topic, None, None if topic is None else 2)
@@ -263,7 +269,8 @@ class Log(RetentionMethods):
             if document["error"]["code"] not in ("sequence_reused", "too_large"):
                 raise refusal_from(document)
             raise Refused("different_input", f"the input differs at record {count - len(part) + 1} from the batch that "
-                          f"was committed at LSN {batch['first_lsn']}")
+                          f"was committed at LSN {batch['first_lsn']}",
+                          f"the topic, keys and headers must also match; {_RESUME_HINT}")
         if count < state["records"]:
             raise Refused("different_input", f"the input has {count} records, but {state['records']} were committed")
         return rest
@@ -327,7 +334,8 @@ class Log(RetentionMethods):
         Raises:
             Refused: The next record was trimmed, `start` is after the log's next LSN and `follow` is False, the topic
                 was deleted, or the cluster was restored from a backup.
-            TimeoutError: No record arrived within `timeout`.
+            TimeoutError: No record arrived within `timeout`. If `follow` is False, the cause is an outage, and the
+                exception is also a Refused with the code `unavailable`.
             ValueError: close() interrupted a tail with `follow=False`.
         """
         if start is ...:
@@ -383,7 +391,7 @@ class Log(RetentionMethods):
         if follow or number is not None:
             stop = min(to if isinstance(to, int) else math.inf, math.inf if follow else newest)
             query = {"to": to} if isinstance(to, str) and to != "end" else {}
-            with contextlib.closing(self._read(start, number, stop, timeout, topic, query)) as items:
+            with contextlib.closing(self._read(start, number, stop, follow, timeout, topic, query)) as items:
                 yield from (item for item in items if isinstance(item, Record))
 
     def _locate(self, start, follow, last, topic, warns=True):
@@ -450,7 +458,7 @@ class Log(RetentionMethods):
                     raise TimeoutError(f"the cluster did not respond in time: {error}") from error
             self._get_producer().gateways.sleep(PAUSE_MAX_S)  # raises ValueError once the Log is closed
 
-    def _read(self, start, number, to, timeout, topic, query):
+    def _read(self, start, number, to, follow, timeout, topic, query):
         """Yields the records from `number` through `to`, or until the gateway reaches a bound in `query`. Without a
         `number`, starts at the time `start`. For a pattern, also yields the next LSN after unmatched records."""
         event_id, pause, end = None, PAUSE_MIN_S, time.monotonic() + timeout
@@ -465,7 +473,8 @@ class Log(RetentionMethods):
         while number is None or number <= to:
             gateways, pid = self._get_producer().gateways, os.getpid()
             if get_wait() <= 0:
-                raise TimeoutError(f"no record arrived within {timeout} s")
+                message = f"no record arrived within {timeout} s"
+                raise TimeoutError(message) if follow else ReadTimeout(message)
             with contextlib.closing(stream(gateways, number or start, event_id, get_wait, query)) as events:
                 for event_id, record in events:
                     if event_id is None:
@@ -517,7 +526,7 @@ class Log(RetentionMethods):
     # Topics
 
     def topics(self, prefix: str = "") -> list[Topic]:
-        """Returns the topics whose names start with `prefix`, sorted by name.
+        """Returns the topics whose names start with `prefix`, sorted by name. A final `*` in `prefix` is ignored.
 
         A long list takes several requests, and may then omit topics that were created during the call.
         """
@@ -584,7 +593,8 @@ class Log(RetentionMethods):
 
         The cursor moves only past records for which `handler` has returned. It is updated after 100 records or one
         second, whenever the consumer has caught up, and when this method ends for any reason. After a crash, the
-        records since the last update are delivered again. An exception from `handler` is propagated.
+        records since the last update are delivered again. An exception from `handler` is propagated. In a compacted
+        topic, a consumer that falls behind by more than the tombstone age can miss deletions without an error.
 
         Args:
             cursor: The cursor's name. If the cursor does not exist, it is created at 1 if `topic` is set, or else at
@@ -602,7 +612,8 @@ class Log(RetentionMethods):
                 `topic` is not set and the cursor does not exist, although a topic has a cursor with that name, or if
                 the cursor belongs to another pattern.
             Error: With the code `unknown_outcome` if the final update of the cursor got no response.
-            TimeoutError: `follow` is False, and the next record did not arrive within the Log's timeout.
+            TimeoutError: `follow` is False, and the next record did not arrive within the Log's timeout. The
+                exception is also a Refused with the code `unavailable`.
         """
         consumer = self._create_consumer(cursor, handler, follow, skip_trimmed, topic)
         try:

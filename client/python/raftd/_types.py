@@ -237,11 +237,18 @@ class Error(Exception):
         self.details = details or {}
 
     def __reduce__(self):
-        return copyreg.__newobj__, (type(self), *self.args), self.__dict__
+        return copyreg.__newobj__, (type(self),), {**self.__dict__, "args": self.args}
 
 
 class Refused(Error):
     """The request had no effect and never will."""
+
+
+class ReadTimeout(Refused, TimeoutError):
+    """A read did not receive a record that exists. Programs catch this as one of its base classes."""
+
+    def __init__(self, message: str):
+        super().__init__("unavailable", message, "the gateways may be down, or the cluster may have no quorum")
 
 
 class Unknown(Error):

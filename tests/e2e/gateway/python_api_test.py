@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import pickle
 import socket
 import threading
 import unittest.mock
@@ -43,6 +44,18 @@ class Api(OneMember):
         self.assertEqual(len(list(log.tail(last, to=last + 9))), 1)
         for url in (self.url, "http://127.0.0.1:1"):
             self.assertRaises(TimeoutError, next, self.log(url).tail(last + 1, follow=True, timeout=0.1))
+
+    def test_an_outage_during_a_read_is_an_error_of_the_cluster(self):
+        """A program that catches raftd.Error must survive an outage that begins after the read has found its end."""
+        log = self.log()
+        first = log.append("a").first_lsn
+        with unittest.mock.patch.object(raftd._log, "stream", lambda *_: (event for event in ())):
+            error = self.assert_refused("unavailable", list, log.tail(first, timeout=0.01))
+            self.assertIsInstance(error, TimeoutError)
+            self.assertEqual(str(pickle.loads(pickle.dumps(error))), str(error))
+            with self.assertRaises(TimeoutError) as caught:
+                next(log.tail(first, follow=True, timeout=0.01))
+            self.assertNotIsInstance(caught.exception, raftd.Error)
 
     def test_tail_starts_at_the_last_records(self):
         log = self.log()

@@ -15,6 +15,7 @@ class Retention(OneMember):
         with self.assertRaises(raftd.Refused) as caught:
             call(*arguments, **options)
         self.assertEqual(caught.exception.code, code)
+        return caught.exception
 
     def test_rules_and_trims(self):
         log = self.log()
@@ -29,6 +30,7 @@ class Retention(OneMember):
         self.assert_refused("trimmed", list, log.tail(topic="debug"))
         self.assert_refused("beyond_end", log.trim, 4, topic="audit/a")
         self.assert_refused("bad_input", log.set_retention_rule, "a*b", "forever")
+        self.assertIn("'audit/*'", str(self.assert_refused("bad_input", log.set_retention_rule, "audit/", "forever")))
         self.assertRaises(ValueError, log.trim, 1, topic="audit/*")
         self.assertRaises(TypeError, log.set_retention_rule, "audit/*", None)
 
@@ -106,8 +108,8 @@ class Compaction(OneMember):
         self.assertEqual(list(self.log(producer="keys").resume([*found, "next"], topic="keys")), ["next"])
         with self.assertRaisesRegex(raftd.Refused, "differs"):
             self.log(producer="keys").resume([*records[:3], raftd.NewRecord(b"", b"k")], topic="keys")
-        for arguments, options in ((("a", "b"), {"key": "k"}), (("a",), {"key": "k", "tombstone": True}),
-                                   ((), {"tombstone": True}), ((), {"key": "k"})):
+        for arguments, options in ((("a", "b"), {"key": "k"}), (("a",), {"key": "k", "is_tombstone": True}),
+                                   ((), {"is_tombstone": True}), ((), {"key": "k"})):
             self.assertRaises(ValueError, log.append, *arguments, **options)
 
     def test_a_null_value_without_a_key_can_be_copied(self):
@@ -123,7 +125,7 @@ class Compaction(OneMember):
 
         async def delete_and_read():
             async with raftd.AsyncLog(self.url) as other:
-                await other.append(topic="table", key="a", tombstone=True)
+                await other.append(topic="table", key="a", is_tombstone=True)
                 return [record.is_tombstone async for record in other.tail(5, topic="table")]
 
         log = self.log()

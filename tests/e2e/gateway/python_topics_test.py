@@ -63,7 +63,7 @@ class Topics(OneMember):
         self.assertEqual(list(log.tail(topic="list/0")), [])
         get = log._get
         with unittest.mock.patch.object(log, "_get", lambda path, query: get(path, {**query, "limit": 2})):
-            self.assertEqual(log.topics("list/"), created)
+            self.assertEqual([log.topics("list/"), log.topics("list/*")], [created] * 2)
         lsn = log.append("kept", topic="list/0").first_lsn
         log.delete_topic("list/0")
         self.assertEqual([(record.topic, record.position) for record in log.tail(lsn)], [(None, 1)])
@@ -80,7 +80,8 @@ class Topics(OneMember):
         for kind, calls in (
                 (TypeError, (lambda: log.append("a", topic=1), lambda: log.tail(topic=b"t"), lambda: log.topic(None),
                              lambda: log.append("a", topic="t", expect_position="1"), lambda: log.topics(None),
-                             lambda: log.consume("c", print, topic=1), lambda: log.delete_topic(None))),
+                             lambda: log.consume("c", print, topic=1), lambda: log.delete_topic(None),
+                             lambda: raftd.Log("https://127.0.0.1:1", certificate="app-tls"))),
                 (ValueError, (lambda: log.append("a", topic=""), lambda: log.append("a", expect_position=1),
                               lambda: log.append("a", topic="t", expect_position=0), lambda: log.create_topic(""),
                               lambda: log.append("a", topic="t", expect_position=1, expect_lsn=1),
@@ -187,7 +188,8 @@ class Topics(OneMember):
         log.create_topic("different")
         self.assertEqual(list(log.resume("abc", topic="imported")), ["c"])
         for topic in (None, "different"):
-            self.assert_refused("different_input", log.resume, "abc", topic=topic)
+            self.assertIn("the topic", str(self.assert_refused("different_input", log.resume, "abc", topic=topic)))
+        self.assertRaisesRegex(ValueError, "take_over", log.resume, "abc", topic="import*")
         self.assert_refused("no_topic", log.resume, "abc", topic="misspelled")
         self.assertIsNone(log.topic("misspelled"))
 
