@@ -107,11 +107,11 @@ that are left. If such a read reaches back to the oldest available record and ea
 event named `trimmed`, whose data is `{"schema":1,"first_position":N}`.
 
 The retention policy and `POST /v1/trim` delete the oldest records of the entire log. A rule keeps its topics longer, so
-a topic may have records that precede the log's `first_lsn`:
+a topic may have records that precede the log's `first_lsn`. Set the rules before the policy:
 
 ```
-$ curl -X PUT 'URL/v1/retention?age=1d'
 $ curl -X PUT 'URL/v1/retention/rules?pattern=audit/*&age=7y'
+$ curl -X PUT 'URL/v1/retention?age=1d'
 $ curl -X POST 'URL/v1/trim?topic=audit/logins&before=5000'
 ```
 
