@@ -108,7 +108,13 @@ std::vector<pb::Command> all_sample_commands() {
           "request { create_topics { settings { retention_ms: 1 tombstone_ms: 2 compaction_lag_ms: 3 } } }",
           "request { keep { copy { compacted_as_of: 1 is_from_sources: true } } }",
           "request { keep { progress { as_of: 1 topics { id: 2 clean: 3 horizon: 4 is_swept: true } } } }",
-          "request { open_producer {} } owner: 1"})
+          "request { open_producer {} } owner: 1",
+          "request { open_producer { is_proxied: true initial_records: 2 } } is_gateway_only: true",
+          "request { commit_offsets { cursors { negative_offset: -2 metadata: 'm' } } }",
+          "request { store_groups { groups { members { token_id: 1 } caller: 'c' } } }",
+          "request { delete_topics { topics { position_floor: 1 lsn_floor: 2 } } }",
+          "request { change_settings { settings { cleanup: COMPACT_AND_DELETE } } }",
+          "request { change_rule {} } precondition_serial: 1 rule_floors { lowest: 2 highest: 3 } floors_index: 4"})
         EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &commands.emplace_back())) << text;
     return commands;
 }

@@ -3,6 +3,7 @@
 #include "snapshot/key_compactor.h"
 
 #include "base/checksum.h"
+#include "tests/support/hex.h"
 #include "tests/unit/snapshot/archive_fixture.h"
 
 namespace raftd::snapshot {
@@ -77,6 +78,13 @@ TEST_F(CompactedBatch, KeepsOffsetsAndMetadataOfEverySubset) {
         };
         EXPECT_TRUE(std::ranges::equal(records_of(header, cursor.body()), chosen, {}, contents, contents)) << mask;
     }
+}
+
+TEST_F(CompactedBatch, MatchesGoldenFile) {
+    original.term = 3, original.index = 17, original.lsn_first = 9, original.timestamp_ms = 1'700'000'000'000;
+    original.chain = 0x1122334455667788;
+    const std::vector<std::byte> golden = read_hex("compacted_batch.hex");
+    EXPECT_EQ(encode_compacted_batch(original, Position{2}, std::vector{all[1], all[2], all[4]}, 77), as_text(golden));
 }
 
 TEST_F(CompactedBatch, DetectsEveryBitFlipOutsideTheChain) {

@@ -77,16 +77,22 @@ TEST_F(TopicArchive, ZstdSkipsRowsAndIndex) {
     EXPECT_TRUE(content.starts_with(as_text(log.view())));
 }
 
-// The golden file has an uncompressed frame, so only its rows can be compared with those of the writer.
+// A golden file has an uncompressed frame, so only its rows can be compared with those of the writer.
 TEST_F(TopicArchive, MatchesGoldenFile) {
-    const ArchiveInfo written = write(golden_log());
-    const auto rows_of = [](const std::string& file) {
-        return file.substr(archive_header_of(file).frames_bytes, kSkippableHeaderBytes + 2 * sizeof(TopicRow));
-    };
-    const std::string golden(as_text(read_hex("archive_topics.hex")));
-    EXPECT_EQ(rows_of(files.content(path(written))), rows_of(golden));
-    const auto info = verify(golden, written.name());
-    EXPECT_TRUE(info) << info.error().message;
+    const ArchiveLog log = golden_log();
+    for (const bool has_times : {false, true}) {
+        ArchiveWriter writer("/s", log.before, 1);
+        if (has_times) writer.enable_row_times();
+        ASSERT_TRUE(writer.add(files, log.view()));
+        const ArchiveInfo written = writer.finish(files).value();
+        const auto rows_of = [row_bytes = has_times ? 40u : 32u](const std::string& file) {
+            return file.substr(archive_header_of(file).frames_bytes, kSkippableHeaderBytes + 2 * row_bytes);
+        };
+        const std::string golden(as_text(read_hex(has_times ? "archive_times.hex" : "archive_topics.hex")));
+        EXPECT_EQ(rows_of(files.content(path(written))), rows_of(golden));
+        const auto info = verify(golden, written.name());
+        EXPECT_TRUE(info) << info.error().message;
+    }
 }
 
 // The name has the hash of the content, so this also compares the encoding of the gap.
