@@ -143,6 +143,15 @@ def check_start_limit(members):
     members.raftctl("start", "n3")
 
 
+def check_upgrade(members, package):
+    step("an upgrade loads the new units and restarts no member")
+    system, pid = members.system, members.show(1, "MainPID")
+    system.run("sed", "-i", "s/^Description=.*/Description=old/", members.show(1, "FragmentPath"))
+    system.run("systemctl", "daemon-reload")
+    system.run("dpkg", "-i", package)
+    assert members.show(1, "Description") != "old" and members.show(1, "MainPID") == pid
+
+
 def check_library(system):
     """Builds and runs an application with the installed shared library."""
     examples, program = "/usr/share/doc/libraftd-dev/examples", "/run/append"
@@ -254,6 +263,7 @@ def main():
                 check_library(system)
                 check_sandbox(system)
                 check_saver(members)
+                check_upgrade(members, next(path for path in packages if path.name.startswith("raftd_")))
                 check_removal(members)
         except Unavailable as reason:
             print(f"NOT TESTED: members as services ({reason})")
