@@ -427,6 +427,17 @@ TEST_F(GatewayTableView, ReportsGatewaysThatAreNotLiveOrNeverRegistered) {
     EXPECT_EQ(build().gateways[2].failure, "it has never registered with the leader");
 }
 
+// A gateway of version 0.2.0 passes its health check, but never registers. Its log and its network show no problem.
+TEST_F(GatewayTableView, AdvisesToRestartAnOutdatedGateway) {
+    table().mutable_gateways()->RemoveLast();
+    ClusterView view = build();
+    view.gateways[2].health = view::GatewayHealth{};
+    EXPECT_EQ(view::diagnose(view, {}, 0).at(0).hint,
+              "the gateway runs version 0.2.0 or older; upgrade it, and run raftctl restart n3 on its machine");
+    view.gateways[2].health->registration = view::kRegistrationPending;
+    EXPECT_TRUE(view::diagnose(view, {}, 0).at(0).hint.starts_with("the gateway is running; "));
+}
+
 TEST_F(GatewayTableView, AGatewayThatWasTurnedOffIsNoProblem) {
     row(2).set_state(pb::GatewayInfo::DISCONNECTED);
     spec_.members[1].http = "off";
