@@ -97,7 +97,8 @@ std::vector<pb::Command> all_sample_commands() {
     std::vector<pb::Command> commands = sample_commands();
     for (const char* text :
          {"request { change_rule { op: REMOVE pattern: 'a*' age_ms: 1 previous_age_ms: 2 } }",
-          "request { trim_topic { topic: 1 before: 2 previous: 3 } }", "request { erase {} }",
+          "request { trim_topic { topic: 1 before: 2 previous: 3 } }",
+          "request { erase {} }",
           "request { keep { expire { age_ms: 1 before: 2 } } }",
           "request { keep { copy { first: 1 last: 2 file: 'f' files_changed: 3 } } }",
           "request { keep { purge { upto: 1 first_index: 2 time_ms: 3 } } }",
