@@ -277,6 +277,7 @@ class Writer(threading.Thread):
     No record is sent twice."""
 
     ALLOWED_EXITS = {0, 3, 4, 5}
+    program = "raftctl"
 
     def __init__(self, cluster, name, newest, in_flight=16):
         super().__init__(daemon=True)
@@ -299,7 +300,7 @@ class Writer(threading.Thread):
 
     def _session(self):
         self.sessions += 1
-        process = subprocess.Popen(["raftctl", "append", "-q"], cwd=self.cluster.dir, env=ENVIRONMENT, text=True,
+        process = subprocess.Popen([self.program, "append", "-q"], cwd=self.cluster.dir, env=ENVIRONMENT, text=True,
                                    stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         open_records = []
         try:
