@@ -73,10 +73,11 @@ bool has_size_limit(const Context& context, const LocatedCluster& cluster) {
 void warn_about_size_limits(const Context& context, const LocatedCluster& cluster, const pb::Features& features,
                             uint32_t target) {
     if (features.level() < kLogSizeFeatureLevel && target >= kLogSizeFeatureLevel && has_size_limit(context, cluster))
-        print_note(context,
-                   "warning: at feature level 3, `retention set --bytes` and `cursor set --hold-max` also limit topic "
-                   "commands, cursor updates and dropped checkpoints. If these exceed a limit, the oldest records are "
-                   "deleted immediately");
+        print_note(
+            context,
+            "warning: at feature level 3, `retention set --bytes` and `cursor set --hold-max` also limit topic "
+            "commands, cursor updates and dropped checkpoints. Once these exceed a limit, the oldest records are "
+            "deleted");
 }
 
 Result<ExitCode> feature_show(const Context& context) {
