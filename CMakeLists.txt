@@ -1,5 +1,5 @@
 cmake_minimum_required(VERSION 3.25)
-project(raftd VERSION 0.2.0 LANGUAGES C CXX)
+project(raftd VERSION 0.3.0 LANGUAGES C CXX)
 
 include(CMakeDependentOption)
 cmake_dependent_option(RAFTD_TESTS "Build the tests" ON PROJECT_IS_TOP_LEVEL OFF)
