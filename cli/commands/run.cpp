@@ -336,7 +336,8 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
     return wait_until_stopped(
         supervisor, volume, "volume_rejected",
         error(Errc::unavailable, member.spec.name + " cannot run with this volume; the log has the reason",
-              "mount the volume that this member used last; or, if the other members have a quorum, delete this one"));
+              "correct the cause and restart; if the volume is an old copy, mount the one that this member used last, "
+              "or delete it if the other members have a quorum"));
 }
 
 Result<ExitCode> run_from_environment(const Context& context, Environment environment, const std::string& dir) {
