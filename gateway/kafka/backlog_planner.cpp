@@ -41,11 +41,10 @@ bool BacklogPlanner::can_keep(Backlog& backlog, Instant now) {
 }
 
 // At most every other turn is reserved for the starved readers, so that the others can catch up with them.
-std::vector<Backlog::Partition> BacklogPlanner::start_turn(bool can_read_ahead, Instant now) {
+std::vector<Backlog::Partition> BacklogPlanner::start_turn(bool can_read_ahead) {
     Readers chosen = turn_ == Turn::starved ? Readers() : list_starved();
     turn_ = chosen.empty() ? Turn::all : Turn::starved;
     turn_started_in_ = fetch_number_;
-    turn_started_at_ = now;
     if (turn_ == Turn::all) chosen = list(Demand::waiting);
     CHECK(!chosen.empty());
     std::ranges::stable_sort(chosen, {}, &PartitionReader::served_in);
@@ -70,7 +69,9 @@ bool BacklogPlanner::should_replace(Backlog& backlog, bool has_records) {
     return backlog.has_ended() || (!has_records && (has_outsider(backlog) || !can_stall()));
 }
 
-void BacklogPlanner::end_fetch(bool has_records) {
+void BacklogPlanner::end_fetch(bool has_records, Instant now) {
+    // The wait for the first records does not count, or a slow search would be repeated for each response.
+    if (turn_started_in_ == fetch_number_) turn_started_at_ = now;
     bool is_waiting = false;
     for (auto& [name, reader] : readers_) {
         if (reader.requested_in != fetch_number_) continue;

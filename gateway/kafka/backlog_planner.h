@@ -50,7 +50,7 @@ public:
     bool can_keep(Backlog& backlog, Instant now);
     /// Returns the partitions for a new backlog. These include omitted partitions only if `can_read_ahead` is true.
     /// Requires that the current fetch is waiting for a reader that needs a backlog.
-    std::vector<Backlog::Partition> start_turn(bool can_read_ahead, Instant now);
+    std::vector<Backlog::Partition> start_turn(bool can_read_ahead);
     /// Returns true if a backlog that has no records for the current fetch and cannot be filled further should be
     /// replaced. Otherwise the fetch returns without its records. `has_records` tells whether the fetch has others.
     bool should_replace(Backlog& backlog, bool has_records);
@@ -58,7 +58,7 @@ public:
     /// fetches.
     bool expects_omitted_partition() const { return !list(Demand::buffered).empty(); }
     /// Records the outcome of the current fetch.
-    void end_fetch(bool has_records);
+    void end_fetch(bool has_records, Instant now);
 
 private:
     /// What the client wants from the backlog for one reader.
@@ -86,7 +86,7 @@ private:
     uint64_t stall_excess_ = 0;  // Each stall adds 1, and each response with records subtracts 1.
     Turn turn_ = Turn::all;
     uint64_t turn_started_in_ = 0;  // This is a fetch number.
-    Instant turn_started_at_{};
+    Instant turn_started_at_{};     // That fetch ended at this time.
 };
 
 }  // namespace raftd::gateway::kafka

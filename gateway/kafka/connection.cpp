@@ -227,6 +227,7 @@ bool Connection::run(Instant now) {
     bool has_progress = run_exchanges(now, exchanges_.size());
     for (size_t count = 0; !is_finished_ && start_next_request(now); ++count) {
         run_exchanges(now, 1);
+        active_at_ = now;
         has_progress = true;
         if (count < kPipelinedRequestsMax && client_->usage.has_time(backend_.clock.now()) &&
             !client_->usage.is_contended(Resource::turns))
@@ -234,7 +235,6 @@ bool Connection::run(Instant now) {
         deadline_ = now;  // lets other connections run
         break;
     }
-    if (has_progress) active_at_ = now;
     // Prepares the next response while the client works on the previous one. Sending that one comes first.
     if (!is_finished_ && client_->backlog && exchanges_.empty() && streams_.queued_bytes(id_) == 0)
         client_->backlog->fill(kFetchBytesMax);
@@ -291,6 +291,7 @@ bool Connection::run_exchanges(Instant now, size_t newest_count) {
     if (const auto identity =
             exchanges_.empty() && !is_finished_ ? std::exchange(new_identity_, std::nullopt) : std::nullopt)
         authenticate(identity->holder->name, identity->holder->permissions, identity->id);
+    if (has_finished) active_at_ = now;  // The duration of a slow fetch is not idle time.
     account_for_output(now);
     return has_finished;
 }

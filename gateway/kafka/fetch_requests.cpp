@@ -157,7 +157,7 @@ private:
         // The client cannot request an omitted partition during a long poll.
         if (has_pending_records || bytes_ >= bytes_min_ || is_full_ || has_error_ || now >= deadline_ ||
             holds_scarce_memory || planner_.expects_omitted_partition()) {
-            respond();
+            respond(now);
             return true;
         }
         return wait_for_records(now);
@@ -189,7 +189,7 @@ private:
             if (item.reader.is_shared()) {
                 awaited_.push_back(*item.reader.topic);
             } else if (bytes_ != 0) {  // The next fetch looks the partition up.
-                respond();
+                respond(now);
                 return true;
             } else {
                 exchange_.wake_at(look_up_at_);
@@ -287,7 +287,7 @@ private:
     /// Opens the backlog if necessary, and lets it encode records. Returns true if this fetch gets no more from it.
     bool fill_backlog(Instant now) {
         while (std::ranges::any_of(items_, &Item::awaits_backlog)) {
-            if (!client_.backlog) open_backlog(now);
+            if (!client_.backlog) open_backlog();
             const bool is_complete = client_.backlog->fill(kFetchBytesMax - std::min(bytes_, kFetchBytesMax));
             if (const uint64_t bytes = count_backlog_bytes(); bytes != 0) {
                 // While memory is contended, the backlog is closed after each fetch, so each fetch should be full.
@@ -338,10 +338,10 @@ private:
         return bytes;
     }
 
-    void open_backlog(Instant now) {
+    void open_backlog() {
         const bool can_read_ahead = !client_.usage.is_contended(Resource::download_bytes);
         client_.search.reset();
-        client_.backlog = std::make_unique<Backlog>(exchange_.backend.session, planner_.start_turn(can_read_ahead, now),
+        client_.backlog = std::make_unique<Backlog>(exchange_.backend.session, planner_.start_turn(can_read_ahead),
                                                     client_.window_bytes);
     }
 
@@ -365,8 +365,8 @@ private:
         return true;
     }
 
-    void respond() {
-        planner_.end_fetch(bytes_ != 0);
+    void respond(Instant now) {
+        planner_.end_fetch(bytes_ != 0, now);
         for (Item& item : items_) {
             if (item.result.error != ErrorCode::none) continue;
             item.result.high_watermark = item.result.last_stable_offset =

@@ -179,6 +179,22 @@ TEST_F(SimKafkaBacklog, SlowConsumerSoonNoticesADeletion) {
     expected_errors = {{0, unknown_topic_or_partition}};
 }
 
+TEST_F(SimKafkaBacklog, SlowFirstResponseCausesNoSecondPass) {
+    timeout = seconds(20);
+    restart_gateway(0);
+    TestClient patient = connect();
+    for (uint32_t member = 1; member <= cluster.count(); ++member)
+        cluster.disk(member).hung_until = kernel.now() + seconds(6);
+    std::vector<int64_t> sent;
+    for (int64_t offset : {0, 1}) {
+        const FetchRequest request{.max_bytes = 1, .topics = {{"wide", {{0, offset}}}}};
+        EXPECT_EQ(values_of(TestClient::only(patient.call(kFetch, request)).records.data, offset).size(), 1u);
+        run_for(milliseconds(100));
+        sent.push_back(count("tail_bytes"));
+    }
+    EXPECT_EQ(sent[0], sent[1]) << "the first pass has read the entire partition";
+}
+
 TEST_F(SimKafkaBacklog, PartitionsThatAreNeverRequestedTogetherDoNotWaitForEachOther) {
     for (int round = 0; round < 3; ++round)
         for (int32_t index : {0, 1, 2}) EXPECT_EQ(fetch({index}, 10 * kRecordBytes + 500), Indexes{index});
