@@ -23,6 +23,8 @@ public:
     double failure_chance = 0;  // A call fails with this probability.
     double late_chance = 0;     // A change in a failed call waits for apply_late_change() with this probability.
     double omit_chance = 0;     // A listing omits objects with this probability.
+    /// A deletion fails this many times as often as other calls.
+    double deletion_failure_factor = 1;
     /// The bucket calls this function before and after each call takes effect.
     std::function<void()> interfere = [] {};
     /// The bucket calls this function after it has stored or deleted an object.
@@ -43,13 +45,13 @@ public:
         std::vector<Change> changes;
         for (const Upload& object : objects) changes.emplace_back(object.name, object.content);
         counts.puts += changes.size();
-        return change(std::move(changes));
+        return change(std::move(changes), failure_chance);
     }
     Result<void> remove(std::span<const std::string> names) override {
         std::vector<Change> changes;
         for (const std::string& name : names) changes.emplace_back(name, std::nullopt);
         counts.deletes += changes.size();
-        return change(std::move(changes));
+        return change(std::move(changes), failure_chance * deletion_failure_factor);
     }
     Result<std::vector<std::optional<std::string>>> get(std::span<const cli::ObjectInfo> objects) override {
         counts.gets += objects.size();
@@ -79,9 +81,9 @@ private:
     static constexpr size_t kPageSize = 1000;
     using Change = std::pair<std::string, std::optional<std::string>>;  // The content is unset for a deletion.
 
-    Result<void> change(std::vector<Change> changes) {
+    Result<void> change(std::vector<Change> changes, double chance_to_fail) {
         interfere();
-        const bool fails = random_.chance(failure_chance);
+        const bool fails = random_.chance(chance_to_fail);
         for (Change& each : changes)
             if (fails && random_.chance(late_chance))
                 late_.push_back(std::move(each));

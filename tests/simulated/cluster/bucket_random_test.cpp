@@ -56,6 +56,7 @@ public:
         if (seed % 8 != 0) options_.keep = seconds(static_cast<int64_t>(random_.between(1, 8)));
         is_orderly_ = seed % 4 == 1;
         bucket.failure_chance = seed % 2 == 0 ? 0.02 : 0.005;
+        bucket.deletion_failure_factor = 10;  // Deletions are rare, so few runs would otherwise have a late one.
         late_change_chance_ = seed % 4 == 0 ? 0.003 : 0.05;
         bucket.late_chance = is_orderly_ ? 0 : 0.6;
         bucket.omit_chance = is_orderly_ ? 0 : 0.05;
