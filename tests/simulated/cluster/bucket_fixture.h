@@ -122,7 +122,7 @@ struct BucketFixture : SimFixture, io::Clock {
                 found.push_back(std::move(*object));
         return found;
     }
-    std::unique_ptr<BucketReader> open_reader() { return std::move(BucketReader::open(reliable).value()); }
+    std::unique_ptr<BucketReader> open_reader() { return BucketReader::open(reliable).value(); }
 
     /// Restores as raftctl does, checks the result, and returns its end. If `starts_member` is true, also checks what
     /// the new member serves.
@@ -172,7 +172,7 @@ private:
     /// Requires that the archives and the log of the new member have the committed entries up to `end`.
     void check_restored_files(io::Files& files, const LogPoint& end) {
         if (end.index > committed() || end != point(end.index)) fail_run("entry {} is not committed", end.index);
-        const auto member = std::move(cli::open_member_source(files, "/new/n1/data").value());
+        const auto member = cli::open_member_source(files, "/new/n1/data").value();
         Index last = member.backup->snapshot().log_start().index;
         const auto compare = [&](ByteView entries) {
             for (EntryCursor cursor(entries); last < end.index && cursor.next(); last = last + 1)
@@ -180,7 +180,7 @@ private:
             return Result<void>();
         };
         for (const snapshot::ArchiveInfo& info : member.backup->snapshot().archives) {
-            auto archive = std::move(member.backup->open_archive(info).value());
+            auto archive = member.backup->open_archive(info).value();
             for (size_t frame = 0; frame < archive.frames().size(); ++frame)
                 (void)compare(archive.read_frame(frame).value());
         }

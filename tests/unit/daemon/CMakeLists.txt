@@ -1,4 +1,4 @@
-raftd_add_unit_tests(daemon START_EARLY
+raftd_add_unit_tests(daemon LONG
     SOURCES
         admin_requests_test.cpp
         append_admission_test.cpp
