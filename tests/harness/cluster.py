@@ -86,6 +86,14 @@ def until(condition, description):
     raise AssertionError(f"timed out after {TIMEOUT} s waiting for: {description}")
 
 
+def is_running(pid):
+    """Returns true if the process `pid` exists and is not a zombie."""
+    try:
+        return pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
+    except (OSError, IndexError):
+        return False
+
+
 class Cluster:
     """A context manager that creates and starts a cluster named demo in the directory `dir`.
 
@@ -157,9 +165,8 @@ class Cluster:
 
     def alive(self, name):
         try:
-            state = pathlib.Path(f"/proc/{self.pid(name)}/stat").read_text().rsplit(")", 1)[1].split()[0]
-            return state != "Z"
-        except (OSError, ValueError, IndexError):  # the pid file is briefly empty after its creation
+            return is_running(self.pid(name))
+        except (OSError, ValueError):  # the pid file is briefly empty after its creation
             return False
 
     def signal(self, name, number):

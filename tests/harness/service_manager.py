@@ -19,7 +19,7 @@ import threading
 import time
 import uuid
 
-from tests.harness.cluster import BUILD, ENVIRONMENT, ROOT, until
+from tests.harness.cluster import BUILD, ENVIRONMENT, ROOT, TIMEOUT, is_running, until
 
 DEBIAN = ROOT / "debian"
 TEMPLATES = {"raftd@": DEBIAN / "raftd@.service", "raftgate@": DEBIAN / "raftd@.raftgate.service"}
@@ -54,6 +54,8 @@ class Unit:
     def start(self):
         if len(self.starts) >= int(self.get("Unit", "StartLimitBurst", "5")):
             return "start request repeated too quickly"
+        if self.thread is not None and not self.wanted:  # systemd queues a start behind a stop
+            self.thread.join(TIMEOUT)
         if self.thread is None or not self.thread.is_alive():
             self.state, self.wanted = "activating", True
             self.thread = threading.Thread(target=self.run, daemon=True)
@@ -73,13 +75,21 @@ class Unit:
                 self.process, self.state = process, "active"
                 self.journal.extend(line.rstrip("\n") for line in process.stdout)
             ended = process.returncode
-            self.process, self.code, self.status = None, 1 if ended >= 0 else 2, abs(ended)
-            self.state = "failed" if ended != 0 else "inactive"
-            if ended == 0 or not self.wanted or str(ended) in prevented or self.get("Service", "Restart") == "no":
+            if ended == 0 or str(ended) in prevented or self.get("Service", "Restart") == "no":
+                self.wanted = False
+            self.code, self.status = 1 if ended >= 0 else 2, abs(ended)
+            self.state = "auto-restart" if self.wanted else "failed" if ended != 0 else "inactive"
+            self.process = None  # last, because reap() waits for it
+            if self.state != "auto-restart":
                 return
-            self.state = "auto-restart"
             time.sleep(float(self.get("Service", "RestartSec", "0.1")) / 10)
         self.state = "failed" if self.state == "auto-restart" else self.state
+
+    def reap(self):
+        """If the process has exited, waits until the unit's thread has recorded the exit."""
+        process = self.process
+        if process is not None and not is_running(process.pid):
+            until(lambda: self.process is not process, f"{self.name} records the exit of its process")
 
     def signal(self, number):
         with contextlib.suppress(AttributeError, ProcessLookupError):
@@ -149,13 +159,15 @@ class ServiceManager:
         self.units[name].enabled = True
 
     def unit(self, name):
+        """Returns the unit `name`, whose state reflects every exit that the caller may have observed."""
         if name not in self.units:
             self.units[name] = Unit(name, TEMPLATES[name.partition("@")[0] + "@"].read_text(), self)
+        self.units[name].reap()
         return self.units[name]
 
     def loaded(self):
         """Returns the units that systemd would have loaded: active, failed or enabled units, and those they want."""
-        loaded = [item for item in self.units.values() if item.enabled or item.state != "inactive"]
+        loaded = [item for item in map(self.unit, list(self.units)) if item.enabled or item.state != "inactive"]
         expected = [self.unit(name) for item in loaded for name in item.get("Unit", "Wants").split()
                     if name.endswith(".service")]
         return {item.name: item for item in loaded + expected}.values()
@@ -202,6 +214,6 @@ class ServiceManager:
 
     def crash_to_start_limit(self, name):
         def hit_start_limit():
-            self.units[name].signal(signal.SIGKILL)
-            return self.units[name].state == "failed"
+            self.unit(name).signal(signal.SIGKILL)
+            return self.unit(name).state == "failed"
         until(hit_start_limit, f"{name} reaches its start limit")

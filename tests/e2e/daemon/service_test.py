@@ -42,14 +42,14 @@ class Service(unittest.TestCase):
         self.assertIn(f"n1 started (pid {self.cluster.pid('n1')})", started)
         self.assertTrue(self.runs(self.member))
         self.assertNotIn(("start", self.gateway), self.systemd.calls)  # the member's unit starts it as a dependency
-        self.assertIsNotNone(self.systemd.unit(self.gateway).process)
+        until(lambda: self.systemd.unit(self.gateway).process, "the gateway's process")
         self.cluster.run("append", "hello")
         before = self.systemd.unit(self.member).process
         self.cluster.run("restart", "--rolling")
         self.assertTrue(self.runs(self.member))
         self.assertIsNot(self.systemd.unit(self.member).process, before)
         self.assertIn(f"systemctl stop {self.member}\n", self.cluster.run("stop").stderr)
-        until(lambda: self.systemd.unit(self.member).state == "inactive", "the unit to become inactive")
+        self.assertEqual(self.systemd.unit(self.member).state, "inactive")
         self.assertIsNone(self.systemd.unit(self.gateway).process)
         self.assertIn("raftctl start", self.cluster.run("status", check=False).stderr)
 
@@ -134,13 +134,14 @@ class Service(unittest.TestCase):
         self.systemd.add("log-of-orders.service", OWN_UNIT)
         self.cluster.run("start")
         self.assertTrue(self.runs("log-of-orders.service"))
-        journal = self.systemd.units["log-of-orders.service"].journal
-        self.assertEqual(self.cluster.run("logs", "n1", "-n", 1).stdout, f"n1  {journal[-1]}\n")
+        journal = self.systemd.unit("log-of-orders.service").journal
+        until(lambda: journal and self.cluster.run("logs", "n1", "-n", 1).stdout == f"n1  {journal[-1]}\n",
+              "the last line of the journal")
         self.cluster.run("debug", "bundle", self.cluster.work / "report.tar")
         with tarfile.open(self.cluster.work / "report.tar") as report:
             self.assertIn(journal[0], report.extractfile("report/n1.raftd.log").read().decode())
         self.cluster.run("stop")
-        self.assertEqual(self.systemd.units["log-of-orders.service"].state, "inactive")
+        self.assertEqual(self.systemd.unit("log-of-orders.service").state, "inactive")
 
     def test_access_denied_suggests_sudo(self):
         if os.geteuid() != 0:
