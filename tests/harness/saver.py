@@ -92,6 +92,11 @@ def append(cluster, *arguments):
     return int(cluster.run("append", "-q", "--batch", 1, *arguments).stdout.split()[-1])
 
 
+def wait_for_uptime(cluster):
+    """Waits until a saver can verify a gap after the next append, even if its requests are delayed by seconds."""
+    until(lambda: min(member["uptime_s"] for member in cluster.status()["members"]) >= 5, "an uptime of 5 s")
+
+
 def erase_all(cluster, **options):
     return cluster.run("trim", "--before", "end", "--erase", "--yes", "--timeout", "60s", **options)
 

@@ -611,18 +611,22 @@ class Restore(RunTest):
         n3.ready()
         setting = f"n3:{n3.status()['cluster_id']}"
         n1.wipe(), n2.wipe()
-        n1.start(), n2.start()
+        n1.start().wait_for("ready", "asking for admission|has no leader")  # n1 cannot restore without n2.
+        n2.start()
         n1.wait_for("ready", f"^ready|lost its quorum.*RAFTD_RECOVER={setting}")
         self.assertNotIn("cluster_restored", n1.log())
 
         # Nothing prevents the restore while n3 is down, but a recovery must then not leave two clusters.
         n3.stop(), n1.wipe(), n2.wipe()
-        self.assert_healthy(n1.start(), n2.start())
+        n2.start().wait_for("live", "^live: n2 has not joined")
+        self.assert_healthy(n1.start(), n2)
+        self.assertIn("listening for members of an existing cluster", n1.log())
         n2.stop()
         self.assertIn("neither the cluster that RAFTD_RECOVER names", n2.refusal(7, RECOVER=setting))
         # The old cluster dials n2, but does not keep it from joining the cluster of the other initial member.
         shutil.rmtree(n2.dir)
-        n3.start(), n2.start()
+        n3.start().wait_for("live", "^live: n3 is responding")
+        n2.start()
         until(lambda: "blank=n2" in str(n1.status()["members"]), "n2 asks n1 for admission")
         self.assertNotIn("different clusters", n2.log())
         n3.stop()

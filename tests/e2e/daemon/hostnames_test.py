@@ -126,12 +126,16 @@ class Lookups(unittest.TestCase):
 
     @long_tier
     def test_an_error_names_the_leader_whose_name_does_not_resolve(self):
+        def names_the_leader():  # An election during the command makes it succeed.
+            leader = cluster.wait_leader()
+            cluster.resolve(leader, None)
+            done = cluster.run("cursor", "list", "--timeout", "2s", check=False)
+            cluster.resolve(leader, "127.0.0.1")
+            return done.returncode == 4 and f"leader {leader} is unreachable from this machine" in done.stderr
+
         with NamedCluster(2) as cluster:
             cluster.run("start")
-            leader = cluster.status()["leader"]
-            cluster.resolve(leader, None)
-            self.assertIn(f"leader {leader} is unreachable from this machine",
-                          cluster.run("cursor", "list", "--timeout", "2s", check=4).stderr)
+            until(names_the_leader, "an error that names the leader")
 
     def test_the_last_known_address_is_used_until_lookups_recover(self):
         with NamedCluster(2) as cluster:

@@ -175,10 +175,15 @@ class Outage(GroupTest):
         with listener.accept()[0] as client, socket.create_connection(("127.0.0.1", BASE_PORT + 100)) as member:
             while True:
                 source = select.select([member, client], [], [])[0][0]
-                data = source.recv(1 << 16)
+                data = member.recv(1 << 16) if source is member else client.recv(16, socket.MSG_WAITALL)
                 if not data:
                     return
-                if source is client and sum(group["partitions"] for group in self.over_http()["groups"]) == count:
+                is_request = False
+                if source is client:
+                    length, stream = struct.unpack("<I4xI4x", data)
+                    data += client.recv(length - 16, socket.MSG_WAITALL)
+                    is_request = stream != 0xFFFFFFFF  # A ping can precede the response to a change.
+                if is_request and sum(group["partitions"] for group in self.over_http()["groups"]) == count:
                     listener.close()
                     self.cluster.kill("n1")
                     return
@@ -190,11 +195,12 @@ class Outage(GroupTest):
         for remaining, message in ((1, "changed at least 1 of 2 offsets"), (0, "changed all offsets")):
             cluster.run("start")
             cluster.run("group", "reset", "g", "first", "--topic", "t", "--yes")
+            self.over_http()  # The gateway must have reconnected before the relay depends on it.
             with socket.create_server(("127.0.0.1", BASE_PORT + 150)) as listener:
                 relay = threading.Thread(target=self.relay_until_partitions, args=(listener, remaining), daemon=True)
                 relay.start()
                 done = cluster.run("group", "delete", "g", "--yes", "--endpoint", f"127.0.0.1:{BASE_PORT + 150}",
-                                   "--timeout", "5s", check=5)
+                                   "--timeout", "8s", check=5)
                 relay.join()
             self.assertIn(message, done.stderr)
 

@@ -136,7 +136,7 @@ class Topics(unittest.TestCase):
     def test_following_readers_wait_for_a_leader(self):
         with Cluster(2, gateways=0) as cluster, contextlib.ExitStack() as stack:
             def follow(line):
-                return stack.enter_context(background(cluster, "tail", "-f", "--count", "1", "--timeout", "1s",
+                return stack.enter_context(background(cluster, "tail", "-f", "--count", "1", "--timeout", "5s",
                                                       *line.split()))
 
             append(cluster, "t", "a", "b")

@@ -5,7 +5,8 @@ import unittest
 
 from tests.harness.cluster import Cluster, main, raftctl, until
 from tests.harness.s3_server import Garage, requires
-from tests.harness.saver import LOCATION, Saver, append, cursors, document, erase_all, periods, start_restored
+from tests.harness.saver import (LOCATION, Saver, append, cursors, document, erase_all, periods, start_restored,
+                                 wait_for_uptime)
 
 
 def lsn_ranges(cluster):
@@ -101,6 +102,7 @@ class Follow(unittest.TestCase):
             return document(cluster, "snapshot", "save", "--into", LOCATION, *flags)["deleted_objects"]
 
         with Cluster(1, gateways=0) as cluster:
+            wait_for_uptime(cluster)
             append(cluster, "erased")
             save()
             [erased] = [key for key in self.server.list() if ".zst/" in key]

@@ -10,7 +10,8 @@ from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, Cluster, long_tier, main, raftctl, until
 from tests.harness.corruption import archives, flip, small_log
 from tests.harness.s3_server import StubServer
-from tests.harness.saver import LOCATION, Saver, append, cursors, document, erase_all, periods, start_restored
+from tests.harness.saver import (LOCATION, Saver, append, cursors, document, erase_all, periods, start_restored,
+                                 wait_for_uptime)
 
 MARKER = "demo/unverified-gap"
 
@@ -167,6 +168,7 @@ class Commands(unittest.TestCase):
     @long_tier
     def test_single_save_marks_only_a_gap_during_which_all_members_restarted(self):
         with Cluster(2, gateways=0) as cluster:
+            wait_for_uptime(cluster)
             append(cluster, "a")
             save(cluster)
             for restarted in ["n1"], ["n1", "n2"]:
