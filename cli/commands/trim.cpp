@@ -105,28 +105,54 @@ struct ErasureObstacle {
     std::string message, hint;
 };
 
-/// Erases the records that `trim` has removed with `result`, and updates `result`. Returns why some of those records
-/// remain, if any do. Fails if the erasure or the check does.
-Result<std::optional<ErasureObstacle>> erase_trimmed(const Context& context, ClusterConnection& connection,
-                                                     const Trim& trim, TrimResult& result) {
-    TRY_VOID(erase_and_wait(context, connection));
-    // An append can have joined the trimmed records in the open archive before the erasure began.
-    TRY(repeated, apply_trim(context, connection, trim));
-    // Conversely, another trim can have passed the rest of their archive after the erasure began.
-    if (result.erasable_before && !repeated.erasable_before) TRY_VOID(erase_and_wait(context, connection));
-    result.erasable_before = repeated.erasable_before;
-    if (const std::optional<Lsn> lsn = result.erasable_before)
-        return std::optional(ErasureObstacle{describe_remaining_records(trim.scope, *lsn),
-                                             fmt::format("raftctl trim --before {} --erase", *lsn)});
-    if (!trim.scope.is_topic()) return std::optional<ErasureObstacle>();
-    TRY(first, connection.client.locate(Location::first(), trim.scope));
-    TRY(next, client::find_record(connection.client, trim.scope, first));
+/// Returns an obstacle if the last records that `trim` has removed from a topic share a batch with remaining records.
+Result<std::optional<ErasureObstacle>> find_shared_batch(Client& client, const Trim& trim) {
+    TRY(first, client.locate(Location::first(), trim.scope));
+    TRY(next, client::find_record(client, trim.scope, first));
+    if (next.available > first) return find_shared_batch(client, trim);  // another trim came in between
     if (next.lsn == Lsn{} || next.batch_begin >= trim.before) return std::optional<ErasureObstacle>();
     return std::optional(ErasureObstacle{
         fmt::format("the trimmed records from position {} on share a batch with later records, so they stay on "
                     "disk until the topic is trimmed before position {}",
                     next.batch_begin, next.batch_end),
         fmt::format("raftctl trim{} --before {} --erase", topic_flag(trim.scope), next.batch_end)});
+}
+
+/// Whether an erasure would reach all records of a trim.
+struct Erasability {
+    TrimResult trimmed;
+    std::optional<ErasureObstacle> obstacle{};
+    bool is_log_empty = false;  // If so, an append can still join the trimmed records in the open archive.
+};
+
+Result<Erasability> check_erasability(const Context& context, ClusterConnection& connection, const Trim& trim) {
+    TRY(log, connection.client.retention());
+    TRY(trimmed, apply_trim(context, connection, trim));
+    Erasability found{.trimmed = trimmed, .is_log_empty = trimmed.first_lsn >= log.next_lsn};
+    if (const std::optional<Lsn> lsn = trimmed.erasable_before) {
+        found.obstacle = {describe_remaining_records(trim.scope, *lsn),
+                          fmt::format("raftctl trim --before {} --erase", *lsn)};
+    } else if (trim.scope.is_topic()) {
+        TRY(shared_batch, find_shared_batch(connection.client, trim));
+        found.obstacle = std::move(shared_batch);
+    }
+    return found;
+}
+
+/// Erases the records that `trim` has removed. The result has an obstacle if some of those records remain. Fails if the
+/// erasure or a check does.
+Result<Erasability> erase_trimmed(const Context& context, ClusterConnection& connection, const Trim& trim) {
+    // Appends create obstacles, and other trims remove them, so an erasure counts only if it met none from start to
+    // end.
+    for (Result<Erasability> before = check_erasability(context, connection, trim);;) {
+        TRY_VOID(erase_and_wait(context, connection));
+        TRY(after, check_erasability(context, connection, trim));
+        if (after.obstacle) return after;
+        const bool was_erasable = before && !before->obstacle;
+        if (was_erasable && (!before->is_log_empty || before->trimmed.first_lsn == after.trimmed.first_lsn))
+            return after;
+        before = std::move(after);
+    }
 }
 
 /// Fails if the credential is limited to patterns. Such a credential may trim its topics, but cannot erase, and cannot
@@ -159,13 +185,12 @@ Result<ExitCode> run_erase(const Context& context, const TrimOptions& options) {
 }
 
 /// Erases the records of `trim`, and prints `json` with the outcome. Succeeds only if none of the records remains.
-ExitCode finish_with_erasure(const Context& context, ClusterConnection& connection, const Trim& trim, TrimResult result,
-                             Json json) {
-    const auto obstacle = erase_trimmed(context, connection, trim, result);
-    if (!obstacle) return fail_with_cluster(context, connection, obstacle.error(), "the trim succeeded, but ");
-    const bool is_erased = !obstacle->has_value();
+ExitCode finish_with_erasure(const Context& context, ClusterConnection& connection, const Trim& trim, Json json) {
+    const auto outcome = erase_trimmed(context, connection, trim);
+    if (!outcome) return fail_with_cluster(context, connection, outcome.error(), "the trim succeeded, but ");
+    const bool is_erased = !outcome->obstacle;
     if (context.output != Output::text)
-        print_json(json.add("erasable_before_lsn", result.erasable_before).add("erased", is_erased));
+        print_json(json.add("erasable_before_lsn", outcome->trimmed.erasable_before).add("erased", is_erased));
     else if (is_erased)
         write_summary(context, kErasedSummary);
     if (const auto log = connection.client.retention()) warn_of_paused_rules(context, *log);
@@ -173,7 +198,7 @@ ExitCode finish_with_erasure(const Context& context, ClusterConnection& connecti
     Context text_context = context;  // The JSON output must remain a single document.
     text_context.output = Output::text;
     return finish_output(fail_with_cluster(text_context, connection,
-                                           error(Errc::conflict, (*obstacle)->message, (*obstacle)->hint),
+                                           error(Errc::conflict, outcome->obstacle->message, outcome->obstacle->hint),
                                            "the trim succeeded, but "));
 }
 
@@ -216,7 +241,7 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     if (!scope->is_topic()) note_kept_topics(context, client);
     if (!scope->is_topic()) json.add("first_lsn", result->first_lsn).add("rules", rules_to_json(result->rules));
     json.add("overtaken_cursors", overtaken_cursors_json(effect));
-    if (options.erase) return finish_with_erasure(context, connection, trim, *result, std::move(json));
+    if (options.erase) return finish_with_erasure(context, connection, trim, std::move(json));
     const bool is_log_unchanged = !scope->is_topic() && effect && effect->loss.empty();
     if (result->erasable_before && !is_log_unchanged)
         print_note(context, describe_remaining_records(*scope, *result->erasable_before));

@@ -143,6 +143,25 @@ class Erasure(unittest.TestCase):
             self.expect_found(cluster, secret("old"), ".zst")
 
     @long_tier
+    def test_trim_erases_the_batch_that_another_trim_completes_meanwhile(self):
+        with Cluster(3) as cluster, ThreadPoolExecutor() as pool:
+            cluster.run("retention", "set", "--topic", "t", "--forever")
+            for batch in [secret("alone")], [secret("shared"), "b"], ["c" * 500] * 100:  # Little of the file is dead.
+                cluster.run("append", "--topic", "t", *batch)
+            cluster.run("trim", "--before", "end", "--erase", "--yes")
+            away, other = sorted(set(cluster.names) - {cluster.wait_leader()})
+            cluster.kill(away)  # The command waits for this member.
+            trim = pool.submit(cluster.run, "trim", "--topic", "t", "--before", 3, "--erase", "--yes",
+                               "--timeout", "60s")
+            until(lambda: not search(cluster, other, secret("alone")), "the first erasure")
+            until(lambda: f"pending on {away} (down)\n" in cluster.run("retention", "show").stdout, "the other members")
+            self.expect_found(cluster, secret("shared"), "kept", [other])
+            cluster.run("trim", "--topic", "t", "--before", 4, "--yes")
+            cluster.run("start", away)
+            trim.result()
+            self.expect_erased(cluster, "SECRET")
+
+    @long_tier
     def test_recycled_segment_and_stopped_member(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:
