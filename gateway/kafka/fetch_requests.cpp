@@ -196,6 +196,7 @@ private:
             }
         }
         std::ranges::sort(awaited_);
+        client_.backlog.reset();  // Its records would become older than the planner allows.
         if (bytes_ == 0) client_.release_download();
         exchange_.mark_waiting_for(awaited_);
         exchange_.wake_at(std::min(deadline_, now + kContentionCheckInterval));

@@ -179,6 +179,21 @@ TEST_F(SimKafkaBacklog, SlowConsumerSoonNoticesADeletion) {
     expected_errors = {{0, unknown_topic_or_partition}};
 }
 
+TEST_F(SimKafkaBacklog, LongPollDoesNotProlongTheReadAhead) {
+    bytes_min = 1;
+    fetch({1});
+    while (offsets[0] < 6) fetch({0}, 3 * kRecordBytes);  // Partition 1 now counts as paused.
+    run_for(seconds(3));                                  // The gateway closes the backlog.
+    client.send(kFetch, {.max_wait_ms = 9000, .min_bytes = INT32_MAX, .topics = {{"wide", {{0, offsets[0]}}}}});
+    run_for(seconds(1));
+    EXPECT_EQ(TestClient::only(connect(1).call(kDeleteRecords, {{{"wide", {{1, kRecords}}}}})).error, none);
+    run_for(seconds(7));
+    ASSERT_FALSE(client.has_response());
+    client.receive(kFetch);
+    EXPECT_EQ(fetch({1}), Indexes{});
+    expected_errors = {{1, offset_out_of_range}};
+}
+
 TEST_F(SimKafkaBacklog, SlowFirstResponseCausesNoSecondPass) {
     timeout = seconds(20);
     restart_gateway(0);
