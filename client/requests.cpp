@@ -55,9 +55,8 @@ TopicInfo::Settings decode_settings(const pb::TopicSettings& source) {
 
 std::optional<TopicInfo::Policy> decode_policy(const pb::TopicPolicy& source) {
     if (source.age_ms() == 0) return std::nullopt;
-    return TopicInfo::Policy{decode_age(source.age_ms() == UINT64_MAX ? 0 : source.age_ms()),
-                             source.tombstone_ms() != 0, decode_age(source.tombstone_ms()),
-                             decode_age(source.compaction_lag_ms())};
+    return TopicInfo::Policy{decode_age(source.age_ms() >= INT64_MAX ? 0 : source.age_ms()), source.tombstone_ms() != 0,
+                             decode_age(source.tombstone_ms()), decode_age(source.compaction_lag_ms())};
 }
 
 std::vector<TopicInfo> decode_topics(const pb::Topics& source) {

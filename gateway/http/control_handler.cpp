@@ -57,7 +57,7 @@ view::Json to_json(const pb::RuleInfo& rule) {
 
 view::Json to_json(const pb::TopicPolicy& policy) {
     return view::Json::object()
-        .add("age_ms", json_duration(policy.age_ms() == UINT64_MAX ? 0 : policy.age_ms()))
+        .add("age_ms", json_duration(policy.age_ms() >= INT64_MAX ? 0 : policy.age_ms()))
         .add("compact", policy.tombstone_ms() != 0)
         .add("tombstone_age_ms", json_duration(policy.tombstone_ms()))
         .add("compaction_lag_ms", json_duration(policy.compaction_lag_ms()));

@@ -127,6 +127,8 @@ class Keys(unittest.TestCase):
         self.assertRegex(loss("*", "--remove"), r"3 topics .*: plain \(from 7 d to the log's policy\), "
                                                 r"table \(superseded records from 7 d.*, whole \(from 7 d to 1 d\)$")
         self.assertIn("plain (keeps only", self.rule("plain", "--compact", check=2).stderr)
+        self.create_topic("longest", retention_ms=2**63 - 1)  # Kafka tools use this value as well as -1
+        self.assertRegex(self.run_("topic", "describe", "longest").stdout, r"  forever \(rule")
 
     @long_tier
     def test_changes_of_another_topic_do_not_keep_tombstones(self):
