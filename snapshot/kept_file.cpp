@@ -62,7 +62,8 @@ Result<LiveRows> read_live_rows(io::Files& files, const std::string& dir, const 
 std::optional<Position> find_missing(const TopicRow& needed, std::span<const TopicRow> sorted) {
     Position next = needed.position;
     const Position end = needed.position + needed.record_count;
-    for (const TopicRow& row : TopicQuery{needed.topic, needed.position}.select(sorted)) {
+    const TopicQuery query{needed.topic, needed.position};
+    for (const TopicRow& row : query.select(sorted)) {
         if (row.position > next || next >= end) break;
         next = row.position + row.record_count;
     }

@@ -347,7 +347,7 @@ private:
             if (!submit_idempotent(item, now)) mark_waiting(item);
         }
         decoded_.reset();
-        update_usage();
+        exchange_.set_buffer_bytes(in_flight_bytes_);
         return true;
     }
 
