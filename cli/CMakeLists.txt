@@ -118,6 +118,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
     LINK raftd_client_admin raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raftd_raft raftd_asio
          raftd_bootstrap raftd_proto fmt::fmt OpenSSL::Crypto)
 target_link_libraries(raftd_cli PRIVATE CLI11::CLI11 PkgConfig::ZSTD)
+target_compile_options(raftd_cli PRIVATE ${RAFTD_COLD_OPTIONS})
 target_compile_definitions(raftd_cli PRIVATE RAFTD_VERSION="${PROJECT_VERSION}")
 
 # These files are outside the unity batches, which keeps libcurl's macros out of other files. raftctl needs only the

@@ -108,13 +108,18 @@ if(RAFTD_SANITIZE)
 endif()
 
 # CLI11 and nlohmann-json are slow to optimize and are not on a hot path, so the files that include them use these
-# options.
+# options. RAFTD_COLD_OPTIONS is for other code on which the tests spend little time.
 set(RAFTD_CLI11_OPTIONS -O0)
 set(RAFTD_JSON_OPTIONS -O1)
+set(RAFTD_COLD_OPTIONS "")
 if(RAFTD_HARDEN)
     set(RAFTD_CLI11_OPTIONS -O1)  # _FORTIFY_SOURCE requires optimization.
 elseif(RAFTD_FUZZ)
     # Parsers are the hot path of a fuzzer. The asan preset still checks them for undefined behavior.
     set(RAFTD_CLI11_OPTIONS -O1 -fno-sanitize=undefined)
     set(RAFTD_JSON_OPTIONS ${RAFTD_CLI11_OPTIONS})
+elseif(CMAKE_CXX_FLAGS_RELWITHDEBINFO STREQUAL -O1 AND CMAKE_CXX_COMPILER_ID STREQUAL GNU)
+    # -Og compiles a sixth faster than -O1. Unlike -O0, it can use the same precompiled headers. It causes false
+    # warnings about std::optional.
+    set(RAFTD_COLD_OPTIONS -Og -Wno-maybe-uninitialized)
 endif()

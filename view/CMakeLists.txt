@@ -22,6 +22,7 @@ raftd_add_library(raftd_view PCH raftd_daemon_pch
         top.cpp
     LINK raftd_proto raftd_conf fmt::fmt)
 target_link_libraries(raftd_view PRIVATE nlohmann_json::nlohmann_json)
+target_compile_options(raftd_view PRIVATE ${RAFTD_COLD_OPTIONS})
 
 # The timeline page is opened as a local file, so it needs no Content-Security-Policy.
 raftd_read_page(timeline/page.html html)
