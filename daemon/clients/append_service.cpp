@@ -58,6 +58,7 @@ std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest
         check_header_format(draft) != EntryError::none || (draft.position != Position{} && append.expect_lsn != 0) ||
         (!sequenced && (draft.producer_epoch != 0 || draft.sequence != 0)))
         return AppendCode::bad_batch;
+    if (replica_.core().role() != raft::Role::leader) return std::nullopt;  // The leader's limits may be higher.
     // A batch is at most batch_bytes_max, or one record of at most record_bytes_max.
     const uint64_t batch_bytes_max = settings.raft.batch_bytes_at(topics_.feature_level());
     uint64_t limit = std::max(batch_bytes_max, settings.log.record_bytes_max + 4);

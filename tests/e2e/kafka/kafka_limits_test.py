@@ -300,6 +300,11 @@ class DifferentLimits(unittest.TestCase):
             body = "\n".join(value for _, value in records).encode()
             urllib.request.urlopen(cluster.url() + "/v1/records?topic=t&format=lines&atomic", body, TIMEOUT).close()
 
+            # The gateway of n2 sends its next append to the previous leader, which must not apply its own limit.
+            for leader, batch in ("n1", records[:1]), ("n2", records):
+                cluster.run("transfer-leader", leader)
+                Client([cluster.brokers()["n2"]]).call("Produce", None, -1, 5000, [["t", [[0, encode_batch(batch)]]]])
+
 
 if __name__ == "__main__":
     main()
