@@ -151,7 +151,7 @@ public:
     /// has_record(next).
     std::string_view read(Position& next, size_t bytes_max) const;
     /// Empties the buffer of a topic's channel if it may have a record before the LSN `floor`. A reader that subscribes
-    /// without a tail of its own must call this, or it could receive records that were trimmed long ago.
+    /// without a tail of its own must call this, or it could receive records that were removed long ago.
     void drop_trimmed(Lsn floor);
 
 private:

@@ -7,8 +7,6 @@ namespace {
 
 /// If partitions take turns, a turn lasts this many fetches, so that little read-ahead is wasted.
 constexpr uint64_t kFetchesPerTurn = 8;
-/// Records that were read ahead may have been trimmed or deleted since, so no turn lasts longer than this.
-constexpr Duration kTurnTimeMax = seconds(5);
 /// The Java client fetches after every 500 records, so it processes a full response within this many fetches.
 constexpr uint64_t kBufferedFetchesMax = 128;
 /// A stall is a response without records, although a requested partition has some. Stalls may outnumber the responses
@@ -34,7 +32,7 @@ bool BacklogPlanner::can_keep(Backlog& backlog, Instant now) {
         source->bytes_max = reader.bytes_max;
         if (source->batch.size() <= source->bytes_max || source->batch.record_count() <= 1) ++usable;
     }
-    if (usable != backlog.size() || now >= turn_started_at_ + kTurnTimeMax) return false;
+    if (usable != backlog.size() || now >= turn_started_at_ + kStaleTimeMax) return false;
     const bool is_turn_over = fetch_number_ >= turn_started_in_ + kFetchesPerTurn;
     if (has_outsider(backlog)) return !is_turn_over && turn_ != Turn::all;
     return !is_turn_over || list_starved().empty();

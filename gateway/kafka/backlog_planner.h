@@ -11,6 +11,10 @@
 
 namespace raftd::gateway::kafka {
 
+/// Records in a gateway's memory may have been trimmed or deleted since they arrived. A reader gets them for at most
+/// this long before it asks a member again.
+constexpr Duration kStaleTimeMax = seconds(5);
+
 /// A connection's position in a partition that it fetches.
 struct PartitionReader {
     std::optional<TopicId> topic = {};  // empty until the partition has been looked up
@@ -22,11 +26,16 @@ struct PartitionReader {
     /// The BacklogPlanner::fetch_number() of the last fetch that returned records, and of the last that requested them.
     uint64_t served_in = 0, requested_in = 0;
     Instant requested_at{};
+    Instant verified_at{};        // when the reader was last looked up or had read all records of `channel`
     uint64_t passed_over = 0;     // how many fetches have returned only other records since this reader fell behind
     bool is_left_behind = false;  // No backlog includes the partition until the client requests it again.
 
     /// Returns true if the shared tail can serve the next record.
     bool is_shared() const { return channel && channel->can_serve(next); }
+    /// Returns true if the next record is in the buffer of the shared tail.
+    bool has_shared_record() const { return is_shared() && channel->has_record(next); }
+    /// Returns true if a lookup must confirm that the records in the buffer of the shared tail still exist.
+    bool may_be_stale(Instant now) const { return has_shared_record() && now >= verified_at + kStaleTimeMax; }
     /// Returns true if the next record is known to be committed.
     bool is_behind() const { return topic && next < end; }
     /// Returns true if the next record has to come from the connection's Backlog.

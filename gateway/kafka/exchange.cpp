@@ -224,9 +224,14 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
                 listing.configs[topic] = TopicConfig::of(info);
             else if (info.has_settings() || listing.configs.contains(topic))
                 listing.configs[topic].add_partition(info);
-            listing.topics[topic].push_back({TopicId{info.id()}, Position{info.next_position()}, log_last,
-                                             Position{info.position_floor()}, Lsn{info.lsn_floor()}, info.bytes()});
-            listing.topics[topic].back().is_compacted = info.policy().tombstone_ms() != 0;
+            listing.topics[topic].push_back({.id = TopicId{info.id()},
+                                             .end = Position{info.next_position()},
+                                             .log_last = log_last,
+                                             .position_floor = Position{info.position_floor()},
+                                             .lsn_floor = Lsn{info.lsn_floor()},
+                                             .bytes = info.bytes(),
+                                             .is_compacted = info.policy().tombstone_ms() != 0,
+                                             .log_first = Lsn{found.first_lsn()}});
             backend.session.topics().remember(info.name(), TopicId{info.id()});
             if (found.more()) last = topic;
         }

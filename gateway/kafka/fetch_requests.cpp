@@ -107,7 +107,7 @@ private:
             if (!planner_.add_to_fetch(reader)) return;
             reader.requested_at = now;
             const Position position = to_position(request.offset);
-            if (std::exchange(reader.next, position) != position) reset_reader(reader);
+            if (std::exchange(reader.next, position) != position || reader.may_be_stale(now)) reset_reader(reader);
             reader.bytes_max = std::min(to_unsigned(request.max_bytes), bytes_max_);
             items_.push_back({topic, name, reader, result, position});
         }
@@ -217,7 +217,8 @@ private:
 
     void on_lookup(const Result<TopicListing>& listing) {
         CHECK_EQ(bytes_, 0u);
-        look_up_at_ = exchange_.backend.clock.now() + kLookupInterval;
+        const Instant now = exchange_.backend.clock.now();
+        look_up_at_ = now + kLookupInterval;
         exchange_.release_listings();
         for (Item& item : items_) {
             if (item.state != Item::State::in_lookup) continue;
@@ -233,13 +234,14 @@ private:
             } else {
                 reset_reader(reader);
                 reader.topic = found->id;
+                reader.verified_at = now;
                 reader.end = found->end;
                 reader.log_start_offset = known_start_offset(*found);
                 if (reader.end - reader.next > kSubscribeDistance) continue;
                 const RecordFormat format{.kind = RecordFormat::Kind::binary,
                                           .scope = found->id == kNoTopic ? Scope() : Scope(item.partition, found->id)};
                 reader.channel = exchange_.backend.fanout.subscribe(format, reader.end, reader.end, found->log_last);
-                if (reader.channel) reader.channel->drop_trimmed(found->lsn_floor);
+                if (reader.channel) reader.channel->drop_trimmed(std::max(found->lsn_floor, found->log_first));
             }
         }
     }
@@ -370,6 +372,7 @@ private:
         planner_.end_fetch(bytes_ != 0, now);
         for (Item& item : items_) {
             if (item.result.error != ErrorCode::none) continue;
+            if (item.reader.is_shared() && !item.reader.has_shared_record()) item.reader.verified_at = now;
             item.result.high_watermark = item.result.last_stable_offset =
                 to_offset(std::max(item.reader.end, item.reader.next));
             item.result.log_start_offset = item.reader.log_start_offset;

@@ -106,6 +106,38 @@ TEST_F(SimKafkaOffsets, ConsumerReachesTheEndOfACompactedTopic) {
     EXPECT_EQ(client.list_offset("t", ListOffsetsRequest::kEarliest).offset, 2);
 }
 
+// A reader that got the value from the shared tail and then moved to another gateway would never see the tombstone.
+TEST_F(SimKafkaOffsets, SharedTailForgetsCompactedRecords) {
+    set_rule(pb::RuleChange::SET, 1000);
+    TestClient follower = connect();
+    EXPECT_EQ(follower.read("t"), Values{});
+    run_for(milliseconds(100));
+    client.produce("t", batch_of({{"a"}, {"b"}, {"a", 0, true}, {"c"}}));
+    run_for(milliseconds(100));
+    EXPECT_EQ(offsets_of(follower.fetch("t", 0).records.data), (Offsets{0, 1, 2, 3, 4}));
+    for (int round = 0; round < 20 && fetch_offsets(0) != Offsets{1, 3, 4}; ++round) {
+        follower.send(kFetch, {.max_wait_ms = 9000, .min_bytes = 1, .topics = {{"t", {{0, 4}}}}});
+        trim_and_erase();
+        follower.receive(kFetch);
+    }
+    EXPECT_EQ(offsets_of(connect().fetch("t", 0).records.data), (Offsets{1, 3, 4}));
+}
+
+TEST_F(SimKafkaOffsets, SlowReaderOfTheSharedTailSoonNoticesATrim) {
+    EXPECT_EQ(client.read("t"), Values{});
+    run_for(milliseconds(100));
+    connect(1).produce("t", batch_of(std::vector<TestRecord>(20)));
+    pb::Request trim;
+    trim.mutable_trim()->set_before(raw(state(leader()).point().lsn_next));
+    administer(trim);
+    ErrorCode error = none;
+    for (int64_t offset = 0; offset < 7 && error == none; ++offset) {
+        error = TestClient::only(client.call(kFetch, {.topics = {{"t", {{0, offset, 1}}}}})).error;
+        run_for(seconds(1));
+    }
+    EXPECT_EQ(error, offset_out_of_range);
+}
+
 // One tail reads a compacted partition from kept files, and another partition from the log.
 TEST_F(SimKafkaOffsets, CompactedAndTrimmedPartitionsShareAFetch) {
     set_rule(pb::RuleChange::SET, 1000);
