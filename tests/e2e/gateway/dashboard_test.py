@@ -316,6 +316,12 @@ class Dashboard(PageTest):
         other.run("append", "new")
         self.browser.wait(f"{RECORDS}.join() === 'new'", "the other record on the page")
 
+    def test_discards_records_after_a_trim(self):
+        self.cluster.run("append", "secret")
+        self.browser.wait(f"{RECORDS}.includes('secret')", "the record")
+        self.cluster.run("trim", "--before", "end", "--yes")
+        self.browser.wait(f"!{RECORDS}.includes('secret')", "the removal of the record")
+
     def test_works_on_narrow_screen_and_with_keyboard(self):
         browser = self.browser
         self.cluster.run("append", *range(1, 101))
