@@ -108,8 +108,12 @@ struct ErasureObstacle {
 /// Returns an obstacle if the last records that `trim` has removed from a topic share a batch with remaining records.
 Result<std::optional<ErasureObstacle>> find_shared_batch(Client& client, const Trim& trim) {
     TRY(first, client.locate(Location::first(), trim.scope));
-    TRY(next, client::find_record(client, trim.scope, first));
-    if (next.available > first) return find_shared_batch(client, trim);  // another trim came in between
+    client::FoundRecord next{.available = first};
+    do {  // Another trim can come in between.
+        first = next.available;
+        TRY(found, client::find_record(client, trim.scope, first));
+        next = found;
+    } while (next.available > first);
     if (next.lsn == Lsn{} || next.batch_begin >= trim.before) return std::optional<ErasureObstacle>();
     return std::optional(ErasureObstacle{
         fmt::format("the trimmed records from position {} on share a batch with later records, so they stay on "
