@@ -108,7 +108,7 @@ std::string_view TailFanout::Channel::read(Position& next, size_t bytes_max) con
     return text;
 }
 
-void TailFanout::Channel::drop_trimmed(Lsn floor) {
+void TailFanout::Channel::drop_if_before(Lsn floor) {
     if (oldest_lsn_ < floor) fanout_.release_memory(*this);
 }
 

@@ -152,7 +152,7 @@ public:
     std::string_view read(Position& next, size_t bytes_max) const;
     /// Empties the buffer of a topic's channel if it may have a record before the LSN `floor`. A reader that subscribes
     /// without a tail of its own must call this, or it could receive records that were removed long ago.
-    void drop_trimmed(Lsn floor);
+    void drop_if_before(Lsn floor);
 
 private:
     friend class TailFanout;

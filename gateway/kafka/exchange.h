@@ -31,7 +31,7 @@ struct TopicListing {
         Lsn lsn_floor{};
         uint64_t bytes = 0;  // the approximate size of the available records
         bool is_compacted = false;
-        Lsn log_first{};  // Compaction and expiry can remove records before this LSN without raising `lsn_floor`.
+        Lsn log_first{};  // Compaction can remove records before this LSN without raising `lsn_floor`.
     };
     std::map<std::string, std::vector<Partition>> topics;  // only those that exist
     std::map<std::string, TopicConfig> configs;            // only of the topics that have settings or a rule

@@ -241,7 +241,7 @@ private:
                 const RecordFormat format{.kind = RecordFormat::Kind::binary,
                                           .scope = found->id == kNoTopic ? Scope() : Scope(item.partition, found->id)};
                 reader.channel = exchange_.backend.fanout.subscribe(format, reader.end, reader.end, found->log_last);
-                if (reader.channel) reader.channel->drop_trimmed(std::max(found->lsn_floor, found->log_first));
+                if (reader.channel) reader.channel->drop_if_before(std::max(found->lsn_floor, found->log_first));
             }
         }
     }
@@ -251,7 +251,10 @@ private:
         if (item.reader.channel) item.reader.end = std::max(item.reader.end, item.reader.channel->end());
         if (!item.is_open() || !item.reader.is_behind()) return true;
         if (bytes_ != 0 && bytes_ + BatchHeader::kBytes >= bytes_max_) return is_full_ = true;
-        if (!item.reader.is_shared() && !read_backlog(item, now)) return false;
+        if (!item.reader.is_shared()) {
+            if (!read_backlog(item, now)) return false;
+            if (item.is_open() && item.reader.may_be_stale(now)) mark_full(item);  // The next fetch looks it up.
+        }
         return !item.is_open() || !item.reader.is_shared() || read_shared_tail(item);
     }
 

@@ -123,6 +123,26 @@ TEST_F(SimKafkaOffsets, SharedTailForgetsCompactedRecords) {
     EXPECT_EQ(offsets_of(connect().fetch("t", 0).records.data), (Offsets{1, 3, 4}));
 }
 
+TEST_F(SimKafkaOffsets, ReaderThatCatchesUpWithTheSharedTailGetsNoCompactedRecord) {
+    set_rule(pb::RuleChange::SET, 1000);
+    client.produce("t", batch_of({{"x"}, {"y"}}));
+    const auto fetch_from = [this](int64_t offset, int32_t bytes_max) {
+        return offsets_of(
+            TestClient::only(client.call(kFetch, {.topics = {{"t", {{0, offset, bytes_max}}}}})).records.data);
+    };
+    EXPECT_EQ(fetch_from(0, 1), (Offsets{0, 1}));
+    run_for(milliseconds(100));
+    connect(1).produce("t", batch_of({{"a"}}));
+    connect(1).produce("t", batch_of({{"a"}}, std::string(1000, '.')));  // This record ends the backlog's batch.
+    for (int round = 0; round < 5 && fetch_offsets(2) != Offsets{3, 4}; ++round) {
+        client.send(kFetch, {.max_wait_ms = 9000, .min_bytes = 1, .topics = {{"t", {{1, 0}}}}});
+        trim_and_erase();
+        client.receive(kFetch);
+    }
+    EXPECT_EQ(fetch_from(1, 500), (Offsets{1, 2}));
+    EXPECT_EQ(fetch_from(2, 500), (Offsets{3, 4}));
+}
+
 TEST_F(SimKafkaOffsets, SlowReaderOfTheSharedTailSoonNoticesATrim) {
     EXPECT_EQ(client.read("t"), Values{});
     run_for(milliseconds(100));
