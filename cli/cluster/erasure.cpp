@@ -79,12 +79,18 @@ Result<void> erase_and_wait(const Context& context, ClusterConnection& connectio
     pb::Request request;
     request.mutable_erase();
     TRY(info, call_for_erasure(connection, request));
+    uint64_t index = info.erase_index();
+    request.mutable_retention();
     for (Deadline deadline(context.timeout);;) {
         const ClusterView view = observe(connection.cluster, std::min(context.timeout, kErasureQueryTimeout));
-        const std::string unerased = list_unerased(view, info.erase_index());
+        if (list_unerased(view, index).empty()) {
+            TRY(latest, call_for_erasure(connection, request));
+            index = std::max(index, latest.repeated_erase_index());
+        }
+        const std::string unerased = list_unerased(view, index);
         if (unerased.empty()) return {};
         print_progress(context, "erasing on " + unerased);
-        deadline.restart_on_progress(measure_erasure(view, info.erase_index()));
+        deadline.restart_on_progress(measure_erasure(view, index));
         if (!deadline.wait_to_poll(kErasurePollInterval))
             return error(Errc::unavailable,
                          fmt::format("erasure is not complete on {} after {} without progress; it continues in the "

@@ -201,6 +201,8 @@ void RetentionRequests::describe_keeping(pb::RetentionInfo& info) const {
     for (const snapshot::ArchiveInfo& file : state_.keeping().files())
         info.set_kept_file_bytes(info.kept_file_bytes() + file.file_bytes);
     info.set_erase_index(raw(std::max(record.last_death, record.erase_requested)));
+    // Both entries advance when a round is repeated. Other requests for erasure do not keep a client waiting.
+    info.set_repeated_erase_index(raw(std::min(record.erase_requested, record.compaction_outdated)));
     if (record.erase_requested > record.purged_upto)
         info.set_erase_start_ms(info.time_ms());
     else if (record.death_ms != 0)

@@ -133,14 +133,18 @@ void Compaction::update_kept_files() {
         std::ranges::remove_copy_if(target_->point.kept, std::back_inserter(missing_),
                                     [this](const auto& file) { return has_kept_file(file); });
     std::erase_if(unlisted_, [&](const auto& item) {
-        const auto lists_file = [&](const Target& saved) { return contains_archive(saved.point.kept, item.second); };
         if (current_ && contains_archive(current_->kept, item.second)) return true;
-        if (contains_archive(keeping.files(), item.second) || (target_ && lists_file(*target_)) ||
-            std::ranges::any_of(queued_, lists_file))
-            return false;
+        if (is_listed_later(item.second)) return false;
         obsolete_.superseded.push_back(item.first);
         return sweep_due_ = true;
     });
+}
+
+/// Returns true if an upcoming snapshot or the applied state has the kept file.
+bool Compaction::is_listed_later(const snapshot::ArchiveInfo& file) const {
+    const auto lists_file = [&](const Target& saved) { return contains_archive(saved.point.kept, file); };
+    return contains_archive(applier_.state().keeping().files(), file) || (target_ && lists_file(*target_)) ||
+           std::ranges::any_of(queued_, lists_file);
 }
 
 bool Compaction::has_kept_file(const snapshot::ArchiveInfo& file) const {
@@ -358,8 +362,14 @@ void Compaction::commit() {
     job->obsolete = take_obsolete();
     if (current_) {
         job->dropped = {current_->state.name, current_name_};
-        for (const snapshot::ArchiveInfo& file : current_->kept)
-            if (!contains_archive(job->manifest->kept, file)) job->drop(file);
+        for (const snapshot::ArchiveInfo& file : current_->kept) {
+            if (contains_archive(job->manifest->kept, file)) continue;
+            // Rebuilding a file and compacting it again brings back both versions. Deleting one would start over.
+            if (is_listed_later(file))
+                job->unlist(file);
+            else
+                job->drop(file);
+        }
     }
     for (const snapshot::ArchiveInfo& file : job->manifest->kept)
         if (!current_ || !contains_archive(current_->kept, file)) job->new_kept.push_back(file);
@@ -547,6 +557,7 @@ void Compaction::on_commit_done(Job& job, Activity activity) {
         return retry_later(job.error->message);
     }
     current_ = std::move(job.published);
+    for (const snapshot::ArchiveInfo& file : job.unlisted) unlisted_[file.name()] = file;
     sweep_due_ |= !obsolete_.restored.empty();
     current_name_ = current_->name();
     next_revision_ = 0;

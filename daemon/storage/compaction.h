@@ -219,6 +219,7 @@ private:
     Index first_retained(const std::vector<snapshot::ArchiveInfo>& kept) const;
     void skip_lost_entries();
     void update_kept_files();
+    bool is_listed_later(const snapshot::ArchiveInfo& file) const;
     bool is_blocked() const { return !missing_.empty() && position().index == target_->point.at.index; }
     void retry_later(const std::string& reason);
     void report_error(const std::string& reason);

@@ -55,8 +55,9 @@ struct Compaction::Job {
     size_t trimmed_count = 0;   // the number of archives, counted as by archive_at(), that the next manifest omits
     bool is_disk_full = false;  // allows deleting trimmed archives before the manifest is written
     bool is_adoption = false;   // see Compaction::adopt_kept_files()
-    std::vector<std::string> dropped;                 // the files other than archives that `manifest` omits
-    std::vector<snapshot::ArchiveInfo> sources;       // the kept files among them
+    std::vector<std::string> dropped;                 // the files other than archives that the commit deletes
+    std::vector<snapshot::ArchiveInfo> sources;       // the kept files that `manifest` omits
+    std::vector<snapshot::ArchiveInfo> unlisted;      // those of `sources` that are not deleted
     std::vector<snapshot::ArchiveInfo> new_kept;      // the kept files that only `manifest` lists
     snapshot::KeptTopics kept_topics;                 // taken from the applied state
     SharedManifest published;                         // the complete manifest, if the job succeeded
@@ -72,6 +73,11 @@ struct Compaction::Job {
     void drop(const snapshot::ArchiveInfo& file) {
         sources.push_back(file);
         dropped.push_back(file.name());
+    }
+    /// Like drop(), but leaves the file on disk for a later snapshot.
+    void unlist(const snapshot::ArchiveInfo& file) {
+        sources.push_back(file);
+        unlisted.push_back(file);
     }
     bool has_sources() const { return !sources.empty() || trimmed_count != 0; }
     size_t old_archive_count() const { return base ? base->archives.size() : 0; }

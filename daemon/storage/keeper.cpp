@@ -442,7 +442,8 @@ bool Keeper::merge() {
 }
 
 /// Starts writing the live batches among the entries from `first` to `last` to a kept file. Only Task::copy may stop
-/// before `last`, because the other tasks replace files.
+/// before `last`, because the other tasks replace files. May propose an erasure instead, in which case the caller's
+/// next attempt starts the copy.
 void Keeper::begin_copy(Task task, Index first, Index last) {
     CopyJob job{task, plan_.term, first, last, keeping().record().files_changed};
     std::optional<LogPoint> start;
@@ -452,6 +453,14 @@ void Keeper::begin_copy(Task task, Index first, Index last) {
         job.is_from_sources = !std::ranges::equal(replaced, sources);
         job.sources.emplace(sources.begin(), sources.end());
         start = replaced.front().before;
+    }
+    // Sources from before the last round of erasure may have superseded records, so another round must follow the copy.
+    const snapshot::KeepRecord& record = keeping().record();
+    const Index sources_at = compaction_.current() ? compaction_.current()->at.index : Index{};
+    if (job.is_from_sources && sources_at < record.purged_at && record.erase_requested <= record.purged_upto) {
+        pb::Command command;
+        command.mutable_request()->mutable_erase();
+        return propose(command);
     }
     snapshot::KeptTopics topics = collect_kept_topics(state_.topics(), first, last);
     if (topics.empty()) return propose_copy(job);

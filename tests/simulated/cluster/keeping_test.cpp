@@ -345,5 +345,55 @@ TEST_F(SimCompaction, FileThatIsRebuiltFromItsSourcesIsCompactedAgain) {
     await_compaction(cluster.machines());
 }
 
+/// The leader has compacted the only kept file and ended a round of erasure, and is lost with the only copy of the
+/// file. The parameter is a delay in milliseconds, which varies the order of the next leader's steps and transfers.
+struct SimLostCompaction : SimCompaction, testing::WithParamInterface<int> {
+    static ClusterOptions one_file() {
+        ClusterOptions options = quick_erasure();
+        options.state.archive.bytes = 1u << 20;
+        options.state.keep.snapshot_delay_ms = 5000;
+        return options;
+    }
+    SimLostCompaction() : SimCompaction(one_file()) {}
+    void SetUp() override {
+        SimCompaction::SetUp();
+        trim_log();
+        await_replacement({1, 2, 3});
+        run_for(milliseconds(GetParam()));
+        const uint32_t author = leader();
+        compact();
+        pb::Request request;
+        request.mutable_erase();
+        admin.send(request);
+        run_until([&] { return record(author).purged_at != Index{}; });
+        cluster.retire(author);
+        run_until([&] { return coverage[CoveragePoint::compaction_undone] != 0; });
+    }
+    const snapshot::KeepRecord& record(uint32_t member) { return cluster.node(member)->state().keeping().record(); }
+    /// Returns true if `raftctl retention show` would report the erasure as complete.
+    bool is_erased() {
+        const auto has_erased = [&](uint32_t member) {
+            return cluster.node(member)->erased_index() >= record(leader()).erase_requested;
+        };
+        return std::ranges::all_of(cluster.machines(), has_erased);
+    }
+};
+
+TEST_P(SimLostCompaction, ErasureIsNotCompleteWhileARebuiltFileHasSupersededRecords) {
+    ASSERT_GT(record(leader()).erase_requested, record(leader()).purged_upto);  // the last round no longer counts
+    run_until([&] { return is_erased(); });
+    for (int step = 0; step < 20; ++step, run_for(milliseconds(100)))
+        for (uint32_t member : cluster.machines()) ASSERT_FALSE(has_superseded(member)) << member;
+}
+
+// Compacting the rebuilt file gives the lost file again, so consecutive snapshots alternate between the two.
+TEST_P(SimLostCompaction, FileIsRebuiltOnlyOnce) {
+    run_for(seconds(30));
+    ASSERT_EQ(kept_files().size(), 1u);
+    EXPECT_EQ(coverage[CoveragePoint::compaction_undone], 1u);
+}
+
+INSTANTIATE_TEST_SUITE_P(, SimLostCompaction, testing::Range(0, 1000, 100));
+
 }  // namespace
 }  // namespace raftd::sim
