@@ -424,7 +424,9 @@ void Deployment::check_recovery() {
     // A blank container that survived its replacement may itself have replaced its successor. The successor's log then
     // tells the operator to delete the volume.
     if (!wait_for(is_complete) && has_had_survivor_)
-        for (const auto& [number, index] : std::map(current_)) {
+        for (const auto& current : std::map(current_)) {
+            const uint32_t number = current.first;
+            const size_t index = current.second;
             const std::optional<snapshot::Identity>& identity = containers_[index].identity;
             const auto is_successor = [&](const Container& other) {
                 return other.number == number && other.identity && other.identity->id > identity->id;
