@@ -82,7 +82,7 @@ public:
     void set_string(const StringSetting& setting) {
         const std::string value = toml_quote(setting.value);
         if (const toml::table* section = root_[setting.section].as_table())
-            set(*section, key_in_use(*section, setting), value);
+            set(*section, setting.key, value);
         else
             appended_ += fmt::format("\n[{}]\n{} = {}\n", setting.section, setting.key, value);
     }
@@ -97,17 +97,6 @@ public:
 
 private:
     static size_t line_of(const toml::source_region& region) { return region.begin.line - 1; }
-
-    /// Returns the key under which `section` already has `setting`, which may be its old key, or else `setting.key`.
-    static std::string key_in_use(const toml::table& section, const StringSetting& setting) {
-        for (const Setting& known : settings_table()) {
-            if (known.section != setting.section || (known.key != setting.key && known.old_key != setting.key))
-                continue;
-            for (const std::string_view key : {known.key, known.old_key})
-                if (section.contains(key)) return std::string(key);
-        }
-        return setting.key;
-    }
 
     /// Returns the line after which to insert a missing key. Member keys keep the order in which `raftctl
     /// init` writes them.

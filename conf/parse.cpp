@@ -133,16 +133,10 @@ private:
     ProblemReport& report_;
 };
 
-const toml::node* find_node(const toml::table& root, const Setting& setting, ProblemReport& report) {
+const toml::node* find_node(const toml::table& root, const Setting& setting) {
     if (setting.section.empty()) return root.get(setting.key);
     const toml::table* section = root[setting.section].as_table();
-    if (section == nullptr) return nullptr;
-    const toml::node* node = section->get(setting.key);
-    const toml::node* old_node = setting.old_key.empty() ? nullptr : section->get(setting.old_key);
-    if (node != nullptr && old_node != nullptr)
-        report.add_at(old_node->source(), setting_path(setting),
-                      fmt::format("is also set under its old name; remove {}", setting.old_key));
-    return node != nullptr ? node : old_node;
+    return section != nullptr ? section->get(setting.key) : nullptr;
 }
 
 void check_unknown_keys(const toml::table& root, ProblemReport& report) {
@@ -163,12 +157,8 @@ void check_unknown_keys(const toml::table& root, ProblemReport& report) {
             continue;
         }
         std::vector<std::string_view> known;
-        for (const Setting& setting : settings_table()) {
-            if (setting.section != section) continue;
-            known.push_back(setting.key);
-            if (!setting.old_key.empty() && node->as_table()->contains(setting.old_key))
-                known.push_back(setting.old_key);
-        }
+        for (const Setting& setting : settings_table())
+            if (setting.section == section) known.push_back(setting.key);
         report.add_unknown_keys(*node->as_table(), std::string(section) + ".", known);
     }
 }
@@ -360,7 +350,7 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
     check_format(*root, report);
     check_unknown_keys(*root, report);
     for (const Setting& setting : settings_table()) {
-        const toml::node* node = find_node(*root, setting, report);
+        const toml::node* node = find_node(*root, setting);
         if (node == nullptr) {
             if (setting.is_required)
                 report.add_at_top(fmt::format("{}: missing ({})", setting_path(setting), setting.description));

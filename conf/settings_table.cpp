@@ -88,8 +88,7 @@ constexpr Setting kTable[] = {
     {"tls", "dir", StringField{[](S& s) -> std::string& { return s.tls.dir; }}, 0, 0, "", false,
      "directory with this member's certificate: the files from raftctl tls init, or tls.crt, tls.key and ca.crt from "
      "another certificate authority (CA). If set, all traffic is encrypted and every peer and client needs a "
-     "certificate",
-     !kReloadable, "folder"},
+     "certificate"},
     {"tls", "members", StringField{[](S& s) -> std::string& { return s.tls.members; }}, 0, 0, "", false,
      "required with another CA: the host names that may be members, such as \"*.raftd.example.org\", separated by "
      "commas. Their certificates also have the admin permission",

@@ -30,7 +30,6 @@ struct Setting {
     bool is_required = false;
     std::string_view description;
     bool is_reloadable = false;  // applied on SIGHUP, without a restart
-    std::string_view old_key{};  // the key in version 0.2.0, which is still accepted; empty if it has not changed
 };
 /// Returns all settings of raftd.toml, grouped by section.
 std::span<const Setting> settings_table();

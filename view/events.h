@@ -15,12 +15,6 @@ struct EventEntry {
     std::string member, line;  // `line` is `event key=value ...`, without time or level
 };
 
-/// Replaces the event name and the field names of version 0.2.0 with the current ones. Returns true if any changed.
-bool replace_old_names(LogRecord& record);
-
-/// Returns the event that `member` reported as `line`, which is `event key=value ...` and may use old names.
-EventEntry make_event_entry(int64_t time_ms, const std::string& member, const std::string& line);
-
 /// Parses a line of `member`'s log file in text or JSON format. Returns std::nullopt if the line has no valid
 /// timestamp or no event name.
 std::optional<EventEntry> parse_event_entry(const std::string& member, const std::string& line);

@@ -4,7 +4,6 @@
 #include <map>
 #include <vector>
 
-#include "cli/framework/aliases.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
 #include "conf/load.h"
@@ -77,8 +76,7 @@ std::string value_candidates(const Context& context, std::string value_name) {
 std::string subcommand_candidates(const Command& command) {
     std::string lines;
     for (const auto& subcommand : command.subcommands())
-        if (subcommand->help().group != kHiddenGroup)
-            lines += subcommand->help().name + "\t" + subcommand->help().summary + "\n";
+        lines += subcommand->help().name + "\t" + subcommand->help().summary + "\n";
     return lines;
 }
 

@@ -86,7 +86,7 @@ private:
             const pb::Events& events = reply.response->events();
             position.boot = events.boot();
             for (const pb::MemberEvent& event : events.events()) {
-                out.push_back(make_event_entry(event.time_ms(), events.name(), event.line()));
+                out.push_back({event.time_ms(), events.name(), event.line()});
                 position.number = event.number();
             }
             has_more = events.more();

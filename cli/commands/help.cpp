@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/format.h"
-#include "cli/framework/aliases.h"
 #include "cli/framework/flags.h"
 
 namespace raftd::cli {
@@ -34,7 +33,7 @@ std::string format_command_group(const CommandList& commands, const std::string&
         text += pad_right(usage, kSummaryColumn) +
                 (usage.size() >= kSummaryColumn ? "\n" + std::string(kSummaryColumn, ' ') : "") + help.summary + "\n";
         for (const auto& subcommand : command->subcommands())
-            if (with_subcommands && subcommand->help().group != kHiddenGroup)
+            if (with_subcommands)
                 text += pad_right("    " + subcommand->help().name, kSummaryColumn) + subcommand->help().summary + "\n";
     }
     return wrap_help_text(text, kSummaryColumn);

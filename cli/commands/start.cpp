@@ -25,7 +25,6 @@ enum class StartWait : uint8_t { leader, ready, none };
 struct StartOptions {
     std::vector<std::string> nodes;  // empty selects all local members
     StartWait wait = StartWait::leader;
-    bool foreground = false;
 };
 
 constexpr Duration kStartPollInterval = milliseconds(20), kStartQueryTimeout = milliseconds(500);
@@ -350,12 +349,6 @@ ExitCode fail_start(const Context& context, const StartPlan& plan, const std::ve
 }
 
 Result<ExitCode> run_start(const Context& context, const StartOptions& options) {
-    if (options.foreground) {
-        TRY_VOID(load_cluster_file(context));  // `run` would create a missing cluster
-        std::vector<std::string> args{"run"};
-        args.insert(args.end(), options.nodes.begin(), options.nodes.end());
-        return context.raftctl->run(context, args);
-    }
     TRY(plan, make_start_plan(context, options));
     std::vector<LaunchedProcess> launched;
     for (const LocalMember& member : plan.stopped) {
@@ -401,7 +394,6 @@ void add_start(Command& raftctl) {
     command.add_choice(
         "--wait", options.wait, {{"leader", StartWait::leader}, {"none", StartWait::none}, {"ready", StartWait::ready}},
         "wait until a leader is elected (default), the members are ready, or the processes have started");
-    command.add_flag("--foreground", options.foreground, "the old name of `raftctl run`").hidden();
 }
 
 }  // namespace raftd::cli

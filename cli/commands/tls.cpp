@@ -11,8 +11,7 @@
 #include "conf/load.h"
 
 namespace raftd::cli {
-void add_tls_users(Command& tls);  // client, gate
-void add_tls_token(Command& tls);
+void add_tls_users(Command& tls);  // client, gateway
 Result<conf::Tokens> load_shown_tokens(Context context, const std::string& dir);
 
 namespace fs = std::filesystem;
@@ -311,7 +310,6 @@ void add_tls(Command& raftctl) {
     renew.add_string("--into DIR", renew_options.into, "write the files for one remote member to this directory");
     add_days_flag(renew, renew_options);
     add_tls_users(tls);
-    add_tls_token(tls);
     tls.add_subcommand({.name = "show",
                         .summary = "list the certificates, their expiration dates, and the tokens",
                         .examples = "raftctl tls show\nraftctl tls show -o json"})

@@ -14,7 +14,6 @@
 #include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
 #include "cli/files/files.h"
-#include "cli/framework/aliases.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/local_member.h"
 #include "cli/tls/permission_flags.h"
@@ -33,7 +32,6 @@ constexpr const char* kTokenUserHelp = "user name (letters, digits, `-`, `_` and
 struct TokenOptions {
     std::string user = {}, file = {};
     PermissionFlags permissions = {};
-    bool revoke = false;  // only for `tls token`
 };
 
 enum class TokenAction : uint8_t { list, create, revoke, import };
@@ -386,10 +384,6 @@ Result<ExitCode> token_list(const Context& context) {
     return finish_output(ExitCode::success);
 }
 
-Result<ExitCode> tls_token(const Context& context, const TokenOptions& options) {
-    return options.revoke ? token_revoke(context, options) : token_create(context, options);
-}
-
 }  // namespace
 
 /// Returns the tokens for `raftctl tls show`, which must also work while the cluster is down or its certificates are
@@ -403,18 +397,6 @@ Result<conf::Tokens> load_shown_tokens(Context context, const std::string& dir) 
     if (!table && table.error().reason != Reason::feature_level)
         print_note(context, "warning: cannot list the cluster's tokens: " + table.error().message);
     return load_tokens(dir);
-}
-
-void add_tls_token(Command& tls) {
-    Command& token = tls.add_subcommand({.name = "token",
-                                         .group = kHiddenGroup,
-                                         .summary = "create or revoke a token; replaced by `raftctl token`",
-                                         .examples = "raftctl token create alice --permissions read\n"
-                                                     "raftctl token revoke alice"});
-    TokenOptions& options = token.set_handler(tls_token);
-    token.add_string("USER", options.user, kTokenUserHelp).required();
-    options.permissions.add_plain_to(token);
-    token.add_flag("--revoke", options.revoke, "revoke the token and close its open streams");
 }
 
 void add_token(Command& raftctl) {

@@ -5,27 +5,6 @@
 namespace raftd::cli {
 namespace {
 
-struct OldName {
-    std::string_view command, name, old_name;
-};
-constexpr OldName kOldNames[] = {
-    {"bench tail", "--member", "--node"},
-    {"bench tail", "--stale", "--local"},
-    {"get", "--member", "--node"},
-    {"get", "--stale", "--local"},
-    {"member add", "--prepare-dir", "--make-folder"},
-    {"member replace", "--prepare-dir", "--make-folder"},
-    {"snapshot list", "MEMBER", "--node"},
-    {"snapshot save", "--member", "--node"},
-    {"tail", "--member", "--node"},
-    {"tail", "--stale", "--local"},
-    {"tls", "gateway", "gate"},
-    {"tls client", "--permissions", "--rights"},
-    {"tls gateway", "--permissions", "--rights"},
-    {"tls token", "--permissions", "--rights"},
-    {"token create", "--permissions", "--rights"},
-};
-
 /// `names` is a space-separated list of words that users may type. `replacements` lists alternatives,
 /// separated by `|`. The first alternative that is valid in context is chosen, so `raftctl ls` suggests
 /// `status` and `raftctl cursor ls` suggests `cursor list`.
@@ -95,13 +74,6 @@ bool contains_word(std::string_view word, std::string_view words) {
 }
 
 }  // namespace
-
-std::string_view find_old_name(std::string_view command, std::string_view name) {
-    command.remove_prefix(command.find(' ') + 1);  // the program's name
-    for (const OldName& entry : kOldNames)
-        if (entry.command == command && entry.name == name) return entry.old_name;
-    return {};
-}
 
 std::string resolve_alias(std::string_view word, const std::vector<std::string>& valid_names) {
     auto is_valid = [&valid_names](std::string_view replacement) {

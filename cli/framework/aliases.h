@@ -1,5 +1,4 @@
-// Other names for raftctl's commands and flags. Names from earlier versions still work, but the help omits them. Names
-// from other tools (`backup`, `consume`, `--since`) only lead to "did you mean" suggestions.
+// Words from other tools (`backup`, `consume`, `--since`), which lead to "did you mean" suggestions.
 #pragma once
 
 #include <string>
@@ -7,13 +6,6 @@
 #include <vector>
 
 namespace raftd::cli {
-
-/// The CommandHelp::group of a subcommand that remains only for compatibility. Help and completion omit it.
-inline constexpr const char* kHiddenGroup = "hidden";
-
-/// Returns the name that an earlier version used for the subcommand, flag or positional argument `name` of `command`,
-/// or an empty string if there is none. `command` is a full name, such as "raftctl member add".
-std::string_view find_old_name(std::string_view command, std::string_view name);
 
 /// Returns the raftctl equivalent of `word`, or an empty string if there is none. The result may have several
 /// words, such as "-n 3", and its first word is one of `valid_names`. If the result ends with `:`, the caller

@@ -24,7 +24,7 @@ std::string path_of(const CLI::App& command) {
     return parent == nullptr ? command.get_name() : path_of(*parent) + " " + command.get_name();
 }
 
-/// Returns the spellings of `option` for the help: the short ones and the first long one. Later ones are old names.
+/// Returns the spellings of `option` for the help: the short ones and the long one.
 std::vector<std::string> spellings_of(const CLI::Option& option) {
     std::vector<std::string> spellings;
     for (const std::string& name : option.get_snames()) spellings.push_back("-" + name);
@@ -93,27 +93,13 @@ std::vector<std::string> to_parser_arguments(const std::vector<std::string>& arg
     return marked;
 }
 
-/// Returns `spellings` of a flag of `app`, followed by the flag's old name if it has one.
-std::string with_old_name(const CLI::App& app, const std::string& spellings) {
-    const std::string_view old_name = find_old_name(path_of(app), spellings);
-    return old_name.empty() ? spellings : fmt::format("{},{}", spellings, old_name);
-}
-
 /// Adds an option to `app`. `name` holds the spellings and then, after a space, the value placeholder.
 /// `parser` receives each value with any data mark still attached.
 CLI::Option* add_cli_option(CLI::App& app, const std::string& name, const std::string& description,
                             const Command::ValueParser& parser) {
-    const auto add = [&](const std::string& spellings) {
-        return app.add_option(spellings, CLI::callback_t([](const CLI::results_t&) { return true; }), description)
-            ->check(parser);
-    };
     const size_t end = std::min(name.find(' '), name.size());
-    const std::string spellings = name.substr(0, end);
-    const bool is_flag = name.starts_with('-');
-    CLI::Option* option = add(is_flag ? with_old_name(app, spellings) : spellings);
-    // A flag that became a positional argument remains as a separate, hidden flag.
-    if (const std::string_view old_name = find_old_name(path_of(app), spellings); !is_flag && !old_name.empty())
-        add(std::string(old_name))->group("")->excludes(option);
+    const CLI::callback_t accept = [](const CLI::results_t&) { return true; };
+    CLI::Option* option = app.add_option(name.substr(0, end), accept, description)->check(parser);
     return option->type_name(name.substr(std::min(end + 1, name.size())));
 }
 
@@ -126,8 +112,7 @@ Command::ValueParser make_appender(std::vector<std::string>& target) {
 
 std::vector<std::string> command_names(const std::vector<std::unique_ptr<Command>>& commands) {
     std::vector<std::string> names;
-    for (const auto& command : commands)
-        if (command->help().group != kHiddenGroup) names.push_back(command->help().name);
+    for (const auto& command : commands) names.push_back(command->help().name);
     return names;
 }
 
@@ -162,7 +147,6 @@ std::string describe_parse_error(const CLI::ParseError& e) {
 Flag Flag::required() const { return Flag(option_->required()); }
 Flag Flag::needs(Flag other) const { return Flag(option_->needs(other.option_)); }
 Flag Flag::excludes(Flag other) const { return Flag(option_->excludes(other.option_)); }
-Flag Flag::hidden() const { return Flag(option_->group("")); }
 
 Command::Command(const std::string& program) : app_(std::make_shared<CLI::App>("", program)) {
     help_.name = program;
@@ -173,11 +157,7 @@ Command::Command(const std::string& program) : app_(std::make_shared<CLI::App>("
 }
 
 Command::Command(CLI::App& parent, const CommandHelp& help)
-    : help_(help), app_(std::shared_ptr<void>(), parent.add_subcommand(help.name, format_description(help))) {
-    if (help.group == kHiddenGroup) app_->group("");
-    if (const std::string_view old_name = find_old_name(path_of(parent), help.name); !old_name.empty())
-        app_->alias(std::string(old_name));
-}
+    : help_(help), app_(std::shared_ptr<void>(), parent.add_subcommand(help.name, format_description(help))) {}
 
 Command& Command::add_subcommand(const CommandHelp& help) {
     if (app_->get_parent() != nullptr) app_->require_subcommand(1);
@@ -186,7 +166,7 @@ Command& Command::add_subcommand(const CommandHelp& help) {
 }
 
 Flag Command::add_flag(const std::string& name, bool& target, const std::string& description) {
-    return Flag(app_->add_flag(with_old_name(*app_, name), target, description));
+    return Flag(app_->add_flag(name, target, description));
 }
 
 Flag Command::add_custom(const std::string& name, const std::string& description, ValueParser parser) {

@@ -50,8 +50,6 @@ public:
     Flag needs(Flag other) const;
     /// Makes it an error to give this parameter together with `other`.
     Flag excludes(Flag other) const;
-    /// Omits this parameter from the help and from shell completion.
-    Flag hidden() const;
 
 private:
     friend class Command;

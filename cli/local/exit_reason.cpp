@@ -22,8 +22,7 @@ ExitReason to_exit_reason(const LogRecord& record) {
 
 ExitReason find_exit_reason(const std::vector<std::string>& lines) {
     for (auto line = lines.rbegin(); line != lines.rend(); ++line) {
-        LogRecord record = LogRecord::parse(*line);
-        replace_old_names(record);
+        const LogRecord record = LogRecord::parse(*line);
         const std::string_view name = record.event;
         if (name == "fatal" || name == "start_failed" || name == "check_failed") return to_exit_reason(record);
         // Either the member stopped on request, or the preceding lines belong to an earlier run.
@@ -34,8 +33,7 @@ ExitReason find_exit_reason(const std::vector<std::string>& lines) {
 
 ExitReason find_peer_refusal(const std::vector<std::string>& lines) {
     for (auto line = lines.rbegin(); line != lines.rend(); ++line) {
-        LogRecord record = LogRecord::parse(*line);
-        replace_old_names(record);
+        const LogRecord record = LogRecord::parse(*line);
         const std::string_view name = record.event;
         if (name == "peer_connected") return {};
         if (name == "refused_by_peer" || name == "peer_refused") return to_exit_reason(record);

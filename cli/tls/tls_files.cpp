@@ -102,24 +102,17 @@ Result<void> write_ca_copy(DirectoryBuilder& builder, const fs::path& dir, const
     return {};
 }
 
-/// Returns the key of the certificate directory in the member's raftd.toml. A cluster that was created below feature
-/// level 3 may still run version 0.2.0, which knows only the old key.
-const char* tls_dir_key(io::Files& files, const conf::NodeSettings& settings) {
-    const auto dir = snapshot::inspect_data_dir(files, settings.data_dir);
-    return dir && dir->genesis.feature_level >= kGatewayFeatureLevel ? "dir" : "folder";
-}
-
 /// Returns the text of the member's raftd.toml with TLS enabled, or std::nullopt if the file is missing or
 /// already enables TLS. Also resets `listen.exposure`, which would otherwise allow unauthenticated access
 /// again as soon as the certificates were removed.
-Result<std::optional<std::string>> settings_with_tls(io::Files& files, const fs::path& member_dir) {
+Result<std::optional<std::string>> settings_with_tls(const fs::path& member_dir) {
     const std::string file = (member_dir / "raftd.toml").string();
     std::error_code ec;
     if (!fs::exists(file, ec)) return std::optional<std::string>();
     TRY(settings, conf::load_node_settings(file));
     if (!settings.tls.dir.empty()) return std::optional<std::string>();
     TRY(text, conf::read_text_file(file));
-    TRY(edited, conf::edit_node_toml(text, {"tls", tls_dir_key(files, settings), kTlsDir}));
+    TRY(edited, conf::edit_node_toml(text, {"tls", "dir", kTlsDir}));
     const std::string default_exposure = conf::NodeSettings().listen_exposure;
     if (settings.listen_exposure == default_exposure) return std::optional(std::move(edited));
     TRY(reset, conf::edit_node_toml(edited, {"listen", "exposure", default_exposure}));
@@ -359,7 +352,7 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& c
     TlsSetup setup;
     const auto members = local_member_dirs(cluster_dir, spec);
     for (const auto& [member, member_dir] : members) {
-        TRY(text, settings_with_tls(builder.files(), member_dir));
+        TRY(text, settings_with_tls(member_dir));
         if (text) setup.settings.emplace_back(member_dir, std::move(*text));
     }
     const fs::path tls = cluster_dir / kTlsDir;
@@ -392,7 +385,7 @@ Result<void> write_tls_settings(DirectoryBuilder& builder, const TlsSetup& setup
 Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas, const fs::path& member_dir,
                                const conf::ClusterSpec& spec, const conf::MemberSpec& member) {
     TlsSetup setup;
-    TRY(text, settings_with_tls(builder.files(), member_dir));
+    TRY(text, settings_with_tls(member_dir));
     if (text) setup.settings.emplace_back(member_dir, std::move(*text));
     TRY_VOID(ensure_certificate(builder, cas, member_holder(member_dir, spec, member), {}, setup.written));
     TRY_VOID(ensure_gateway_certificate(builder, cas, member_dir / kTlsDir, spec, member, {}, setup.written));

@@ -519,7 +519,6 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
     if (!name || !value)
         return bad_request(fmt::format("invalid percent-encoding in `{}`", pair.substr(0, 200)),
                            "encode a literal percent sign as %25");
-    if (*name == "local") name = "stale";  // the name in version 0.2.0
     std::vector<std::string_view> names;
     const Parameter* match = nullptr;
     for (const Parameter& parameter : route.parameters) {

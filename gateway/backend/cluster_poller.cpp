@@ -115,7 +115,7 @@ void ClusterPoller::merge_events(Member& member, const pb::Events& events) {
         member.last_event = event.number();
         if (event.number() <= number) continue;
         number = event.number();
-        view::EventEntry entry = view::make_event_entry(event.time_ms(), events.name(), event.line());
+        view::EventEntry entry{event.time_ms(), events.name(), event.line()};
         const auto position = std::upper_bound(events_.begin(), events_.end(), entry,
                                                [](const auto& a, const auto& b) { return a.time_ms < b.time_ms; });
         events_.insert(position, std::move(entry));

@@ -106,21 +106,10 @@ struct AlarmParts {
     std::string_view name, detail;
 };
 
-/// Splits the published form of an alarm, and replaces a name from version 0.2.0 with the current one. The name may be
-/// unknown to this version. The result may point into `text`.
+/// Splits the published form of an alarm. The name may be unknown to this version. The result points into `text`.
 constexpr AlarmParts split_alarm(std::string_view text) {
-    constexpr std::pair<std::string_view, AlarmKind> kOldNames[] = {
-        {"damaged", AlarmKind::corrupt},
-        {"repair_waits", AlarmKind::repair_blocked},
-        {"certificate_ends_soon", AlarmKind::certificate_expiring},
-        {"certificate_ended", AlarmKind::certificate_expired},
-        {"client_certificate_ends", AlarmKind::client_certificate_expiring},
-    };
     const size_t space = std::min(text.find(' '), text.size());
-    AlarmParts parts{text.substr(0, space), text.substr(std::min(space + 1, text.size()))};
-    for (const auto& [old_name, kind] : kOldNames)
-        if (parts.name == old_name) parts.name = alarm_name(kind);
-    return parts;
+    return {text.substr(0, space), text.substr(std::min(space + 1, text.size()))};
 }
 
 }  // namespace raftd

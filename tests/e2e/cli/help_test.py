@@ -40,24 +40,6 @@ def hint_of(done):
     return next(line[len("hint: "):] for line in done.stderr.splitlines() if line.startswith("hint: "))
 
 
-class OldNames(unittest.TestCase):
-    def test_old_flags_and_commands_work_but_help_omits_them(self):
-        with Cluster(1, flags=["--tls"]) as cluster:
-            cluster.run("append", "one")
-            for line in ("tail --local --node n1", "get 1 --local --node=n1", "bench tail --local --node n1",
-                         "snapshot save ../backup.tar --node n1", "snapshot list --node n1",
-                         "tls client a --rights read", "tls gate n1 --rights admin", "token create b --rights read",
-                         "tls token c --rights read", "member add n2 --peer 127.0.0.1:9 --make-folder ../a",
-                         "member replace n1 --peer 127.0.0.1:9 --make-folder ../b --help"):
-                cluster.run(*line.split())
-            cluster.run("snapshot", "list", "--node", "n9", check=6)
-            self.assertTrue((cluster.work / "a" / "n2").is_dir())
-        for command in commands():
-            self.assertNotRegex(raftctl(*command, "--help").stdout, r"--(node|rights|make-folder)\b|\bgate\b")
-        for line in ("tail --", "snapshot list --", "tls g"):
-            self.assertNotRegex(raftctl("__complete", *line.split()).stdout, r"--(node|local)\b|\bgate\b")
-
-
 class Usage(unittest.TestCase):
     def test_usage_error_points_to_subcommand_help(self):
         for line in (["wait", "lsn"], ["member", "add"], ["snapshot", "save"], ["cursor", "set", "a", "0"],

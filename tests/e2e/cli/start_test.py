@@ -146,16 +146,6 @@ class Start(unittest.TestCase):
             for text in ("n1 exited during startup with exit code 23", "is incomplete or was emptied", "hint: "):
                 self.assertIn(text, done.stderr)
 
-    def test_foreground_is_the_old_name_of_run(self):
-        with Cluster(1, start=False) as cluster:
-            with subprocess.Popen(["raftctl", "start", "--foreground"], cwd=cluster.dir, env=ENVIRONMENT,
-                                  stdout=subprocess.DEVNULL) as process:
-                until(lambda: cluster.leader() == "n1", "n1 is the leader")
-                process.terminate()
-                self.assertEqual(process.wait(TIMEOUT), 0)
-            self.assertFalse(cluster.alive("n1"))
-            raftctl("start", "--foreground", cwd=cluster.work, check=6)
-
 
 class StartupFailure(unittest.TestCase):
     def test_daemon_that_dies_at_start_shows_its_log(self):

@@ -95,24 +95,23 @@ class Authentication(unittest.TestCase):
             self.assertEqual((cursor["lsn"], cursor["hold"]), (2, True))
 
     def test_a_token_works_until_it_is_revoked(self):
-        """Uses `tls token`, the older name of the command."""
-        token = self.cluster.run("tls", "token", "alice", "--permissions", "read").stdout.strip()
+        token = self.cluster.run("token", "create", "alice", "--permissions", "read").stdout.strip()
         self.assertEqual(self.status("/metrics", *bearer(token)), 200)
         self.assertEqual(self.status("/v1/records", "--data-binary", "no", *bearer(token)), 403)
         for file in self.cluster.dir.rglob("*"):
             self.assertFalse(file.is_file() and token.encode() in file.read_bytes(), file)
         shown = json.loads(self.cluster.run("tls", "show", "-o", "json").stdout)
         self.assertIn({"name": "alice", "permissions": "read"}, shown["tokens"])
-        self.cluster.run("tls", "token", "alice", "--permissions", "admin", check=7)
+        self.cluster.run("token", "create", "alice", "--permissions", "admin", check=7)
         stream = subprocess.Popen(["curl", "-sSN", "--cacert", self.site.ca, *bearer(token),
                                    self.site.url + "/v1/watch"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
         self.assertTrue(stream.stdout.readline())
-        self.cluster.run("tls", "token", "alice", "--revoke")
+        self.cluster.run("token", "revoke", "alice")
         self.assertEqual(self.status("/metrics", *bearer(token)), 401)
         stream.stdout.read()
         stream.stdout.close()
         self.assertNotEqual(stream.wait(TIMEOUT), 0)
-        self.cluster.run("tls", "token", "alice", "--revoke", check=6)
+        self.cluster.run("token", "revoke", "alice", check=6)
 
     def test_replacing_ca_invalidates_stolen_certificate(self):
         """Also closes the connections that already use the certificate: an HTTP stream and a raftctl tail."""

@@ -220,11 +220,6 @@ class Tokens(unittest.TestCase):
             secret.write_text((cluster.dir / "n1/tls/gate.key").read_text().splitlines()[-1])
             until(lambda: open_key("n1") == open_key("n2"), "the gateway loads the new secret")
 
-    def test_the_old_command_is_hidden(self):
-        for words in (["tls", "--help"], ["__complete", "tls", ""]):
-            self.assertNotRegex(raftctl(*words).stdout, r"(?m)^ *token\b")
-        self.assertIn("--revoke", raftctl("tls", "token", "--help").stdout)
-
 
 if __name__ == "__main__":
     main()

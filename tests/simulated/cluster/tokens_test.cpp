@@ -115,7 +115,7 @@ TEST_P(SimTokens, WithoutALeaderOnlyStatusAndLocalReadsUseTheLastTable) {
     run_until([&] { return registration(1).state() == Registration::State::expired; });
     EXPECT_FALSE(is_open());
     EXPECT_EQ(log_in(1, "secret"), Login::must_retry);
-    EXPECT_EQ(get(1, "/v1/records?local&from=first", "secret").status, 200);
+    EXPECT_EQ(get(1, "/v1/records?stale&from=first", "secret").status, 200);
     for (const char* target : {"/v1/status", "/metrics"}) {
         EXPECT_EQ(get(1, target, "secret").status, 200) << target;
         EXPECT_EQ(get(1, target, "wrong").status, 503) << target;

@@ -111,7 +111,6 @@ TEST(ExitReason, IsTheSameInBothLogFormats) {
         EXPECT_EQ(find_exit_reason({fatal}).message, "no /d\xc3\xa4ta,} \\ \\x0a (exit code 20)");
         EXPECT_EQ(find_exit_reason({fatal}).hint, "mount");
         EXPECT_EQ(find_exit_reason({fatal, format("recovered member=n1")}).message, "");
-        EXPECT_EQ(find_exit_reason({format("fatal why=\"from 0.2.0\"")}).message, "from 0.2.0");
         EXPECT_EQ(find_exit_reason({format("reload_failed message=\"a fatal typo\"")}).message, "");
         EXPECT_EQ(find_exit_reason({format("check_failed right=2 level=1")}).message, "check_failed right=2 level=1");
         const std::string refused = format("refused_by_peer message=\"another cluster\"");

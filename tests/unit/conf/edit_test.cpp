@@ -180,11 +180,5 @@ TEST(ClusterFileEdit, RejectsInvalidToml) {
     EXPECT_EQ(edit_cluster_toml("format = 1\n[cluster", parse_valid_spec(kClusterFile)).error().code, Errc::bad_input);
 }
 
-TEST(ClusterFileEdit, KeepsOldKeyOfRenamedSetting) {
-    const std::string before = replace_first(kMemberFile, "# dir = \"\" ", "folder = \"\" ");
-    EXPECT_EQ(edit_node_toml(before, kTlsDirSetting).value(),
-              replace_first(before, "folder = \"\" ", "folder = \"tls\" "));
-}
-
 }  // namespace
 }  // namespace raftd::conf

@@ -42,15 +42,6 @@ TEST(NodeSettings, ReadsValuesWithUnits) {
     EXPECT_EQ(explicit_keys.size(), 8u);
 }
 
-TEST(NodeSettings, AcceptsOldKeyButNotBothKeys) {
-    std::vector<Problem> problems;
-    const std::string text = std::string(kNodeToml) + "[tls]\nfolder = \"tls\"\n";
-    EXPECT_EQ(parse_node_settings(text, "/srv/n1/raftd.toml", problems).tls.dir, "/srv/n1/tls");
-    EXPECT_TRUE(problems.empty());
-    EXPECT_EQ(first_node_problem("[tls]\nfolder = \"a\"\ndir = \"b\"\n"),
-              "n1/raftd.toml:6:10: tls.dir: is also set under its old name; remove folder");
-}
-
 // An error must show the location and suggest a correction.
 TEST(NodeSettings, SuggestsClosestSetting) {
     EXPECT_EQ(first_node_problem("[raft]\nheartbeat_intervall = \"1s\"\n"),

@@ -42,7 +42,7 @@ TEST(Routes, ValidateParameterValues) {
                             "follow=perhaps", "max_lag=5", "max_lag=1us", "count=1&count=2", "count=%zz", "count=%4"})
         EXPECT_TRUE(describe_routing("GET", std::string("/v1/records?") + bad).starts_with("400 ")) << bad;
     for (const char* good :
-         {"count=1", "from=-2h", "follow=1", "follow=false", "max_lag=500ms", "", "&&", "last=5", "stale", "local"})
+         {"count=1", "from=-2h", "follow=1", "follow=false", "max_lag=500ms", "", "&&", "last=5", "stale"})
         EXPECT_EQ(describe_routing("GET", std::string("/v1/records?") + good), "/v1/records") << good;
     EXPECT_TRUE(describe_routing("PUT", "/v1/cursors/c").starts_with("400 missing parameter `lsn`"));
 }

@@ -33,16 +33,6 @@ TEST(EventFields, SplitAtUnquotedSpaces) {
               (Fields{{"event", "peer_refused"}, {"message", "claims to be \"n1\", a copy"}, {"peer", "2"}}));
 }
 
-// During a rolling upgrade, some members still run version 0.2.0.
-TEST(OldNames, AreReplacedInEventsAndAlarms) {
-    EXPECT_EQ(make_event_entry(1, "n1", "log_damaged why=\"a b\"").line, "log_corrupt message=\"a b\"");
-    EXPECT_EQ(make_event_entry(1, "n1", "trimmed a=\"half").line, "trimmed a=\"half");
-    EXPECT_EQ(parse_event_entry("n1", "2027-01-15T08:00:00.250Z info peer_linked peer=n2")->line,
-              "peer_connected peer=n2");
-    ASSERT_NE(find_alarm("damaged wal/1"), nullptr);
-    EXPECT_EQ(find_alarm("damaged wal/1")->kind, AlarmKind::corrupt);
-}
-
 TEST(EventFields, TolerateTruncatedLine) {
     EXPECT_EQ(parse_event_fields("x a="), (Fields{{"event", "x"}, {"a", ""}}));
     EXPECT_EQ(parse_event_fields("x a=\"half"), (Fields{{"event", "x"}, {"a", "half"}}));
