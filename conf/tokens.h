@@ -1,6 +1,5 @@
-// Tokens, which let gateway clients authenticate without a certificate, and the `tokens` file, which holds them until
-// the cluster has applied its first token command. Each line has a name, permissions and the SHA-256 hash of a token.
-// The token itself is never stored. These functions perform no I/O.
+// Tokens, which let gateway clients authenticate without a certificate. The cluster stores the name, the permissions
+// and the SHA-256 hash of each token, but never the token itself. These functions perform no I/O.
 #pragma once
 
 #include <string>
@@ -11,7 +10,7 @@
 
 namespace raftd::conf {
 
-/// One line of the `tokens` file: the identity and permissions that a bearer token grants.
+/// The identity and permissions that a bearer token grants.
 struct Token {
     std::string name;  // follows the same rules as the name in a client certificate
     Permissions permissions;
@@ -22,11 +21,8 @@ struct Token {
 };
 using Tokens = std::vector<Token>;
 
-/// Parses the contents of a `tokens` file. Returns Errc::bad_input if the text is empty, a line is malformed
-/// or the last line has no newline.
-Result<Tokens> parse_tokens(std::string_view text);
-/// Returns the contents of a `tokens` file that lists `tokens`.
-std::string render_tokens(const Tokens& tokens);
+/// Returns true if `token` has a valid name and a hash of the form that hash_token() returns.
+bool is_valid_token(const Token& token);
 
 /// Returns the SHA-256 hash of `token` in lowercase hex.
 std::string hash_token(std::string_view token);

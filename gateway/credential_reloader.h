@@ -1,5 +1,5 @@
-// Reloads the gateway's certificates and tokens when their files change. Only raftgate uses these classes;
-// the simulator has no such files.
+// Reloads the gateway's certificates and signing secret when their files change. Only raftgate uses these classes; the
+// simulator has no such files.
 #pragma once
 
 #include <functional>
@@ -70,45 +70,36 @@ private:
     io::asio::FileReloader files_;
 };
 
-/// Wraps a Gateway as an event handler, and reloads the gateway's TLS certificate and tokens before a turn if
+/// Wraps a Gateway as an event handler, and reloads the gateway's TLS certificate and signing secret before a turn if
 /// their files have changed.
 class CredentialReloader final : public io::Handler {
 public:
     /// `reissue_command` is the hint that is logged if the key file has no signing secret.
     CredentialReloader(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, io::asio::LogFile& log,
-                       KeySource keys, std::string tokens_file, std::string reissue_command)
+                       KeySource keys, std::string reissue_command)
         : loop_(loop),
           http_(http),
           gateway_(gateway),
           log_(log),
           keys_(std::move(keys)),
-          tokens_file_(std::move(tokens_file)),
           reissue_command_(std::move(reissue_command)),
           secret_file_(gateway.settings().signing_secret_file),
-          tokens_watcher_({tokens_file_}),
           secret_watcher_({secret_file_}),
           requires_auth_(!keys_.files.key.empty()) {
         reload_secret();
-        if (requires_auth_) reload_tokens();
     }
     void handle(io::Event& event) override { gateway_.handle(event); }
     void end_turn(Instant now) override {
         poll(now);
         gateway_.end_turn(now);
     }
-    /// Reloads the files that have changed. Call this even when the gateway is idle, so that revoking a token
-    /// closes its streams.
+    /// Reloads the files that have changed. Call this even when the gateway is idle.
     void poll(Instant now) {
         if (const auto failure = keys_.reloader.poll(now, [this] { return reload_certificate(); }))
             log_reload_failure(log_, *failure);
         if (now >= poll_at_) {
             poll_at_ = now + io::asio::kFilePollInterval;
             if (secret_watcher_.poll_changed()) reload_secret();
-            if (tokens_unreadable_) reload_tokens();
-        }
-        if (requires_auth_ && tokens_watcher_.poll_changed()) {
-            tokens_unreadable_ = false;
-            reload_tokens();
         }
     }
 
@@ -136,29 +127,14 @@ private:
         }
     }
 
-    void reload_tokens() {
-        auto text = conf::read_text_file(tokens_file_);
-        Result<conf::Tokens> tokens = conf::Tokens();  // a missing file has no tokens
-        if (text)
-            tokens = conf::parse_tokens(*text);
-        else if (text.error().code != Errc::not_found)
-            tokens = text.error();
-        if (!std::exchange(tokens_unreadable_, !tokens) && !tokens)
-            LogLine(log_, LogLevel::error, "reload_failed")("message",
-                                                            (text ? tokens_file_ + ": " : "") + tokens.error().message)(
-                "hint", "unless the tokens are replicated, new requests with a token fail until the file is fixed");
-        gateway_.set_tokens(std::move(tokens));
-    }
-
     io::asio::Loop& loop_;
     io::asio::HttpServer& http_;
     Gateway& gateway_;
     io::asio::LogFile& log_;
     KeySource keys_;
-    const std::string tokens_file_, reissue_command_, secret_file_;
-    io::asio::FileWatcher tokens_watcher_, secret_watcher_;
-    const bool requires_auth_;        // callers must authenticate
-    bool tokens_unreadable_ = false;  // the last attempt to load the tokens failed
+    const std::string reissue_command_, secret_file_;
+    io::asio::FileWatcher secret_watcher_;
+    const bool requires_auth_;  // callers must authenticate
     Instant poll_at_{};
 };
 

@@ -181,17 +181,12 @@ void Gateway::on_registration_changed(Instant now) {
     stop();
 }
 
-void Gateway::set_tokens(Result<conf::Tokens> tokens) {
-    auth_->tokens.set_file(std::move(tokens));
-    on_tokens_changed();
-}
-
 /// Must run in the turn in which the registration receives a table, because its next heartbeat tells the leader that
 /// the table is in effect.
 void Gateway::update_tokens(Instant now) {
     TokenVerifier& tokens = auth_->tokens;
     const TokenFreshness before = tokens.freshness();
-    if (tokens.set_table(registration_.tokens())) on_tokens_changed();
+    set_tokens(registration_.tokens());
     if (tokens.set_freshness(registration_.token_freshness(now)) || now >= retry_unverified_at_) retry_unverified();
     // A follower may still deliver new records, while no revocation can reach this gateway.
     if (before.is_current && !tokens.is_current())
@@ -202,8 +197,9 @@ void Gateway::update_tokens(Instant now) {
                     "the gateway is not registered with the cluster's leader");
 }
 
-void Gateway::on_tokens_changed() {
-    const TokenVerifier& tokens = auth_->tokens;
+void Gateway::set_tokens(const pb::TokenTable& table) {
+    TokenVerifier& tokens = auth_->tokens;
+    if (!tokens.set_table(table)) return;
     if (kafka_) kafka_->close_revoked(tokens);
     handlers_.merge(parked_);
     std::erase_if(handlers_, [&](const auto& entry) {
@@ -212,10 +208,6 @@ void Gateway::on_tokens_changed() {
         return true;
     });
     if (!unverified_.empty()) retry_unverified_at_ = clock_.now();
-    const size_t ignored = tokens.count_ignored();
-    if (std::exchange(ignored_token_count_, ignored) == 0 && ignored != 0 && log_ != nullptr)
-        LogLine(*log_, LogLevel::warn, "token_file_ignored")("tokens", ignored)(
-            "hint", "delete the token file; to keep its tokens, remove the revoked ones and run raftctl token import");
 }
 
 void Gateway::retry_unverified() {

@@ -54,10 +54,9 @@ public:
     }
     /// Sets the secret that signs producer keys and receipts. All gateways of a cluster need the same secret.
     void set_signing_secret(std::string secret) { append_queue_.set_signing_secret(std::move(secret)); }
-    /// Sets the contents of the token file, which apply until the cluster's first token command, and aborts the
-    /// requests whose token was revoked. If `tokens` is an error, requests in progress continue, but new requests with
-    /// a token get status 503. Requires that authentication is on.
-    void set_tokens(Result<conf::Tokens> tokens);
+    /// Sets the valid tokens if `table` is newer than the current one, and aborts the requests whose token was revoked.
+    /// The gateway calls this with each table from the leader. Requires that authentication is on.
+    void set_tokens(const pb::TokenTable& table);
 
     /// Returns true if all endpoints now belong to a different cluster, for example after a restore. The
     /// gateway must be restarted to serve that cluster.
@@ -94,7 +93,6 @@ public:
 private:
     void on_registration_changed(Instant now);
     void update_tokens(Instant now);
-    void on_tokens_changed();
     void end_streams(bool (*should_end)(const RequestHandler&), const std::string& why);
     void retry_unverified();
     void dispatch_http_events();
@@ -132,7 +130,6 @@ private:
     /// connection, so the server bounds their number.
     std::map<io::HttpId, std::pair<io::HttpRequest, Instant>> unverified_;
     Instant retry_unverified_at_ = kNever;
-    size_t ignored_token_count_ = 0;  // has been logged
     std::optional<Error> failure_;
     uint32_t stop_requests_ = 0;
     Instant stop_deadline_{};

@@ -188,12 +188,6 @@ std::filesystem::path cluster_directory(const Arguments& arguments) {
     return std::filesystem::is_directory(path, ignored) ? path : path.parent_path();
 }
 
-/// Returns the path of the token file. All gateways that know the cluster's directory share one file.
-std::string tokens_file(const Arguments& arguments) {
-    if (arguments.cluster.empty()) return arguments.tls_dir + "/tokens";
-    return (cluster_directory(arguments) / "tls/tokens").string();
-}
-
 using Keys = std::shared_ptr<const io::asio::TlsKeys>;
 
 /// Loads a certificate from another CA. A member's gateway updates `arguments.access` from raftd.toml, but an error in
@@ -488,7 +482,7 @@ int run(const Arguments& arguments) {
     options->log = &log;
     Gateway gateway(loop.world().network, loop.world().clock, http, *options);
     CredentialReloader credentials(
-        loop, http, gateway, log, std::move(source), tokens_file(arguments),
+        loop, http, gateway, log, std::move(source),
         "raftctl tls gateway " + arguments.member_name + (arguments.config.empty() ? " --host HOST" : ""));
     log_start(log, *options->self);
     io::asio::notify_service_manager("READY=1");

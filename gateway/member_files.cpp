@@ -12,7 +12,6 @@
 #include "base/format.h"
 #include "conf/gateway.h"
 #include "conf/load.h"
-#include "conf/tokens.h"
 
 namespace raftd::gateway {
 namespace fs = std::filesystem;
@@ -26,12 +25,9 @@ bool change_mode(const fs::path& path, mode_t removed, mode_t added) {
     return before == after || ::chmod(path.c_str(), after) == 0;
 }
 
-void create_if_missing(const fs::path& path, const std::string& contents) {
+void create_if_missing(const fs::path& path) {
     const int file = ::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    if (file < 0) return;
-    const bool is_complete = ::write(file, contents.data(), contents.size()) == std::ssize(contents);
-    if (!is_complete) ::unlink(path.c_str());
-    ::close(file);
+    if (file >= 0) ::close(file);
 }
 
 }  // namespace
@@ -49,12 +45,11 @@ Result<void> share_files(const std::string& config) {
             return os_error(Errc::denied, fmt::format("cannot protect {} from the gateway", secret.string()), errno,
                             "chmod go= " + secret.string());
     // raftctl keeps the mode of a file that it replaces, so the gateway can also read later versions.
-    create_if_missing(member / "LOCK", "");
-    create_if_missing(cluster / "tls/tokens", conf::render_tokens({}));
+    create_if_missing(member / "LOCK");
     for (const fs::path& directory : {cluster, cluster / "tls", member, tls}) change_mode(directory, S_IWGRP, S_IXGRP);
-    for (const fs::path& file : {fs::path(config), cluster_file, cluster / "tls/tokens", member / "LOCK",
-                                 member / "gateway.toml", tls / "gate.pem", tls / "gate.key", tls / "members-ca.pem",
-                                 tls / "clients-ca.pem", tls / "tls.crt", tls / "tls.key", tls / "ca.crt"})
+    for (const fs::path& file :
+         {fs::path(config), cluster_file, member / "LOCK", member / "gateway.toml", tls / "gate.pem", tls / "gate.key",
+          tls / "members-ca.pem", tls / "clients-ca.pem", tls / "tls.crt", tls / "tls.key", tls / "ca.crt"})
         change_mode(file, S_IWGRP, S_IRGRP);
     return {};
 }

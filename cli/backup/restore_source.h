@@ -76,7 +76,7 @@ struct SourceRetention {
     /// The last entry in the member's log that trims or expires records, or removes topics or a rule.
     std::optional<EntryHeader> last_deletion;
     uint32_t feature_level = 1;
-    bool has_token_command = false;  // Gateways no longer use their token files.
+    bool has_token_command = false;  // A token was created at some time.
     bool has_kafka_groups = false;   // The members of a consumer group were stored.
 
     /// Returns true if the new cluster could delete the records of kept topics unless that is paused.

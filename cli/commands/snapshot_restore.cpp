@@ -463,8 +463,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
         warn_about_deletion(context, source, *retention.last_deletion);
     source.first_lsn = std::max(source.first_lsn, Lsn{retention.state.first_lsn});
     suspended.feature_level = retention.feature_level;
-    // Until the first token command, the tokens of a cluster with TLS are in files.
-    suspended.had_tokens = retention.has_token_command || source_uses_tls(source).value_or(false);
+    suspended.had_tokens = retention.has_token_command;
     suspended.had_kafka_groups = retention.has_kafka_groups;
     suspended.resume_command = format_retention_command(retention.state);
     suspended.has_paused_rules = retention.needs_pause();
@@ -529,9 +528,7 @@ void warn_about_tls(const Context& context, const RestoreSource& source, const c
 
 void warn_about_gateways(const Context& context, const RestoredCluster& cluster, const SuspendedRetention& original) {
     if (original.had_tokens)
-        print_note(context,
-                   "the new cluster has no tokens. Create them again instead of copying a token file, which may list "
-                   "revoked tokens");
+        print_note(context, "the new cluster has no tokens; create them again with raftctl token create");
     if (original.had_kafka_groups)
         print_note(context, "the members of Kafka consumer groups must join the new cluster again");
     if (original.feature_level < kGatewayFeatureLevel &&

@@ -9,10 +9,11 @@
 #include "cli/local/supervision.h"
 #include "cli/tls/tls_files.h"
 #include "conf/load.h"
+#include "conf/tokens.h"
 
 namespace raftd::cli {
 void add_tls_users(Command& tls);  // client, gateway
-Result<conf::Tokens> load_shown_tokens(Context context, const std::string& dir);
+conf::Tokens load_shown_tokens(Context context);
 
 namespace fs = std::filesystem;
 namespace {
@@ -267,17 +268,15 @@ Result<ExitCode> tls_show(const Context& context) {
     const auto certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
     if (certificates.empty())
         return error(Errc::not_found, cluster.spec->name + " has no certificates on this machine", "raftctl tls init");
-    const auto tokens = load_shown_tokens(context, cluster.dir);
+    const conf::Tokens tokens = load_shown_tokens(context);
     if (context.output == Output::text) {
         print_certificates(context, cluster, certificates);
-        if (!tokens) return tokens.error();
-        print_tokens(*tokens);
+        print_tokens(tokens);
         return finish_output(ExitCode::success);
     }
-    if (!tokens) return tokens.error();
     Json list = Json::array(), token_list = Json::array();
     for (const CertificateFile& certificate : certificates) list.add(certificate_to_json(cluster, certificate));
-    for (const conf::Token& token : *tokens)
+    for (const conf::Token& token : tokens)
         token_list.add(Json::object().add("name", token.name).add("permissions", text_of(token.permissions)));
     print_json(Json::object().add("certificates", list).add("tokens", token_list));
     return finish_output(ExitCode::success);

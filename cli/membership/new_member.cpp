@@ -301,8 +301,6 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
         TRY(cas, load_cas(cluster.dir, cluster.spec->name));
         WrittenPaths written;
         TRY_VOID(ensure_certificate(builder, cas, admin_holder(dir, *cluster.spec), {}, written));
-        TRY(tokens, load_tokens(cluster.dir));
-        if (!tokens.empty()) TRY_VOID(save_tokens(dir, tokens));
     }
     conf::ClusterSpec spec;
     spec.name = genesis.cluster_name;

@@ -27,7 +27,7 @@ constexpr const char* kUserTlsDirSuffix = "-tls";  // suffix of a directory with
 constexpr const char *kTlsDir = "tls", *kCaDir = "authority";
 constexpr const char *kMembersCaStem = "members-ca", *kClientsCaStem = "clients-ca", *kMemberStem = "member",
                      *kClientStem = "client", *kGatewayStem = "gate";
-constexpr const char *kTokensFile = "tokens", *kGatewayCopiesDir = "gateways";
+constexpr const char* kGatewayCopiesDir = "gateways";
 constexpr const char* kAdminName = "admin";  // the client name in raftctl's own certificate
 
 std::string read_text_or_empty(const fs::path& file) {
@@ -224,25 +224,6 @@ Result<void> save_gateway_certificate(DirectoryBuilder& builder, const fs::path&
     TRY_VOID(builder.create_dir(directory));
     return builder.write_file(directory, std::string(kGatewayStem) + ".pem",
                               read_key_pair(gateway.dir, kGatewayStem).certificate);
-}
-
-Result<conf::Tokens> load_tokens(const fs::path& cluster_dir) {
-    const std::string file = (cluster_dir / kTlsDir / kTokensFile).string();
-    auto text = conf::read_text_file(file);
-    if (!text && text.error().code == Errc::not_found) return conf::Tokens();
-    if (!text) return text.error();
-    auto tokens = conf::parse_tokens(*text);
-    if (!tokens)
-        return wrap_error(tokens.error(), Errc::bad_input, fmt::format("{}: {}", file, tokens.error().message),
-                          "correct or remove that line");
-    return tokens;
-}
-
-Result<void> save_tokens(const fs::path& cluster_dir, const conf::Tokens& tokens) {
-    DirectoryBuilder builder;
-    TRY_VOID(builder.write_file(cluster_dir / kTlsDir, kTokensFile, conf::render_tokens(tokens)));
-    builder.commit();
-    return {};
 }
 
 CaLocation locate_ca(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
@@ -518,7 +499,6 @@ void remove_certificates(const fs::path& dir) {
     if (!pinned) return;
     for (const char* name : {kMembersCaStem, kClientsCaStem, kClientStem, kMemberStem, kGatewayStem})
         for (const char* suffix : {".pem", ".key"}) remove_file(pinned->path() / (std::string(name) + suffix));
-    remove_file(pinned->path() / kTokensFile);
     remove_tree(dir / kGatewayCopiesDir);
     remove_file(dir);
 }

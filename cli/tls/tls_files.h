@@ -15,7 +15,6 @@
 #include "cli/files/directory_builder.h"
 #include "cli/tls/authority.h"
 #include "conf/settings.h"
-#include "conf/tokens.h"
 
 namespace raftd::cli {
 
@@ -148,13 +147,8 @@ std::vector<std::filesystem::path> member_tls_dirs(const std::filesystem::path& 
 /// the NAME-tls directories of clients and gateways, and the tls directories of local members.
 std::vector<std::filesystem::path> all_tls_dirs(const std::filesystem::path& cluster_dir,
                                                 const conf::ClusterSpec& spec);
-/// Loads the access tokens for the cluster's gateways. Returns an empty list if tls/tokens does not exist.
-/// Errors: bad_input if a line is malformed; io.
-Result<conf::Tokens> load_tokens(const std::filesystem::path& cluster_dir);
-/// Atomically replaces tls/tokens in `cluster_dir` with `tokens`.
-Result<void> save_tokens(const std::filesystem::path& cluster_dir, const conf::Tokens& tokens);
 
-/// Deletes the certificates, keys and tokens in `dir`, and then `dir` itself if it is empty. Ignores errors.
+/// Deletes the certificates and keys in `dir`, and then `dir` itself if it is empty. Ignores errors.
 void remove_certificates(const std::filesystem::path& dir);
 
 }  // namespace raftd::cli

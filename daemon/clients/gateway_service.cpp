@@ -32,10 +32,8 @@ std::string certificate_name(const ClientConn& conn) { return conn.principal ? c
 
 Result<void> check_tokens(const pb::ChangeTokens& params) {
     for (const pb::TokenInfo& token : params.put()) {
-        const auto parsed =
-            conf::parse_tokens(fmt::format("{} {} {}\n", token.name(), token.permissions(), token.hash()));
-        if (!parsed || parsed->size() != 1 || parsed->front().name != token.name() ||
-            parsed->front().hash != token.hash())
+        const auto permissions = parse_permissions(token.permissions());
+        if (!permissions || !conf::is_valid_token({token.name(), *permissions, token.hash()}))
             return error(Errc::bad_input, "a token has an invalid name, permission or hash");
     }
     return {};

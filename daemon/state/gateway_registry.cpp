@@ -173,17 +173,6 @@ bool is_consistent(const pb::GatewayState& state) {
            count_group_members(state) <= kStoredMembersMax;
 }
 
-/// Returns what another cluster inherits from `state`: only the fact that there has been a token command. Its gateways
-/// would otherwise return to their token files, which may list tokens that were revoked long ago.
-const pb::GatewayState& inherited_from(const pb::GatewayState& state) {
-    static const pb::GatewayState kWithoutTokenFiles = [] {
-        pb::GatewayState empty;
-        empty.mutable_tokens()->set_version(1);
-        return empty;
-    }();
-    return state.tokens().version() != 0 ? kWithoutTokenFiles : pb::GatewayState::default_instance();
-}
-
 }  // namespace
 
 GatewayRegistry::GatewayRegistry() : state_(std::make_unique<pb::GatewayState>()) {}
@@ -193,7 +182,7 @@ GatewayRegistry::~GatewayRegistry() = default;
 
 uint64_t GatewayRegistry::apply(Index index, const pb::Command& command) {
     constexpr int kRowWork = 4, kGatewayRowWork = 20;
-    if (proto::get_id(state_->cluster_id()) != proto::get_id(command.cluster_id())) *state_ = inherited_from(*state_);
+    if (proto::get_id(state_->cluster_id()) != proto::get_id(command.cluster_id())) state_->Clear();
     *state_->mutable_cluster_id() = command.cluster_id();
     const pb::Request& request = command.request();
     int work = 0;
@@ -220,7 +209,7 @@ void GatewayRegistry::remove_former_members(Index index, const snapshot::MemberI
 }
 
 const pb::GatewayState& GatewayRegistry::contents(ClusterId cluster) const {
-    return proto::get_id(state_->cluster_id()) == cluster ? *state_ : inherited_from(*state_);
+    return proto::get_id(state_->cluster_id()) == cluster ? *state_ : pb::GatewayState::default_instance();
 }
 
 bool GatewayRegistry::is_current_epoch(uint64_t epoch) const { return epoch != 0 && epoch == state_->table().epoch(); }

@@ -32,12 +32,9 @@ struct VerifiedToken {
     std::shared_ptr<const Principal> holder = {};
 };
 
-/// Decides whether a bearer token is valid. Uses the token file until the cluster has applied its first token command,
-/// and the replicated table from then on.
+/// Decides whether a bearer token is valid, according to the replicated table.
 class TokenVerifier {
 public:
-    /// Sets the contents of the token file, or the reason why it cannot be read.
-    void set_file(Result<conf::Tokens> tokens);
     /// Sets the replicated table. Returns true if it differs from the previous one.
     bool set_table(const pb::TokenTable& table);
     /// Returns true if `freshness` differs from the previous value.
@@ -51,15 +48,10 @@ public:
     bool is_revoked(uint64_t token_id) const { return token_id != 0 && ids_ && !ids_->contains(token_id); }
     const TokenFreshness& freshness() const { return freshness_; }
     bool is_current() const { return freshness_.is_current; }
-    /// Returns the number of tokens in the file that are invalid because the replicated table lacks them.
-    size_t count_ignored() const;
 
 private:
-    void set_valid(const conf::Tokens& tokens);
-
-    Result<conf::Tokens> file_ = conf::Tokens();
-    uint64_t version_ = 0;  // of the replicated table; 0 while the file applies
-    /// The valid tokens, or those of the last readable file. The time of a lookup can reveal only a part of a hash.
+    uint64_t version_ = 0;  // of the replicated table
+                            /// The valid tokens. The time of a lookup can reveal only a part of a hash.
     std::unordered_map<std::string, VerifiedToken> by_hash_;
     std::optional<std::unordered_set<uint64_t>> ids_;  // of `by_hash_`; absent until any tokens have been read
     TokenFreshness freshness_;

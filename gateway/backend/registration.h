@@ -49,7 +49,7 @@ public:
     const pb::GatewayTable& table() const { return table_; }
     /// Returns the tokens. Their version is 0 until the cluster has applied its first token command.
     const pb::TokenTable& tokens() const { return tokens_; }
-    /// Returns how far tokens() can be trusted at `now`. A gateway that does not register always trusts its file.
+    /// Returns how far tokens() can be trusted at `now`.
     TokenFreshness token_freshness(Instant now) const;
     /// Returns the latest lease, without its tables and groups.
     const pb::GatewayLease& lease() const { return lease_; }

@@ -1,5 +1,5 @@
 // Fuzzes the HTTP parser, whose result must not depend on chunk boundaries. Also fuzzes the gateway's
-// routing, host check, authorization, record splitter, JSON record parser and token file parser.
+// routing, host check, authorization, record splitter and JSON record parser.
 #include "base/record_metadata.h"
 #include "gateway/api/routes.h"
 #include "gateway/http/auth.h"
@@ -75,10 +75,6 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         if (rejection) continue;
         // No tokens are configured.
         require(gateway::authorize({}, request, parsed) || !parsed.route->permission);
-    }
-    if (const auto tokens = conf::parse_tokens(bytes)) {
-        const auto reparsed = conf::parse_tokens(conf::render_tokens(*tokens));
-        require(reparsed && *reparsed == *tokens);
     }
     for (size_t start = 0, end = 0; start < size; start = end + 1) {
         end = std::min(bytes.find('\n', start), size);

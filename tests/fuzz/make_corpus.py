@@ -352,7 +352,6 @@ def main():
         "http/keys": b"POST /v1/records?record_key=%FF&header=a=b&header=c&tombstone HTTP/1.1\r\nHost: a\r\n\r\n",
         "http/jsonl": b'{"lsn":1,"key":"k\\u00fc","headers":[{"name_base64":"/w==","value":null}],"data":"v"}\n'
                       b'{"key_base64":"AA==","tombstone":true}\n',
-        "http/tokens": b"# two\nalice append+read " + b"0123456789abcdef" * 4 + b"\nbob read " + b"f" * 64 + b"\n",
         "http/query": b"GET /v1/records?from=@2026-11-20T10:00%2B01:00&to=-2h&follow&data=base64 HTTP/1.0\r\n"
                       b"Host: x\r\nConnection: keep-alive\r\nLast-Event-ID: 6f1c0000-17\r\n\r\n",
     }

@@ -383,7 +383,7 @@ class Security(unittest.TestCase):
             token = cluster.run("token", "create", "alice", "--permissions", "read").stdout.strip()
             self.assertEqual(request(url + "/v1/status", token=token, ca=ca)[0], 200)
             cluster.run("tls", "renew")
-            self.assertEqual(find("-r"), {"cluster.toml", "tls/tokens", "n1/raftd.toml", "n1/gateway.toml", "n1/LOCK",
+            self.assertEqual(find("-r"), {"cluster.toml", "n1/raftd.toml", "n1/gateway.toml", "n1/LOCK",
                                           "n1/tls/gate.pem", "n1/tls/gate.key", "n1/tls/members-ca.pem",
                                           "n1/tls/clients-ca.pem"})
             self.assertEqual(find("-w"), set())

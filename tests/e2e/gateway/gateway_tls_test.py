@@ -139,20 +139,6 @@ class Authentication(unittest.TestCase):
                 reader.stdout.close()
                 reader.wait(TIMEOUT)
 
-    @long_tier
-    def test_incomplete_token_file_rejects_new_requests(self):
-        with Cluster(1, start=False, flags=["--tls"]) as cluster:
-            site = Site(cluster)
-            token = bearer(site.token("bob", "read"))
-            cluster.run("start")
-            file = cluster.dir / "tls/tokens"
-            complete = file.read_text()
-            file.write_text(complete[:-5])
-            self.assertEqual(site.curl("/metrics", *token)[0], 503)
-            self.assertIn("is incomplete", (cluster.dir / "n1/raftgate.log").read_text())
-            file.write_text(complete)
-            self.assertEqual(site.curl("/metrics", *token)[0], 200)
-
     def test_unauthenticated_callers_get_helpful_errors(self):
         self.assertEqual([self.status(path) for path in ("/", "/healthz", "/readyz")], [200, 200, 200])
         status, body = self.site.curl("/v1/records")

@@ -1,6 +1,5 @@
-"""Tests `raftctl token` with real gateways: several machines, token files, old feature levels and restores."""
+"""Tests `raftctl token` with real gateways: several machines, a full disk, a paused gateway and restores."""
 
-import hashlib
 import http.client
 import json
 import os
@@ -8,10 +7,9 @@ import re
 import shutil
 import signal
 import ssl
-import subprocess
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, main, raftctl, stop_processes_in, until
+from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main, raftctl, stop_processes_in, until
 
 
 def send(directory, token, path="/v1/cursors", name="n1", method="GET"):
@@ -36,16 +34,10 @@ def names(directory):
     return [item["name"] for item in json.loads(raftctl("token", "list", "-o", "json", cwd=directory).stdout)["tokens"]]
 
 
-def token_file(*users):
-    """Returns a token file in which each user's token is the user's name."""
-    return "".join(f"{user} read {hashlib.sha256(user.encode()).hexdigest()}\n" for user in users)
-
-
 class Tokens(unittest.TestCase):
     def test_a_change_on_one_machine_takes_effect_on_the_others(self):
-        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+        with Cluster(1, flags=["--tls"]) as cluster:
             early = create(cluster.dir, "early")
-            cluster.run("start")
             self.assertEqual(status(cluster.dir, early), 200)
             machines = {"n1": cluster.dir}
             for number in (2, 3):
@@ -68,7 +60,6 @@ class Tokens(unittest.TestCase):
                 raftctl("token", "revoke", "early", cwd=machines["n3"])
                 self.assertEqual(statuses(early), [401] * 3)
                 self.assertRaises((http.client.IncompleteRead, OSError), stream.read)
-            self.assertIn("early", (cluster.dir / "tls/tokens").read_text())
 
             # A machine without a cluster directory needs an endpoint and the permission admin.
             endpoint = re.search(r'client = "(.*?)"', (cluster.dir / "cluster.toml").read_text())[1]
@@ -82,7 +73,7 @@ class Tokens(unittest.TestCase):
             self.assertTrue(json.loads(revoked)["revoked"])
             self.assertEqual(statuses(alice), [401] * 3)
 
-            # Without a leader, neither the gateway nor raftctl returns to the outdated file.
+            # Without a leader, raftctl changes no token, and a gateway that has just started accepts none.
             for directory in machines.values():
                 raftctl("stop", cwd=directory)
             cluster.run("token", "create", "late", "--permissions", "read", check=3)
@@ -90,40 +81,18 @@ class Tokens(unittest.TestCase):
             cluster.run("start", "--wait", "ready")
             self.assertEqual(status(cluster.dir, early, "/v1/status"), 503)
 
-    def test_revoking_a_token_of_the_file_on_a_full_disk_keeps_the_others(self):
+    def test_a_token_can_be_revoked_on_a_full_disk(self):
         with Cluster(1, flags=["--tls"]) as cluster:
-            file = cluster.dir / "tls/tokens"
-            file.write_text(token_file("alice", "bob"))
-            self.assertEqual(status(cluster.dir, "alice"), 200)
+            tokens = [create(cluster.dir, user) for user in ("alice", "bob")]
             cluster.configure("n1", "log", disk_free_min="1TiB")
             cluster.signal("n1", signal.SIGHUP)
             until(lambda: "disk_full" in cluster.run("why", "-o", "json", check=False).stdout, "the disk is full")
-            self.assertIn("moved 1 token (bob)", cluster.run("token", "revoke", "alice").stderr)
-            self.assertIn("has no new tokens", cluster.run("token", "import").stdout)
-            file.write_text(token_file("alice", "bob"))
-            self.assertEqual([status(cluster.dir, user) for user in ("alice", "bob")], [401, 200])
-            self.assertIn("token_file_ignored", (cluster.dir / "n1/raftgate.log").read_text())
-            self.assertIn("is valid again", cluster.run("token", "import").stderr)
-            file.write_text(token_file("carol") + token_file("other").replace("other", "bob"))
-            cluster.run("token", "import", check=7)
-            self.assertEqual(names(cluster.dir), ["alice", "bob"])
+            cluster.run("token", "revoke", "alice")
+            self.assertEqual([status(cluster.dir, token) for token in tokens], [401, 200])
+            self.assertEqual(names(cluster.dir), ["bob"])
             cluster.run("stop")
-            self.assertIn("1 gateway, 0 stored groups, 2 tokens", cluster.run("debug", "state", "n1").stdout)
+            self.assertIn("1 gateway, 0 stored groups, 1 token", cluster.run("debug", "state", "n1").stdout)
             cluster.run("fsck")
-
-    def test_an_import_is_split_into_commands_and_stops_at_the_limit(self):
-        with Cluster(1, start=False, flags=["--tls"]) as cluster:
-            cluster.configure("n1", "raft", batch_bytes_max="256KiB")
-            users = [f"{number:064}" for number in range(10_000)]
-            (cluster.dir / "tls/tokens").write_text(token_file(*users))
-            cluster.run("start")
-            self.assertIn("raftctl token import", cluster.run("token", "revoke", users[0], check=7).stderr)
-            self.assertEqual(json.loads(cluster.run("token", "import", "-o", "json").stdout)["imported"], len(users))
-            self.assertEqual(status(cluster.dir, users[-1]), 200)
-            refused = cluster.run("token", "create", "x", "--permissions", "read", check=7)
-            self.assertIn("limit is 10000", refused.stderr)
-            cluster.run("token", "revoke", users[-1])
-            self.assertEqual(status(cluster.dir, users[-1]), 401)
 
     def test_a_paused_gateway_does_not_reject_a_new_token(self):
         """With this --timeout, raftctl also gives up on its first attempt and has to repeat the request."""
@@ -153,35 +122,7 @@ class Tokens(unittest.TestCase):
                 until(lambda: status(directory, token, "/v1/records?stale", "n2") == 503, "the token stops working")
                 self.assertRaises((http.client.IncompleteRead, ConnectionError, ssl.SSLError), stream.read)
 
-    def test_below_level_3_the_file_is_edited(self):
-        with Cluster(1, start=False) as cluster:
-            shutil.rmtree(cluster.dir)
-            cluster.dir.mkdir()
-            golden = ROOT / "tests/support/golden/cluster-0.2.0.tar.zst"
-            subprocess.run(["tar", "-C", cluster.dir, "--zstd", "-xf", golden], check=True)
-            toml, ports = cluster.dir / "cluster.toml", iter(range(BASE_PORT, BASE_PORT + 9))
-            toml.write_text(re.sub(r"(?<=127.0.0.1:)\d+", lambda _: str(next(ports)), toml.read_text()))
-            cluster.run("tls", "init")
-            cluster.run("start")
-            done = cluster.run("token", "create", "alice", "--permissions", "read")
-            self.assertIn("below feature level 3, so this command changed only the file tls/tokens", done.stderr)
-            self.assertEqual([status(cluster.dir, token) for token in (done.stdout.strip(), "wrong")], [200, 401])
-            self.assertIn("raftctl feature raise", cluster.run("token", "import", check=7).stderr)
-            cluster.run("snapshot", "save", "../old.tar")
-            self.assertNotIn("Kafka", raftctl("snapshot", "restore", "old.tar", "old", cwd=cluster.work).stderr)
-            # A cluster that was created by version 0.2.0 keeps settings which that version can read.
-            self.assertIn('\nfolder = "tls"', (cluster.dir / "n1/raftd.toml").read_text())
-            changed = cluster.run("member", "set", "n1", "--kafka", f"127.0.0.1:{BASE_PORT + 9}")
-            self.assertRegex(changed.stderr, "Kafka ports stay closed .* raftctl feature raise")
-            config = re.sub(r'(?m)^id = "\w+"', f'id = "{"1" * 32}"', toml.read_text())
-            (cluster.work / "new.toml").write_text(config)
-            restored = raftctl("snapshot", "restore", "old.tar", "kafka", "--config", "new.toml", cwd=cluster.work)
-            self.assertRegex(restored.stderr, "Kafka is unavailable until .* raftctl feature raise")
-            cluster.run("feature", "raise")
-            for token in (create(cluster.dir, "bob"), done.stdout.strip()):
-                self.assertEqual(status(cluster.dir, token), 200)
-
-    def test_a_restored_cluster_has_no_tokens_and_ignores_an_old_file(self):
+    def test_a_restored_cluster_has_no_tokens(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             cluster.run("append", "one")
             token = create(cluster.dir, "alice")
@@ -194,9 +135,8 @@ class Tokens(unittest.TestCase):
                 self.assertNotIn("Kafka", printed)
                 directory = cluster.work / "new"
                 raftctl("tls", "init", cwd=directory)
-                (directory / "tls/tokens").write_text(token_file("revoked"))
                 raftctl("start", cwd=directory)
-                self.assertEqual([status(directory, old) for old in (token, "revoked")], [401, 401])
+                self.assertEqual(status(directory, token), 401)
                 self.assertEqual(status(directory, create(directory, "bob")), 200)
                 self.assertEqual(names(directory), ["bob"])
                 raftctl("stop", cwd=directory)
@@ -204,13 +144,13 @@ class Tokens(unittest.TestCase):
 
     def test_the_signing_secret_can_come_from_a_file(self):
         with Cluster(2, start=False, gateways=2, flags=["--tls"]) as cluster:
-            token = create(cluster.dir, "alice", permissions="append")
             (cluster.dir / "n2/gateway.toml").write_text('format = 1\nsigning_secret_file = "secret"\n')
             secret = cluster.dir / "n2/secret"
             secret.write_text("short\n")
             self.assertIn("no signing secret of at least 32 bytes", cluster.run("start").stderr)
             secret.write_text("s" * 32 + "\n")
             cluster.run("start")
+            token = create(cluster.dir, "alice", permissions="append")
 
             def open_key(name):
                 with send(cluster.dir, token, "/v1/producers?name=job", name, "POST") as response:

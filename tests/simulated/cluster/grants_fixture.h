@@ -25,7 +25,6 @@ struct GrantsWorld : KafkaWorld {
     void enable_auth(int32_t number) {
         gateways[number]->process->set_principal(gateway_identity());
         gateways[number]->process->set_signing_secret("key");
-        gateways[number]->process->set_tokens(conf::Tokens());
     }
     Principal identity(const std::string& name, const std::string& permissions) const {
         return {cluster.id(), {}, parse_permissions(permissions).value(), name};

@@ -9,6 +9,7 @@
 
 #include "gateway/kafka/compression.h"
 #include "tests/simulated/cluster/kafka_fixture.h"
+#include "tests/support/token_table.h"
 
 namespace raftd::gateway::kafka {
 namespace {
@@ -30,8 +31,9 @@ struct SimKafka : testing::Test, KafkaWorld {
         for (const std::string& name : names)
             tokens.push_back({name, *parse_permissions(name), conf::hash_token(name)});
         gateways[0]->process->set_principal({.cluster = {}, .permissions = of_gateway, .name = "gate"});
-        gateways[0]->process->set_tokens(tokens);
+        gateways[0]->process->set_tokens(make_token_table(++token_version, tokens));
     }
+    uint64_t token_version = 0;
     void set_rule(const std::string& pattern, uint64_t age_ms) {
         pb::Request request;
         request.mutable_change_rule()->set_pattern(pattern);

@@ -26,10 +26,8 @@ struct SimTokens : testing::TestWithParam<Protocol>, KafkaWorld {
     SimTokens() {
         for (const int32_t number : {0, 1}) enable_auth(number);
     }
-    /// Gives the gateway a token file with the secret `file`.
     void enable_auth(int32_t number) {
         gateways[number]->process->set_principal({.cluster = {}, .permissions = Permissions::all(), .name = "gate"});
-        gateways[number]->process->set_tokens(conf::Tokens{{"old", {.read = true}, conf::hash_token("file")}});
     }
     /// Returns the response to an HTTP request once its headers have arrived.
     const fakes::FakeResponse& get(int32_t number, const std::string& target, const std::string& secret) {
@@ -80,16 +78,6 @@ TEST_P(SimTokens, RevokingOrReplacingATokenClosesItsConnections) {
     }
 }
 
-TEST_P(SimTokens, FirstCommandReplacesTheFile) {
-    std::function<bool()> is_open;
-    ASSERT_EQ(log_in(0, "file", &is_open), Login::accepted);
-    administer(revoke_token("old"));
-    EXPECT_FALSE(is_open());
-    enable_auth(0);  // the file is written again
-    EXPECT_EQ(log_in(0, "file"), Login::rejected);
-    EXPECT_NE(gateways[0]->log.find("token_file_ignored"), std::string::npos);
-}
-
 // A Kafka client gives up after an authentication error, so a gateway that lags must never reject a new token.
 TEST_P(SimTokens, ANewTokenIsNeverRejected) {
     cut_off(1, true);
@@ -125,21 +113,21 @@ TEST_P(SimTokens, WithoutALeaderOnlyStatusAndLocalReadsUseTheLastTable) {
     EXPECT_EQ(log_in(1, "secret"), Login::rejected);
 }
 
-// A gateway that has just started cannot know that the tokens in its file have been revoked.
-TEST_P(SimTokens, ARestartDoesNotReviveTheFile) {
+// A gateway that has just started has no tokens, and cannot tell whether a token is valid.
+TEST_P(SimTokens, ARestartedGatewayWaitsForTheTable) {
     administer(put_token("alice", "secret"));
     cut_off(1, true);
     gateways[1].reset();
     gateways[1].emplace(*this, 1, ++starts, timeout);
     enable_auth(1);
-    EXPECT_EQ(log_in(1, "file"), Login::must_retry);
-    EXPECT_EQ(get(1, "/v1/status", "file").status, 503);
+    EXPECT_EQ(log_in(1, "secret"), Login::must_retry);
+    EXPECT_EQ(get(1, "/v1/status", "secret").status, 503);
     cut_off(1, false);
     gateways[1].reset();
     gateways[1].emplace(*this, 1, ++starts, timeout);
     enable_auth(1);
     EXPECT_EQ(get(1, "/v1/cursors", "secret").status, 200) << "the first request waits for the table";
-    EXPECT_EQ(log_in(1, "file"), Login::rejected);
+    EXPECT_EQ(log_in(1, "wrong"), Login::rejected);
 }
 
 INSTANTIATE_TEST_SUITE_P(, SimTokens, testing::Values(Protocol::http, Protocol::kafka),

@@ -233,7 +233,7 @@ TEST(LoadNodeSettings, ReportsMissingFile) {
     EXPECT_EQ(read_text_file("/tmp").error().code, Errc::io);
 }
 
-// A gateway rereads its token file after every change and serves no requests during the read.
+// A gateway rereads its signing secret after every change and serves no requests during the read.
 TEST(ReadTextFile, RejectsFilesOverSizeLimit) {
     std::string path = (std::filesystem::temp_directory_path() / "raftd-text-XXXXXX").string();
     ::close(::mkstemp(path.data()));

@@ -117,10 +117,10 @@ TEST_F(GatewayState, ContentsBelongToOneClusterAndSurviveTheStore) {
     EXPECT_FALSE(daemon::State::load({}, saved));
 
     const ClusterId restored{2, 2};
-    EXPECT_EQ(state.gateways().contents(restored).ShortDebugString(), "tokens { version: 1 }");
+    EXPECT_EQ(state.gateways().contents(restored).ShortDebugString(), "");
     apply("change_gateway { id: 7 }", restored);
     EXPECT_EQ(state.gateways().contents(restored).table().gateways_size(), 1);
-    EXPECT_EQ(state.gateways().contents(restored).tokens().ShortDebugString(), "version: 1") << "files stay unused";
+    EXPECT_FALSE(state.gateways().contents(restored).has_tokens());
     EXPECT_EQ(state.gateways().contents(restored).groups_size(), 0);
 }
 

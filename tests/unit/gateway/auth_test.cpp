@@ -1,4 +1,5 @@
 // Tests authorization by certificate and by token. A caller never gets more permissions than the gateway has.
+#include "tests/support/token_table.h"
 #include "tests/unit/gateway/gateway_fixture.h"
 
 namespace raftd::gateway {
@@ -23,7 +24,8 @@ io::HttpRequest make_test_request(const std::string& method, const std::string& 
 
 AuthConfig make_auth_config(const char* gateway_permissions, const char* token_permissions = "read") {
     AuthConfig auth{{kClusterId, {}, *parse_permissions(gateway_permissions), "n1"}};
-    auth.tokens.set_file(conf::Tokens{{"alice", *parse_permissions(token_permissions), conf::hash_token(kToken)}});
+    auth.tokens.set_table(
+        make_token_table(1, {{"alice", *parse_permissions(token_permissions), conf::hash_token(kToken)}}));
     return auth;
 }
 
@@ -149,12 +151,14 @@ TEST(Authorization, CrossOriginPageCannotUseCertificate) {
 struct GatewayAuth : GatewayTest {
     GatewayAuth() {
         gateway->set_principal({kClusterId, {}, {.read = true, .append = true}, "n1"});
-        gateway->set_tokens(tokens);
+        set_tokens(tokens);
     }
+    void set_tokens(const conf::Tokens& valid) { gateway->set_tokens(make_token_table(++version, valid)); }
     io::HttpId get_with_token(const std::string& target) {
         return http.send_request("GET", target, {}, {{"authorization", "Bearer " + kToken}});
     }
     const conf::Tokens tokens{{"alice", {.read = true}, conf::hash_token(kToken)}};
+    uint64_t version = 0;
 };
 
 TEST_F(GatewayAuth, UnauthenticatedRequestGetsChallenge) {
@@ -168,9 +172,9 @@ TEST_F(GatewayAuth, UnauthenticatedRequestGetsChallenge) {
 TEST_F(GatewayAuth, RevokedTokenClosesItsStreams) {
     const io::HttpId stream = get_with_token("/v1/records?from=first&follow");
     ASSERT_TRUE(run_until([&] { return response(stream).begun; }));
-    gateway->set_tokens(tokens);
+    set_tokens(tokens);
     EXPECT_FALSE(response(stream).is_finished());
-    gateway->set_tokens(conf::Tokens());
+    set_tokens(conf::Tokens());
     EXPECT_TRUE(response(stream).aborted);
     EXPECT_EQ(wait_for_response(get_with_token("/v1/cursors")).status, 401);
 }
@@ -179,23 +183,12 @@ TEST_F(GatewayAuth, ReplacedTokenClosesItsStreams) {
     const conf::Tokens other_secret{{"alice", {.read = true}, conf::hash_token("raftd_other")}};
     const conf::Tokens other_permissions{{"alice", {.append = true}, conf::hash_token(kToken)}};
     for (const conf::Tokens& replacement : {other_secret, other_permissions}) {
-        gateway->set_tokens(tokens);
+        set_tokens(tokens);
         const io::HttpId stream = get_with_token("/v1/records?from=first&follow");
         ASSERT_TRUE(run_until([&] { return response(stream).begun; }));
-        gateway->set_tokens(replacement);
+        set_tokens(replacement);
         EXPECT_TRUE(response(stream).aborted);
     }
-}
-
-// A partly written token file does not show that any token was revoked.
-TEST_F(GatewayAuth, UnreadableTokenFileRejectsOnlyNewRequests) {
-    const io::HttpId stream = get_with_token("/v1/records?from=first&follow");
-    ASSERT_TRUE(run_until([&] { return response(stream).begun; }));
-    gateway->set_tokens(error(Errc::bad_input, "line 2 is incomplete"));
-    EXPECT_FALSE(response(stream).is_finished());
-    const auto& refused = wait_for_response(get_with_token("/v1/cursors"));
-    EXPECT_EQ(refused.status, 503);
-    EXPECT_EQ(refused.header("Retry-After"), "1");
 }
 
 }  // namespace
