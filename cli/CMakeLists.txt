@@ -119,7 +119,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
          raftd_bootstrap raftd_proto fmt::fmt OpenSSL::Crypto)
 target_link_libraries(raftd_cli PRIVATE CLI11::CLI11 PkgConfig::ZSTD)
 target_compile_options(raftd_cli PRIVATE ${RAFTD_COLD_OPTIONS})
-target_compile_definitions(raftd_cli PRIVATE RAFTD_VERSION="${PROJECT_VERSION}")
+target_compile_definitions(raftd_cli PRIVATE RAFTD_VERSION="${RAFTD_VERSION}")
 
 # These files are outside the unity batches, which keeps libcurl's macros out of other files. raftctl needs only the
 # headers of libcurl, because it loads the library on first use.

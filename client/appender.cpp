@@ -644,7 +644,6 @@ bool Appender::can_combine(const Pending& pending, const EncodedBatch& first) co
     const EncodedBatch& batch = pending.batch;
     const TopicId topic = pending.lookup ? pending.lookup->id : batch.topic_id;
     if (topic != first.topic_id || batch.topic != first.topic) return false;
-    // Below feature level 2, a batch with metadata is refused, and other batches must not share that outcome.
     if (batch.has_metadata != first.has_metadata || batch.has_producer_times) return false;
     return pending.state == State::queued && !pending.was_sent && !batch.is_conditional() && !batch.series &&
            batch.record_bytes_max <= pool_.lowest_limits().record_bytes_max;

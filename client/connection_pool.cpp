@@ -13,7 +13,6 @@ namespace raftd::client {
 namespace {
 
 constexpr uint32_t kMagic = 0x52414654;
-constexpr uint32_t kVersionMin = 1;
 constexpr uint32_t kPingStream = UINT32_MAX;
 constexpr Duration kSilenceTimeoutMin = milliseconds(250);  // tolerates a busy machine
 constexpr uint32_t kFailFastRefusals = 3;                   // per endpoint, before fail_fast gives up
@@ -150,8 +149,8 @@ void ConnectionPool::mark_rejected(Link& link, Errc code, std::string descriptio
 void ConnectionPool::send_hello(Link& link) {
     pb::Hello hello;
     hello.set_magic(kMagic);
-    hello.set_version_min(kVersionMin);
-    hello.set_version_max(proto::kClientProtocolVersion);
+    hello.set_version_min(proto::kProtocolVersion);
+    hello.set_version_max(proto::kProtocolVersion);
     if (cluster_) {
         hello.mutable_cluster_id()->set_high(cluster_->high);
         hello.mutable_cluster_id()->set_low(cluster_->low);
@@ -191,8 +190,8 @@ bool ConnectionPool::watch_pinged() {
 void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) {
     pb::HelloAccept accept;
     ByteView message = proto::extract_message(payload);
-    if (!accept.ParseFromArray(message.data(), static_cast<int>(message.size())) || accept.version() < kVersionMin ||
-        accept.version() > proto::kClientProtocolVersion)
+    if (!accept.ParseFromArray(message.data(), static_cast<int>(message.size())) ||
+        accept.version() != proto::kProtocolVersion)
         return fail(link, now, Errc::failed, "sent an invalid handshake response");
     ClusterId cluster_id = decode_cluster_id(accept.cluster_id());
     if (cluster_ && cluster_id != *cluster_)
@@ -207,7 +206,6 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
         link.due_lsn = commit_lsn_;
     }
     link.state = State::ready;
-    link.supports_topics = accept.version() == proto::kClientProtocolVersion;
     link.stale_pongs = 0;
     link.id = NodeId{accept.node_id()};
     link.name = accept.name();
@@ -222,7 +220,7 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
         leader_term_ = std::max(leader_term_, accept.leader_term());
     }
     if (accept.record_bytes_max() != 0) {
-        // Only the leader enforces its limits. Another member may not have applied the feature level that raises them.
+        // Only the leader enforces its limits. Another member may have other settings.
         if (const Link* leader = ready_leader(); leader == nullptr || leader->id == link.id)
             limits_ = {accept.record_bytes_max(), accept.batch_bytes_max()};
         lowest_limits_ = {std::min<uint64_t>(lowest_limits_.record_bytes_max, accept.record_bytes_max()),
@@ -294,6 +292,9 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
                                  reject.message().empty() ? "did not report its cluster ID" : reject.message());
         case pb::HelloReject::TLS_REQUIRED: return mark_rejected(link, Errc::denied, reject.message());
         case pb::HelloReject::VERSION:
+            if (reject.version() < proto::kProtocolVersion)
+                return mark_rejected(link, Errc::too_new,
+                                     "runs version 0.3.0 or earlier, which this client does not support");
             return mark_rejected(link, Errc::too_new, "refused the handshake: the client " + reject.message());
         case pb::HelloReject::WRONG_NODE:
             link.id = NodeId{};

@@ -69,7 +69,6 @@ public:
         Instant pinged_at = kDistantPast;
         Pong pong;                                // the latest on this connection
         uint64_t due_lsn = 0;                     // the commit LSN that the next pong must report
-        bool supports_topics = false;             // according to the protocol version in the handshake
         Duration requested_timeout = kNoTimeout;  // shortest timeout passed to watch() in this turn
         Duration silence_timeout = kNoTimeout;    // the same value from the previous turn
         uint32_t stale_pongs = 0;                 // consecutive ping responses of a member that receives no entries

@@ -23,12 +23,6 @@ bool is_from_leader(const pb::Response& response) {
            response.has_gateway_lease() || response.has_gateways() || response.has_tokens();
 }
 
-/// Returns true if the serialized `request` has a precondition that a leader issued to the caller, as in a gateway.
-bool has_issued_precondition(const std::string& request) {
-    pb::Request parsed;
-    return parsed.ParseFromString(request) && parsed.precondition().term() != 0;
-}
-
 /// Returns bytes that set the precondition of the serialized request that they are appended to.
 std::string encode_precondition(const pb::Precondition& precondition) {
     pb::Request request;
@@ -36,22 +30,10 @@ std::string encode_precondition(const pb::Precondition& precondition) {
     return request.SerializeAsString();
 }
 
-/// Fills in the lag that follows from the extent of the log, because a leader of version 0.1.0 reports no lag.
-void derive_lag(pb::RetentionInfo& log) {
-    for (pb::CursorInfo& cursor : *log.mutable_cursors()) {
-        if (cursor.topic() != 0 || !cursor.topic_name().empty()) continue;  // topics may outlive the log
-        cursor.set_lag_records(log.last_lsn() + 1 - std::min(cursor.lsn(), log.last_lsn() + 1));
-        cursor.set_is_trimmed(cursor.lsn() < log.first_lsn());
-        if (cursor.lag_records() == 0) cursor.set_lag_ms(0);
-    }
-}
-
 }  // namespace
 
 void set_expected_position(pb::Request& request, Position expected) {
-    pb::CursorChange change = request.change_cursor();
-    change.set_expected_lsn(raw(expected));
-    *request.mutable_change_cursor_if() = std::move(change);
+    request.mutable_change_cursor()->set_expected_lsn(raw(expected));
 }
 
 std::string open_producer_request(std::string_view name, uint64_t id, uint32_t epoch) {
@@ -120,8 +102,7 @@ void LeaderCall::start(std::string request, bool accept_any) {
 
 void LeaderCall::record_lost_attempt() {
     ++lost_attempts_;
-    // A trim of a topic and an erasure need no precondition, so even their first attempt can take effect.
-    is_in_doubt_ |= has_precondition_ || (properties_.needs_topic_retention && !properties_.needs_precondition);
+    is_in_doubt_ |= has_precondition_ || properties_.is_unknown_if_lost;
 }
 
 /// Prepares the next attempt with the leader's new precondition. Fails instead if a lost attempt may have
@@ -181,18 +162,6 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     if (response.has_error()) {
         const pb::Error& wire_error = response.error();
         failure = raftd::decode_error(wire_error);
-        // Version 0.1.0 rejects topic requests as unknown.
-        if (properties_.needs_topics && failure->code == Errc::bad_input && !link.supports_topics)
-            failure = error(Errc::conflict, Reason::feature_level, "the leader's version does not support topics",
-                            "upgrade all members, then run raftctl feature raise");
-        // Version 0.2.0 does the same with these requests, before it issues a precondition. Their arguments are valid.
-        if (properties_.needs_topic_retention && failure->code == Errc::bad_input && !has_precondition_ &&
-            !has_issued_precondition(request_)) {
-            failure = error(Errc::conflict, Reason::feature_level,
-                            "the leader's version does not support retention rules, trims of one topic or erasure",
-                            "upgrade all members, then run raftctl feature raise");
-            encode_error(*failure, *parsed_response->mutable_error());
-        }
         // The leader stepped down with the request in its log, so the request may still take effect.
         if (failure->code == Errc::unknown) record_lost_attempt();
         // Waiting does not free a cursor slot, but a lost attempt may still create the cursor.
@@ -209,7 +178,6 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     response_.emplace().error = std::move(failure);
     response_->message = parsed_response;
     response_->responder = link.id;
-    if (response.has_retained()) derive_lag(*parsed_response->mutable_retained());
     if (response.has_retained()) response_->retention = {parsed_response, &response.retained()};
     if (!response.has_producer()) return;
     const pb::ProducerResponse& producer = response.producer();

@@ -35,7 +35,7 @@ struct LeaderResponse {
 SequenceStatus resolve_sequence(const LeaderResponse& response, uint64_t sequence);
 
 /// Turns the cursor change in `request` into a compare-and-set. An `expected` LSN of 0 means that the cursor must
-/// not exist. A leader of version 0.1.0 rejects the resulting request instead of ignoring the condition.
+/// not exist.
 void set_expected_position(pb::Request& request, Position expected);
 /// Returns a serialized request that opens the producer called `name`, or reopens producer `id` at `epoch`.
 std::string open_producer_request(std::string_view name, uint64_t id, uint32_t epoch);

@@ -26,8 +26,7 @@ struct Start {
     Lsn accepted_loss{};  // see TailOptions::accepted_loss
 };
 
-/// Implements Client::locate(). For a pattern, fails unless the cluster supports patterns. Call this before changing
-/// the cursor of a pattern, because version 0.2.0 would ignore the pattern.
+/// Implements Client::locate().
 Result<Start> find_start(Client& client, const Location& location, const Scope& scope);
 
 /// The result of find_record().

@@ -286,7 +286,7 @@ Result<void> Client::advance_cursor(std::string_view name, Location next, std::o
 Result<void> Client::delete_cursor(std::string_view name, const Scope& topic) {
     TRY_VOID(check_cursor_name(name));
     TRY(owner, resolve_scope(*this, topic));
-    if (owner.is_pattern()) TRY_VOID(impl_->read_cursor(owner, name));  // version 0.2.0 would ignore the pattern
+    if (owner.is_pattern()) TRY_VOID(impl_->read_cursor(owner, name));  // fails if the cursor has another pattern
     auto result = change_cursor(*impl_, make_cursor_change(pb::CursorChange::REMOVE, owner, name, {}), {});
     const auto scope = impl_->use_check.enter();
     // An attempt whose response was lost may have deleted the cursor.

@@ -196,8 +196,7 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
     }
     for (const TopicProgress& topic : topics()) selection.put(proto::TopicStart{topic.id, topic.next});
     params.size = static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + selection.view().size());
-    const uint64_t extras = proto::kTailCanWait | proto::kTailCompacted |
-                            (tail_options_.with_topic_names ? proto::kTailTopicNames : 0) |
+    const uint64_t extras = (tail_options_.with_topic_names ? proto::kTailTopicNames : 0) |
                             (tail_options_.by_record_time ? proto::kTailRecordTime : 0);
     request.put(proto::TailOpenWithOptions{params, extras});
     request.put_bytes(selection.view());
@@ -377,14 +376,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
                          name + " cannot confirm that it is at most " + std::to_string(tail_options_.max_lag_ms) +
                              " ms behind: it is lagging, or no leader responded in time");
         case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tail streams");
-        case TailCode::bad_request:
-            if (!scope().is_pattern()) return finish(error(Errc::bad_input, name + " refused the request"));
-            return finish(error(Errc::conflict, Reason::feature_level, name + " is too old to read a pattern",
-                                "upgrade all members, and then run raftctl feature raise"));
-        case TailCode::feature_level:
-            return finish(error(Errc::conflict, Reason::feature_level,
-                                "reading a pattern needs feature level 3, but the cluster is at a lower level",
-                                "raftctl feature raise"));
+        case TailCode::bad_request: return finish(error(Errc::bad_input, name + " refused the request"));
         case TailCode::denied:
             return finish(
                 error(Errc::denied,

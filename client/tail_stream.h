@@ -64,7 +64,7 @@ public:
     /// Returns true if no more records will arrive and all received records were consumed.
     bool has_ended() const { return is_finished() && buffer_.frames.empty(); }
     /// Returns the error that ended the tail early, if any: not_found (trimmed, beyond the end or
-    /// Reason::no_topic), conflict (Reason::feature_level), unreachable, unavailable, damaged, bad_input, or an error
+    /// Reason::no_topic), unreachable, unavailable, damaged, bad_input, or an error
     /// from TopicResolver::look_up().
     const std::optional<Error>& failure() const { return failure_; }
     /// After a not_found failure, returns the first position of the scope (trimmed) or its last position (beyond the

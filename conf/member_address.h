@@ -1,5 +1,5 @@
 // The rule for the addresses that a member publishes. Other members and clients connect to these addresses, so each one
-// must identify a single machine. The rule applies only to new addresses, because earlier versions accepted any.
+// must identify a single machine.
 #pragma once
 
 #include <string>

@@ -8,7 +8,6 @@
 #include <string>
 #include <vector>
 
-#include "base/features.h"
 #include "raftd/instant.h"
 #include "raftd/types.h"
 
@@ -18,19 +17,15 @@ namespace raftd::conf {
 struct RaftSettings {
     Duration heartbeat_interval = milliseconds(100);
     Duration election_timeout = seconds(1);
-    uint64_t batch_bytes_max = 4u << 20;  // read this with batch_bytes_at()
+    uint64_t batch_bytes_max = 4u << 20;
     uint64_t in_flight_bytes_max = 16u << 20;
     Duration clock_skew_max = seconds(10);
     bool has_batch_bytes_max = false;  // the file sets batch_bytes_max
 
-    /// Returns the limit on batches at `feature_level`. Below level 3, the default is that of version 0.2.0, so that
-    /// all members of a cluster that is being upgraded agree.
-    uint64_t batch_bytes_at(uint32_t feature_level) const {
-        if (has_batch_bytes_max || feature_level >= kLargeBatchesFeatureLevel) return batch_bytes_max;
-        return std::min<uint64_t>(batch_bytes_max, 1u << 20);
-    }
     /// Returns the target size of a replication message, which a single entry may exceed.
-    uint64_t message_bytes() const { return batch_bytes_at(1); }
+    uint64_t message_bytes() const {
+        return has_batch_bytes_max ? batch_bytes_max : std::min<uint64_t>(batch_bytes_max, 1u << 20);
+    }
 };
 /// The `[log]` section of raftd.toml: sizes and disk space limits of the write-ahead log.
 struct LogSettings {

@@ -37,9 +37,7 @@ constexpr Setting kTable[] = {
      60 * kSecond, "", false,
      "how long the leader can be silent before an election starts; at least 3 heartbeat intervals"},
     {"raft", "batch_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.raft.batch_bytes_max; }}, 4 * kKiB,
-     16 * kMiB, "", false,
-     "maximum size of a batch that a client can append; a single record can be larger; below feature level 3, the "
-     "default is 1MiB"},
+     16 * kMiB, "", false, "maximum size of a batch that a client can append; a single record can be larger"},
     {"raft", "in_flight_bytes_max", BytesField{[](S& s) -> uint64_t& { return s.raft.in_flight_bytes_max; }}, 64 * kKiB,
      kGiB, "", false, "maximum amount of unacknowledged data sent to one follower"},
     {"raft", "clock_skew_max", DurationField{[](S& s) -> Duration& { return s.raft.clock_skew_max; }}, kMs,

@@ -22,7 +22,7 @@ constexpr Unit kDurationUnits[] = {{"us", 1'000},         {"ms", 1'000'000},    
                                    {"m", 60'000'000'000}, {"h", 3'600'000'000'000}, {"d", 86'400'000'000'000}};
 constexpr Unit kSizeUnits[] = {
     {"", 1}, {"KiB", 1ull << 10}, {"MiB", 1ull << 20}, {"GiB", 1ull << 30}, {"TiB", 1ull << 40}};
-// These units are accepted but never written, because older versions cannot read them.
+// These units are accepted but never written.
 constexpr Unit kDurationInputUnits[] = {{"w", 7 * 86'400'000'000'000}, {"y", 365 * 86'400'000'000'000}};
 constexpr Unit kSizeInputUnits[] = {{"B", 1},          {"kB", 1'000},         {"KB", 1'000},
                                     {"MB", 1'000'000}, {"GB", 1'000'000'000}, {"TB", 1'000'000'000'000}};

@@ -130,7 +130,7 @@ void Node::Impl::activate_config() {
     context.config_index = config.index;
     peers.update_members();
     follower_latencies.retain_only(context.members);
-    clients.broadcast_cluster_info(replica.core().leader(), applier.state().feature_level());
+    clients.broadcast_cluster_info(replica.core().leader());
     context.log(LogLevel::info, "configuration")("index", raw(config.index))("joint", config.membership.is_joint())(
         "members", config.infos.size());
 }
@@ -142,7 +142,7 @@ void Node::Impl::update_leader() {
     if (leader == NodeId{} || (leader == context.leader && term == context.leader_term)) return;
     context.leader = leader;
     context.leader_term = term;
-    clients.broadcast_cluster_info(leader, applier.state().feature_level());
+    clients.broadcast_cluster_info(leader);
 }
 
 void Node::Impl::update_alarms() {

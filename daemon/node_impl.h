@@ -72,7 +72,7 @@ struct Node::Impl {
                          clients,
                          {status_requests, member_requests, producers, feature_requests, fault_requests,
                           retention_requests, snapshot_requests, verify_requests, backup_requests, topics, gateways}};
-    ClientDispatcher dispatcher{context, replica, applier.state(), clients, appends, tails, router};
+    ClientDispatcher dispatcher{context, replica, clients, appends, tails, router};
     Shutdown shutdown{context, replica, peers, pump, appends};
     bool closing = false, stopped = false;
     std::map<NodeId, bool> peer_may_lead;

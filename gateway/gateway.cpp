@@ -133,7 +133,6 @@ std::vector<std::string> Gateway::alarms() const {
 view::GatewayHealth Gateway::health() const {
     view::GatewayHealth result{.alarms = alarms(), .registration = view::kRegistrationPending};
     if (registration_.state() == Registration::State::live) result.registration = view::kRegistrationLive;
-    if (registration_.state() == Registration::State::unsupported) result.registration = view::kRegistrationUnsupported;
     for (const conf::KafkaListenerSettings& listener : settings_.kafka)
         if (listener.name == conf::kDefaultListener) result.kafka = listener.listen;
     return result;

@@ -66,4 +66,4 @@ raftd_add_program(raftsim LINK raftd_sim raftd_argument_parser)
 execute_process(COMMAND git -C ${PROJECT_SOURCE_DIR} rev-parse --short=10 HEAD
                 OUTPUT_VARIABLE revision OUTPUT_STRIP_TRAILING_WHITESPACE ERROR_QUIET)
 set_source_files_properties(revision.cpp PROPERTIES SKIP_PRECOMPILE_HEADERS ON
-    COMPILE_DEFINITIONS "RAFTD_REVISION=\"${revision}\";RAFTD_VERSION=\"${PROJECT_VERSION}\"")
+    COMPILE_DEFINITIONS "RAFTD_REVISION=\"${revision}\";RAFTD_VERSION=\"${RAFTD_VERSION}\"")

@@ -33,17 +33,17 @@ constexpr size_t kNameHashDigits = 32;
 constexpr std::string_view kKeptInfix = ".kept";
 
 /// Writes the skippable frame with the topic rows, if there are any, and returns the records of their blocks.
-Result<std::vector<TopicBlockRecord>> write_topic_blocks(std::deque<TimedRow>& rows, size_t row_bytes,
+Result<std::vector<TopicBlockRecord>> write_topic_blocks(std::deque<TimedRow>& rows,
                                                          const std::function<Result<void>(ByteView)>& write) {
     std::vector<TopicBlockRecord> blocks;
     if (rows.empty()) return blocks;
     std::sort(rows.begin(), rows.end());
-    const uint32_t frame_header[] = {kSkippableMagic, static_cast<uint32_t>(rows.size() * row_bytes)};
+    const uint32_t frame_header[] = {kSkippableMagic, static_cast<uint32_t>(rows.size() * sizeof(TimedRow))};
     TRY_VOID(write(std::as_bytes(std::span(frame_header))));
     for (size_t next = 0; next < rows.size();) {
         ByteWriter block;
         for (const size_t end = std::min(rows.size(), next + kTopicRowsPerBlock); next < end; ++next)
-            block.put_bytes(std::as_bytes(std::span(&rows[next], 1)).first(row_bytes));
+            block.put_bytes(std::as_bytes(std::span(&rows[next], 1)));
         blocks.push_back({rows[next - 1], checksum(block.view())});
         TRY_VOID(write(block.view()));
     }
@@ -276,13 +276,10 @@ Result<void> ArchiveWriter::write_bytes(TempFile& file, ByteView bytes) {
 }
 
 Result<void> write_archive_index(const ArchiveInfo& info, std::span<const FrameRecord> frames,
-                                 std::deque<TimedRow>& rows, bool has_times,
-                                 const std::function<Result<void>(ByteView)>& write) {
+                                 std::deque<TimedRow>& rows, const std::function<Result<void>(ByteView)>& write) {
     const uint64_t frames_bytes = frames.back().offset + frames.back().compressed_bytes;
-    const uint64_t log_magic = has_times ? kTimedArchiveMagic : kTopicArchiveMagic;
-    const uint64_t topic_magic = info.kind == ArchiveKind::kept ? kKeptArchiveMagic : log_magic;
-    const uint64_t magic = rows.empty() ? kArchiveMagic : topic_magic;
-    TRY(blocks, write_topic_blocks(rows, stored_row_bytes(has_row_times(magic)), write));
+    const uint64_t magic = info.kind == ArchiveKind::kept ? kKeptArchiveMagic : kArchiveMagic;
+    TRY(blocks, write_topic_blocks(rows, write));
     ByteWriter index;
     index.put(ArchiveHeader{magic, info.before, info.end, info.content_bytes, frames_bytes, info.hash,
                             static_cast<uint32_t>(frames.size()), static_cast<uint32_t>(rows.size())});
@@ -306,7 +303,7 @@ Result<ArchiveInfo> ArchiveWriter::finish(io::Files& files) {
     if (!frame_.empty()) TRY_VOID(write_frame(file, {}));
     ArchiveInfo info{before_, end_, content_bytes_, 0, std::bit_cast<ContentHash>(encoder_->hasher.finish()), kind_};
     const auto write = [&](ByteView bytes) { return write_bytes(file, bytes); };
-    TRY_VOID(write_archive_index(info, frame_records_, topic_rows_, has_row_times_, write));
+    TRY_VOID(write_archive_index(info, frame_records_, topic_rows_, write));
     TRY_VOID(encoder_->output.flush(file, file_bytes_ - encoder_->output.bytes(), true));
     info.file_bytes = file_bytes_;
     TRY_VOID(file.sync());

@@ -84,19 +84,14 @@ bool contains_archive(const std::vector<ArchiveInfo>& archives, const ArchiveInf
 std::span<const ArchiveInfo> find_overlapping(std::span<const ArchiveInfo> archives, Index first, Index last);
 
 // --- File layout: data frames, then one skippable frame with the header, the frame records and the footer.
-// An archive that contains topics has format 2. Its sorted TopicRows are in another skippable frame after the data
-// frames, and one TopicBlockRecord per block of rows follows the frame records. Format 4 has TimedRows instead.
-// A kept file has the layout of format 4, and is format 3.
+// If the archive contains topics, its sorted TimedRows are in another skippable frame after the data frames, and one
+// TopicBlockRecord per block of rows follows the frame records. A kept file has the same layout and its own magic.
 
 /// The first of zstd's 16 magic numbers for skippable frames. The size of the frame's content follows it.
 inline constexpr uint32_t kSkippableMagic = 0x184D2A50;
 inline constexpr uint64_t kSkippableHeaderBytes = 8;
-inline constexpr uint64_t kArchiveMagic = 0x0176'6968'6372'6172;       // "rarchiv" and format version 1
-inline constexpr uint64_t kTopicArchiveMagic = 0x0276'6968'6372'6172;  // "rarchiv" and format version 2
-inline constexpr uint64_t kKeptArchiveMagic = 0x0376'6968'6372'6172;   // "rarchiv" and format version 3
-inline constexpr uint64_t kTimedArchiveMagic = 0x0476'6968'6372'6172;  // "rarchiv" and format version 4
-/// Returns true if the topic rows of the format `magic` have times.
-constexpr bool has_row_times(uint64_t magic) { return magic >= kKeptArchiveMagic; }
+inline constexpr uint64_t kKeptArchiveMagic = 0x0376'6968'6372'6172;  // "rarchiv" and format 3
+inline constexpr uint64_t kArchiveMagic = 0x0476'6968'6372'6172;      // "rarchiv" and format 4
 inline constexpr uint64_t kTopicRowsPerBlock = 256;
 /// Returns the number of blocks that hold `rows` topic rows.
 constexpr uint64_t topic_block_count(uint64_t rows) { return (rows + kTopicRowsPerBlock - 1) / kTopicRowsPerBlock; }
@@ -156,8 +151,6 @@ public:
     /// must sync the directory before relying on the name. At least one entry must have been added. Errors:
     /// io.
     Result<ArchiveInfo> finish(io::Files& files);
-    /// Makes finish() store the times of the topic rows, which version 0.2.0 cannot read. A kept file always has them.
-    void enable_row_times() { has_row_times_ = true; }
     /// Returns the log position after the last entry added.
     const LogPoint& end() const { return end_; }
 
@@ -175,7 +168,7 @@ private:
     LogPoint before_, end_;
     int level_;
     int frame_level_ = 0;  // level_, or a faster level if the data compresses poorly
-    bool is_started_ = false, has_row_times_ = false;
+    bool is_started_ = false;
     uint64_t file_bytes_ = 0, content_bytes_ = 0;
     LogPoint frame_before_;
     std::vector<std::byte> frame_;  // uncompressed content of the unfinished frame

@@ -11,9 +11,8 @@
 namespace raftd::snapshot {
 
 /// Sorts `rows` and passes the encoded index of the archive `info` to `write`, in pieces. `frames` must not be empty.
-/// `has_times` applies only to an archive of the log. Returns the first error of `write`.
+/// Returns the first error of `write`.
 Result<void> write_archive_index(const ArchiveInfo& info, std::span<const FrameRecord> frames,
-                                 std::deque<TimedRow>& rows, bool has_times,
-                                 const std::function<Result<void>(ByteView)>& write);
+                                 std::deque<TimedRow>& rows, const std::function<Result<void>(ByteView)>& write);
 
 }  // namespace raftd::snapshot

@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/checksum.h"
 #include "base/codec.h"
+#include "base/features.h"
 #include "base/format.h"
 #include "snapshot/archive_cache.h"
 #include "snapshot/archive_index.h"
@@ -30,10 +31,9 @@ constexpr uint64_t index_bytes_for(uint64_t frames, uint64_t topic_rows) {
 constexpr uint64_t kIndexBytesMax = index_bytes_for(kArchiveFramesMax, kArchiveEntriesMax);
 
 /// Returns a checksum of `rows` that does not depend on their order or grouping.
-uint64_t sum_of_checksums(std::span<const TimedRow> rows, bool has_times) {
+uint64_t sum_of_checksums(std::span<const TimedRow> rows) {
     uint64_t sum = 0;
-    for (const TimedRow& row : rows)
-        sum += checksum(std::as_bytes(std::span(&row, 1)).first(stored_row_bytes(has_times)));
+    for (const TimedRow& row : rows) sum += checksum(std::as_bytes(std::span(&row, 1)));
     return sum;
 }
 
@@ -98,7 +98,6 @@ Result<void> ArchiveReader::scan_frames(const ArchiveInfo& expected) {
     Sha256Hasher hasher;
     info_.before = info_.end = expected.before;
     info_.kind = expected.kind;
-    intact_file_bytes_ = expected.file_bytes;
     while (info_.content_bytes < std::min(expected.content_bytes, kArchiveContentBytesMax)) {
         TRY(frame, locate_frame(info_.end));
         frames_.push_back(frame);
@@ -126,8 +125,6 @@ ArchiveReader::ArchiveReader(ArchiveReader&& other) noexcept
       topic_blocks_(std::move(other.topic_blocks_)),
       frames_bytes_(other.frames_bytes_),
       topic_row_count_(other.topic_row_count_),
-      intact_file_bytes_(other.intact_file_bytes_),
-      has_row_times_(other.has_row_times_),
       cache_(other.cache_),
       index_checksum_(other.index_checksum_),
       compressed_(std::move(other.compressed_)),
@@ -168,18 +165,19 @@ Result<ArchiveFooter> ArchiveReader::read_footer() {
     TRY_VOID(read_at(footer_offset, {reinterpret_cast<std::byte*>(&footer), sizeof footer}, "the footer"));
     if ((footer.magic_version & ~kVersionMask) != (kArchiveMagic & ~kVersionMask))
         return corruption_error(footer_offset, "invalid archive footer");
-    constexpr uint64_t kKnownMagics[] = {kArchiveMagic, kTopicArchiveMagic, kKeptArchiveMagic, kTimedArchiveMagic};
+    constexpr uint64_t kKnownMagics[] = {kArchiveMagic, kKeptArchiveMagic};
     if (std::ranges::count(kKnownMagics, footer.magic_version) != 0) return footer;
-    // A bit flip in the version must not be mistaken for a newer format.
+    // A bit flip in the version must not be mistaken for another format.
     const uint64_t format = footer.magic_version >> 56;
     for (const uint64_t known : kKnownMagics)
         if (read_index_bytes({known, footer.index_bytes, footer.checksum}))
             return corruption_error(
                 footer_offset,
                 fmt::format("the footer specifies format {}, but the checksum matches format {}", format, known >> 56));
+    if (footer.magic_version < kKeptArchiveMagic) return too_old_error(path_);
     return error_in_file(
         Errc::too_new,
-        {path_, {}, fmt::format("the archive has format {}, but this version supports only formats 1 to 4", format)});
+        {path_, {}, fmt::format("the archive has format {}, but this version supports only formats 3 and 4", format)});
 }
 
 Result<void> ArchiveReader::read_index() {
@@ -201,13 +199,10 @@ Result<void> ArchiveReader::read_index() {
     frames_bytes_ = header.frames_bytes;
     topic_row_count_ = header.topic_row_count;
     info_.kind = footer.magic_version == kKeptArchiveMagic ? ArchiveKind::kept : ArchiveKind::log;
-    intact_file_bytes_ = info_.file_bytes;
-    has_row_times_ = has_row_times(footer.magic_version);
     const bool has_topics = topic_row_count_ != 0;
-    const uint64_t rows_bytes =
-        has_topics ? kSkippableHeaderBytes + topic_row_count_ * stored_row_bytes(has_row_times_) : 0;
-    if (header.magic_version != footer.magic_version || has_topics == (footer.magic_version == kArchiveMagic) ||
-        rows_bytes > index_offset || frames_bytes_ != index_offset - rows_bytes)
+    const uint64_t rows_bytes = has_topics ? kSkippableHeaderBytes + topic_row_count_ * sizeof(TimedRow) : 0;
+    if (header.magic_version != footer.magic_version || rows_bytes > index_offset ||
+        frames_bytes_ != index_offset - rows_bytes)
         return corruption_error(index_offset + kSkippableHeaderBytes, "invalid index header");
     if (footer.index_bytes != index_bytes_for(header.frame_count, topic_row_count_))
         return corruption_error(index_offset + kSkippableHeaderBytes,
@@ -338,15 +333,12 @@ Result<ArchiveReadResult> ArchiveReader::read(const ArchiveReadRequest& request,
 
 Result<std::vector<TimedRow>> ArchiveReader::read_topic_block(size_t block) {
     const uint64_t first_row = block * kTopicRowsPerBlock;
-    const size_t row_bytes = stored_row_bytes(has_row_times_);
-    const uint64_t offset = frames_bytes_ + kSkippableHeaderBytes + first_row * row_bytes;
+    const uint64_t offset = frames_bytes_ + kSkippableHeaderBytes + first_row * sizeof(TimedRow);
     std::vector<TimedRow> rows(std::min(kTopicRowsPerBlock, topic_row_count_ - first_row));
-    std::vector<std::byte> bytes(rows.size() * row_bytes);
+    const MutableBytes bytes = std::as_writable_bytes(std::span(rows));
     TRY_VOID(read_at(offset, bytes, "the topic index"));
     if (checksum(bytes) != topic_blocks_[block].checksum)
         return corruption_error(offset, "topic index checksum mismatch");
-    for (size_t i = 0; i < rows.size(); ++i)
-        std::memcpy(static_cast<void*>(&rows[i]), &bytes[i * row_bytes], row_bytes);
     const auto is_in_archive = [this](const TopicRow& row) {
         return row.first >= info_.first() && row.first <= row.last() && row.last() <= info_.last();
     };
@@ -391,11 +383,11 @@ Result<uint64_t> ArchiveReader::verify_topic_rows() {
     if (topic_row_count_ == 0) return sum;
     uint32_t frame_header[2];
     TRY_VOID(read_at(frames_bytes_, std::as_writable_bytes(std::span(frame_header)), "the topic index"));
-    if (frame_header[0] != kSkippableMagic || frame_header[1] != topic_row_count_ * stored_row_bytes(has_row_times_))
+    if (frame_header[0] != kSkippableMagic || frame_header[1] != topic_row_count_ * sizeof(TimedRow))
         return corruption_error(frames_bytes_, "invalid skippable frame header before the topic index");
     for (size_t block = 0; block < topic_blocks_.size(); ++block) {
         TRY(rows, read_topic_block(block));
-        sum += sum_of_checksums(rows, has_row_times_);
+        sum += sum_of_checksums(rows);
     }
     return sum;
 }
@@ -426,17 +418,14 @@ Result<void> ArchiveReader::copy_with_new_index(io::Files& files, const std::str
         for (const TimedRow& row : make_topic_rows(content)) rows.push_back(row);
         TRY_VOID(write(compressed_));
     }
-    const uint64_t timed_bytes = offset + 2 * kSkippableHeaderBytes + rows.size() * sizeof(TimedRow) +
-                                 index_bytes_for(frames_.size(), rows.size());
-    TRY_VOID(write_archive_index(info_, frames_, rows, timed_bytes == intact_file_bytes_, write));
+    TRY_VOID(write_archive_index(info_, frames_, rows, write));
     if (const int err = files.sync(file.id()).error; err != 0) return file_error("cannot sync", path, err);
     return {};
 }
 
 void ContentVerifier::add(ByteView frame) {
     hasher_.add(frame);
-    const std::vector<TimedRow> rows = make_topic_rows(frame);
-    for (const bool has_times : {false, true}) topic_rows_sums_[has_times] += sum_of_checksums(rows, has_times);
+    topic_rows_sum_ += sum_of_checksums(make_topic_rows(frame));
 }
 
 Result<void> ContentVerifier::finish(ArchiveReader& reader) {
@@ -447,7 +436,7 @@ Result<void> ContentVerifier::finish(ArchiveReader& reader) {
             0, fmt::format("content hash mismatch: the SHA-256 is {}, but the index specifies {}", to_hex(hash),
                            to_hex(reader.info().hash)));
     TRY(stored_sum, reader.verify_topic_rows());
-    if (stored_sum == topic_rows_sums_[reader.has_row_times_]) return {};
+    if (stored_sum == topic_rows_sum_) return {};
     return reader.corruption_error(reader.frames_bytes_, "the topic index does not match the entries");
 }
 

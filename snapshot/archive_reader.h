@@ -88,7 +88,7 @@ public:
     /// Reads the entire archive and verifies every frame, the content hash and the topic rows. Errors: damaged, io.
     Result<void> verify();
     /// Writes the archive's frames to the file `path`, followed by a new index and new topic rows, and syncs the file.
-    /// The rows of a log's archive get times only if the original size shows that they had them. Errors: damaged, io.
+    /// Errors: damaged, io.
     Result<void> copy_with_new_index(io::Files& files, const std::string& path);
 
 private:
@@ -115,8 +115,6 @@ private:
     std::vector<FrameRecord> frames_;
     std::vector<TopicBlockRecord> topic_blocks_;
     uint64_t frames_bytes_ = 0, topic_row_count_ = 0;
-    uint64_t intact_file_bytes_ = 0;  // the size of the file with its original index
-    bool has_row_times_ = false;
     ArchiveCache* cache_ = nullptr;
     uint64_t index_checksum_ = 0;
     std::vector<std::byte> compressed_, content_;
@@ -133,7 +131,7 @@ public:
 
 private:
     Sha256Hasher hasher_;
-    std::array<uint64_t, 2> topic_rows_sums_{};  // without and with the times
+    uint64_t topic_rows_sum_ = 0;
 };
 
 /// Verifies the archive `name` in `dir`, including that the name matches the content, and returns its

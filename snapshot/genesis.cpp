@@ -11,7 +11,7 @@
 namespace raftd::snapshot {
 namespace {
 
-constexpr uint64_t kGenesisFormat = 1;
+constexpr uint64_t kGenesisFormat = 2;
 
 Error corrupt_genesis_error(std::string_view reason) {
     return error(Errc::damaged, "manifest: " + std::string(reason));
@@ -75,6 +75,7 @@ Result<Genesis> parse_genesis(std::string_view text) {
     try {
         Json json = Json::parse(text);
         uint64_t format = number_from_json<uint64_t>(json.at("format"));
+        if (format < kGenesisFormat) return too_old_error("the manifest");
         if (format != kGenesisFormat)
             return error(Errc::too_new,
                          fmt::format("the manifest has format {}, but this version supports only format {}", format,

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/entry.h"
+#include "base/features.h"
 #include "base/result.h"
 #include "raftd/configuration.h"
 #include "snapshot/archive.h"
@@ -32,7 +33,7 @@ struct Genesis {
     Lsn lsn_next{1};
     /// The saved cluster's chain value at `at`, which a restored cluster continues. 0 for a new cluster.
     uint64_t chain_before = 0;
-    uint32_t feature_level = 1;  // feature level at `at`
+    uint32_t feature_level = kFirstFeatureLevel;  // feature level at `at`
     /// The number of members that must be known before the first election, and the maximum number of members.
     /// 0 means no limit and is omitted from the encoding. The limits are part of the genesis because all
     /// members must permanently agree on them.

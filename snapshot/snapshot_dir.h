@@ -34,10 +34,10 @@ struct SnapshotManifest {
     std::string cluster_name;
     std::string genesis_name;  // file name of the genesis manifest
     uint64_t genesis_hash = 0;
-    LogPoint at;                          // log position after entry S
-    uint64_t revision = 0;                // distinguishes manifests with the same S
-    uint32_t feature_level = 1;           // feature level at S
-    std::vector<SnapshotConfig> configs;  // newest committed configurations up to S; never empty
+    LogPoint at;                                  // log position after entry S
+    uint64_t revision = 0;                        // distinguishes manifests with the same S
+    uint32_t feature_level = kFirstFeatureLevel;  // feature level at S
+    std::vector<SnapshotConfig> configs;          // newest committed configurations up to S; never empty
     std::set<NodeId> used_ids;
     StateFileInfo state;
     std::vector<ArchiveInfo> archives;  // contiguous and in log order; the last archive ends at S

@@ -12,7 +12,7 @@
 namespace raftd::snapshot {
 namespace {
 
-constexpr uint64_t kSnapshotFormat = 1;
+constexpr uint64_t kSnapshotFormat = 2;
 constexpr std::string_view kArchivesKey = "{\"archives\":";   // sorts before all other keys
 constexpr std::string_view kKeptKey = ",\"archives_kept\":";  // sorts next; omitted if there are no kept files
 
@@ -108,8 +108,6 @@ std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) 
             return "the kept files are out of order";
         kept_upto = file.last();
     }
-    if (!manifest.kept.empty() && manifest.feature_level < kTopicRetentionFeatureLevel)
-        return "the feature level does not allow kept files";
     if (manifest.configs.empty() || manifest.configs.back().index > manifest.at.index)
         return "there is no cluster configuration at the snapshot position";
     for (size_t i = 1; i < manifest.configs.size(); ++i)
@@ -172,6 +170,7 @@ Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
         const bool has_archives = kept && rest.starts_with(',');
         const Json json = has_archives ? Json::parse("{" + std::string(rest.substr(1))) : Json::parse(text);
         const auto format = number_from_json<uint64_t>(json.at("format"));
+        if (format < kSnapshotFormat) return too_old_error("the snapshot");
         if (format > kSnapshotFormat)
             return error(Errc::too_new,
                          fmt::format("the snapshot manifest has format {}, but this version supports only format {}",

@@ -40,8 +40,6 @@ struct TimedRow : TopicRow {
     uint64_t time_max_ms = UINT64_MAX;  // UINT64_MAX if unknown
 };
 static_assert(sizeof(TimedRow) == 40);
-/// Returns how many leading bytes of a TimedRow an archive stores.
-constexpr size_t stored_row_bytes(bool has_times) { return has_times ? sizeof(TimedRow) : sizeof(TopicRow); }
 
 /// Selects the records of `topic` that are at or after both `position` and the entry `from`.
 struct TopicQuery {

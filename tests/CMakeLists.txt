@@ -41,10 +41,10 @@ raftd_add_sim_test(bootstrap --profile bootstrap FAST --seeds 20 LONG --seeds 50
 raftd_add_sim_test(gateways --profile gateways FAST --seeds 2 LONG --seeds 200 START_EARLY)
 raftd_add_sim_test(quiet --profile quiet FAST --seeds 5)
 
-# The upgrade tests run newer/raftd and newer/raftctl, which imitate a future version with feature level 4. They differ
+# The upgrade tests run newer/raftd and newer/raftctl, which imitate a future version with feature level 5. They differ
 # from the real programs in one object file.
 add_library(raftd_newer_features OBJECT ${PROJECT_SOURCE_DIR}/lib/base/features.cpp)
-target_compile_definitions(raftd_newer_features PRIVATE RAFTD_FEATURE_LEVEL=4)
+target_compile_definitions(raftd_newer_features PRIVATE RAFTD_FEATURE_LEVEL=5)
 target_link_libraries(raftd_newer_features PRIVATE raftd_base)
 foreach(program raftd raftctl)
     add_executable(${program}_newer $<TARGET_OBJECTS:${program}> $<TARGET_OBJECTS:raftd_newer_features>)

@@ -77,9 +77,6 @@ private:
             if (!gateway->health) hint += std::string("; if the gateway is running, ") + check;
             const bool is_responding = gateway->health && gateway->health->failure.empty();
             if (is_responding) hint = std::string("the gateway is running; ") + check;
-            if (is_responding && gateway->health->registration.empty())
-                hint = "the gateway runs version 0.2.0 or older; upgrade it, and run raftctl restart " +
-                       gateway->member + " on its machine";
             if (has_containers()) hint = container_hint(gateway->member);
             if (gateway->row.is_standalone())
                 hint =

@@ -23,7 +23,7 @@ constexpr PublishedReason kPublishedReasons[] = {
     {Reason::no_topic, "no_topic"},
     {Reason::topic_limit, "topic_limit"},
     {Reason::rule_limit, "rule_limit"},
-    {Reason::feature_level, "feature_level"},
+    {Reason::too_old, "too_old"},
     {Reason::condition_failed, "condition_failed"},
     {Reason::fenced, "fenced"},
     {Reason::out_of_order, "out_of_order"},

@@ -134,10 +134,6 @@ void check_addresses(const ClusterView& view, const GatewayView& broker, std::ve
 
 KafkaView examine_kafka(const ClusterView& view) {
     KafkaView kafka;
-    if (find_gateway_table(view) == nullptr)
-        kafka.problems.push_back({"kafka_feature_level", "",
-                                  "the Kafka ports stay closed in upgraded gateways until the feature level is 3",
-                                  "upgrade all members, then run raftctl feature raise"});
     const std::optional<KafkaProblem> problem = check_coordinator(view);
     if (problem) kafka.problems.push_back(*problem);
     for (const GatewayView& gateway : view.gateways) {

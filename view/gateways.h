@@ -1,6 +1,6 @@
 // The gateways as part of a view of the cluster. The replicated table says which gateways are live and which are Kafka
 // brokers. cluster.toml adds the gateways that should have registered, and a health check can add what a gateway on
-// this machine knows about itself. Below feature level 3, there is no table.
+// this machine knows about itself.
 #pragma once
 
 #include <map>
@@ -17,10 +17,9 @@ namespace raftd::view {
 struct ClusterView;
 
 /// The values of GatewayHealth::registration.
-inline constexpr const char *kRegistrationLive = "live", *kRegistrationPending = "pending",
-                            *kRegistrationUnsupported = "unsupported";
+inline constexpr const char *kRegistrationLive = "live", *kRegistrationPending = "pending";
 
-/// The result of a gateway's health check. Version 0.2.0 leaves the last two fields empty.
+/// The result of a gateway's health check.
 struct GatewayHealth {
     std::string failure = {};  // empty if the gateway responds
     std::vector<std::string> alarms = {};

@@ -33,12 +33,9 @@ GroupListing::GroupListing(const std::string& name, size_t limit) : limit_(limit
     if (!name.empty()) query.set_name(std::string(kGroupCursorPrefix) + name);
 }
 
-Result<void> GroupListing::add_page(const pb::RetentionInfo& page) {
+void GroupListing::add_page(const pb::RetentionInfo& page) {
     request_.mutable_cursors()->set_page(page.next_page());
     is_complete_ = page.next_page().empty();
-    if (is_complete_ && !page.has_groups())
-        return error(Errc::conflict, Reason::feature_level, "consumer groups need feature level 3",
-                     "upgrade all members, then run raftctl feature raise");
     for (const pb::CursorInfo& cursor : page.cursors()) {
         if (!is_group_offset(cursor)) continue;
         GroupSummary& group = groups_[cursor.name().substr(kGroupCursorPrefix.size())];
@@ -52,7 +49,6 @@ Result<void> GroupListing::add_page(const pb::RetentionInfo& page) {
         group.has_coordinator = page.groups().has_coordinator();
     }
     enforce_limit();
-    return {};
 }
 
 /// A dropped name sorts after all that remain, so it never returns with incomplete totals.

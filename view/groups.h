@@ -37,8 +37,8 @@ public:
     explicit GroupListing(const std::string& name = {}, size_t limit = SIZE_MAX);
 
     const pb::Request& request() const { return request_; }
-    /// Adds the response to request(). Fails with Reason::feature_level if the cluster does not store groups.
-    Result<void> add_page(const pb::RetentionInfo& page);
+    /// Adds the response to request().
+    void add_page(const pb::RetentionInfo& page);
     bool is_complete() const { return is_complete_; }
 
     /// Returns the groups that have members or offsets, by name.

@@ -67,8 +67,7 @@ constexpr StatusGauge kStatusGauges[] = {
     {"raftd_topics", [](StatusRef s) { return to_double(s.topics()); }, "Topics in the cluster."},
 };
 
-/// Maps the key of a counter in daemon/clients/status_requests.cpp to its metric name and help text. The keys
-/// are part of the protocol, so some still have the names that their metrics had in version 0.2.0.
+/// Maps the key of a counter in daemon/clients/status_requests.cpp to its metric name and help text.
 struct CounterInfo {
     const char* key;
     const char* name;

@@ -9,6 +9,7 @@
 #include <cstdlib>
 
 #include "base/checksum.h"
+#include "base/features.h"
 #include "base/format.h"
 #include "base/uuid.h"
 #include "cli/files/files.h"
@@ -22,7 +23,7 @@ namespace raftd::cli {
 namespace {
 
 constexpr const char* kLabelName = "BACKUP";
-constexpr std::string_view kLabelMagic = "raftd backup directory ", kLabelStart = "raftd backup directory 1\ncluster ";
+constexpr std::string_view kLabelMagic = "raftd backup directory ", kLabelStart = "raftd backup directory 2\ncluster ";
 constexpr uint64_t kLabelBytesMax = 4096;
 constexpr size_t kLabelIdDigits = 32;
 
@@ -117,8 +118,11 @@ Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir) 
     if (text.starts_with(kLabelStart)) {
         BackupLabel label{text.substr(kLabelStart.size(), kLabelIdDigits), text.ends_with("on\n")};
         if (encode_label(label) == text) return label;
-    } else if (text.starts_with(kLabelMagic) && std::atoi(text.c_str() + kLabelMagic.size()) > 1) {
-        return error(Errc::too_new, dir + " was written by a newer version of raftctl", "upgrade raftctl");
+    } else if (text.starts_with(kLabelMagic)) {
+        const int format = std::atoi(text.c_str() + kLabelMagic.size());
+        if (format == 1) return too_old_error("the backup in " + dir);
+        if (format > 2)
+            return error(Errc::too_new, dir + " was written by a newer version of raftctl", "upgrade raftctl");
     }
     return error(Errc::damaged, path + " is corrupt or does not belong to a backup",
                  "copy BACKUP from another backup directory of the same cluster, or save to a new directory");

@@ -6,6 +6,7 @@
 #include <charconv>
 
 #include "base/check.h"
+#include "base/features.h"
 #include "base/format.h"
 #include "base/sha256.h"
 #include "snapshot/backup/backup_reader.h"
@@ -189,7 +190,7 @@ std::vector<const BackupObject*> follow_log(const std::vector<BackupObject>& log
 
 std::string BucketManifest::encode() const {
     std::string text =
-        fmt::format("{}1\npredecessor {}\ntls {}\n", kBucketManifestMagic, predecessor, has_tls ? "on" : "off");
+        fmt::format("{}2\npredecessor {}\ntls {}\n", kBucketManifestMagic, predecessor, has_tls ? "on" : "off");
     for (const BackupObject& part : parts) text += fmt::format("{} {}\n", part.info.name, part.info.bytes);
     return text;
 }
@@ -223,11 +224,16 @@ Result<std::vector<BackupObject>> BucketCatalog::list(ObjectKind kind, std::stri
         objects.push_back(std::move(*object));
         return objects.back().history == history_ && objects.back().last < last && objects.size() < count_max;
     }));
-    if (!objects.empty() && objects.back().history != history_)
+    if (!objects.empty() && objects.back().history != history_) {
+        if (kind == ObjectKind::manifest) {
+            const Result<SavedSnapshot> other = read_snapshot(objects.back());
+            if (!other && other.error().code == Errc::too_new) return other.error();
+        }
         return error(Errc::conflict,
                      fmt::format("{} contains a backup of another cluster: {} belongs to genesis {:016x}, not {:016x}",
                                  bucket_->location(), objects.back().info.name, objects.back().history, *history_),
                      "each cluster needs its own prefix, also a cluster that was restored from this backup");
+    }
     std::ranges::sort(objects, {}, [](const BackupObject& object) { return std::string_view(object.info.name); });
     return objects;
 }
@@ -267,10 +273,12 @@ Result<std::string> BucketCatalog::read_parts(std::span<const BackupObject> part
 
 Result<SavedSnapshot> BucketCatalog::read_snapshot(const BackupObject& object) {
     TRY(text, read_parts({&object, 1}));
-    std::optional<BucketManifest> manifest = parse_bucket_manifest(text);
-    if (!manifest && text.starts_with(kBucketManifestMagic) && std::atoi(&text[kBucketManifestMagic.size()]) > 1)
+    const int format = text.starts_with(kBucketManifestMagic) ? std::atoi(&text[kBucketManifestMagic.size()]) : 0;
+    if (format == 1) return too_old_error("the backup in " + bucket_->location());
+    if (format > 2)
         return error(Errc::too_new, bucket_->location() + " was written by a newer version of raftctl",
                      "upgrade raftctl");
+    std::optional<BucketManifest> manifest = parse_bucket_manifest(text);
     if (!manifest) return lost_error(object);
     auto files = manifest->files();
     const std::string name(manifest->parts.front().file());

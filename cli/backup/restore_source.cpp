@@ -314,7 +314,7 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
                 retention.holds.emplace(cursor->name, *record);
         }));
     }
-    if (source.backup && retention.feature_level >= kTopicRetentionFeatureLevel) {
+    if (source.backup) {
         TRY(topics, snapshot::restore_topics(*source.backup, source.truncation, should_continue));
         for (const auto& [pattern, rule] : topics.keeping.rules())
             if (rule != snapshot::Rule{}) retention.expiring_rules.insert(pattern.text());

@@ -75,7 +75,7 @@ struct SourceRetention {
     std::vector<std::string> incomplete_topics;           // See snapshot::RestoredTopics.
     /// The last entry in the member's log that trims or expires records, or removes topics or a rule.
     std::optional<EntryHeader> last_deletion;
-    uint32_t feature_level = 1;
+    uint32_t feature_level = 0;
     bool has_token_command = false;  // A token was created at some time.
     bool has_kafka_groups = false;   // The members of a consumer group were stored.
 

@@ -216,8 +216,7 @@ bool is_registering(const LocatedCluster& cluster, const ClusterView& view, cons
     // The health check is newer than the table, so the gateway may have registered in between.
     if (gateway.health->registration == view::kRegistrationLive) return gateway.state == GatewayView::State::down;
     // Only the gateway knows whether a live row is its own or that of its predecessor.
-    return gateway.health->registration == view::kRegistrationPending ||
-           (gateway.health->registration == view::kRegistrationUnsupported && has_table);
+    return gateway.health->registration == view::kRegistrationPending;
 }
 
 }  // namespace
@@ -302,13 +301,6 @@ void reconcile_gateways(const Context& context, LocatedCluster cluster, const st
     }
     if (!started.urls.empty() || !names.empty()) wait_for_gateways(context, cluster, names);
     print_gateway_addresses(context, started);
-    const auto has_kafka = [&](const conf::MemberSpec& member) {
-        return conf::has_kafka_listener(member) && (names.empty() || std::ranges::count(names, member.name) != 0);
-    };
-    if (std::ranges::none_of(cluster.spec->members, has_kafka)) return;
-    // A leader without a table of gateways is below feature level 3. Other problems may be gone in a moment.
-    const ClusterView view = observe_with_gateways(cluster, kRegistrationQueryTimeout);
-    if (view.leader != nullptr && view::find_gateway_table(view) == nullptr) print_kafka_warnings(context, view);
 }
 
 Result<std::vector<std::string>> stop_gateways(const Context& context, const std::vector<LocalMember>& members,

@@ -25,7 +25,7 @@ inline constexpr Duration kGatewayCheckTimeout = seconds(2);
 GatewayAddresses start_gateways(const Context& context, const LocatedCluster& cluster,
                                 const std::vector<std::string>& names, const std::vector<std::string>& running);
 /// Waits until the gateways have registered, which opens their Kafka ports, and returns the last view of the cluster.
-/// Does not wait if the cluster has no quorum or is below feature level 3. The local gateways in `names` (all of them
+/// Does not wait if the cluster has no quorum. The local gateways in `names` (all of them
 /// if it is empty) get the command's timeout, and a warning if they fail. The remote gateways in `names` and the other
 /// local gateways get two seconds.
 ClusterView wait_for_gateways(const Context& context, const LocatedCluster& cluster,
@@ -74,8 +74,8 @@ Result<void> check_gateway_settings(const std::string& member_dir, const conf::M
 /// Probes the default gateway address of each remote member in `members` that has no `http` in cluster.toml.
 /// Returns the members whose gateway responded, with `http` set to that address.
 std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, std::vector<conf::MemberSpec> members);
-/// Adds the gateways to `view`, and checks the health of those on this machine or, below feature level 3, of all in
-/// cluster.toml. Waits up to `timeout`, but at most 250 ms for a gateway whose member's machine did not respond.
+/// Adds the gateways to `view`, and checks the health of those on this machine or, if no member has reported them, of
+/// all in cluster.toml. Waits up to `timeout`, but at most 250 ms for a gateway whose member's machine did not respond.
 void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration timeout);
 /// Observes the members and then checks their gateways and histories. `timeout` applies to each round of requests.
 ClusterView observe_with_gateways(const LocatedCluster& cluster, Duration timeout);

@@ -1,10 +1,7 @@
 // `raftctl feature` shows the feature levels that the members support and raises the cluster's level.
 #include <algorithm>
 
-#include "base/features.h"
-#include "base/topic.h"
 #include "cli/cluster/confirm.h"
-#include "cli/cluster/gateways.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
 #include "cli/membership/membership.h"
@@ -49,37 +46,6 @@ Json features_to_json(const pb::Features& features) {
         .add("members", members);
 }
 
-/// Prints a warning if raising the feature level to `target` would reject clients of version 0.1.0.
-void warn_about_old_clients(const Context& context, const pb::Features& features, uint32_t target) {
-    if (features.level() < kTopicsFeatureLevel && target >= kTopicsFeatureLevel)
-        print_note(context,
-                   "warning: at feature level 2, clients and gateways of version 0.1.0 can no longer connect, and the "
-                   "level cannot be lowered again");
-}
-
-/// Returns true if the retention policy or a hold has a size limit. Returns false if a query fails.
-bool has_size_limit(const Context& context, const LocatedCluster& cluster) {
-    pb::Request policy_request, cursors_request;
-    policy_request.mutable_retention();
-    cursors_request.mutable_cursors();
-    const auto policy = query_leader(context, cluster, policy_request);
-    if (policy && policy->retained().bytes() != 0) return true;
-    const auto cursors = query_leader(context, cluster, cursors_request);
-    return cursors && std::ranges::any_of(cursors->retained().cursors(),
-                                          [](const pb::CursorInfo& cursor) { return cursor.hold_bytes_max() != 0; });
-}
-
-/// Prints a warning if raising the feature level to `target` could make an existing size limit delete records.
-void warn_about_size_limits(const Context& context, const LocatedCluster& cluster, const pb::Features& features,
-                            uint32_t target) {
-    if (features.level() < kLogSizeFeatureLevel && target >= kLogSizeFeatureLevel && has_size_limit(context, cluster))
-        print_note(
-            context,
-            "warning: at feature level 3, `retention set --bytes` and `cursor set --hold-max` also limit topic "
-            "commands, cursor updates and dropped checkpoints. Once these exceed a limit, the oldest records are "
-            "deleted");
-}
-
 Result<ExitCode> feature_show(const Context& context) {
     TRY(cluster, find_cluster(context));
     pb::Request request;
@@ -94,8 +60,6 @@ Result<ExitCode> feature_show(const Context& context) {
         text += member.name() + "  " +
                 (member.level_max() == 0 ? "not connected" : "up to " + std::to_string(member.level_max())) + "\n";
     write_stdout(text);
-    warn_about_old_clients(context, features, highest_common_level(features));
-    warn_about_size_limits(context, cluster, features, highest_common_level(features));
     if (highest_common_level(features) > features.level()) print_hint(context, "raftctl feature raise");
     return finish_output(ExitCode::success);
 }
@@ -104,18 +68,8 @@ Result<ExitCode> feature_raise(const Context& context, const FeatureOptions& opt
     TRY(cluster, find_cluster(context));
     TRY_VOID(check_unambiguous_target(context, cluster));
     pb::Request request;
-    request.mutable_features();
-    // If permission is denied, the error of the change itself names the required permission.
-    if (const auto before = query_features(context, cluster, request)) {
-        const uint32_t target = options.to != 0 ? options.to : before->level_max();
-        warn_about_old_clients(context, *before, target);
-        warn_about_size_limits(context, cluster, *before, target);
-    } else if (before.error().code != Errc::denied) {
-        return before.error();
-    }
     request.mutable_raise_feature()->set_to(options.to);
     TRY(features, query_features(context, cluster, request));
-    if (features.raised() && cluster.spec) wait_for_gateways(context, cluster, {});
     if (context.output != Output::text)
         print_json(features_to_json(features));
     else
@@ -139,11 +93,9 @@ void add_feature(Command& raftctl) {
         .set_handler(feature_show);
     Command& raise = command.add_subcommand({.name = "raise",
                                              .summary = "enable new features after all members are upgraded",
-                                             .examples = "raftctl feature raise\nraftctl feature raise --to 2"});
+                                             .examples = "raftctl feature raise\nraftctl feature raise -o json"});
     raise.add_number("--to N", raise.set_handler(feature_raise).to,
-                     "target level; default: the highest level that all members support. From level 2 on, clients of "
-                     "version 0.1.0 can no longer connect. Kafka and replicated tokens need level 3",
-                     {1, 1000});
+                     "target level; default: the highest level that all members support", {1, 1000});
 }
 
 }  // namespace raftd::cli

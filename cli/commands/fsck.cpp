@@ -7,6 +7,7 @@
 #include "cli/fsck/check.h"
 #include "cli/local/discover.h"
 #include "cli/local/local_member.h"
+#include "snapshot/datadir/data_dir.h"
 #include "snapshot/state/leveldb_store.h"
 #include "view/alarms.h"
 
@@ -137,9 +138,13 @@ void print_fsck_hints(const Context& context, const std::vector<FsckReport>& rep
 
 Result<ExitCode> run_fsck(const Context& context, const FsckOptions& options) {
     TRY(dirs, select_data_dirs(context, options));
-    TRY(locks, lock_data_dirs(dirs));
     io::asio::FileTable table;
     OwnerFiles files(table);
+    // Files of another version would look corrupt, and a repair could destroy them.
+    for (const std::string& dir : dirs)
+        if (const auto data = snapshot::inspect_data_dir(files, dir); !data && data.error().code == Errc::too_new)
+            return data.error();
+    TRY(locks, lock_data_dirs(dirs));
     std::vector<FsckReport> reports;
     uint64_t corruptions = 0;
     for (const std::string& dir : dirs) {

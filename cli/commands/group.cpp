@@ -45,7 +45,7 @@ Result<pb::Response> call_for_groups(Client& client, const pb::Request& request)
 Result<void> collect_groups(Client& client, view::GroupListing& listing, GroupOffsets* offsets = nullptr) {
     while (!listing.is_complete()) {
         TRY(response, call_for_groups(client, listing.request()));
-        TRY_VOID(listing.add_page(response.retained()));
+        listing.add_page(response.retained());
         for (const pb::CursorInfo& cursor : response.retained().cursors()) {
             if (offsets == nullptr || !view::is_group_offset(cursor)) continue;
             (*offsets)[partition_of(cursor.topic() == 0 ? kAllTopic : cursor.topic_name())] = {

@@ -362,7 +362,7 @@ std::string format_survivor(const RestoreSource& member) {
 
 /// What the operator must do before the new cluster can safely delete records again, or serve Kafka clients.
 struct SuspendedRetention {
-    uint32_t feature_level = 1;
+    uint32_t feature_level = 0;
     bool had_tokens = false, had_kafka_groups = false;
     std::string resume_command;  // empty if there was no policy
     std::map<std::string, snapshot::CursorRecord> dropped_holds;
@@ -526,17 +526,11 @@ void warn_about_tls(const Context& context, const RestoreSource& source, const c
                    "init has created its certificates. Clients need new certificates and tokens too");
 }
 
-void warn_about_gateways(const Context& context, const RestoredCluster& cluster, const SuspendedRetention& original) {
+void warn_about_gateways(const Context& context, const SuspendedRetention& original) {
     if (original.had_tokens)
         print_note(context, "the new cluster has no tokens; create them again with raftctl token create");
     if (original.had_kafka_groups)
         print_note(context, "the members of Kafka consumer groups must join the new cluster again");
-    if (original.feature_level < kGatewayFeatureLevel &&
-        std::ranges::any_of(cluster.spec.members, conf::has_kafka_listener))
-        print_note(context,
-                   fmt::format("warning: the new cluster is at feature level {}, so Kafka is unavailable until "
-                               "you start the cluster and run raftctl feature raise",
-                               original.feature_level));
 }
 
 void print_restore_result(const Context& context, const RestoreSource& source, const RestoredCluster& cluster,
@@ -554,7 +548,7 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
         Json json = add_retention_json(restore_result_to_json(source, cluster, options.recover), retention);
         json.add("feature_level", uint64_t{retention.feature_level});
         print_json(json.add("dir", cluster.dir).add("genesis", genesis).add("members", members));
-        warn_about_gateways(context, cluster, retention);
+        warn_about_gateways(context, retention);
         warn_about_retention(context, retention);
         return warn_about_tls(context, source, cluster.settings.tls);
     }
@@ -562,7 +556,7 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
                                     to_hex(cluster.spec.id), format_names_with_ids(cluster.spec),
                                     format_record_range(raw(source.first_lsn), raw(source.last.lsn_next)),
                                     source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));
-    warn_about_gateways(context, cluster, retention);
+    warn_about_gateways(context, retention);
     warn_about_retention(context, retention);
     warn_about_tls(context, source, cluster.settings.tls);
     const auto enclosing = find_enclosing_cluster();

@@ -63,7 +63,6 @@ Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConn
     for (;;) {
         TRY(response, query_member(connection, request));
         if (response.has_backup_started()) return std::move(*response.mutable_backup_started());
-        if (!response.has_error()) return error(Errc::too_new, "the member does not support backups");
         const bool is_retryable = static_cast<Errc>(response.error().code()) == Errc::unavailable;
         if (!is_retryable || deadline.has_expired()) return decode_error(response.error());
         const auto unwritable = node.empty() ? std::map<std::string, std::string>() : find_unwritable_members(cluster);
@@ -268,10 +267,7 @@ public:
         if (!response || !response->log_entries().is_leader()) reader_.reset();  // the next read looks for the leader
         if (!response) return response.error();
         if (response->has_log_entries()) return std::move(*response->mutable_log_entries());
-        const Error failure = decode_error(response->error());
-        if (failure.code == Errc::unavailable || failure.code == Errc::denied) return failure;
-        return error(Errc::too_new, cluster_.endpoints.front() + " does not support backups to S3",
-                     "upgrade all members to version 0.3.0 or later");
+        return decode_error(response->error());
     }
 
     Result<Index> take_snapshot() override {

@@ -38,8 +38,7 @@ std::string format_written_dirs(const LocatedCluster& cluster, const WrittenPath
     return fmt::format("{}", fmt::join(dirs, ", "));
 }
 
-/// Returns the PIDs of the running members whose files were rewritten. Members of version 0.2.0 need SIGHUP to load
-/// their new certificates.
+/// Returns the PIDs of the running members whose files were rewritten.
 std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const WrittenPaths& written) {
     std::vector<std::string> pids;
     auto members = local_members(cluster, {});
@@ -54,7 +53,7 @@ std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const Wri
 
 void print_reload_hint(const Context& context, const std::vector<std::string>& pids) {
     if (pids.empty()) return;
-    print_note(context, "running members load the new files within a few seconds; version 0.2.0 needs SIGHUP");
+    print_note(context, "running members load the new files within a few seconds");
 }
 
 std::vector<std::string> remote_member_names(const LocatedCluster& cluster) {

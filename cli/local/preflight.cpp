@@ -65,6 +65,9 @@ Result<void> check_data_dir(const LocalMember& member, const conf::NodeSettings&
             fmt::format("{}: data_dir: {}", member.config_file(), text.error().message),
             "correct data_dir in that file; if the data is lost: raftctl member replace " + member.spec.name);
     const auto identity = snapshot::parse_identity(*text);
+    if (!identity && identity.error().code == Errc::too_new)
+        return wrap_error(identity.error(), Errc::too_new, settings.data_dir + ": " + identity.error().message,
+                          identity.error().hint);
     if (!identity) return {};  // the daemon reports a malformed identity file
     for (const std::string& name : {settings.name, member.spec.name})
         if (auto checked = snapshot::check_owner(*identity, settings.data_dir, cluster_id, name); !checked)

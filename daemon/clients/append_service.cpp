@@ -60,7 +60,7 @@ std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest
         return AppendCode::bad_batch;
     if (replica_.core().role() != raft::Role::leader) return std::nullopt;  // The leader's limits may be higher.
     // A batch is at most batch_bytes_max, or one record of at most record_bytes_max.
-    const uint64_t batch_bytes_max = settings.raft.batch_bytes_at(topics_.feature_level());
+    const uint64_t batch_bytes_max = settings.raft.batch_bytes_max;
     uint64_t limit = std::max(batch_bytes_max, settings.log.record_bytes_max + 4);
     // A batch larger than the append queue would be refused as `busy` forever.
     limit = std::min(limit, settings.limits.append_queue_bytes_max);
@@ -126,8 +126,6 @@ void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto:
     bool sequenced = append.draft.producer != 0;
     if (sequenced && deduplicate(conn, frame, append.draft)) return;
     if (auto code = check_capacity(conn, body.size())) return refuse(conn, frame.stream, *code, sequenced);
-    if (append.draft.flags != 0 && !topics_.is_enabled())
-        return refuse(conn, frame.stream, AppendCode::bad_batch, sequenced);
     Position position{};
     const Permissions& permissions = conn.caller->permissions;
     if (append.draft.topic == kNoTopic && !has_permission(permissions, Permission::append))

@@ -1,6 +1,5 @@
 #include "daemon/clients/client_dispatcher.h"
 
-#include "base/format.h"
 #include "daemon/peers/handshake.h"
 #include "proto/frame.h"
 
@@ -13,37 +12,16 @@ void ClientDispatcher::on_frame(const io::Frame& frame) {
     route(conn, frame);
 }
 
-/// Returns the oldest protocol version that clients may use. A client of version 1 would reject entries that have a
-/// topic as corrupt.
-uint32_t ClientDispatcher::version_min() const {
-    return state_.feature_level() >= kTopicsFeatureLevel ? proto::kClientProtocolVersion : kProtocolVersion;
-}
-
-void ClientDispatcher::end_turn() {
-    if (std::exchange(feature_level_, state_.feature_level()) == state_.feature_level()) return;
-    clients_.close_older_than(version_min());
-    clients_.broadcast_cluster_info(replica_.core().leader(), feature_level_);
-}
-
 void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {
     std::optional<HelloInfo> remote;
     if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::hello) remote = decode_hello(frame.bytes.view());
     if (!remote || remote->id != NodeId{}) return clients_.close(conn.id);
-    std::optional<HandshakeError> refusal = validate_hello(context_, *remote, conn.principal);
-    // The message contains the advice, because a client of version 0.1.0 does not print the hint.
-    if (!refusal && remote->version_max < version_min())
-        refusal = {HandshakeError::Code::version,
-                   fmt::format("upgrade the client, because feature level {} requires protocol version {}",
-                               state_.feature_level(), version_min()),
-                   "upgrade the client"};
-    if (refusal) {
+    if (const std::optional<HandshakeError> refusal = validate_hello(context_, *remote, conn.principal)) {
         clients_.send(conn.id, encode_hello_reject(context_, *refusal));
         return clients_.close(conn.id);
     }
     conn.handshake_done = true;
-    conn.protocol_version = std::min(remote->version_max, proto::kClientProtocolVersion);
-    clients_.send(conn.id, encode_hello_accept(context_, replica_.core().leader(), false, conn.protocol_version,
-                                               state_.feature_level()));
+    clients_.send(conn.id, encode_hello_accept(context_, replica_.core().leader(), false));
 }
 
 /// If the client lacks the permission for `frame`, sends a denial and returns true.

@@ -104,13 +104,6 @@ void Clients::close_all() {
     while (!conns_.empty()) close(conns_.begin()->first);
 }
 
-void Clients::close_older_than(uint32_t version) {
-    for (auto next = conns_.begin(); next != conns_.end();) {
-        const ClientConn& conn = *(next++)->second;
-        if (conn.handshake_done && conn.protocol_version < version) close(conn.id);
-    }
-}
-
 void Clients::update_backpressure(ClientConn& conn) {
     // A connection may not use more of the append queue than remains free for the others.
     const uint64_t max = context_.options.settings.limits.append_queue_bytes_max;
@@ -133,12 +126,10 @@ void Clients::on_response_sent(io::ConnId id, uint64_t bytes) {
 
 void Clients::send(io::ConnId conn, const Slice& frame) { context_.world.network.send(conn, {&frame, 1}); }
 
-void Clients::broadcast_cluster_info(NodeId leader, uint32_t feature_level) {
-    for (uint32_t version = kProtocolVersion; version <= proto::kClientProtocolVersion; ++version) {
-        const Slice frame = encode_hello_accept(context_, leader, false, version, feature_level);
-        for (const auto& [id, conn] : conns_)
-            if (conn->protocol_version == version) send(id, frame);
-    }
+void Clients::broadcast_cluster_info(NodeId leader) {
+    const Slice frame = encode_hello_accept(context_, leader, false);
+    for (const auto& [id, conn] : conns_)
+        if (conn->handshake_done) send(id, frame);
 }
 
 std::optional<Error> Clients::authorize(ClientConn& conn, const Principal& caller, Permission needed, Subject subject) {

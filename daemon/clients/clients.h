@@ -29,8 +29,7 @@ struct ClientConn {
     bool is_admin_socket = false;  // connected through admin.sock
     bool was_denied = false;       // only the first denial is logged
     bool handshake_done = false;
-    uint32_t protocol_version = 0;  // set by the handshake
-    Instant last_active_at{};       // when the last frame arrived
+    Instant last_active_at{};  // when the last frame arrived
     ClientUsage* usage = nullptr;
     uint32_t open_requests = 0;  // control requests awaiting a response
     bool paused = false;         // reading is paused for backpressure
@@ -87,11 +86,9 @@ public:
     /// Closes `conn`. Frames that are already queued are still sent.
     void close(io::ConnId conn);
     void close_all();
-    /// Closes the connections that have negotiated a protocol version below `version`.
-    void close_older_than(uint32_t version);
-    /// Sends the current membership, `leader` and the size limits of `feature_level`, as another hello_accept frame,
-    /// to every client that has completed its handshake.
-    void broadcast_cluster_info(NodeId leader, uint32_t feature_level);
+    /// Sends the current membership and `leader`, as another hello_accept frame, to every client that has completed its
+    /// handshake.
+    void broadcast_cluster_info(NodeId leader);
     size_t count() const { return conns_.size(); }
     size_t tail_count() const;
     /// Returns the most connections and the most tails that any one client has.

@@ -7,35 +7,6 @@
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
-namespace {
-
-/// Fails with `conflict` if the size limits of `level` would delete records that the current level keeps at the log
-/// time `now_ms`. A raise cannot be undone, and the operator cannot see how large the newly counted entries are.
-Result<void> check_keeps_records(const State& state, uint32_t level, uint64_t now_ms) {
-    const auto trim_point_of = [&](const RetentionState& retention) {
-        const Lsn target = retention.policy_trim_target(state.archives(), state.point(), now_ms).before;
-        const Lsn floor = retention.trim_floor(state.archives(), state.point().lsn_next).lsn;
-        return std::max(state.first_lsn(), std::min(target, floor));
-    };
-    RetentionState raised = state.retention();
-    raised.set_feature_level(level);
-    const Lsn from = trim_point_of(state.retention()), before = trim_point_of(raised);
-    if (before <= from) return {};
-    const TrimFloor hold = state.trim_floor();
-    const uint64_t bytes = raised.counted_bytes(state.archives().marks().front(), state.archives());
-    return error(
-        Errc::conflict,
-        fmt::format("feature level {} would delete LSN {} to {}, because its size limits also count entries other than "
-                    "records, of which the log has up to {} bytes; the level remains {}",
-                    level, from, raw(before) - 1, bytes, state.feature_level()),
-        hold.lsn < before
-            ? fmt::format("raise the --hold-max of cursor {} above that size, or move the cursor", hold.cursor)
-            : fmt::format("raise the limit of raftctl retention set --bytes above that size, or run raftctl trim "
-                          "--before {}",
-                          before));
-}
-
-}  // namespace
 
 void FeatureRequests::handle_show(const Requester& from, const pb::Request&) { send_features(from, false); }
 
@@ -52,7 +23,7 @@ uint32_t FeatureRequests::highest_level() const {
     return level;
 }
 
-/// Lists the members that are not known to support `level`, for example `n2 (older version, level 1)`.
+/// Lists the members that are not known to support `level`, for example `n2 (older version, level 4)`.
 std::string FeatureRequests::members_lacking(uint32_t level) const {
     std::string names;
     for (const auto& [id, info] : context_.members) {
@@ -78,9 +49,6 @@ void FeatureRequests::handle_raise(const Requester& from, const pb::Request& req
             error(Errc::conflict,
                   fmt::format("feature level {} is not supported by {}; the level remains {}", level, names, current),
                   "start or upgrade those members first; raftctl feature show lists them"));
-    const uint64_t now_ms = raw(context_.log_time(replica_.buffer().end().timestamp_ms));
-    if (const Result<void> safe = check_keeps_records(state_, level, now_ms); !safe)
-        return send_error(clients_, from, safe.error());
     auto on_applied = [this](const Requester& to, const ApplyResult& effects) {
         send_features(to, effects.feature_level.has_value());  // another request may have come first
     };

@@ -111,18 +111,10 @@ bool GatewayService::update_term() {
 
 /// Returns true if this member can handle requests about gateways. Otherwise sends an error.
 bool GatewayService::check_ready(const Requester& from) {
-    if (!update_term())
-        send_error(clients_, from,
-                   error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"),
-                   context_.stopping ? NodeId{} : context_.dir.identity.id);
-    else if (state_.feature_level() < kGatewayFeatureLevel)
-        send_error(clients_, from,
-                   error(Errc::conflict, Reason::feature_level,
-                         fmt::format("the request needs feature level {}, but the cluster is at level {}",
-                                     kGatewayFeatureLevel, state_.feature_level()),
-                         "raftctl feature raise"));
-    else
-        return true;
+    if (update_term()) return true;
+    send_error(clients_, from,
+               error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"),
+               context_.stopping ? NodeId{} : context_.dir.identity.id);
     return false;
 }
 
@@ -421,7 +413,6 @@ void GatewayService::confirm_token_changes() {
 }
 
 void GatewayService::add_gateways(pb::Status& status) const {
-    if (state_.feature_level() < kGatewayFeatureLevel) return;
     *status.mutable_gateways() = contents().table();
     for (GatewayInfo& row : *status.mutable_gateways()->mutable_gateways())
         if (const auto lease = leases_.find(row.id()); lease != leases_.end())

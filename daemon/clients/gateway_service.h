@@ -37,7 +37,7 @@ public:
     /// issued while a change is in flight, so a list that a client requests afterward is current as long as the
     /// precondition is valid.
     void handle_change_tokens(const Requester& from, const pb::Request& request);
-    /// Adds the table of gateways to `status` if the feature level allows gateways to register.
+    /// Adds the table of gateways to `status`.
     void add_gateways(pb::Status& status) const;
 
     /// Expires leases, proposes the rows that have changed, and starts the responses that are due.

@@ -1,8 +1,7 @@
 // The rules for the names of new topics and cursors. Such a name is part of a URL's path, and HTTP clients and proxies
 // normalize paths, so a request for `a/../b` or `/b` can reach `b`.
 //
-// Only the leader applies these rules, before it proposes a command. The replicated state still accepts such names,
-// because earlier versions could create them.
+// The leader applies these rules before it proposes a command.
 #pragma once
 
 #include <string>

@@ -29,7 +29,6 @@ Index TailService::floors_changed() const {
 void TailService::seek_pattern(Tail& tail) {
     using proto::TailFrom;
     TopicTail& read = *tail.topic;
-    if (state_.feature_level() < kTopicRetentionFeatureLevel) return end(tail, proto::TailCode::feature_level);
     const Position next = as_position(state_.point().lsn_next);
     read.position = Position{tail.from == TailFrom::lsn ? tail.value : 1};
     if (tail.from == TailFrom::end) read.position = next;

@@ -30,14 +30,10 @@ std::optional<Error> PendingRequests::check_capacity(const Requester& from, cons
     const pb::Request& request = command.request();
     const uint64_t bytes = command.ByteSizeLong();
     const proto::RequestProperties properties = proto::properties_of(request);
-    const uint64_t bytes_max = properties.may_be_large
-                                   ? context_.options.settings.raft.batch_bytes_at(state_.feature_level())
-                                   : kSmallChangeBytes;
+    const uint64_t bytes_max =
+        properties.may_be_large ? context_.options.settings.raft.batch_bytes_max : kSmallChangeBytes;
     if (bytes > bytes_max) return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", bytes_max));
-    // Below feature level 3, the coordinator of consumer groups opens a producer before it can commit offsets.
-    const bool is_essential = properties.is_essential || (request.open_producer().name() == kCoordinatorProducer &&
-                                                          state_.feature_level() < kProducerPropertiesFeatureLevel);
-    if (!is_essential && append_capacity(context_, wal_) == 0)
+    if (!properties.is_essential && append_capacity(context_, wal_) == 0)
         return error(Errc::unavailable, Reason::disk_full,
                      context_.dir.identity.name + (context_.world.disk.has_free_inodes()
                                                        ? " is low on disk space"
@@ -102,15 +98,6 @@ bool PendingRequests::check_precondition(const Requester& from, const pb::Reques
     refusal.set_superseded(is_retry && !is_latest && (was_changed || applied > presented));
     send_response(clients_, from, response);
     return false;
-}
-
-std::optional<bool> PendingRequests::is_latest_change(const pb::Request& request, const std::string& subject) const {
-    const ChangeId presented = precondition_of(request);
-    const Term term = replica_.core().term();
-    const auto last = precondition_term_ == term ? last_changes_.find(subject) : last_changes_.end();
-    if (last != last_changes_.end()) return last->second.precondition == presented;
-    if (presented > ChangeId{raw(term), baseline_serial_}) return false;
-    return std::nullopt;
 }
 
 void PendingRequests::read(const Requester& from, std::function<void(const Requester&, Index)> callback) {

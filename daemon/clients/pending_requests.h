@@ -39,9 +39,6 @@ public:
     /// that it does not remember, the response is Errc::unavailable.
     bool check_precondition(const Requester& from, const pb::Request& request, const std::string& subject,
                             std::optional<ChangeId> applied = std::nullopt);
-    /// Returns whether `request` has the precondition of the latest request for `subject` that this leader accepted.
-    /// Returns std::nullopt if the precondition is older than everything that this leader remembers.
-    std::optional<bool> is_latest_change(const pb::Request& request, const std::string& subject) const;
     /// Starts a linearizable read. Once the read index is applied, `callback` is called with that index and
     /// must send the response. If the read fails, the client gets Errc::unavailable instead.
     void read(const Requester& from, std::function<void(const Requester&, Index)> callback);

@@ -103,32 +103,21 @@ Result<void> ProducerService::check_name(const Requester& from, const pb::OpenPr
     const ClientConn& conn = *clients_.find(from.conn);
     const bool is_limited = from.permissions().is_limited();
     const std::string& name = params.name();
-    const bool has_properties = state_.feature_level() >= kProducerPropertiesFeatureLevel;
     if (name.size() > kProducerNameBytesMax)
         return error(Errc::bad_input,
                      fmt::format("a producer name must be at most {} bytes long", kProducerNameBytesMax));
-    if (is_limited && state_.feature_level() < kGrantsFeatureLevel)
-        return error(Errc::conflict, Reason::feature_level,
-                     fmt::format("a client that is limited to patterns needs feature level {}", kGrantsFeatureLevel),
-                     "raftctl feature raise");
-    if (!is_limited && has_properties && name.starts_with(kOwnedProducerPrefix))
+    if (!is_limited && name.starts_with(kOwnedProducerPrefix))
         return error(Errc::bad_input,
                      fmt::format("producer names that start with {} are reserved", kOwnedProducerPrefix));
     if (params.is_proxied()) {
         if (is_limited || !is_gateway_or_admin(conn))
             return error(Errc::denied, "only a gateway may open a proxied producer");
         if (name.empty() || params.id() != 0) return error(Errc::bad_input, "a proxied producer is opened by name");
-        if (has_properties) return {};
-        return error(Errc::conflict, Reason::feature_level,
-                     fmt::format("proxied producers need feature level {}", kProducerPropertiesFeatureLevel),
-                     "raftctl feature raise");
+        return {};
     }
-    // Gateways of version 0.2.0 use these names. Once their producers have become proxied, such a gateway must not
-    // start over with an empty one, which would store a retry again.
-    const bool is_reserved =
-        name.starts_with(kKafkaProducerPrefix) || (name == kCoordinatorProducer && !has_properties);
-    if (!is_reserved || (!has_properties && is_gateway_or_admin(conn))) return {};
-    return error(Errc::bad_input, "this producer name is reserved for Kafka clients");
+    if (name.starts_with(kKafkaProducerPrefix))
+        return error(Errc::bad_input, "this producer name is reserved for Kafka clients");
+    return {};
 }
 
 void ProducerService::handle_open(const Requester& from, const pb::Request& request) {
@@ -159,8 +148,7 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
     if (is_new) {
         if (!params.name().empty()) command.set_last_sequence(table_.evicted_last_sequence(stored.name()));
         // A name can be shared with native clients on purpose, but they could only have guessed this ID.
-        command.set_is_gateway_only(params.name().empty() && conn.principal && conn.principal->is_gateway &&
-                                    state_.feature_level() >= kProducerPropertiesFeatureLevel);
+        command.set_is_gateway_only(params.name().empty() && conn.principal && conn.principal->is_gateway);
         // The entry's timestamp will not be earlier, so a producer that is idle now is also idle then.
         if (!plan_evictions(client, command, context_.log_time(replica_.buffer().end().timestamp_ms))) {
             refused_at_ = context_.now;
@@ -239,9 +227,7 @@ uint64_t ProducerService::pick_own_victim(const std::string& client, uint64_t no
         return 0;
     for (const auto& [id, owner] : owners_) {
         const Producer* producer = owner == client && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
-        if (producer != nullptr && state_.can_be_evicted(*producer) &&
-            producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms)
-            return id;
+        if (producer != nullptr && producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms) return id;
     }
     return 0;
 }
@@ -260,8 +246,7 @@ uint64_t ProducerService::pick_over_quota_victim(const std::string& client) cons
     for (const auto& [id, owner] : owners_) {
         const Producer* producer =
             owner == largest->first && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
-        if (producer != nullptr && state_.can_be_evicted(*producer) &&
-            (victim == nullptr || producer->last_used_ms < victim->last_used_ms))
+        if (producer != nullptr && (victim == nullptr || producer->last_used_ms < victim->last_used_ms))
             victim = producer;
     }
     return victim == nullptr ? 0 : victim->id;
@@ -302,11 +287,6 @@ void ProducerService::on_applied(const EntryHeader& header, const ApplyResult& e
     for (uint64_t id : effects.evicted) forget_owner(id);
     if (effects.producer == ApplyResult::ProducerChange::closed) forget_owner(effects.producer_id);
     if (effects.producer == ApplyResult::ProducerChange::full) forget_owner(header.index);
-    if (effects.feature_level) {  // a new level can change the properties of existing producers
-        term_ = Term{};
-        idle_.clear();
-        earliest_idle_ms_ = 0;
-    }
     if (term_ == replica_.core().term()) table_.on_applied(Index{header.index});
 }
 

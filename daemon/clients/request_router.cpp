@@ -88,8 +88,6 @@ constexpr Route kRoutes[] = {
     // The handler also requires the admin permission if a hold is involved.
     {ControlRequest::kChangeCursor, Permission::cursor, RunsOn::leader,
      dispatch<&RetentionRequests::handle_change_cursor>, Sender::any},
-    {ControlRequest::kChangeCursorIf, Permission::cursor, RunsOn::leader,
-     dispatch<&RetentionRequests::handle_change_cursor>, Sender::any},
     {ControlRequest::kCommitOffsets, Permission::read, RunsOn::leader,
      dispatch<&RetentionRequests::handle_commit_offsets>},
     {ControlRequest::kCheckpoints, Permission::read, RunsOn::leader,

@@ -55,10 +55,6 @@ pb::CheckpointChunk without_data(const pb::CheckpointChunk& chunk) {
     return name;
 }
 
-const pb::CursorChange& cursor_change_of(const pb::Request& request) {
-    return request.has_change_cursor_if() ? request.change_cursor_if() : request.change_cursor();
-}
-
 CursorId id_of_cursor(const pb::CursorChange& change) { return {TopicId{change.topic()}, change.name()}; }
 
 /// Returns the subject to which the preconditions of `change` refer.
@@ -85,11 +81,10 @@ bool is_result_of(const pb::CursorChange& change, const Cursor& cursor) {
     return raw(cursor.position) == change.lsn() && (change.op() == pb::CursorChange::ADVANCE || has_same_hold);
 }
 
-/// Returns the command for `request`, including its ChangeId if the feature level allows that.
-pb::Command identified_command_of(const State& state, const pb::Request& request) {
+/// Returns the command for `request`, including its ChangeId.
+pb::Command identified_command_of(const pb::Request& request) {
     pb::Command command = command_of(request);
-    if (state.feature_level() >= kChangeIdFeatureLevel)
-        command.set_precondition_serial(request.precondition().serial());
+    command.set_precondition_serial(request.precondition().serial());
     return command;
 }
 
@@ -214,7 +209,7 @@ void RetentionRequests::handle_get_policy(const Requester& from, const pb::Reque
 
 void RetentionRequests::handle_set_policy(const Requester& from, const pb::Request& request) {
     if (!pending_.check_precondition(from, request, "policy", state_.retention().policy_changed_by())) return;
-    pending_.propose(from, identified_command_of(state_, request),
+    pending_.propose(from, identified_command_of(request),
                      [this](const Requester& to, const ApplyResult&) { send_policy(to, query_with_rules()); });
 }
 
@@ -273,13 +268,9 @@ bool RetentionRequests::has_applied_all_changes(const CursorId& cursor) const {
 /// Returns true if the request has no expected position or the cursor is at that position. Otherwise responds to the
 /// request, possibly later, and returns false.
 bool RetentionRequests::check_expected_position(const Requester& from, const pb::Request& request) {
-    const pb::CursorChange& params = cursor_change_of(request);
-    if (!params.has_expected_lsn() && !request.has_change_cursor_if()) return true;
-    if (!params.has_expected_lsn()) {
-        send_error(clients_, from,
-                   error(Errc::bad_input, fmt::format("a compare-and-set requires an expected {}",
-                                                      id_of_cursor(params).scope().unit())));
-    } else if (!has_applied_all_changes(id_of_cursor(params))) {
+    const pb::CursorChange& params = request.change_cursor();
+    if (!params.has_expected_lsn()) return true;
+    if (!has_applied_all_changes(id_of_cursor(params))) {
         send_error(clients_, from,
                    error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"));
     } else if (raw(cursor_or_default(state_, params).position) == params.expected_lsn()) {
@@ -293,18 +284,15 @@ bool RetentionRequests::check_expected_position(const Requester& from, const pb:
 
 /// Returns true if an earlier attempt of `request` made the last change of its cursor.
 bool RetentionRequests::has_made_last_change(const pb::Request& request) const {
-    const pb::CursorChange& params = cursor_change_of(request);
+    const pb::CursorChange& params = request.change_cursor();
     if (precondition_of(request).serial == 0) return false;
     const ChangeId last = state_.retention().cursor_changed_by(TopicId{params.topic()}, params.name());
-    if (last != ChangeId{}) return last == precondition_of(request);
-    // The change was made below kChangeIdFeatureLevel. If this leader does not remember the change, only an advance
-    // counts as a retry, because a consumer loop would otherwise stop at a leader change.
-    return pending_.is_latest_change(request, subject_of(params)).value_or(params.op() == pb::CursorChange::ADVANCE);
+    return last == precondition_of(request);
 }
 
 /// Responds to a compare-and-set that did not match. A retry of a request that took effect succeeds.
 void RetentionRequests::send_mismatch(const Requester& to, const pb::Request& request) const {
-    const pb::CursorChange& params = cursor_change_of(request);
+    const pb::CursorChange& params = request.change_cursor();
     const Cursor cursor = cursor_or_default(state_, params);
     const Scope scope = id_of_cursor(params).scope();
     const Position expected{params.expected_lsn()};
@@ -323,20 +311,6 @@ void RetentionRequests::send_mismatch(const Requester& to, const pb::Request& re
                      "check whether another consumer uses this cursor"));
 }
 
-/// Fails if `name` is not allowed for a new cursor, unless a cursor of any topic already has that name.
-Result<void> RetentionRequests::check_cursor_name(const std::string& name) const {
-    const Result<void> valid = check_new_name("cursor", name);
-    if (valid) return {};
-    // Only earlier versions created such names, so the oldest topics have them.
-    uint64_t remaining = state_.limits().retention.cursors_max;
-    for (const auto& [topic, cursors] : state_.retention().all_cursors()) {
-        if (remaining-- == 0) break;
-        if (cursors.contains(name)) return {};
-    }
-    if (replica_.core().term_at(state_.applied()) == replica_.core().term()) return valid;
-    return error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet");
-}
-
 /// Fails if the change has an invalid pattern, or if the cursor belongs to other topics. A removal needs no pattern.
 Result<void> RetentionRequests::check_cursor_pattern(const pb::CursorChange& params) const {
     const std::string& pattern = params.pattern();
@@ -353,8 +327,7 @@ Result<void> RetentionRequests::check_cursor_pattern(const pb::CursorChange& par
     }
     const Cursor* cursor = state_.retention().find_cursor(TopicId{params.topic()}, params.name());
     Result<void> result;
-    if (!pattern.empty()) result = check_topic_retention_supported(state_.feature_level());
-    if (result && cursor != nullptr && cursor->pattern != pattern)
+    if (cursor != nullptr && cursor->pattern != pattern)
         result = proto::other_pattern_error(params.name(), cursor->pattern);
     if (result || has_applied_all_changes(id_of_cursor(params))) return result;
     return error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet");
@@ -366,16 +339,13 @@ Result<void> RetentionRequests::check_cursor_change(const pb::CursorChange& para
         return error(Errc::bad_input, fmt::format("a cursor name must be 1 to {} bytes long", kCursorNameBytesMax));
     if (params.op() != pb::CursorChange::REMOVE && params.lsn() == 0)
         return error(Errc::bad_input, fmt::format("{}s start at 1", id_of_cursor(params).scope().unit()));
-    if (params.op() != pb::CursorChange::REMOVE) TRY_VOID(check_cursor_name(params.name()));
+    if (params.op() != pb::CursorChange::REMOVE) TRY_VOID(check_new_name("cursor", params.name()));
     TRY_VOID(check_cursor_pattern(params));
     if (params.topic() == 0) return {};
     if (params.hold())
         return error(Errc::bad_input,
                      "the cursor of a topic cannot have a hold, because a hold applies to the entire log",
                      "set the hold on a cursor without a topic");
-    // A client knows a topic's ID only after the feature level was committed, but this leader may not have applied it.
-    if (state_.feature_level() < kTopicsFeatureLevel)
-        return error(Errc::unavailable, check_topics_supported(state_.feature_level()).error().message);
     return {};
 }
 
@@ -404,7 +374,7 @@ bool RetentionRequests::check_cursor_permission(const Requester& from, const pb:
 }
 
 void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Request& request) {
-    const pb::CursorChange& params = cursor_change_of(request);
+    const pb::CursorChange& params = request.change_cursor();
     if (!check_cursor_permission(from, params)) return;
     const ClientConn& conn = *clients_.find(from.conn);
     const bool is_admin = conn.can_administer() && from.permissions().admin;
@@ -413,14 +383,9 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     const bool remove = params.op() == pb::CursorChange::REMOVE;
     // Reserve some cursors for admins, so that consumers cannot use them all.
     const uint64_t count = state_.retention().cursor_count() - state_.retention().offset_count();
-    // A gateway of version 0.2.0 forwards every reader's advance of that reader's own cursor without the reader's
-    // permissions, so such a request does not inherit the gateway's admin permission.
-    const bool is_callers_advance = conn.principal && conn.principal->is_gateway && !request.has_caller_permissions() &&
-                                    params.op() == pb::CursorChange::ADVANCE && params.name() == request.caller();
     const bool is_new = !remove && !is_deleted(state_, TopicId{params.topic()}) &&
                         state_.retention().find_cursor(TopicId{params.topic()}, params.name()) == nullptr;
-    if (is_new && (!is_admin || is_callers_advance) &&
-        !state_.retention().counts_as_offset(TopicId{params.topic()}, params.name())) {
+    if (is_new && !is_admin && !is_committed_offset(TopicId{params.topic()}, params.name())) {
         const uint64_t limit = state_.limits().retention.consumer_cursors_max();
         if (count >= limit) return send_error(clients_, from, error_of(Rejection::full));
         if (count + pending_.change_count() >= limit)  // pending changes may create cursors
@@ -440,7 +405,7 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
             return send_error(clients_, to, error_of(effects.retention->rejection, id));
         send_cursor(to, id);
     };
-    const auto entry = pending_.propose(from, identified_command_of(state_, request), on_applied);
+    const auto entry = pending_.propose(from, identified_command_of(request), on_applied);
     if (entry && params.hold()) last_hold_ = {Term{entry->term}, Index{entry->index}};
     if (entry) mark_changing(id_of_cursor(params), *entry);
 }
@@ -469,9 +434,7 @@ bool RetentionRequests::is_unchanged(const pb::CommitOffsets& commit) const {
 
 void RetentionRequests::handle_commit_offsets(const Requester& from, const pb::Request& request) {
     const pb::CommitOffsets& commit = request.commit_offsets();
-    if (auto supported = check_topics_supported(state_.feature_level()); !supported)
-        return send_error(clients_, from, error(Errc::unavailable, supported.error().message));
-    if (auto valid = check_cursor_name(commit.name()); !valid) return send_error(clients_, from, valid.error());
+    if (auto valid = check_new_name("cursor", commit.name()); !valid) return send_error(clients_, from, valid.error());
     if (commit.ByteSizeLong() > kCommitBytesMax)
         return send_error(clients_, from,
                           error(Errc::bad_input, fmt::format("the request is longer than {} bytes", kCommitBytesMax)));
@@ -526,9 +489,8 @@ void RetentionRequests::send_cursor(const Requester& to, const CursorId& id) con
     send_response(clients_, to, response);
 }
 
-/// Adds a page of the visible cursors that `query` selects to `page`, and returns the number of cursors examined. One
-/// page holds all cursors that can exist below feature level 3. The next page starts at a topic or at a visible cursor,
-/// because the requester must not learn the names of the other cursors.
+/// Adds a page of the visible cursors that `query` selects to `page`, and returns the number of cursors examined. The
+/// next page starts at a topic or at a visible cursor,
 uint64_t RetentionRequests::add_cursor_page(const Requester& to, const pb::CursorRequest& query,
                                             pb::RetentionInfo& page) {
     const auto& all = state_.retention().all_cursors();
@@ -565,13 +527,13 @@ uint64_t RetentionRequests::add_cursor_page(const Requester& to, const pb::Curso
 void RetentionRequests::send_cursor_page(const Requester& to, const pb::CursorRequest& query) {
     pb::Response response = make_response();
     if (add_cursor_page(to, query, *response.mutable_retained()) >= kLongListCursors) pending_.defer_other_queries();
-    if (query.of_groups() && response.retained().next_page().empty() && state_.feature_level() >= kGatewayFeatureLevel)
+    if (query.of_groups() && response.retained().next_page().empty())
         add_active_groups(state_.gateways().contents(context_.dir.identity.cluster_id), to.permissions(), query.name(),
                           *response.mutable_retained()->mutable_groups());
     if (query.has_page() || response.retained().next_page().empty()) return send_response(clients_, to, response);
     send_error(clients_, to,
-               error(Errc::conflict, "the cursors do not fit in one response, and this client cannot read pages",
-                     "upgrade the client, or list the cursors of one topic"));
+               error(Errc::conflict, "the cursors do not fit in one response, and the request has no page",
+                     "request pages, or list the cursors of one topic"));
 }
 
 void RetentionRequests::handle_list_checkpoints(const Requester& from, const pb::Request&) {
@@ -581,7 +543,7 @@ void RetentionRequests::handle_list_checkpoints(const Requester& from, const pb:
 void RetentionRequests::handle_put_checkpoint(const Requester& from, const pb::Request& request) {
     const pb::CheckpointChunk& chunk = request.put_checkpoint();
     const pb::Command command = command_of(request);
-    const uint64_t limit = context_.options.settings.raft.batch_bytes_at(state_.feature_level());
+    const uint64_t limit = context_.options.settings.raft.batch_bytes_max;
     if (chunk.upto() == 0 || chunk.sha256().size() != sizeof(Checkpoint::sha256))
         return send_error(clients_, from, error(Errc::bad_input, "a checkpoint requires an LSN and a SHA-256 hash"));
     if (command.ByteSizeLong() > limit)

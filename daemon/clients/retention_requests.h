@@ -57,7 +57,7 @@ public:
     /// Creates, moves or deletes a cursor. Changes that involve a hold may require the admin permission.
     ///
     /// If the request has an expected LSN and the cursor is elsewhere, responds with Reason::cursor_moved. The
-    /// leader compares before it proposes the change, so the log entry is valid at every feature level.
+    /// leader compares before it proposes the change.
     void handle_change_cursor(const Requester& from, const pb::Request& request);
     /// Sets or removes the cursors of a Kafka consumer group. Responds with Reason::fenced if the coordinator has been
     /// replaced, with Reason::cursor_limit if the cursors do not fit, with Reason::too_large if their metadata does
@@ -84,7 +84,6 @@ private:
     void unmark_if_applied(const CursorId& cursor);
     bool is_unchanged(const pb::CommitOffsets& commit) const;
     void send_commit_result(const Requester& to, const pb::CommitOffsets& commit, const ApplyResult& effects);
-    Result<void> check_cursor_name(const std::string& name) const;
     Result<void> check_cursor_pattern(const pb::CursorChange& params) const;
     Result<void> check_cursor_change(const pb::CursorChange& params) const;
     bool check_expected_position(const Requester& from, const pb::Request& request);

@@ -58,7 +58,7 @@ void add_rule_infos(const State& state, pb::RetentionInfo& info) {
     count_topics(state, {}, kept_bytes, outlives_rule, *info.mutable_self_kept());
 }
 
-/// Returns true if the cluster supports retention per topic and this leader has applied all earlier changes of `topic`,
+/// Returns true if this leader has applied all earlier changes of `topic`,
 /// or of the rules if that is kNoTopic. Otherwise responds with an error.
 bool RetentionRequests::check_rule_state(const Requester& from, std::optional<TopicId> topic) {
     const bool is_current = state_.point().term == replica_.core().term();
@@ -69,9 +69,7 @@ bool RetentionRequests::check_rule_state(const Requester& from, std::optional<To
                    context_.dir.identity.id);
         return false;
     }
-    const Result<void> supported = check_topic_retention_supported(state_.feature_level());
-    if (!supported) send_error(clients_, from, supported.error());
-    return supported.has_value();
+    return true;
 }
 
 /// Proposes a command that names the previous value of `topic`, or of a rule if that is kNoTopic. The next such command

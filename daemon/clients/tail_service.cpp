@@ -72,8 +72,6 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
               .read_bytes = kFirstReadBytes,
               .caller = conn.caller};
     if (proto::TailOpenWithOptions extended; proto::read_fixed(frame.bytes.view(), extended)) {
-        tail.can_wait = (extended.options & proto::kTailCanWait) != 0;
-        tail.accepts_gaps = (extended.options & proto::kTailCompacted) != 0;
         tail.wants_names = (extended.options & proto::kTailTopicNames) != 0;
     }
     if (!read_selection(frame.bytes.view(), open.flags, tail)) return false;
@@ -86,9 +84,8 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
                clients_.authorize(conn, *conn.caller, Permission::read,
                                   tail.pattern ? Subject(tail.pattern->pattern.text()) : Subject())) {
         end(added, TailCode::denied);
-    } else if (linearizable || (tail.topic && creation_index(tail.topic->id) > state_.applied()) ||
-               (tail.pattern && state_.feature_level() < kTopicRetentionFeatureLevel)) {
-        // This member may not have applied the topic's creation or the feature level yet.
+    } else if (linearizable || (tail.topic && creation_index(tail.topic->id) > state_.applied())) {
+        // This member may not have applied the topic's creation yet.
         start_read_index(added);
     } else if (tail.max_lag > Duration{} && last_confirmed_) {
         added.read_started = last_confirmed_->read_started;  // serve_one() checks the age
@@ -309,7 +306,7 @@ bool TailService::serve_one(Tail& tail, uint64_t& budget) {
 /// that is committed before then.
 bool TailService::starts_in_future(const Tail& tail) const {
     const uint64_t lsn_end = raw(committed_.lsn_next);
-    if (!tail.follow || !tail.can_wait || (tail.to_lsn != 0 && tail.to_lsn < lsn_end)) return false;
+    if (!tail.follow || (tail.to_lsn != 0 && tail.to_lsn < lsn_end)) return false;
     if (tail.from == TailFrom::lsn) return tail.value > lsn_end;
     return tail.from == TailFrom::time_ms && tail.value > committed_.timestamp_ms;
 }
@@ -509,9 +506,6 @@ bool TailService::add_topic_names(Tail& tail, const std::vector<Slice>& entries,
             if (header->topic != kNoTopic && (topics.empty() || topics.back() != header->topic))
                 topics.push_back(header->topic);
     if (!topics.empty()) tail.awaited_creation = creation_index(std::ranges::max(topics));
-    // A client of version 0.2.0 would reject the frame because of such a name.
-    if (!tail.accepts_gaps)
-        std::erase_if(topics, [this](TopicId topic) { return state_.topics().name_of(topic).starts_with("__"); });
     put_topic_names(std::move(topics), out);
     return tail.awaited_creation <= state_.applied();
 }

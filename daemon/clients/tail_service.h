@@ -133,8 +133,6 @@ private:
         uint64_t read_bytes;           // size limit of the next file read
         Position initial_end{1};       // the position after the last record at the time of the seek
         bool announced = false;        // the first frame has been sent
-        bool can_wait = false;         // the client sent kTailCanWait
-        bool accepts_gaps = false;     // the client sent kTailCompacted
         bool wants_names = false;      // the client sent kTailTopicNames
         Index awaited_creation{};      // no entries are sent until this entry, which names a topic, is applied
         bool done = false;

@@ -25,7 +25,6 @@ pb::TopicInfo& add_topic_info(pb::Response& response, const State& state, TopicI
     info.set_id(raw(id));
     info.set_name(std::string(topic.name));
     info.set_next_position(raw(topic.record.next_position));
-    if (state.feature_level() < kTopicRetentionFeatureLevel) return info;
     if (const auto* rule = state.keeping().rule_of(topic)) {
         info.mutable_rule()->set_pattern(rule->first.text());
         info.mutable_rule()->set_age_ms(rule->second.age_ms);
@@ -250,7 +249,7 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
         deleted.clear_rule();
         deleted.clear_policy();
     }
-    if (state_.feature_level() >= kTopicRetentionFeatureLevel) command.set_floors_index(raw(state_.applied()));
+    command.set_floors_index(raw(state_.applied()));
     pending_.propose(from, command, [this, response](const Requester& to, const ApplyResult&) mutable {
         response.mutable_topics()->set_total(make_response(to).topics().total());
         send_response(clients_, to, response);
@@ -275,8 +274,6 @@ void TopicService::handle_get(const Requester& from, const pb::Request& request)
 }
 
 void TopicService::send_named(const Requester& to, const pb::GetTopics& query, bool can_read) {
-    if (auto supported = check_topics_supported(state_.feature_level()); !supported)
-        return refuse(to, supported.error());
     pb::Response response = make_response(to);
     bool needs_suggestion = can_read && !query.with_partitions() && context_.now >= next_suggestion_at_;
     for (const std::string& name : query.names()) {

@@ -38,9 +38,6 @@ public:
     /// the topic. A topic that is hidden from the client does not exist. Returns std::nullopt if the leader has to
     /// apply more entries first. Requires that this member is the leader.
     std::optional<TopicEnd> find_end(TopicId topic, const Permissions& permissions, Permission action);
-    /// Returns true if the cluster's feature level allows topics and record metadata.
-    bool is_enabled() const { return feature_level() >= kTopicsFeatureLevel; }
-    uint32_t feature_level() const { return state_.feature_level(); }
 
     /// Creates the requested topics that do not exist, and responds with all requested topics. If they all exist,
     /// writes nothing to the log. Responds with an error of State::plan_creation() if the request is not acceptable,

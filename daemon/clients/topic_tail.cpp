@@ -77,10 +77,6 @@ std::optional<snapshot::NamedTopic> TailService::find_topic(Tail& tail, TopicRea
         end_topic(tail, read, proto::TailCode::no_topic);
         return topic;
     }
-    if (topic->details.has_gaps != 0 && !tail.accepts_gaps) {
-        end_topic(tail, read, proto::TailCode::bad_request);
-        return std::nullopt;
-    }
     // An adopted compacted file can overlap this member's archives, and the two do not continue each other.
     if (topic->details.has_gaps != 0 && reader_.kept_as_of() != Index{}) {
         end(tail, proto::TailCode::lagging);

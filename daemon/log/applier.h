@@ -52,7 +52,7 @@ inline bool can_combine_archives(const NodeOptions& options, uint64_t free_bytes
 /// An archive boundary, with the parts of the state that the manifest of a snapshot at that point records.
 struct SnapshotPoint {
     LogPoint at;
-    uint32_t feature_level = 1;
+    uint32_t feature_level = kFirstFeatureLevel;
     std::map<Index, std::string> configs;  // bodies of the most recent membership entries
     std::set<NodeId> used_ids;
     Index first_index{};    // the state's first_needed_index()

@@ -34,8 +34,7 @@ struct PatternExtent {
     Index last_index{};  // no live record is in a later entry
     uint64_t work = 0;   // see ApplyResult::work
 };
-/// Visits the topics that match the prefix `pattern`, in a log whose oldest record is `log_first`. Requires feature
-/// level 3.
+/// Visits the topics that match the prefix `pattern`, in a log whose oldest record is `log_first`.
 PatternExtent find_extent(const State& state, const Pattern& pattern, Lsn log_first);
 
 /// The number of searches since startup, by source. The simulator uses these counts.

@@ -14,9 +14,11 @@
 namespace raftd::daemon {
 namespace {
 
-/// Versions that predate feature levels advertise 0, which means level 1.
-uint32_t feature_level_of(uint64_t advertised) {
-    return static_cast<uint32_t>(std::clamp<uint64_t>(advertised, 1, UINT32_MAX));
+/// The message follows the name of the other side.
+HandshakeError too_old_refusal() {
+    return {HandshakeError::Code::version,
+            "runs version 0.3.0 or earlier, which cannot work with version 0.4.0 or later",
+            "use the same version on both sides; a cluster cannot be upgraded from 0.3.0 or earlier"};
 }
 
 /// Sets the fields that identify this member in a Hello or HelloAccept message.
@@ -42,7 +44,7 @@ HelloInfo decode_identity(const Message& hello) {
     remote.id = NodeId{hello.node_id()};
     remote.incarnation = proto::get_id(hello.incarnation());
     remote.boot = {hello.boot(), hello.boot_nonce()};
-    remote.feature_level = feature_level_of(hello.features());
+    remote.feature_level = static_cast<uint32_t>(std::min<uint64_t>(hello.features(), UINT32_MAX));
     remote.previous_boots = {hello.boots_before().begin(), hello.boots_before().end()};
     return remote;
 }
@@ -80,6 +82,8 @@ std::optional<HelloInfo> decode_hello_accept(ByteView payload) {
 std::optional<HandshakeError> decode_hello_reject(ByteView payload) {
     pb::HelloReject reject;
     if (!proto::decode_payload(payload, reject)) return std::nullopt;
+    if (reject.code() == pb::HelloReject::VERSION && reject.version() < proto::kProtocolVersion)
+        return too_old_refusal();
     auto code = reject.code() <= 7 ? static_cast<HandshakeError::Code>(reject.code()) : HandshakeError::Code::other;
     return HandshakeError{code, reject.message(), reject.hint(), reject.boot_nonce()};
 }
@@ -87,8 +91,8 @@ std::optional<HandshakeError> decode_hello_reject(ByteView payload) {
 Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose) {
     pb::Hello hello;
     hello.set_magic(kHelloMagic);
-    hello.set_version_min(kProtocolVersion);
-    hello.set_version_max(kProtocolVersion);
+    hello.set_version_min(proto::kProtocolVersion);
+    hello.set_version_max(proto::kProtocolVersion);
     encode_identity(context, true, hello);
     hello.set_expect_node_id(raw(expected));
     hello.set_probe(purpose == DialPurpose::probe);
@@ -99,10 +103,9 @@ Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose)
     return proto::encode_frame(proto::FrameType::hello, hello);
 }
 
-Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member, uint32_t version,
-                          uint32_t feature_level) {
+Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member) {
     pb::HelloAccept hello;
-    hello.set_version(version);
+    hello.set_version(proto::kProtocolVersion);
     encode_identity(context, to_member, hello);
     hello.set_name(context.dir.identity.name);
     hello.set_cluster_name(context.dir.identity.cluster_name);
@@ -120,7 +123,7 @@ Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member,
         info->set_priority(member.priority);
     }
     hello.set_record_bytes_max(context.options.settings.log.record_bytes_max);
-    hello.set_batch_bytes_max(std::min(context.options.settings.raft.batch_bytes_at(feature_level),
+    hello.set_batch_bytes_max(std::min(context.options.settings.raft.batch_bytes_max,
                                        context.options.settings.limits.append_queue_bytes_max));
     return proto::encode_frame(proto::FrameType::hello_accept, hello);
 }
@@ -130,6 +133,7 @@ Slice encode_hello_reject(const Context& context, const HandshakeError& refusal)
     reject.set_code(static_cast<pb::HelloReject::Code>(refusal.code));
     reject.set_message(refusal.message);
     reject.set_hint(refusal.hint);
+    reject.set_version(proto::kProtocolVersion);
     proto::set_id(*reject.mutable_cluster_id(), context.dir.identity.cluster_id);
     if (refusal.rejects_directory()) reject.set_boot_nonce(context.dir.boots.own.nonce);
     return proto::encode_frame(proto::FrameType::hello_reject, reject);
@@ -254,12 +258,12 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
                                              const std::optional<Principal>& principal) {
     using Code = HandshakeError::Code;
     const auto& self = context.dir.identity;
-    const uint32_t version_max = remote.id == NodeId{} ? proto::kClientProtocolVersion : kProtocolVersion;
-    if (remote.version_min > version_max || remote.version_max < kProtocolVersion)
+    if (remote.version_max < proto::kProtocolVersion) return too_old_refusal();
+    if (remote.version_min > proto::kProtocolVersion)
         return HandshakeError{
             Code::version,
-            fmt::format("supports protocol versions {} to {}, but this member supports versions {} to {}",
-                        remote.version_min, remote.version_max, kProtocolVersion, version_max),
+            fmt::format("supports protocol versions {} to {}, but this member supports only version {}",
+                        remote.version_min, remote.version_max, proto::kProtocolVersion),
             "upgrade the side that runs the older version"};
     if (remote.cluster_id && *remote.cluster_id != self.cluster_id)
         return HandshakeError{Code::other_cluster,

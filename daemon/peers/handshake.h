@@ -11,8 +11,6 @@
 namespace raftd::daemon {
 
 inline constexpr uint32_t kHelloMagic = 0x52414654;
-/// The version of the protocol between members, which is also the oldest version that clients may use.
-inline constexpr uint32_t kProtocolVersion = 1;
 
 /// The reason for rejecting a handshake, as sent in a HelloReject message.
 struct HandshakeError {
@@ -45,7 +43,7 @@ struct HelloInfo {
     uint64_t genesis = 0;  // members only: hash of the cluster's initial state
     NodeId id{};           // 0 for a client
     Incarnation incarnation;
-    uint32_t feature_level = 1;  // the highest feature level that the sender supports
+    uint32_t feature_level = 0;  // the highest feature level that the sender supports
     snapshot::BootId boot;
     std::vector<uint64_t> previous_boots;  // nonces of earlier boots, newest first
     NodeId expected_id{};                  // the member that the sender wants to reach; 0 for any
@@ -65,10 +63,8 @@ std::optional<HandshakeError> decode_hello_reject(ByteView payload);
 /// Returns the Hello frame that opens a connection to member `expected`.
 Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose);
 /// Returns the HelloAccept frame that completes a handshake. `leader` is the known leader, or 0. The boot
-/// nonces are included only if `to_member` is true. `version` is the negotiated protocol version. The size
-/// limits, which only clients use, are those of `feature_level`.
-Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member, uint32_t version = kProtocolVersion,
-                          uint32_t feature_level = 1);
+/// nonces are included only if `to_member` is true.
+Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member);
 /// Returns the HelloReject frame that reports `refusal` to the remote side.
 Slice encode_hello_reject(const Context& context, const HandshakeError& refusal);
 /// Returns the plaintext HelloReject frame that is sent before closing a connection on which only one side

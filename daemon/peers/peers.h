@@ -151,7 +151,7 @@ private:
         bool advertised_failed = false;          // the last bulk dial to that address failed
         bool is_member = true;                   // is in the active configuration
         io::ConnId conn = io::kNoConn;           // connecting, in the handshake, or established
-        uint32_t feature_level = 1;              // from the handshake
+        uint32_t feature_level = 0;              // from the handshake
         Incarnation incarnation{};               // from the handshake
         std::optional<snapshot::BootId> boot{};  // to be recorded once the peer's addition commits
         bool connected = false;

@@ -33,8 +33,7 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     return true;
 }
 
-/// Returns the number of early archives between two adjacent marks. Small archives whose marks were dropped by
-/// downsample() count as at most one.
+/// Returns the number of early archives between two adjacent marks.
 uint64_t ArchiveBounds::early_between(const ArchiveMark& mark, const ArchiveMark& next) const {
     if (mark.merged_early != 0) return mark.merged_early;
     const uint64_t bytes = next.bytes_before - mark.bytes_before, entries = next.first - mark.first;
@@ -87,14 +86,6 @@ void ArchiveBounds::merge_close_marks(Lsn first_lsn) {
             kept->merged_early = early_between(*kept, *mark) + early_between(*mark, next);
     }
     marks_.erase(kept + 1, newest);
-    recount_early();
-}
-
-void ArchiveBounds::downsample() {
-    std::deque<ArchiveMark> kept;
-    for (size_t i = 0; i < marks_.size(); ++i)
-        if (i % 2 == 0 || i + 1 == marks_.size()) kept.push_back(marks_[i]);
-    marks_ = std::move(kept);
     recount_early();
 }
 

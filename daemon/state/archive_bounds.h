@@ -72,9 +72,6 @@ public:
     /// default. Keeps the mark of the archive that contains `first_lsn`, because earlier archives may have been
     /// deleted.
     void merge_close_marks(Lsn first_lsn);
-    /// Drops every other mark except the last, as members must below kLogSizeFeatureLevel. Each call doubles the
-    /// distance between the oldest marks.
-    void downsample();
 
     /// Returns the start of each archive, oldest first. The last mark belongs to the open archive, so the
     /// result is never empty. Once marks_max has been exceeded, a mark may cover several archives.

@@ -15,8 +15,6 @@ pb::Command command_of(const pb::Request& request) {
     command.mutable_request()->clear_caller();
     command.mutable_request()->clear_caller_permissions();
     // The leader has already made the comparison, so a compare-and-set enters the log as an ordinary change.
-    if (request.has_change_cursor_if())
-        *command.mutable_request()->mutable_change_cursor() = request.change_cursor_if();
     if (command.request().has_change_cursor()) command.mutable_request()->mutable_change_cursor()->clear_expected_lsn();
     return command;
 }
@@ -32,22 +30,6 @@ bool is_supported(const pb::Command& command) { return proto::properties_of(comm
 bool is_within_bounds(const pb::Command& command) {
     return command.request().open_producer().name().size() <= stored_name_bytes_max(command.owner()) &&
            static_cast<size_t>(command.evict_size()) <= kEvictionsPerCommandMax;
-}
-
-Result<void> check_topics_supported(uint32_t feature_level) {
-    if (feature_level >= kTopicsFeatureLevel) return {};
-    return error(
-        Errc::conflict, Reason::feature_level,
-        fmt::format("topics need feature level {}, but the cluster is at level {}", kTopicsFeatureLevel, feature_level),
-        "raftctl feature raise");
-}
-
-Result<void> check_topic_retention_supported(uint32_t feature_level) {
-    if (feature_level >= kTopicRetentionFeatureLevel) return {};
-    return error(Errc::conflict, Reason::feature_level,
-                 fmt::format("the request needs feature level {}, but the cluster is at level {}",
-                             kTopicRetentionFeatureLevel, feature_level),
-                 "raftctl feature raise");
 }
 
 Result<void> check_topic_count(int count) {

@@ -32,10 +32,6 @@ bool is_supported(const pb::Command& command);
 /// Returns true if the producer name and the eviction list in `command` are within their size limits. A
 /// command that exceeds the limits does not open or close a producer.
 bool is_within_bounds(const pb::Command& command);
-/// Fails with `conflict` and Reason::feature_level if `feature_level` is too low for topics.
-Result<void> check_topics_supported(uint32_t feature_level);
-/// Fails like check_topics_supported() if `feature_level` is too low for rules, topic trims, patterns and erasure.
-Result<void> check_topic_retention_supported(uint32_t feature_level);
 /// Fails with `bad_input` if one request may not name `count` topics.
 Result<void> check_topic_count(int count);
 /// Returns true if the entry is a take_snapshot command, which requests that the open archive end with it.

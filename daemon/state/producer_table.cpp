@@ -10,10 +10,6 @@ namespace {
 
 using DedupKind = DedupResult::Kind;
 
-bool opens_proxied(const State& state, const pb::OpenProducer& params) {
-    return params.is_proxied() && state.feature_level() >= kProducerPropertiesFeatureLevel;
-}
-
 }  // namespace
 
 void ProducerTable::reset() {
@@ -85,7 +81,7 @@ void ProducerTable::project(Index index, const pb::Command& command) {
     const std::string& name = params.name();
     uint64_t id = params.id();
     if (id == 0 && (name.empty() || !resolve_name(params, id))) {
-        const bool is_proxied = opens_proxied(state_, params);
+        const bool is_proxied = params.is_proxied();
         if (counts_[is_proxied] >= state_.producers_max(is_proxied)) return;
         ++counts_[is_proxied];
         if (!name.empty()) names_[is_proxied][name] = {raw(index), index};
@@ -119,7 +115,7 @@ void ProducerTable::remove(uint64_t id, Index removed_at) {
 
 /// Sets `id` to the producer that has the name in `params` at the end of the log. Returns false if there is none.
 bool ProducerTable::resolve_name(const pb::OpenProducer& params, uint64_t& id) const {
-    const bool is_proxied = opens_proxied(state_, params);
+    const bool is_proxied = params.is_proxied();
     auto changed = names_[is_proxied].find(params.name());
     if (changed != names_[is_proxied].end()) {
         id = changed->second.id;

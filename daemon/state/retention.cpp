@@ -88,13 +88,12 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
 }
 
 ChangeId RetentionState::change_id_of(const EntryHeader& header, const pb::Command& command) const {
-    if (feature_level_ < kChangeIdFeatureLevel) return {};
     return {header.term, command.precondition_serial() != 0 ? command.precondition_serial() : UINT64_MAX};
 }
 
 bool RetentionState::is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const {
     if (!cursor.hold || cursor.hold_bytes_max == 0) return false;
-    if (feature_level_ >= 2 && cursor.held_from() < first_lsn_) return true;  // already trimmed past the cursor
+    if (cursor.held_from() < first_lsn_) return true;  // already trimmed past the cursor
     // Count from the start of the next archive, so that the hold retains at least hold_bytes_max.
     auto after = archive_after(archives.marks(), std::max(cursor.held_from(), first_lsn_));
     return after != archives.marks().end() && counted_bytes(*after, archives) > cursor.hold_bytes_max;
@@ -102,7 +101,6 @@ bool RetentionState::is_hold_exceeded(const Cursor& cursor, const ArchiveBounds&
 
 uint64_t RetentionState::counted_bytes(const ArchiveMark& mark, const ArchiveBounds& archives) const {
     const uint64_t record_bytes = archives.record_bytes_total() - mark.record_bytes_before;
-    if (feature_level_ < kLogSizeFeatureLevel) return record_bytes;
     uint64_t other_bytes = archives.bytes_total() - mark.bytes_before - record_bytes;
     // Only the position of a checkpoint's last chunk is known. Assume that all chunks follow the mark if that one does.
     for (const auto& [id, checkpoint] : checkpoints_)
@@ -255,8 +253,7 @@ Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, c
     const bool is_set = change.op() == pb::CursorChange::SET;
     if ((!is_set && change.op() != pb::CursorChange::ADVANCE) || (scope.is_topic() && change.hold()))
         return Rejection::malformed;
-    const std::string_view pattern =
-        feature_level_ >= kTopicRetentionFeatureLevel ? change.pattern() : std::string_view();
+    const std::string_view pattern = change.pattern();
     if (!pattern.empty() &&
         (scope.is_topic() || change.hold() || !Scope(pattern).is_pattern() || !Pattern::parse(pattern)))
         return Rejection::malformed;
@@ -266,7 +263,7 @@ Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, c
     if (!is_set && existing != nullptr && position < first && position <= existing->position) return Rejection::none;
     if (position < first) return Rejection::trimmed;
     if (position > end) return Rejection::beyond_end;
-    const bool is_offset = counts_as_offset(scope.id(), name);
+    const bool is_offset = is_committed_offset(scope.id(), name);
     if (const Rejection room = check_room(!is_offset, is_offset, limits_.cursors_max);
         existing == nullptr && room != Rejection::none)
         return room;
@@ -290,21 +287,20 @@ Rejection RetentionState::apply_commit(const EntryHeader& header, ChangeId id, c
                                        const TopicTable& topics) {
     const std::string& name = commit.name();
     if (!name.starts_with(kGroupCursorPrefix) || name.size() > kCursorNameBytesMax) return Rejection::malformed;
-    const bool has_negative_offsets = feature_level_ >= kGatewayFeatureLevel;
     std::map<TopicId, Cursor> changes;
     for (const pb::CommitOffsets::Cursor& change : commit.cursors())
         if (const TopicId topic{change.topic()}; topic == kNoTopic || topics.find(topic) != nullptr)
             changes[topic] = {.position = Position{change.lsn()},
                               .updated_ms = header.timestamp_ms,
                               .changed_by = id,
-                              .negative_offset = has_negative_offsets ? change.negative_offset() : 0,
-                              .metadata = has_offset_table() && change.lsn() != 0 ? change.metadata() : ""};
+                              .negative_offset = change.negative_offset(),
+                              .metadata = change.lsn() != 0 ? change.metadata() : ""};
     uint64_t new_cursors = 0, new_offsets = 0, metadata_bytes = metadata_bytes_;
     for (const auto& [topic, cursor] : changes) {
         const Cursor* existing = find_cursor(topic, name);
         if (existing != nullptr && existing->hold) return Rejection::held;
         if (cursor.metadata.size() > kCommitMetadataBytesMax) return Rejection::malformed;
-        (counts_as_offset(topic, name) ? new_offsets : new_cursors) +=
+        (is_committed_offset(topic, name) ? new_offsets : new_cursors) +=
             existing == nullptr && cursor.position != Position{};
         metadata_bytes += cursor.metadata.size() - (existing != nullptr ? existing->metadata.size() : 0);
     }
@@ -505,7 +501,7 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
 bool RetentionState::is_consistent(const LogPoint& applied, uint64_t bytes_total, const TopicTable& topics) const {
     if (first_lsn_ == Lsn{} || first_lsn_ > applied.lsn_next) return false;
     if (cursor_count_ - offset_count() > limits_.cursors_max || offset_count() > limits_.offsets_max ||
-        metadata_bytes_ > (has_offset_table() ? limits_.metadata_bytes_max : 0) || uploads_ > limits_.uploads_max ||
+        metadata_bytes_ > limits_.metadata_bytes_max || uploads_ > limits_.uploads_max ||
         checkpoints_.size() - uploads_ > limits_.checkpoints_max)
         return false;
     for (const auto& [id, named] : cursors_) {

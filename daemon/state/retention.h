@@ -59,7 +59,7 @@ struct RetentionLimits {
     uint64_t uploads_max = 4;       // above this, the upload that has been idle longest is dropped
     /// An incomplete upload is dropped when the log has grown by this many bytes since its last chunk.
     uint64_t upload_idle_bytes_max = 1u << 30;
-    // The state file does not store the following limits, which apply from kCommittedOffsetsFeatureLevel on.
+    // The state file does not store the following limits.
     uint64_t offsets_max = 100'000;          // committed offsets, which then do not count toward `cursors_max`
     uint64_t metadata_bytes_max = 4u << 20;  // for the metadata of all cursors together
     /// Returns how many cursors may exist before only admins can create more.
@@ -140,11 +140,7 @@ struct RetentionResult {
 /// deterministic, and an invalid command is rejected without changing the state.
 class RetentionState {
 public:
-    RetentionState(const RetentionLimits& limits, Lsn first_lsn, uint32_t feature_level)
-        : limits_(limits), first_lsn_(first_lsn), feature_level_(feature_level) {}
-    /// Sets the feature level. From level 2 on, a hold that exceeded its hold_bytes_max stays inactive once a
-    /// trim has passed its cursor (lib/base/features.h).
-    void set_feature_level(uint32_t feature_level) { feature_level_ = feature_level; }
+    RetentionState(const RetentionLimits& limits, Lsn first_lsn) : limits_(limits), first_lsn_(first_lsn) {}
 
     /// Applies the next log entry and returns its effect. `command` is empty if the entry is not a command.
     /// `archives`, `end` and `topics` describe the log before the entry.
@@ -174,11 +170,7 @@ public:
     const std::map<TopicId, CursorMap>& all_cursors() const { return cursors_; }
     uint64_t cursor_count() const { return cursor_count_; }
     /// Returns the number of cursors that count toward RetentionLimits::offsets_max instead of `cursors_max`.
-    uint64_t offset_count() const { return has_offset_table() ? offset_count_ : 0; }
-    /// Returns true if the cursor `name` of `topic` counts toward offset_count().
-    bool counts_as_offset(TopicId topic, std::string_view name) const {
-        return has_offset_table() && is_committed_offset(topic, name);
-    }
+    uint64_t offset_count() const { return offset_count_; }
     uint64_t metadata_bytes() const { return metadata_bytes_; }  // of all cursors
     /// Returns all checkpoints, including incomplete uploads, keyed by ID.
     const std::map<uint64_t, Checkpoint>& checkpoints() const { return checkpoints_; }
@@ -188,7 +180,7 @@ public:
     /// Returns the complete checkpoint with the highest LSN, or nullptr if there is none.
     const Checkpoint* latest_checkpoint() const;
     /// Returns the size of the log from `mark` on, as the size limits of the policy and of holds count it. This is the
-    /// size of the record batches or, from kLogSizeFeatureLevel on, the size of all other entries if that is larger.
+    /// size of the record batches or the size of all other entries if that is larger.
     /// The data of the current checkpoints and uploads never counts.
     uint64_t counted_bytes(const ArchiveMark& mark, const ArchiveBounds& archives) const;
     /// Returns the mark at which a size limit of `bytes` lets the log start. That mark has at least `bytes` counted
@@ -202,7 +194,7 @@ public:
     /// is still within its byte limit, or else `lsn_next`, the end of the log.
     TrimFloor trim_floor(const ArchiveBounds& archives, Lsn lsn_next) const;
     /// Returns true if the cursor's hold no longer prevents trimming, because the counted_bytes() after the cursor's
-    /// archive exceed hold_bytes_max or, from feature level 2 on, a trim has already passed the cursor.
+    /// archive exceed hold_bytes_max or a trim has already passed the cursor.
     /// Returns false if the cursor has no hold or the hold has no limit.
     bool is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const;
 
@@ -234,7 +226,6 @@ private:
     RetentionResult::Rejection apply_commit(const EntryHeader& header, ChangeId id, const pb::CommitOffsets& commit,
                                             const snapshot::TopicTable& topics);
     bool decode_pattern(std::string_view name, std::string_view value);
-    bool has_offset_table() const { return feature_level_ >= kCommittedOffsetsFeatureLevel; }
     RetentionResult::Rejection check_room(uint64_t cursors, uint64_t offsets, uint64_t cursors_max) const;
     void put_cursor(TopicId topic, std::string_view name, Cursor cursor);
     void count_removal(TopicId topic, std::string_view name, const Cursor& cursor);
@@ -247,7 +238,6 @@ private:
 
     RetentionLimits limits_;
     Lsn first_lsn_;
-    uint32_t feature_level_;
     RetentionPolicy policy_;
     ChangeId policy_changed_by_, cursor_removed_by_;
     std::map<TopicId, CursorMap> cursors_;

@@ -90,7 +90,7 @@ State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_l
       limits_(limits),
       feature_level_(feature_level),
       archives_(limits.archive, base),
-      retention_(limits.retention, base.lsn_next, feature_level),
+      retention_(limits.retention, base.lsn_next),
       keeping_(limits.keep),
       evicted_(limits.evicted_max) {
     if (genesis.membership.current.empty()) return;
@@ -120,7 +120,7 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
                     (cursors_before - std::min(cursors_before, retention_.cursor_count())) * kCursorWork;
     const bool is_open_archive_trimmed = first_lsn() == point_.lsn_next && archives_.open_records(point_) != 0;
     effects.ends_archive = archives_.add(header, body, point_);
-    if (effects.ends_archive && is_open_archive_trimmed && has_topic_retention()) keeping_.note_death(header);
+    if (effects.ends_archive && is_open_archive_trimmed) keeping_.note_death(header);
     if (effects.ends_archive && archives_.marks().size() > limits_.archive.marks_max) {
         effects.work += archives_.marks().size();
         limit_marks();
@@ -129,7 +129,6 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
 }
 
 void State::limit_marks() {
-    if (feature_level_ < kLogSizeFeatureLevel) return archives_.downsample();
     // Archives without records are deleted even without a trim. The snapshot needs the mark of the newest archive.
     const auto& marks = archives_.marks();
     archives_.drop_below(std::min(first_index(), marks[marks.size() - 2].first));
@@ -141,7 +140,7 @@ void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
     if (header.topic != kNoTopic)
         effects.has_invalid_position =
             !topics_.add_batch(header.topic, header.position, header.record_count, Index{header.index});
-    if (header.topic != kNoTopic && !effects.has_invalid_position && has_topic_retention()) add_to_details(header);
+    if (header.topic != kNoTopic && !effects.has_invalid_position) add_to_details(header);
     if (header.producer == 0) return;
     Producer* producer = find_mutable(header.producer);
     const bool is_proxied = producer != nullptr && producer->is_proxied;
@@ -236,13 +235,14 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
         evicted_.enforce_limit();
         effects.work += effects.evicted.size() * kCommandWork;
     }
-    if (request.raise_feature().to() > feature_level_)
-        raise_feature_level(header, request.raise_feature().to(), effects);
+    if (request.raise_feature().to() > feature_level_) {
+        feature_level_ = request.raise_feature().to();
+        effects.feature_level = feature_level_;
+    }
     if (request.has_create_topics()) create_topics(header, request.create_topics(), effects);
     if (request.has_delete_topics()) delete_topics(header, request.delete_topics(), effects);
-    if (header.kind == EntryKind::command && has_topic_retention()) apply_keeping(header, command, effects);
-    if (command.has_cluster_id() && feature_level_ >= kGatewayFeatureLevel)
-        effects.work += gateways_.apply(Index{header.index}, command);
+    if (header.kind == EntryKind::command) apply_keeping(header, command, effects);
+    if (command.has_cluster_id()) effects.work += gateways_.apply(Index{header.index}, command);
     if (request.has_commit_offsets() && !can_commit(request.commit_offsets())) return;
     if (!retention_.is_affected_by(request)) return;
     effects.retention = retention_.apply(header, command, archives_, point_, topics_);
@@ -251,26 +251,7 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
     const Index first_mark = archives_.marks().front().first;
     archives_.drop_below(first_index());
     const bool frees_records = effects.retention->trimmed_to != Lsn{} || archives_.marks().front().first != first_mark;
-    if (frees_records && has_topic_retention()) keeping_.note_death(header);
-}
-
-void State::raise_feature_level(const EntryHeader& header, uint32_t level, ApplyResult& effects) {
-    if (feature_level_ < kProducerPropertiesFeatureLevel && level >= kProducerPropertiesFeatureLevel)
-        effects.work += convert_kafka_producers();
-    if (!has_topic_retention() && level >= kTopicRetentionFeatureLevel) {
-        // The extent of the existing topics is unknown. Each starts no earlier than the archive with its creation, and
-        // assuming an earlier start would make the readers of patterns fail because of trims that did not reach it.
-        const auto& marks = archives_.marks();
-        effects.work += topics_.edit({}, [&](NamedTopic& topic) {
-            if (topic.record.next_position == Position{1}) return;
-            const auto after =
-                std::ranges::upper_bound(marks, creation_index(topic.record.id), {}, &ArchiveMark::first);
-            topic.details = {after != marks.begin() ? std::prev(after)->lsn_first : Lsn{1}, point_.lsn_next};
-        });
-        if (first_lsn() > Lsn{1}) keeping_.note_death(header);  // trimmed records may still be on disk
-    }
-    effects.feature_level = feature_level_ = level;
-    retention_.set_feature_level(level);
+    if (frees_records) keeping_.note_death(header);
 }
 
 void State::apply_keeping(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
@@ -294,46 +275,12 @@ void State::apply_keeping(const EntryHeader& header, const pb::Command& command,
 }
 
 bool State::can_commit(const pb::CommitOffsets& commit) const {
-    if (feature_level_ >= kGatewayFeatureLevel) return gateways_.is_current_epoch(commit.coordinator_epoch());
-    const Producer* coordinator = find(commit.producer());
-    return feature_level_ >= kTopicsFeatureLevel && coordinator != nullptr && coordinator->epoch == commit.epoch();
-}
-
-/// Turns the producers that earlier gateways identified by their names into proxied producers, so that a retry is
-/// still recognized after the upgrade. Returns the cost.
-uint64_t State::convert_kafka_producers() {
-    std::vector<uint64_t> ids;
-    for (auto named = by_name_[false].lower_bound(kKafkaProducerPrefix);
-         named != by_name_[false].end() && named->first.starts_with(kKafkaProducerPrefix); ++named)
-        if (is_disposable(named->first) && ids.size() < limits_.proxied_max) ids.push_back(named->second->id);
-    for (uint64_t id : ids) {
-        Producer& old = *find_mutable(id);
-        Producer converted{
-            id,   old.epoch, old.last_sequence, old.records, old.opened_index, old.last_used_ms, old.name, false,
-            true, true};
-        const size_t count = old.results.size();
-        for (size_t at = count - std::min<size_t>(count, proto::kProxiedResultsMax); at < count; ++at)
-            converted.results.push_back(old.results[at]);
-        remove_producer(id);
-        add_producer(std::move(converted));
-    }
-    return ids.size() * kProxiedUseWork;
-}
-
-bool State::is_disposable(std::string_view producer_name) const {
-    return producer_name.empty() ||
-           (feature_level_ >= kTopicsFeatureLevel && feature_level_ < kProducerPropertiesFeatureLevel &&
-            producer_name.starts_with(kKafkaProducerPrefix));
-}
-
-bool State::can_be_evicted(const Producer& producer) const {
-    return feature_level_ >= kProducerPropertiesFeatureLevel || producer.name != kCoordinatorProducer;
+    return gateways_.is_current_epoch(commit.coordinator_epoch());
 }
 
 void State::open_producer(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::OpenProducer& params = command.request().open_producer();
-    const bool has_properties = feature_level_ >= kProducerPropertiesFeatureLevel;
-    const bool is_proxied = has_properties && params.is_proxied();
+    const bool is_proxied = params.is_proxied();
     Producer* producer = nullptr;
     if (params.id() != 0) {
         producer = find_mutable(params.id());
@@ -352,9 +299,9 @@ void State::open_producer(const EntryHeader& header, const pb::Command& command,
         Producer added{.id = header.index,
                        .last_sequence = params.name().empty() ? 0 : command.last_sequence(),
                        .name = params.name(),
-                       .is_gateway_only = has_properties && command.is_gateway_only(),
+                       .is_gateway_only = command.is_gateway_only(),
                        .is_proxied = is_proxied,
-                       .owner = feature_level_ >= kGrantsFeatureLevel ? command.owner() : 0};
+                       .owner = command.owner()};
         if (!is_proxied) restore_history(added);
         add_producer(std::move(added));
         producer = last_found_;
@@ -381,7 +328,7 @@ void State::restore_history(Producer& added) {
         if (evicted->last_result.index != 0 && evicted->last_sequence == added.last_sequence)
             add_result(added, {evicted->last_result});
     } else {
-        added.history_unknown = !is_disposable(added.name) && evicted_.is_incomplete();
+        added.history_unknown = !added.name.empty() && evicted_.is_incomplete();
     }
     evicted_.remove(added.name);
 }
@@ -398,18 +345,11 @@ void State::close_producer(const pb::CloseProducer& params, ApplyResult& effects
 }
 
 Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopics& params) const {
-    TRY_VOID(check_topics_supported(feature_level_));
-    if (params.has_settings()) TRY_VOID(check_topic_retention_supported(feature_level_));
     TRY_VOID(check_topic_count(params.names_size()));
     std::set<std::string_view> names;
     uint64_t name_bytes = topics_.name_bytes();
     for (const std::string& name : params.names()) {
         TRY_VOID(check_topic_name(name));
-        if (name.starts_with("__") && feature_level_ < kUnderscoreNamesFeatureLevel)
-            return error(Errc::conflict, Reason::feature_level,
-                         fmt::format("cannot create topic {}: the prefix `__` is reserved below feature level {}", name,
-                                     kUnderscoreNamesFeatureLevel),
-                         "raftctl feature raise");
         const bool exists = topics_.find(name) != nullptr;
         if (exists && params.is_exclusive())
             return error(Errc::conflict, Reason::topic_exists, fmt::format("topic {} already exists", name));
@@ -433,7 +373,6 @@ void State::create_topics(const EntryHeader& header, const pb::CreateTopics& par
     std::vector<NamedTopic> added;
     for (std::string_view name : *names) {
         NamedTopic& topic = added.emplace_back(NamedTopic{{make_topic_id(Index{header.index}, added.size())}, name});
-        if (!has_topic_retention()) continue;
         // Adding a partition needs only the append permission, so it must not change how the topic's records are kept.
         const TopicRecord* base = topics_.find(base_name_of(name));
         topic.details.settings =
@@ -498,7 +437,7 @@ bool State::remove_producer(uint64_t id) {
         result_count_ -= producer.results.size();
         result_slots_ -= producer.results.capacity();
     }
-    if (!producer.is_proxied && !is_disposable(producer.name))
+    if (!producer.is_proxied && !producer.name.empty())
         evicted_.add(producer.name, producer.last_sequence, producer.records,
                      producer.result_of(producer.last_sequence));
     producer_name_bytes_ -= producer.name.size();
@@ -547,9 +486,8 @@ std::vector<uint64_t> State::idle_producers(uint64_t now_ms, size_t count) const
     };
     std::vector<Idle> candidates;
     for (const auto& [id, producer] : all_producers())
-        if (can_be_evicted(producer) && now_ms >= producer.last_used_ms &&
-            now_ms - producer.last_used_ms >= limits_.producer_idle_ms)
-            candidates.push_back({!is_disposable(producer.name), producer.last_used_ms, id});
+        if (now_ms >= producer.last_used_ms && now_ms - producer.last_used_ms >= limits_.producer_idle_ms)
+            candidates.push_back({!producer.name.empty(), producer.last_used_ms, id});
     const size_t limit = std::min(count, candidates.size());
     std::partial_sort(candidates.begin(), candidates.begin() + static_cast<std::ptrdiff_t>(limit), candidates.end());
     std::vector<uint64_t> ids;
@@ -559,8 +497,7 @@ std::vector<uint64_t> State::idle_producers(uint64_t now_ms, size_t count) const
 
 uint64_t State::earliest_idle_ms() const {
     uint64_t used_ms = UINT64_MAX - limits_.producer_idle_ms;
-    for (const auto& [id, producer] : all_producers())
-        if (can_be_evicted(producer)) used_ms = std::min(used_ms, producer.last_used_ms);
+    for (const auto& [id, producer] : all_producers()) used_ms = std::min(used_ms, producer.last_used_ms);
     return used_ms + limits_.producer_idle_ms;
 }
 

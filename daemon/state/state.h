@@ -178,8 +178,6 @@ public:
     size_t producer_count(bool is_proxied = false) const { return producers_[is_proxied].size(); }
     /// Returns the limit on producer_count().
     uint64_t producers_max(bool is_proxied) const { return is_proxied ? limits_.proxied_max : limits_.producers_max; }
-    /// Returns false for a producer that must never be evicted, which exists only below feature level 3.
-    bool can_be_evicted(const Producer& producer) const;
     /// Returns the proxied producer that has been unused longest among those that `is_eligible` accepts, or 0 if that
     /// producer may not be evicted yet at log time `now_ms`.
     uint64_t find_idle_proxied(uint64_t now_ms, const std::function<bool(uint64_t id)>& is_eligible) const;
@@ -195,12 +193,12 @@ public:
     std::vector<uint64_t> idle_producers(uint64_t now_ms, size_t count) const;
     /// Returns the earliest log time at which idle_producers() can return a producer.
     uint64_t earliest_idle_ms() const;
-    /// Returns true if the feature level allows `commit` and its coordinator has not been fenced. Otherwise applying
+    /// Returns true if the coordinator of `commit` has not been fenced. Otherwise applying
     /// the commit leaves ApplyResult::retention empty.
     bool can_commit(const pb::CommitOffsets& commit) const;
     const snapshot::TopicTable& topics() const { return topics_; }
     /// Returns the distinct names in `params` that do not exist yet, in order of name. Fails with `bad_input` if the
-    /// request is invalid, and with `conflict` if the feature level is too low, a limit would be exceeded, or
+    /// request is invalid, and with `conflict` if a limit would be exceeded or
     /// the request is exclusive and a name exists.
     Result<std::vector<std::string_view>> plan_creation(const pb::CreateTopics& params) const;
     /// Returns every member ID that has appeared in a configuration. These IDs must not be reused.
@@ -250,11 +248,7 @@ private:
     void create_topics(const EntryHeader& header, const pb::CreateTopics& params, ApplyResult& effects);
     void delete_topics(const EntryHeader& header, const pb::DeleteTopics& params, ApplyResult& effects);
     void add_to_details(const EntryHeader& batch);
-    void raise_feature_level(const EntryHeader& header, uint32_t level, ApplyResult& effects);
     void apply_keeping(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
-    bool has_topic_retention() const { return feature_level_ >= kTopicRetentionFeatureLevel; }
-    /// Returns true if nothing is remembered about a producer with this name after its removal.
-    bool is_disposable(std::string_view producer_name) const;
     Producer* find_mutable(uint64_t id);
     void add_producer(Producer&& producer);
     bool remove_producer(uint64_t id);
@@ -262,7 +256,6 @@ private:
     void mark_used(Producer& producer, uint64_t now_ms);
     void forget_use(const Producer& producer);
     bool is_idle_second(uint64_t second, uint64_t now_ms) const;
-    uint64_t convert_kafka_producers();
     void prune_results();
     uint64_t limit_result_slots();
     void limit_marks();

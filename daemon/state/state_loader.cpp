@@ -125,7 +125,7 @@ private:
     }
 
     bool restore_retention(State& state) {
-        RetentionState retention(state.limits_.retention, Lsn{}, header_->feature_level);
+        RetentionState retention(state.limits_.retention, Lsn{});
         for (const auto& [key, value] : retention_)
             if (!retention.decode_entry(key, value)) return false;
         if (!retention.is_consistent(state.point_, state.archives_.bytes_total(), state.topics_)) return false;

@@ -100,8 +100,7 @@ void AutoTrimmer::end_archive_on_request() {
     const ArchiveBounds& archives = state_.archives();
     const OpenArchive& open = archives.open();
     const uint32_t requests = boundary_requests();
-    const bool is_forced =
-        (requests & proto::kTrailerErasing) != 0 && state_.feature_level() >= kTopicRetentionFeatureLevel;
+    const bool is_forced = (requests & proto::kTrailerErasing) != 0;
     // A boundary has no effect on the old archive that a new leader is replaying. Unless it is forced, it has none on
     // an archive without changes either.
     if (requests == 0 || (open.changes == 0 && !is_forced) || state_.point().term != core.term()) return;

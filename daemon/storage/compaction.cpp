@@ -346,7 +346,6 @@ void Compaction::submit_archive_job(std::vector<Slice> entries, uint64_t log_byt
     const ArchiveLimits& limits = context_.options.state_limits.archive;
     if (!progress_.builder) progress_.builder = std::make_unique<ArchiveBuilder>(dir(), limits, archived_upto());
     progress_.builder->level = static_cast<int>(context_.options.settings.snapshot.compression);
-    progress_.builder->has_row_times = applier_.state().feature_level() >= kRecordTimesFeatureLevel;
     job->builder = std::move(progress_.builder);
     job->entries = std::move(entries);
     if (sweep_due_) job->obsolete = take_obsolete();
@@ -458,8 +457,7 @@ std::unique_ptr<Compaction::Job> Compaction::make_prune_job() const {
 bool Compaction::adopt_kept_files(const snapshot::SnapshotManifest& offered, size_t stored) {
     if (!is_idle() || paused_ || !current_ || context_.now < prune_retry_at_) return false;
     // Only the files of a later state can replace the current ones.
-    if (offered.kept_as_of != Index{} || offered.at.index < std::max(current_->at.index + 1, current_->kept_as_of) ||
-        current_->feature_level < kTopicRetentionFeatureLevel)
+    if (offered.kept_as_of != Index{} || offered.at.index < std::max(current_->at.index + 1, current_->kept_as_of))
         return false;
     // The stored files have every live batch before this entry that is not in the offered archives.
     const Index end = stored < offered.kept.size() ? offered.kept[stored].first() : offered.at.index + 1;

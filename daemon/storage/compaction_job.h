@@ -17,7 +17,6 @@ struct Compaction::ArchiveBuilder {
     ArchiveBounds bounds;
     LogPoint at;    // after the last entry added
     int level = 0;  // zstd level for the next archive
-    bool has_row_times = false;
     std::optional<snapshot::ArchiveWriter> writer;
 
     /// Writes the encoded `entries` and adds each archive that they complete to `finished`.
@@ -30,7 +29,6 @@ struct Compaction::ArchiveBuilder {
             if (!bounds.add(*header, cursor.body(), at)) continue;
             bounds.drop_below(bounds.open_first());
             TRY_VOID(writer->add(files, entries.subspan(from, cursor.offset() - from)));
-            if (has_row_times) writer->enable_row_times();
             TRY(info, writer->finish(files));
             finished.push_back(info);
             writer.reset();

@@ -141,9 +141,7 @@ void FileFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     if (!valid) return finish(Outcome::Kind::failed, "unexpected response from the source");
     requests_.pop_front();
     last_progress_at_ = context_.now;
-    proto::FileChunkWithTerm extended{};
-    proto::read_fixed(frame.bytes.view(), extended);
-    source_term_ = Term{extended.term};
+    source_term_ = Term{fixed.term};
     const Slice bytes = frame.bytes.suffix(proto::fixed_size(frame.bytes.view()));
     switch (static_cast<proto::FileCode>(fixed.code)) {
         case proto::FileCode::ok: break;

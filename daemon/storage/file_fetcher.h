@@ -70,8 +70,7 @@ public:
     uint64_t bytes_fetched() const { return bytes_fetched_; }
     /// Returns the number of bytes of the current file that have been written to disk.
     uint64_t file_bytes_written() const { return written_upto_; }
-    /// Returns the source's term if a chunk has arrived since the last call, and std::nullopt otherwise. The
-    /// term is 0 if the source does not report it.
+    /// Returns the source's term if a chunk has arrived since the last call, and std::nullopt otherwise.
     std::optional<Term> take_source_term() { return std::exchange(source_term_, std::nullopt); }
 
 private:

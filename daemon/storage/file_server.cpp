@@ -177,8 +177,9 @@ void FileServer::on_file_read(Job& job) {
 }
 
 void FileServer::send_chunk(io::ConnId conn, const proto::FileChunk& chunk, const Slice& bytes) {
-    proto::FileChunkWithTerm fixed{chunk, raw(replica_.core().term())};
-    fixed.chunk.size = sizeof fixed;
+    proto::FileChunk fixed = chunk;
+    fixed.size = sizeof fixed;
+    fixed.term = raw(replica_.core().term());
     Slice slices[2] = {
         proto::make_frame_prefix(proto::FrameType::file_chunk, 0, proto::fixed_bytes(fixed), bytes.size()), bytes};
     context_.world.network.send(conn, {slices, bytes.empty() ? 1u : 2u});

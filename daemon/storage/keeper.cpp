@@ -77,7 +77,7 @@ Keeper::~Keeper() = default;
 bool Keeper::can_decide() const {
     const raft::Core& core = replica_.core();
     return core.role() == raft::Role::leader && state_.point().term == core.term() && !context_.stopping &&
-           state_.feature_level() >= kTopicRetentionFeatureLevel && context_.divergent_member().empty();
+           context_.divergent_member().empty();
 }
 
 bool Keeper::is_proposing() const {

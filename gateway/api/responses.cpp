@@ -130,8 +130,7 @@ std::vector<FieldSchema> topic_fields(const FieldSchema& extra) {
             {"policy", kObject, "null", "The effect of `rule` and `settings`; null if the log's policy applies.",
              kNullable, &kTopicPolicySchema},
             {"has_gaps", kBoolean, "false", "True if the topic is or was compacted, so positions may lack records."},
-            {"bytes", kInteger, "0",
-             "The approximate size of the available records that were appended at feature level 3."},
+            {"bytes", kInteger, "0", "The approximate size of the available records."},
             {"last_write_ms", kInteger, "null", "The time of the last append in Unix milliseconds, if it is known.",
              kNullable},
             extra};
@@ -289,7 +288,7 @@ const ObjectSchema kMemberSchema{
      {"unsynced_ms", kInteger, "0", "The age of the oldest write that has not been synced, or 0.", kNullable},
      {"disk_free_bytes", kInteger, "66793508864", "The free space on the data disk.", kNullable},
      {"uptime_s", kInteger, "60", "The time since the member started.", kNullable},
-     {"version", kString, R"("0.3.0")", "The version of raftd.", kNullable},
+     {"version", kString, R"("0.4.0-dev")", "The version of raftd.", kNullable},
      {"install", kObject, "null", "The snapshot that the member is receiving.", kNullable, &kInstallSchema},
      {"scrub", kObject, "", "The counters of the background integrity check.", kNullable, &kScrubSchema},
      {"certificates_expiry_s", kInteger, "null", "When a certificate first expires, in Unix seconds.", kNullable},
@@ -321,7 +320,7 @@ const ObjectSchema kGatewaySchema{
      {"alarms", kStrings, "[]", "The gateway's active alarms."},
      {"error", kString, "null", "Why the gateway is not up.", kNullable},
      {"standalone", kBoolean, "false", "True if the gateway does not belong to a member."},
-     {"version", kString, R"("0.3.0")", "The gateway's version, if it has registered.", kNullable},
+     {"version", kString, R"("0.4.0-dev")", "The gateway's version, if it has registered.", kNullable},
      {"kafka", kObject, "", "Present if the gateway has registered a Kafka listener.", kOptional, &kKafkaSchema}}};
 
 const ObjectSchema kBackupSchema{

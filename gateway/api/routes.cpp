@@ -113,8 +113,7 @@ const std::vector<Route> kRoutes{
      "/v1/topics/NAME",
      Operation::get_topic,
      Permission::read,
-     "Returns one topic. NAME may contain `/`. Write it as `%2F` if the topic was created by version 0.2.0 with a "
-     "segment that is `.`, `..` or empty, which HTTP clients or proxies would remove.",
+     "Returns one topic. NAME may contain `/`.",
      {{"first", ParamType::flag, "also return `first_position`, for which the gateway has to read a record"}},
      "URL/v1/topics/orders"},
     {"PUT",
@@ -214,7 +213,7 @@ const std::vector<Route> kRoutes{
      "/v1/groups",
      Operation::list_groups,
      Permission::read,
-     "Lists the Kafka consumer groups that have members or committed offsets. Requires feature level 3.",
+     "Lists the Kafka consumer groups that have members or committed offsets.",
      {},
      "URL/v1/groups"},
     {"GET",
@@ -376,7 +375,7 @@ const std::vector<Route> kRoutes{
      "Liveness check. Returns 200 while the gateway is running, regardless of the state of the cluster. The "
      "response has a `Raftd-Alarm` header for each limit of the gateway that is nearly or completely used up. "
      "It has the header `Raftd-Isolated` while the gateway's streams cannot receive new records from any member. "
-     "`Raftd-Registration` is `live` while the gateway holds a lease, `unsupported` below feature level 3, and "
+     "`Raftd-Registration` is `live` while the gateway holds a lease, and "
      "otherwise `pending`. `Raftd-Kafka` is the address of the default Kafka listener, if any.",
      {},
      "URL/healthz"},
@@ -384,7 +383,7 @@ const std::vector<Route> kRoutes{
      "/readyz",
      Operation::readyz,
      kPublic,
-     "Readiness check. Returns 200 if the cluster accepts appends and, from feature level 3 on, the gateway "
+     "Readiness check. Returns 200 if the cluster accepts appends and the gateway "
      "holds a lease from the leader. Returns 503 with the reason otherwise.",
      {},
      "URL/readyz"},

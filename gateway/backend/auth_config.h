@@ -22,7 +22,6 @@ struct TokenFreshness {
     bool is_known = true;          // a leader has said which tokens apply, and has not refused the gateway since
     bool is_current = true;        // no token was revoked more than a lease period ago without the gateway's knowledge
     Instant complete_at = kNever;  // the gateway has every token whose creation was confirmed before this time
-    bool has_grants = true;        // the cluster is known to have the feature level that limited callers need
     bool operator==(const TokenFreshness&) const = default;
 };
 

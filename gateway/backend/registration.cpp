@@ -8,8 +8,6 @@ namespace {
 constexpr Duration kHeartbeatWait = seconds(1), kRefusalRetryDelay = milliseconds(500);
 /// If the leader does not confirm the shutdown in this time, it notices the closed connection instead.
 constexpr Duration kLeaveTimeout = milliseconds(500);
-/// Takes the place of the lease period below feature level 3, because the level can be raised at any time.
-constexpr Duration kTokenFileTrustTime = seconds(4);
 
 }  // namespace
 
@@ -62,9 +60,8 @@ TokenFreshness Registration::token_freshness(Instant now) const {
     const bool is_live = state_ == State::live;
     const bool is_awaited = is_live && !call_.last_error() && now < expires_at_ - (expires_at_ - confirmed_at_) / 3;
     return {.is_known = confirmed_at_ != kDistantPast,
-            .is_current = is_live || (state_ == State::unsupported && now < confirmed_at_ + kTokenFileTrustTime),
-            .complete_at = is_awaited ? kNever : confirmed_at_,
-            .has_grants = lease_.lease_ms() != 0};
+            .is_current = is_live,
+            .complete_at = is_awaited ? kNever : confirmed_at_};
 }
 
 void Registration::leave(Instant now) {
@@ -121,21 +118,12 @@ void Registration::on_refusal(const Error& cause, Instant now) {
             return;
         }
     }
-    // A leader of version 0.2.0 or older rejects the heartbeat as an unknown request.
-    const bool is_unsupported = cause.reason == Reason::feature_level || cause.code == Errc::bad_input;
     if (state_ == State::live) expires_at_ = now;
-    if (state_ == State::joining || state_ == State::unsupported)
-        state_ = is_unsupported ? State::unsupported : State::joining;
     // A gateway that the leader refuses can still read new records, but no revocation will ever reach it.
-    confirmed_at_ = state_ == State::unsupported ? call_.sent_at() : kDistantPast;
+    confirmed_at_ = kDistantPast;
     if (std::exchange(last_refusal_, cause.message) == cause.message || log_ == nullptr) return;
-    if (is_unsupported)
-        LogLine(*log_, LogLevel::warn, "not_registered")(
-            "message", "the cluster is below feature level 3, which Kafka and replicated tokens need")(
-            "hint", "upgrade all members, then run raftctl feature raise");
-    else
-        LogLine(*log_, cause.code == Errc::not_found ? LogLevel::warn : LogLevel::error, "not_registered")(
-            "message", cause.message)("hint", cause.hint);
+    LogLine(*log_, cause.code == Errc::not_found ? LogLevel::warn : LogLevel::error, "not_registered")(
+        "message", cause.message)("hint", cause.hint);
 }
 
 }  // namespace raftd::gateway

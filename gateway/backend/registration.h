@@ -19,12 +19,11 @@ namespace raftd::gateway {
 class Registration {
 public:
     enum class State : uint8_t {
-        joining,      // no leader has accepted a heartbeat yet
-        unsupported,  // the cluster is below feature level 3
-        live,         // the gateway holds a lease
-        expired,      // the lease has ended; a heartbeat can renew it
-        leaving,      // leave() was called, and the leader has not confirmed it yet
-        stopped,      // no more heartbeats are sent
+        joining,  // no leader has accepted a heartbeat yet
+        live,     // the gateway holds a lease
+        expired,  // the lease has ended; a heartbeat can renew it
+        leaving,  // leave() was called, and the leader has not confirmed it yet
+        stopped,  // no more heartbeats are sent
     };
 
     /// Registers `self`, which needs no incarnation, state or alarms. Does nothing if `self` is empty. `alarms` is

@@ -170,14 +170,6 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
     const std::string permission_name(name_of(needed));
     if (const Result<void> allowed = check_caller(parsed, principal, needed); !allowed)
         return HttpError{403, allowed.error()};
-    // A leader of version 0.2.0 would ignore the caller's grants.
-    if (principal.permissions.is_limited() && !auth.tokens.freshness().has_grants)
-        return HttpError{
-            .status = 503,
-            .error = error(Errc::unavailable,
-                           "limited credentials need feature level 3, which no leader has confirmed to the gateway",
-                           "try again, or run raftctl feature raise"),
-            .retry_after_s = 1};
     if (!has_permission(auth.self.permissions, needed))
         return HttpError{
             403, error(Errc::denied,

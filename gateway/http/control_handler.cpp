@@ -252,7 +252,7 @@ public:
         if (out_of_range_ && (response || now >= deadline_)) {
             std::optional<Position> first;
             if (response && response->retention) first = Position{response->retention->first_lsn()};
-            return respond_error(cursor_range_error(*out_of_range_, position_, first));
+            return respond_error(cursor_range_error(*out_of_range_, first));
         }
         if (!response && now < deadline_) return false;
         if (!response) {
@@ -294,11 +294,9 @@ private:
         return usage_.held(Resource::queries) != 0 || usage_.acquire(Resource::queries, 1);
     }
 
-    /// Returns the location whose position the request needs, or an empty string if it needs none. The lookup of
-    /// a pattern's location also checks the feature level, because a leader of version 0.2.0 would ignore the pattern.
+    /// Returns the location whose position the request needs, or an empty string if it needs none.
     std::string location_text() const {
         if (request_.route->operation == Operation::set_cursor) return request_.text(topic_.scope().key());
-        if (request_.route->operation == Operation::delete_cursor && topic_.scope().is_pattern()) return "1";
         return request_.flag("first") ? "first" : request_.text("before");
     }
 
@@ -374,8 +372,7 @@ private:
             return bad_request("invalid combination of parameters",
                                "pass `name` with an optional `precondition`; or `id`, `key` and `epoch`; "
                                "or no parameters");
-        if (const std::string name(request_.text("name"));
-            name == kCoordinatorProducer || name.starts_with(kKafkaProducerPrefix))
+        if (request_.text("name").starts_with(kKafkaProducerPrefix))
             return bad_request("this producer name is reserved for Kafka clients");
         if (reopen_params != 0)
             if (auto http_error = signer_->check_key(request_.number("id"), request_.text("key"))) return http_error;
@@ -535,8 +532,8 @@ private:
                 permission_error(*request_.caller, Permission::admin,
                                  "a cursor with a hold can be advanced only by an admin or by a client whose "
                                  "name matches the cursor name");
-        if (cause.reason == Reason::beyond_end) return respond_error(cursor_range_error(cause, position_, {}));
-        if (cause.code == Errc::not_found && request_.route->operation == Operation::set_cursor) {
+        if (cause.reason == Reason::beyond_end) return respond_error(cursor_range_error(cause, {}));
+        if (cause.reason == Reason::trimmed && request_.route->operation == Operation::set_cursor) {
             out_of_range_ = cause;
             send(retention_request());  // The response contains the first LSN.
             return false;
@@ -601,7 +598,7 @@ private:
 
     /// Returns false if another page is needed.
     bool respond_groups(const pb::RetentionInfo& page) {
-        if (const auto added = groups_->add_page(page); !added) return respond_error(added.error());
+        groups_->add_page(page);
         if (!groups_->is_complete()) {
             send(groups_->request().SerializeAsString());
             return false;

@@ -58,11 +58,7 @@ HttpError quota_error(std::string message, const std::string& settings) {
     return http_error;
 }
 
-HttpError cursor_range_error(Error cause, Position position, std::optional<Position> first) {
-    if (cause.reason != Reason::trimmed && cause.reason != Reason::beyond_end) {
-        if (!first) return to_http_error(error(Errc::unavailable, "cannot set the cursor: " + cause.message));
-        cause.reason = position < *first ? Reason::trimmed : Reason::beyond_end;
-    }
+HttpError cursor_range_error(Error cause, std::optional<Position> first) {
     if (cause.reason == Reason::beyond_end) return {416, std::move(cause)};
     HttpError http_error{410, std::move(cause)};
     if (first) http_error.number_fields.emplace_back("first_lsn", raw(*first));

@@ -26,10 +26,9 @@ view::Json diagnosis_json(const view::ClusterView& cluster, uint64_t lsn) {
     return view::to_json(cluster, view::diagnose(cluster, {}, lsn));
 }
 
-/// Returns true if the gateway needs a lease and has none. Below feature level 3, there are no leases.
+/// Returns true if the gateway needs a lease and has none.
 bool lacks_lease(const Context& context) {
-    return context.registration != nullptr && context.registration->state() != Registration::State::live &&
-           context.registration->state() != Registration::State::unsupported;
+    return context.registration != nullptr && context.registration->state() != Registration::State::live;
 }
 
 /// Returns the gateway's own metrics, which /metrics reports after those of the members.

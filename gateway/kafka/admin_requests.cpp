@@ -367,7 +367,6 @@ Failure admin_failure(const Error& cause) {
         case Reason::no_topic: return {ErrorCode::unknown_topic_or_partition, message};
         case Reason::topic_limit: return {ErrorCode::policy_violation, message};
         case Reason::disk_full: return {ErrorCode::kafka_storage_error, message};
-        case Reason::feature_level: return {ErrorCode::unsupported_version, message};
         default: return {ErrorCode::request_timed_out, message};
     }
 }

@@ -32,7 +32,6 @@ constexpr uint64_t kIdempotentBatchBytes = 1024;
 
 Failure query_failure(const Error& cause) {
     if (cause.code == Errc::denied) return {ErrorCode::topic_authorization_failed, cause.message};
-    if (cause.reason == Reason::feature_level) return {ErrorCode::unsupported_version, cause.message};
     if (cause.reason == Reason::disk_full) return {ErrorCode::kafka_storage_error, cause.message};
     return {ErrorCode::not_enough_replicas, cause.message};
 }
@@ -429,9 +428,7 @@ private:
         batch.topic_id = item.topic;
         for (const ProducerState::Batch& stored : state.recent)
             if (std::cmp_equal(stored.records_before % kSequenceModulus, item.place.sequence) &&
-                stored.count == batch.count &&
-                // Below feature level 3, members stored the checksum, which includes the timestamps.
-                (stored.fingerprint == item.decoded->content_tag || stored.fingerprint == batch.body_checksum()))
+                stored.count == batch.count && stored.fingerprint == item.decoded->content_tag)
                 return &stored;
         return nullptr;
     }

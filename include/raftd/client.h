@@ -113,7 +113,7 @@ public:
     }
 
     /// Adds a copy of `record` to the end of the batch. Of a Record, this copies `data`, `key`, `headers` and
-    /// `is_tombstone`. The last three need feature level 2, and count toward the size limit of the batch.
+    /// `is_tombstone`. The last three count toward the size limit of the batch.
     template <RecordData T>
     void add(const T& record) {
         if constexpr (std::same_as<T, Record>)
@@ -181,8 +181,8 @@ struct [[nodiscard]] AppendResult {
     /// case that the batch was resent after the cluster had forgotten its position.
     std::optional<Lsn> first_lsn = {};
     /// Set if and only if the batch is not known to be committed. The `reason` of a refusal is one of `busy`,
-    /// `disk_full`, `too_large`, `condition_failed`, `fenced`, `producer_expired`, `sequence_reused`, `no_topic`,
-    /// `topic_limit` and `feature_level`, if any applies.
+    /// `disk_full`, `too_large`, `condition_failed`, `fenced`, `producer_expired`, `sequence_reused`, `no_topic`
+    /// and `topic_limit`, if any applies.
     std::optional<Error> error = {};
     std::optional<Lsn> next_lsn = {};  // if a condition on the entire log failed, the LSN that the batch would have had
     std::optional<BatchId> id = {};    // set if the batch was sent
@@ -215,7 +215,7 @@ struct TailOptions {
     /// If this is a pattern such as `order/*`, the tail returns the records of all matching topics in log order,
     /// including topics that are created later. It omits deleted topics. The start and `to` count in LSNs, and
     /// From::last() is not supported. A tail that starts at an LSN fails with Reason::trimmed if a matching topic may
-    /// have lost records at or after that LSN. The other starts accept earlier losses. Needs feature level 3.
+    /// have lost records at or after that LSN. The other starts accept earlier losses.
     Scope topic = {};
     /// For a pattern, the loss of records before this LSN is not an error. See Tail::accepted_loss().
     Lsn accepted_loss{};
@@ -395,8 +395,6 @@ struct RetentionInfo {
 /// - `conflict` if the members belong to another cluster, and `too_new` if their protocol is incompatible;
 /// - `not_found` with Reason::no_topic if an argument names a topic that must exist but does not, or that has
 ///   another ID than the Scope requires;
-/// - `conflict` with Reason::feature_level if an argument names a topic before `raftctl feature raise` enabled topics,
-///   or a pattern before it enabled patterns;
 /// - `conflict` if a cursor belongs to another pattern than the argument, or only one of the two is a pattern;
 /// - `unknown` if a change was not acknowledged but may have taken effect.
 class Client {

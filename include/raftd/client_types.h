@@ -94,8 +94,8 @@ struct TopicInfo {
     bool is_new = false;        // the call that returned this value created the topic
     /// The retention rule that applies to the topic, without its counts. Is empty if no rule matches.
     std::optional<RetentionRule> rule = {};
-    /// The approximate encoded size of the available records, and of all records that were ever appended. Neither
-    /// includes records from before feature level 3, and both include records that compaction has removed.
+    /// The approximate encoded size of the available records, and of all records that were ever appended. Both
+    /// include records that compaction has removed.
     uint64_t bytes = 0, appended_bytes = 0;
     std::optional<uint64_t> last_write_ms = {};  // by the log's clock, in Unix milliseconds; empty if unknown
     Settings settings = {};

@@ -9,7 +9,7 @@ namespace raftd {
 /// The cause of an error. The values are part of the wire protocol, so they never change and are never reused.
 /// Treat a value that is not listed here like `none`.
 enum class Reason : uint32_t {
-    none = 0,  // no further information; version 0.1.0 never sends a reason
+    none = 0,  // no further information
 
     // Invalid requests
     usage = 1,               // the command line is invalid
@@ -21,10 +21,10 @@ enum class Reason : uint32_t {
     unsupported_header = 7,  // the gateway cannot honor a header of the HTTP request
     no_topic = 8,            // the topic does not exist or was deleted
     topic_limit = 9,         // the cluster cannot hold more topics
-    feature_level = 10,      // the request needs a higher feature level
     topic_exists = 11,       // a topic with the name already exists
     cursor_limit = 12,       // the cluster cannot hold more cursors
     rule_limit = 13,         // the cluster cannot hold more retention rules
+    too_old = 14,  // with Errc::too_new: the data or the other program is from a version that is no longer supported
 
     // Appends and conditional changes
     condition_failed = 20,      // the next LSN or position is not the expected one

@@ -27,7 +27,7 @@ enum class Errc : uint16_t {
     damaged,      // data is corrupt
     denied,       // authentication or authorization failed
     degraded,     // the cluster works, but a member is missing
-    too_new,      // the data was written by a newer version
+    too_new,      // the data was written by a newer version, or see Reason::too_old
     io,           // a system call failed
     closed,       // the connection was closed
 };

@@ -22,7 +22,7 @@ enum class ExitCode : int {
     damaged = 21,           // corruption that this member cannot repair
     diverged = 22,          // this member's data contradicts the cluster
     directory_in_use = 23,  // the data directory is in use, incomplete or not this member's
-    too_new = 24,           // the data was written by a newer version
+    too_new = 24,           // the data was written by a newer version, or by one that is no longer supported
 };
 
 /// A function that runs before a failed check aborts the process. The daemon uses it to write the black box.

@@ -1,5 +1,5 @@
-// The limits that apply both to a gateway's settings and to its registration in the cluster. They are constants of
-// feature level 3. lib/proto/gateways.h has the other limits on the state that gateways share.
+// The limits that apply both to a gateway's settings and to its registration in the cluster. Changing them requires
+// a feature level. lib/proto/gateways.h has the other limits on the state that gateways share.
 #pragma once
 
 #include <cstdint>

@@ -99,7 +99,6 @@ std::string text_of(const Permissions& permissions) {
     return text;
 }
 
-// Version 0.2.0 rejects any word with a colon, so it cannot mistake a limited credential for an unlimited one.
 std::optional<Permissions> parse_permissions(std::string_view text) {
     Permissions permissions;
     do {

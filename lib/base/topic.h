@@ -9,11 +9,10 @@
 
 namespace raftd {
 
-inline constexpr uint32_t kTopicsFeatureLevel = 2;
 inline constexpr size_t kTopicNameBytesMax = 255;
 inline constexpr uint64_t kTopicsPerCommandMax = 1024;
 /// How long a compacted topic keeps a tombstone unless its rule or its settings say otherwise. The replicated state
-/// uses this value, so it is a constant of feature level 3.
+/// uses this value, so changing it requires a feature level.
 inline constexpr uint64_t kDefaultTombstoneMs = 86'400'000;
 
 /// Returns the name of the topic that stores `partition` of the Kafka topic `name` (docs/guides/kafka.md).
@@ -35,9 +34,7 @@ inline constexpr std::string_view kGroupCursorPrefix = "kafka/";
 inline constexpr size_t kCommitMetadataBytesMax = 4096;
 /// The Kafka topic that stands for the entire log. It and its partitions are the only reserved names.
 inline constexpr std::string_view kAllTopic = "__all";
-/// Below feature level 3, the producer with which a Kafka coordinator fences its predecessor. It is never evicted.
-inline constexpr std::string_view kCoordinatorProducer = "kafka-groups";
-/// The prefix of the producers that represent Kafka clients. Only at feature level 2 does it affect their eviction.
+/// The prefix of the producers that represent Kafka clients.
 inline constexpr std::string_view kKafkaProducerPrefix = "__kafka/";
 
 /// Returns the ID of topic number `ordinal`, counting from 0, among those that the command at `index` creates.

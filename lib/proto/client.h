@@ -9,8 +9,8 @@
 
 namespace raftd::proto {
 
-/// The newest version of the protocol between clients and members. Version 2 adds topics and record metadata.
-inline constexpr uint32_t kClientProtocolVersion = 2;
+/// The version of the protocol, both between members and between clients and members.
+inline constexpr uint32_t kProtocolVersion = 3;
 
 /// The outcome of an append. `committed`, `repeated` and `repeated_forgotten` mean that the batch is
 /// committed, and `unknown` means that it may be. Every other code guarantees that this request had no effect
@@ -97,7 +97,7 @@ inline constexpr uint32_t kTailLinearizable = 2;
 /// request and TailEnd then number the records by their positions in the topic. TailFrom::index is not allowed.
 inline constexpr uint32_t kTailTopic = 4;
 /// TailOpen flag: read the topics that match a pattern, in log order. The request is a PatternTailOpen, and the data
-/// frames start with PatternData. Needs feature level 3. TailFrom::index and TailFrom::last_n are not allowed.
+/// frames start with PatternData. TailFrom::index and TailFrom::last_n are not allowed.
 inline constexpr uint32_t kTailPattern = 8;
 /// TailOpen flag: read a set of topics in one pass, each from its own position to its current end. A TopicStart for
 /// each topic follows the TailOpenWithOptions within `size`, in order of ID, and the data frames start with
@@ -116,18 +116,14 @@ struct TailOpen {
     uint64_t to_lsn;  // the last LSN to send, or 0 for no limit
     uint64_t credit;  // initial credit in bytes of entries; the last frame may overdraw it
 };
-/// A TailOpen followed by options. Older members ignore the options, whereas they reject an unknown flag.
+/// A TailOpen followed by options. A member ignores an unknown option, whereas it rejects an unknown flag.
 struct TailOpenWithOptions {
     TailOpen open;  // `size` includes the options
     uint64_t options;
 };
-inline constexpr uint64_t kTailCanWait = 1;  // option: the client understands kTailWaiting
 /// Option: append the names of a frame's topics to TailData, within `size`. Each name is encoded as the u64 topic ID,
 /// a u32 length and the text, in order of ID. Deleted topics are omitted. The names consume credit.
 inline constexpr uint64_t kTailTopicNames = 2;
-/// Option: the client understands compacted batches (base/compacted_batch.h). Without this option, the tail of a topic
-/// that has ever been compacted ends with TailCode::bad_request.
-inline constexpr uint64_t kTailCompacted = 4;
 /// Option: for a tail of one topic, TailFrom::time_ms refers to record times (base/record_metadata.h). The tail starts
 /// at the first batch that has a record with at least that time.
 inline constexpr uint64_t kTailRecordTime = 8;
@@ -223,10 +219,9 @@ enum class TailCode : uint32_t {
     busy = 4,
     bad_request = 5,
     damaged = 6,
-    lagging = 7,         // the member has lagged for a long time or by more than max_lag_ms
-    denied = 8,          // the client may not read these records
-    no_topic = 9,        // the topic was deleted
-    feature_level = 10,  // the cluster's feature level is too low for patterns
+    lagging = 7,   // the member has lagged for a long time or by more than max_lag_ms
+    denied = 8,    // the client may not read these records
+    no_topic = 9,  // the topic was deleted
 };
 /// The last frame of a tail. The meaning of `lsn` depends on `code`.
 struct TailEnd {

@@ -1,5 +1,5 @@
 // The limits on the state that gateways share through the log, and the rules that members, gateways and tools apply to
-// that state alike. The limits are constants of feature level 3. All functions are pure.
+// that state alike. Changing a limit requires a feature level. All functions are pure.
 #pragma once
 
 #include <algorithm>

@@ -128,14 +128,10 @@ struct FileChunk {
     uint64_t file_bytes;
     uint64_t tag;       // identifies the file's contents
     uint64_t checksum;  // XXH3-64 of the bytes that follow
-};
-/// A FileChunk followed by the sender's term. Version 0.1.0 sends only the FileChunk.
-struct FileChunkWithTerm {
-    FileChunk chunk;
-    uint64_t term;  // all entries in the snapshot were committed in this term or earlier
+    uint64_t term;      // of the sender; all entries in the snapshot were committed in this term or earlier
 };
 
-static_assert(sizeof(InstallSnapshot) == 32 && sizeof(FileRequest) == 128 && sizeof(FileChunk) == 48);
+static_assert(sizeof(InstallSnapshot) == 32 && sizeof(FileRequest) == 128 && sizeof(FileChunk) == 56);
 static_assert(sizeof(Trailer) == 64 && sizeof(AppendEntries) == 56);
 static_assert(sizeof(AppendAck) == 96 && sizeof(AppendReject) == 112 && sizeof(RequestVote) == 32);
 static_assert(sizeof(VoteResponse) == 88);

@@ -8,15 +8,8 @@ namespace {
 constexpr RequestProperties kOverwrite{
     .is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = true};
 
-constexpr RequestProperties kCreation{.is_command = true, .may_be_large = true, .needs_topics = true};
-
 constexpr RequestProperties large(RequestProperties properties) {
     properties.may_be_large = true;
-    return properties;
-}
-
-constexpr RequestProperties of_topic_retention(RequestProperties properties) {
-    properties.needs_topic_retention = true;
     return properties;
 }
 
@@ -33,25 +26,24 @@ RequestProperties properties_of(const pb::Request& request) {
             return {.is_command = true, .needs_precondition = acquires_name};
         }
         case Kind::kCreateTopics:
-            return request.create_topics().has_settings() ? of_topic_retention(kCreation) : kCreation;
-        case Kind::kDeleteTopics:
-            return {.is_command = true, .may_be_large = true, .is_essential = true, .needs_topics = true};
-        case Kind::kGetTopics: return {.needs_topics = true};
+            return {
+                .is_command = true, .may_be_large = true, .is_unknown_if_lost = request.create_topics().has_settings()};
+        case Kind::kDeleteTopics: return {.is_command = true, .may_be_large = true, .is_essential = true};
         case Kind::kTrim: return {.is_command = true, .is_essential = true, .needs_precondition = true};
         case Kind::kTrimTopic:
-        case Kind::kErase: return of_topic_retention({.is_command = true, .is_essential = true});
+        case Kind::kErase: return {.is_command = true, .is_essential = true, .is_unknown_if_lost = true};
         case Kind::kKeep: return {.is_command = true, .is_essential = true};
         case Kind::kChangeRetention: return kOverwrite;
         case Kind::kCommitOffsets: return large(kOverwrite);  // the metadata of one offset can take 4 KiB
         case Kind::kChangeCursor: {
-            const bool is_advance = request.change_cursor().op() == pb::CursorChange::ADVANCE;
-            return {.is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = !is_advance};
+            const pb::CursorChange& change = request.change_cursor();
+            const bool is_overwrite = change.op() != pb::CursorChange::ADVANCE || change.has_expected_lsn();
+            return {.is_command = true, .is_essential = true, .needs_precondition = true, .is_overwrite = is_overwrite};
         }
-        case Kind::kChangeCursorIf: return {.needs_precondition = true, .is_overwrite = true};  // logged as above
         case Kind::kPutCheckpoint: return {.is_command = true, .may_be_large = true};
         case Kind::kStoreGroups: return {.is_command = true, .may_be_large = true, .is_essential = true};
         case Kind::kChangeSettings:
-        case Kind::kChangeRule: return of_topic_retention(large(kOverwrite));  // the leader adds all rules' floors
+        case Kind::kChangeRule: return large(kOverwrite);  // the leader adds all rules' floors
         case Kind::kChangeTokens: return large(kOverwrite);
         case Kind::kCloseProducer:
         case Kind::kChangeGateway:
@@ -70,6 +62,7 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kFeatures:
         case Kind::kFault:
         case Kind::kRetention:
+        case Kind::kGetTopics:
         case Kind::kCursors:
         case Kind::kCheckpoints:
         case Kind::kGatewayHeartbeat:

@@ -25,10 +25,8 @@ struct RequestProperties {
     bool needs_precondition = false;
     /// The request replaces a value, so a retry could undo the change of another client.
     bool is_overwrite = false;
-    /// The request is about topics, which version 0.1.0 does not know.
-    bool needs_topics = false;
-    /// The request is about retention per topic or erasure, which version 0.2.0 does not know.
-    bool needs_topic_retention = false;
+    /// The request has no precondition, so if even its first attempt is lost, the client reports an unknown outcome.
+    bool is_unknown_if_lost = false;
 };
 
 /// Returns the properties of `request`. All of them are false if the request is empty or unknown to this version.

@@ -41,7 +41,7 @@ void CursorWorkers::fire(uint32_t, uint64_t worker_number) {
 CursorWorkers::Step CursorWorkers::on_response(uint64_t worker_number, const pb::Response& response) {
     Worker& worker = workers_[worker_number];
     if (worker.step == Step::read) return response.has_error() ? Step::read : plan_move(worker, response.retained());
-    const pb::CursorChange& move = worker.move.change_cursor_if();
+    const pb::CursorChange& move = worker.move.change_cursor();
     if (response.error().has_precondition()) {
         *worker.move.mutable_precondition() = response.error().precondition();
         return Step::move;
@@ -68,7 +68,7 @@ CursorWorkers::Step CursorWorkers::plan_move(Worker& worker, const pb::Retention
                  worker.lsn_min);
     if (current > log.last_lsn()) return Step::read;
     worker.move.mutable_precondition()->Clear();
-    pb::CursorChange& move = *worker.move.mutable_change_cursor_if();
+    pb::CursorChange& move = *worker.move.mutable_change_cursor();
     move.set_name(kTicketCursor);
     move.set_op(random_.chance(0.5) ? pb::CursorChange::SET : pb::CursorChange::ADVANCE);
     move.set_expected_lsn(current);

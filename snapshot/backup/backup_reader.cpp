@@ -29,7 +29,7 @@ Result<BackupReader> BackupReader::open(io::Files& files, const std::string& pat
     auto current = read_current(*backup.tar_, path);
     if (!current) {
         Error failure = current.error();
-        failure.hint = "this backup is unusable; try another backup";
+        if (failure.reason != Reason::too_old) failure.hint = "this backup is unusable; try another backup";
         return failure;
     }
     backup.current_ = std::move(*current);

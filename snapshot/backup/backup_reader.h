@@ -20,8 +20,7 @@ namespace raftd::snapshot {
 /// Returns the maximum size of the file `name` in a backup, or 0 if a backup must not contain such a file.
 uint64_t backup_file_bytes_max(std::string_view name);
 
-/// A backup records whether its cluster used TLS in the group name of its tar headers. Older versions ignore
-/// that field, whereas they would reject an additional file.
+/// A backup records whether its cluster used TLS in the group name of its tar headers.
 inline constexpr std::string_view kTlsBackupGroup = "raftd-tls", kPlainBackupGroup = "raftd-plain";
 
 /// Provides read access to the snapshot in a backup file or in the snapshot directory of a stopped member.

@@ -259,7 +259,6 @@ NamedTopic TopicRollback::roll_back(const FinalTopic& last) const {
                         : decode_settings(find_changed_settings(last.name), last.details.settings);
     if (next == Position{1}) return {{last.record.id}, last.name, {.settings = restored_settings}};
     NamedTopic topic{{last.record.id, next, std::min(last.record.last_index, at_.index)}, last.name};
-    if (backup_.snapshot().feature_level < kTopicRetentionFeatureLevel) return topic;
     TopicDetails& details = topic.details = last.details;
     details.settings = restored_settings;
     details.progress = {};
@@ -352,7 +351,7 @@ Result<RestoredTopics> read_saved_topics(const BackupReader& backup) {
 Result<RestoredTopics> restore_topics(const BackupReader& backup, const std::optional<RestorePoint>& point,
                                       const std::function<bool()>& should_continue) {
     TRY(saved, read_saved_topics(backup));
-    if (!point || backup.snapshot().feature_level < kTopicsFeatureLevel) return saved;
+    if (!point) return saved;
     TRY(log_first, read_first_lsn(backup));
     TopicRollback rollback(backup, point->at, log_first, saved.keeping);
     // The preceding archive has the commands that were not applied yet when the later ones were proposed.

@@ -16,8 +16,6 @@ constexpr uint32_t kBootsFormat = 1;
 constexpr uint64_t kBootsBlockBytes = 4096;
 constexpr uint64_t kCopyBytesMin = 16u << 10;
 constexpr uint64_t kBootsBytesMax = 16u << 20;
-/// A copy whose version is a multiple of this number must have a durable end. Version 0.1.0 adds 1 instead.
-constexpr uint64_t kDurableEndVersionStep = 1u << 20;
 
 Error corrupt_boots_error(const std::string& reason) { return error_in_file(Errc::damaged, {"boots", 0, reason}); }
 
@@ -32,6 +30,7 @@ void encode_boot_state(ByteWriter& writer, const BootState& boots) {
     }
     writer.put(uint64_t{boots.previous_nonces.size()});
     for (uint64_t nonce : boots.previous_nonces) writer.put(nonce);
+    if (boots.durable_end) writer.put(*boots.durable_end);
 }
 
 BootState decode_boot_state(ByteReader& reader) {
@@ -47,12 +46,12 @@ BootState decode_boot_state(ByteReader& reader) {
     }
     const auto nonce_count = reader.get<uint64_t>();
     for (uint64_t i = 0; i < nonce_count && reader.ok(); ++i) boots.previous_nonces.push_back(reader.get<uint64_t>());
+    static_assert(sizeof(DurableEnd) == 72 && std::has_unique_object_representations_v<DurableEnd>);
+    if (reader.ok() && !reader.is_at_end()) boots.durable_end = reader.get<DurableEnd>();
     return boots;
 }
 
 /// Encodes one copy: `u32 magic, u32 format, u64 total size, u64 version`, the content and a `u64 checksum`.
-/// The durable end follows, where version 0.1.0 ignores it. Its checksum is seeded with the first checksum,
-/// so it becomes invalid when that version rewrites the copy.
 std::vector<std::byte> encode_copy(const BootState& boots, uint64_t version) {
     ByteWriter content;
     encode_boot_state(content, boots);
@@ -62,25 +61,8 @@ std::vector<std::byte> encode_copy(const BootState& boots, uint64_t version) {
     writer.put(uint64_t{4 + 4 + 8 + 8 + content.view().size() + 8});
     writer.put(version);
     writer.put_bytes(content.view());
-    const uint64_t copy_checksum = checksum(writer.view());
-    writer.put(copy_checksum);
-    if (boots.durable_end) {
-        const ByteView end = std::as_bytes(std::span(&*boots.durable_end, 1));
-        writer.put_bytes(end);
-        writer.put(checksum(end, copy_checksum));
-    }
+    writer.put(checksum(writer.view()));
     return writer.take();
-}
-
-std::optional<DurableEnd> parse_durable_end(ByteView bytes, uint64_t copy_checksum) {
-    static_assert(sizeof(DurableEnd) == 72 && std::has_unique_object_representations_v<DurableEnd>);
-    DurableEnd end;
-    uint64_t sum = 0;
-    if (bytes.size() < sizeof end + sizeof sum) return std::nullopt;
-    std::memcpy(&end, bytes.data(), sizeof end);
-    std::memcpy(&sum, bytes.data() + sizeof end, sizeof sum);
-    if (sum != checksum(bytes.first(sizeof end), copy_checksum)) return std::nullopt;
-    return end;
 }
 
 /// Parses one copy. Returns std::nullopt if the copy is corrupt or has another format. Sets `is_too_new` if
@@ -101,9 +83,6 @@ std::optional<BootsFile> parse_copy(ByteView half, bool& is_too_new) {
     parsed.version = reader.get<uint64_t>();
     parsed.boots = decode_boot_state(reader);
     if (!reader.is_at_end()) return std::nullopt;
-    parsed.boots.durable_end = parse_durable_end(half.subspan(bytes), sum);
-    if (!parsed.boots.durable_end && parsed.version != 0 && parsed.version % kDurableEndVersionStep == 0)
-        return std::nullopt;
     return parsed;
 }
 
@@ -173,8 +152,7 @@ Result<void> write_boots(io::Files& files, std::string_view dir, const BootState
     if (read_error != 0 && read_error != ENOENT) return file_error("cannot read", path, read_error);
     const ByteView bytes = as_bytes(content);
     auto parsed = read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(corrupt_boots_error("the file is missing"));
-    const uint64_t step = boots.durable_end ? kDurableEndVersionStep : 1;
-    const uint64_t version = ((parsed ? parsed->version : 0) / step + 1) * step;
+    const uint64_t version = (parsed ? parsed->version : 0) + 1;
     const std::vector<std::byte> copy = encode_copy(boots, version);
     if (!parsed || copy.size() > bytes.size() / 2)
         return write_atomically(files, dir, "boots", encode_boots(boots, version));

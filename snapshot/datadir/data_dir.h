@@ -39,7 +39,7 @@ struct BootState {
     /// Nonces of this member's earlier starts, newest first. Holds at most kPreviousNoncesMax.
     std::vector<uint64_t> previous_nonces;
     std::map<NodeId, BootId> peers;
-    /// Not set if the member has never started, or if version 0.1.0 ran it last.
+    /// Not set if the member has never started.
     std::optional<DurableEnd> durable_end{};
 };
 

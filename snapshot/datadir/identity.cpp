@@ -4,12 +4,14 @@
 #include <map>
 
 #include "base/checksum.h"
+#include "base/features.h"
 #include "base/format.h"
 #include "base/uuid.h"
 
 namespace raftd::snapshot {
 namespace {
 
+constexpr uint64_t kIdentityFormat = 2;
 constexpr std::string_view kComment =
     "# Who this data directory belongs to. Written once by raftctl; an edit makes it damaged.\n";
 constexpr std::string_view kChecksumKey = "checksum = \"";
@@ -65,7 +67,7 @@ Result<std::string> get_string(const KeyValues& values, std::string_view key) {
 
 std::string encode_identity(const Identity& identity) {
     std::string text(kComment);
-    text += "format = 1\n";
+    text += fmt::format("format = {}\n", kIdentityFormat);
     text += fmt::format("cluster_id = \"{}\"\n", to_hex(identity.cluster_id));
     text += fmt::format("cluster_name = \"{}\"\n", identity.cluster_name);
     text += fmt::format("id = {}\n", identity.id);
@@ -82,9 +84,10 @@ Result<Identity> parse_identity(std::string_view text) {
     if (last == std::string_view::npos || sum != to_hex(checksum(as_bytes(text.substr(0, last)))))
         return corrupt_identity_error("checksum mismatch");
     TRY(format, get_number(values, "format"));
-    if (format > 1)
-        return error(Errc::too_new,
-                     fmt::format("identity.toml has format {}, but this version supports only format 1", format));
+    if (format < kIdentityFormat) return too_old_error("the data directory");
+    if (format > kIdentityFormat)
+        return error(Errc::too_new, fmt::format("identity.toml has format {}, but this version supports only format {}",
+                                                format, kIdentityFormat));
     TRY(cluster_id, get_uuid(values, "cluster_id"));
     TRY(cluster_name, get_string(values, "cluster_name"));
     TRY(id, get_number(values, "id"));

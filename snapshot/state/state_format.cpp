@@ -14,27 +14,6 @@ std::string encode_struct(const T& value) {
     return {reinterpret_cast<const char*>(&value), sizeof(T)};
 }
 
-/// The size of a RetentionRecord or CursorRecord without its change IDs, which version 0.2.0 cannot read.
-constexpr size_t kBytesBeforeChangeIds = 32;
-
-/// `usual_bytes` is the size to which a record with change IDs is shortened if the remaining bytes are 0.
-template <class T>
-std::string encode_with_change_ids(const T& record, size_t usual_bytes = sizeof(T)) {
-    std::string value = encode_struct(record);
-    for (const size_t bytes : {usual_bytes, kBytesBeforeChangeIds})
-        if (value.find_first_not_of('\0', bytes) == std::string::npos) value.resize(bytes);
-    return value;
-}
-
-template <class T>
-std::optional<T> decode_with_change_ids(std::string_view value, size_t usual_bytes = sizeof(T)) {
-    if (value.size() != kBytesBeforeChangeIds && value.size() != usual_bytes && value.size() != sizeof(T))
-        return std::nullopt;
-    T record{};
-    std::memcpy(static_cast<void*>(&record), value.data(), value.size());
-    return record;
-}
-
 }  // namespace
 
 std::string state_key(char kind, uint64_t number) {
@@ -62,16 +41,12 @@ std::optional<StateHeader> decode_state_header(std::string_view value) {
     return header;
 }
 
-std::string encode_archive_mark(const ArchiveMarkRecord& record) {
-    std::string value = encode_struct(record);
-    if (record.merged_early == 0) value.resize(offsetof(ArchiveMarkRecord, merged_early));
-    return value;
-}
+std::string encode_archive_mark(const ArchiveMarkRecord& record) { return encode_struct(record); }
 
 std::optional<ArchiveMarkRecord> decode_archive_mark(std::string_view value) {
-    ArchiveMarkRecord record{};
-    value.copy(reinterpret_cast<char*>(&record), sizeof record);
-    if (record.lsn_first == 0 || encode_archive_mark(record) != value) return std::nullopt;
+    ByteReader reader(as_bytes(value));
+    const auto record = reader.get<ArchiveMarkRecord>();
+    if (!reader.is_at_end() || record.lsn_first == 0) return std::nullopt;
     return record;
 }
 
@@ -86,17 +61,17 @@ std::optional<CursorKey> parse_cursor_key(std::string_view key) {
     return CursorKey{key.substr(kKeyBytes), topic};
 }
 
-std::string encode_retention_record(const RetentionRecord& record) { return encode_with_change_ids(record); }
+std::string encode_retention_record(const RetentionRecord& record) { return encode_struct(record); }
 
 std::optional<RetentionRecord> decode_retention_record(std::string_view value) {
-    const auto record = decode_with_change_ids<RetentionRecord>(value);
-    if (!record || record->first_lsn == 0) return std::nullopt;
+    ByteReader reader(as_bytes(value));
+    const auto record = reader.get<RetentionRecord>();
+    if (!reader.is_at_end() || record.first_lsn == 0) return std::nullopt;
     return record;
 }
 
 std::string encode_cursor_record(const CursorRecord& record, std::string_view metadata) {
-    if (!metadata.empty()) return encode_struct(record).append(metadata);
-    return encode_with_change_ids(record, offsetof(CursorRecord, negative_offset));
+    return encode_struct(record).append(metadata);
 }
 
 std::string_view cursor_metadata_of(std::string_view value) {
@@ -105,11 +80,10 @@ std::string_view cursor_metadata_of(std::string_view value) {
 
 std::optional<CursorRecord> decode_cursor_record(std::string_view value) {
     if (cursor_metadata_of(value).size() > kCommitMetadataBytesMax) return std::nullopt;
-    value = value.substr(0, sizeof(CursorRecord));
-    const auto record = decode_with_change_ids<CursorRecord>(value, offsetof(CursorRecord, negative_offset));
-    if (!record || record->lsn == 0 || record->hold > 1 || record->reserved != 0 ||
-        (record->hold == 0 && record->hold_bytes_max != 0))
-        return std::nullopt;
+    ByteReader reader(as_bytes(value));
+    const auto record = reader.get<CursorRecord>();
+    if (!reader.ok() || record.lsn == 0 || record.reserved != 0) return std::nullopt;
+    if (record.hold > 1 || (record.hold == 0 && record.hold_bytes_max != 0)) return std::nullopt;
     return record;
 }
 

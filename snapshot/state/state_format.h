@@ -106,7 +106,7 @@ struct ArchiveMarkRecord {
 static_assert(sizeof(ArchiveMarkRecord) == 40);
 
 /// Identifies a change of a cursor or of the policy by the precondition of its request. The serial is UINT64_MAX if
-/// there was none. Both fields are 0 for a change below feature level 3. Each precondition is issued once, and a change
+/// there was none. Each precondition is issued once, and a change
 /// invalidates all earlier ones, so every later change of the same subject has a greater or equal ID.
 struct ChangeId {
     uint64_t term = 0, serial = 0;
@@ -117,8 +117,8 @@ struct ChangeId {
 struct RetentionRecord {
     uint64_t first_lsn;
     uint64_t bytes, age_ms, records;  // 0 means no limit
-    ChangeId policy_changed_by{};     // omitted from the encoding if both IDs are 0
-    ChangeId cursor_removed_by{};     // the greatest ID among all removals of cursors
+    ChangeId policy_changed_by{};
+    ChangeId cursor_removed_by{};  // the greatest ID among all removals of cursors
 };
 static_assert(sizeof(RetentionRecord) == 64);
 
@@ -126,8 +126,8 @@ static_assert(sizeof(RetentionRecord) == 64);
 struct CursorRecord {
     uint64_t lsn, hold_bytes_max, updated_ms;
     uint32_t hold, reserved;
-    ChangeId changed_by{};        // omitted from the encoding if it and the next field are 0
-    int64_t negative_offset = 0;  // omitted from the encoding if it is 0
+    ChangeId changed_by{};
+    int64_t negative_offset = 0;
 };
 static_assert(sizeof(CursorRecord) == 56);
 

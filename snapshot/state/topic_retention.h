@@ -1,6 +1,6 @@
 // The part of the replicated state that keeps topics longer than the log: the rules, the table of kept files, and the
-// progress of erasure (docs/decisions/0046-kept-files.md). It exists from feature level 3 on. A restore edits it as
-// well. Performs no I/O. Not thread-safe.
+// progress of erasure (docs/decisions/0046-kept-files.md). A restore edits it as well. Performs no I/O. Not
+// thread-safe.
 //
 // A topic's records are *live* from its floor on. Floors only rise, so a record that is dead stays dead. No file may
 // lose a live batch. Read next: daemon/storage/keeper.h, which proposes the commands that maintain the kept files.

@@ -45,11 +45,10 @@ struct CompactionProgress {
     bool operator==(const CompactionProgress&) const = default;
 };
 
-/// The part of a topic's replicated state that exists from feature level 3 on. It is all zeros before that level. See
-/// snapshot/state/topic_retention.h for the functions that interpret it.
+/// The extent and the retention of a topic. See snapshot/state/topic_retention.h for the functions that interpret it.
 struct TopicDetails {
     Lsn begin_lsn{}, end_lsn{};  // all records of the topic are within [begin_lsn, end_lsn)
-    uint64_t bytes = 0;          // encoded size of the batches that were appended at level 3
+    uint64_t bytes = 0;          // encoded size of the batches that were appended to the topic
     uint64_t last_write_ms = 0;  // log time of the latest of those batches
     Position first_position{};   // earlier positions were removed by a trim of the topic; only rises
     Lsn trimmed_end{};           // those positions have lower LSNs than this

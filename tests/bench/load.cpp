@@ -113,8 +113,8 @@ struct Connection {
     bool handshake(std::string& error) {
         pb::Hello hello;
         hello.set_magic(kMagic);
-        hello.set_version_min(1);
-        hello.set_version_max(proto::kClientProtocolVersion);
+        hello.set_version_min(proto::kProtocolVersion);
+        hello.set_version_max(proto::kProtocolVersion);
         put(make_message_frame(FrameType::hello, 0, as_bytes(hello.SerializeAsString())));
         FrameHeader header{};
         ByteView payload;

@@ -163,7 +163,6 @@ private:
         if (!writer_) writer_.emplace(snapshot_dir(), before, 1);
         for (const Slice& slice : slices) TRY_VOID(writer_->add(loop_.world().files, slice.view()));
         if (!ended_archive_) return {};
-        if (state_.feature_level() >= kRecordTimesFeatureLevel) writer_->enable_row_times();
         TRY(info, writer_->finish(loop_.world().files));
         archives_.push_back(info);
         writer_.reset();

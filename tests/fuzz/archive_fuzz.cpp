@@ -38,7 +38,7 @@ void fix_archive_checksums(std::string& file) {
         store_value(file, offset + offsetof(FrameRecord, checksum), checksum(compressed));
     }
     // Only an archive with a single block of topic rows is fixed.
-    const size_t rows_bytes = header.topic_row_count * stored_row_bytes(has_row_times(header.magic_version));
+    const size_t rows_bytes = header.topic_row_count * sizeof(TimedRow);
     if (records_end + sizeof(TopicBlockRecord) == footer_at && kSkippableHeaderBytes + rows_bytes <= header_at)
         store_value(file, records_end + offsetof(TopicBlockRecord, checksum),
                     checksum(as_bytes(file).first(header_at - kSkippableHeaderBytes).last(rows_bytes)));

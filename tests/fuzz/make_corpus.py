@@ -85,11 +85,11 @@ def store(applied, keys):
 def state_store():
     responses = b"".join(struct.pack("<QQQQQII", 3 + n, 1 + n, 1, 1000, 77, 1, 1 + n) for n in range(3))
     return store(9, [
-        (b"f", struct.pack("<II18Q", 1, 1, 4, 8, 70, 10, 1000, 5, 4, 2, 2, 2, 500, 300, 2, 2, 200, 3, 2, 1)),
-        (state_key(b"m", 1), struct.pack("<QQQQ", 1, 0, 0, 0)),
-        (state_key(b"m", 8), struct.pack("<QQQQ", 7, 1000, 900, 600)),
-        (b"t", struct.pack("<QQQQ", 3, 1 << 20, 0, 9)),
-        (b"n/audit", struct.pack("<QQQII", 4, 4096, 1000, 1, 0)),
+        (b"f", struct.pack("<II18Q", 1, 4, 4, 8, 70, 10, 1000, 5, 4, 2, 2, 2, 500, 300, 2, 2, 200, 3, 2, 1)),
+        (state_key(b"m", 1), struct.pack("<QQQQ8x", 1, 0, 0, 0)),
+        (state_key(b"m", 8), struct.pack("<QQQQ8x", 7, 1000, 900, 600)),
+        (b"t", struct.pack("<QQQQ32x", 3, 1 << 20, 0, 9)),
+        (b"n/audit", struct.pack("<QQQII24x", 4, 4096, 1000, 1, 0)),
         (state_key(b"k", 3), struct.pack("<QQQQQQ", 5, 10, 10, 6, 900, 1000) + bytes(32)),
         (state_key(b"k", 7), struct.pack("<QQQQQQ", 6, 10, 4, 0, 950, 1000) + bytes(32)),
         (state_key(b"p", 2), struct.pack("<QQQQII", 3, 3, 2, 1000, 1, 0) + b"jobs"),
@@ -97,7 +97,7 @@ def state_store():
         (state_key(b"a", 2) + bytes(8), responses),
         (state_key(b"b", 2) + bytes(8), struct.pack("<QQQ", 1, 0, 2)),
         (state_key(b"o", 1024), struct.pack("<QQQIcQQQIc", 1024, 3, 5, 1, b"a", 1025, 1, 0, 1, b"b")),
-        (state_key(b"q", 1024) + b"audit", struct.pack("<QQQII", 2, 0, 1000, 0, 0)),
+        (state_key(b"q", 1024) + b"audit", struct.pack("<QQQII24x", 2, 0, 1000, 0, 0)),
         (state_key(b"u", 1), b""),
         (state_key(b"c", 1), configuration()),
     ])
@@ -125,8 +125,8 @@ def snapshot_manifest():
     member = {"id": 1, "name": "n1", "peer": "h:1", "client": "h:2", "incarnation": "%032x" % 5, "role": "voter",
               "priority": 0}
     archive = {"before": point(0, 0), "end": point(20, 2), "content_bytes": 900, "file_bytes": 700, "sha256": "ab" * 32}
-    manifest = {"format": 1, "cluster_id": "%032x" % 7, "cluster_name": "demo", "genesis": "manifest-0.json",
-                "genesis_hash": "%016x" % 9, "at": point(20, 2), "revision": 0, "feature_level": 1,
+    manifest = {"format": 2, "cluster_id": "%032x" % 7, "cluster_name": "demo", "genesis": "manifest-0.json",
+                "genesis_hash": "%016x" % 9, "at": point(20, 2), "revision": 0, "feature_level": 4,
                 "configurations": [{"index": 0, "now": [{"id": 1, "learner": False, "promote": False, "priority": 0}],
                                     "next": [], "leave_joint": False, "members": [member]}],
                 "used_ids": [1], "state": {"bytes": 99, "sha256": "cd" * 32}, "archives": [archive]}
@@ -136,8 +136,8 @@ def snapshot_manifest():
 def genesis(restored):
     member = {"id": 1, "name": "n1", "peer": "h:1", "client": "h:2", "incarnation": "%032x" % 5, "role": "voter",
               "priority": 0}
-    manifest = {"format": 1, "cluster_id": "%032x" % 7, "cluster_name": "demo", "members": [member], "term": 0,
-                "index": 0, "lsn_next": 1, "chain": "%016x" % 0, "feature_level": 1}
+    manifest = {"format": 2, "cluster_id": "%032x" % 7, "cluster_name": "demo", "members": [member], "term": 0,
+                "index": 0, "lsn_next": 1, "chain": "%016x" % 0, "feature_level": 4}
     if restored:
         manifest |= {"term": 2, "index": 20, "lsn_next": 12, "chain": "%016x" % 9, "timestamp_ms": 1000,
                      "content": "ab" * 32}
@@ -162,7 +162,7 @@ def append_entries(entries, count, prev):
 
 def identity():
     """Returns an identity file. The fuzz target adds the checksum."""
-    return (b'format = 1\ncluster_id = "%032x"\ncluster_name = "demo"\nid = 1\nname = "n1"\nincarnation = "%032x"\n'
+    return (b'format = 2\ncluster_id = "%032x"\ncluster_name = "demo"\nid = 1\nname = "n1"\nincarnation = "%032x"\n'
             % (7, 5))
 
 
@@ -193,11 +193,11 @@ def state_file():
 def saved_state():
     """Returns state keys and values that match the backup in tests/fuzz/restore_fuzz.cpp (4 entries, 4 records)."""
     keys = [
-        (b"f", struct.pack("<II16Q", 1, 1, 0, 4, 8, 70, 10, 1000, 5, 4, 2, 2, 2, 500, 0, 0, 0, 0)),
-        (state_key(b"m", 1), struct.pack("<QQQQ", 1, 0, 0, 0)),
-        (state_key(b"m", 5), struct.pack("<QQQQ", 5, 1030, 1000, 900)),
-        (b"n/audit", struct.pack("<QQQII", 4, 4096, 1000, 1, 0)),
-        (b"t", struct.pack("<QQQQ", 1, 1 << 20, 0, 9)),
+        (b"f", struct.pack("<II16Q", 1, 4, 0, 4, 8, 70, 10, 1000, 5, 4, 2, 2, 2, 500, 0, 0, 0, 0)),
+        (state_key(b"m", 1), struct.pack("<QQQQ8x", 1, 0, 0, 0)),
+        (state_key(b"m", 5), struct.pack("<QQQQ8x", 5, 1030, 1000, 900)),
+        (b"n/audit", struct.pack("<QQQII24x", 4, 4096, 1000, 1, 0)),
+        (b"t", struct.pack("<QQQQ32x", 1, 1 << 20, 0, 9)),
         (state_key(b"u", 1), b""),
     ]
     return b"".join(struct.pack("<II", len(key), len(value)) + key + value for key, value in keys)
@@ -275,7 +275,7 @@ def bucket_inputs():
     noop = bytearray(entry(2, b"", 0, 1))
     struct.pack_into("<Q", noop, 64, 0x2D06800538D394C2)  # the checksum of an empty body
     parts = [f"files/{name}/{9:020}{suffix}" for name in ("manifest-9.json", "1-9-" + "b" * 32 + ".kept.zst")]
-    lines = ["raftd bucket manifest 1", "predecessor " + manifest, "tls on"] + [part + " 100" for part in parts]
+    lines = ["raftd bucket manifest 2", "predecessor " + manifest, "tls on"] + [part + " 100" for part in parts]
     return {
         "bucket/part_name": parts[1].encode(),
         "bucket/manifest_name": manifest.encode(),
@@ -294,7 +294,7 @@ def main():
         "entries/noop_and_batch": entry(2, b"", 0, 1) + entry(1, body, count, 2),
         "entries/metadata": with_metadata(),
         "entries/compacted": compacted(),
-        "archive/topics": b"\x01" + golden("archive_topics.hex"),
+        "archive/topics": b"\x01" + golden("archive_times.hex"),
         "archive/as_it_is": b"\x00" + golden("archive.hex"),
         "archive/checksums_put_right": b"\x01" + golden("archive.hex"),
         "snapshot/manifest": b"\x00" + snapshot_manifest(),

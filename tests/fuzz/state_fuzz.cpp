@@ -1,5 +1,6 @@
 // Fuzzes the replicated state with arbitrary store contents and arbitrary committed entries. Loading must
 // detect corruption or yield a consistent state, and no entry that a client could cause may fail a check.
+#include "base/features.h"
 #include "daemon/state/state.h"
 
 #include "base/codec.h"
@@ -43,7 +44,7 @@ void fuzz_state_load(ByteReader& reader) {
 }
 
 void fuzz_state_apply(ByteView entries) {
-    daemon::State state(kLimits, LogPoint{}, 3);
+    daemon::State state(kLimits, LogPoint{}, kFirstFeatureLevel);
     EntryCursor cursor(entries);
     while (const EntryHeader* input_header = cursor.next()) {
         EntryHeader header = *input_header;

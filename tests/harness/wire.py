@@ -24,9 +24,9 @@ def frame(kind, stream, fixed, rest=b""):
     return struct.pack("<IHHII", length, kind, 0, stream, checksum(fixed, seed) & 0xFFFFFFFF) + fixed + rest
 
 
-def hello():
-    """Returns a Hello frame: magic 0x52414654 and versions 1 to 2, encoded as protobuf."""
-    message = bytes.fromhex("08d48c8592051001" "1802")
+def hello(version=3):
+    """Returns a Hello frame with the magic 0x52414654 and one protocol version, encoded as protobuf."""
+    message = bytes.fromhex("08d48c859205") + bytes([0x10, version, 0x18, version])
     return frame(1, 0, struct.pack("<I", 4 + len(message)) + message)
 
 

@@ -35,7 +35,7 @@ raftd_add_test(install.election LABELS install long
     COMMAND ${python} ${here}/election_test.py ${PROJECT_BINARY_DIR}/examples/election
     PROPERTIES FIXTURES_REQUIRED examples)
 
-raftd_add_test(install.pip LABELS install long COMMAND ${python} ${here}/pip_test.py ${PROJECT_VERSION})
+raftd_add_test(install.pip LABELS install long COMMAND ${python} ${here}/pip_test.py ${RAFTD_VERSION})
 
 # Builds examples/append.cpp in a project that embeds raftd with FetchContent. To save CPU time, only the client is
 # built, without optimization or debug information.

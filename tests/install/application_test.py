@@ -71,8 +71,10 @@ def check_version():
         for flag in ("--version", "-V"):
             output = output_of(f"{PREFIX}/bin/{program}", flag)
             named[f"{program} {flag}"] = re.match(rf"{program} ([^\s,]+)", output)[1]
-    version = found(f"{TREE}/CMakeLists.txt", r"^project\(raftd VERSION (\S+)")
-    others = {where: name for where, name in named.items() if name != version}
+    release = found(f"{TREE}/CMakeLists.txt", r"^project\(raftd VERSION (\S+)")
+    version = release + found(f"{TREE}/CMakeLists.txt", r"^set\(RAFTD_VERSION \S+\}(.*)\)")
+    without_suffix = {"CHANGELOG.md", "docs/guides/cpp.md", SHARED.name, "CMake"}
+    others = {where: name for where, name in named.items() if name != (release if where in without_suffix else version)}
     assert not others, f"this is version {version}, but {others}"
 
 

@@ -31,7 +31,8 @@ def main():
         shutil.copytree(SOURCE, f"{work}/source", ignore=shutil.ignore_patterns("build", "*.egg-info"))
         subprocess.run([PYTHON, "-m", "pip", "install", "--no-index", "--no-build-isolation", "--no-cache-dir",
                         "--target", f"{work}/installed", f"{work}/source"], check=True)
-        subprocess.run([PYTHON, "-I", "-S", "-c", CHECK, f"{work}/installed", sys.argv[1]], check=True)
+        version = sys.argv[1].replace("-dev", ".dev0")  # PEP 440
+        subprocess.run([PYTHON, "-I", "-S", "-c", CHECK, f"{work}/installed", version], check=True)
 
 
 if __name__ == "__main__":

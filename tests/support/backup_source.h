@@ -35,7 +35,7 @@ struct BackupSource {
     };
     daemon::StateLimits limits;
     Genesis genesis = source_genesis();
-    daemon::State state{limits, genesis_point(genesis), 1, daemon::genesis_config(genesis)};
+    daemon::State state{limits, genesis_point(genesis), kFirstFeatureLevel, daemon::genesis_config(genesis)};
     daemon::StateLog log;
     std::vector<std::byte> entries;
     std::vector<LogPoint> archive_ends;

@@ -315,7 +315,7 @@ void FakeCluster::announce_members(uint64_t id) {
 
 Slice FakeCluster::make_hello_accept(const FakeMember& to) const {
     pb::HelloAccept accept;
-    accept.set_version(1);
+    accept.set_version(proto::kProtocolVersion);
     accept.mutable_cluster_id()->set_high(to.cluster.high);
     accept.mutable_cluster_id()->set_low(to.cluster.low);
     accept.set_node_id(to.id);

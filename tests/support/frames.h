@@ -27,8 +27,8 @@ Message parse_message(ByteView payload) {
 inline pb::Hello client_hello() {
     pb::Hello hello;
     hello.set_magic(0x52414654);
-    hello.set_version_min(1);
-    hello.set_version_max(proto::kClientProtocolVersion);
+    hello.set_version_min(proto::kProtocolVersion);
+    hello.set_version_max(proto::kProtocolVersion);
     return hello;
 }
 

@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "base/checksum.h"
+#include "base/features.h"
 #include "daemon/state/state.h"
 #include "proto/control.pb.h"
 

@@ -438,7 +438,7 @@ class Log(RetentionMethods):
             gateways, retry_at = self._get_producer().gateways, min(time.monotonic() + PAUSE_MAX_S, end)
             if time.monotonic() >= end:
                 raise TimeoutError(f"topic {name} was not created in time")
-            # The stream's first event reports the creation. An older gateway refuses the stream instead.
+            # The stream's first event reports the creation. If the stream is refused, poll instead.
             events = stream(gateways, "end", None, lambda: end - time.monotonic(), {"topic": name})
             with contextlib.suppress(Refused), contextlib.closing(events):
                 if next(events, None):

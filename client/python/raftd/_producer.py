@@ -168,7 +168,7 @@ class Producer:
                 raise
             self._state = self._unresolved = self._fenced = None
             state = self._open(end)
-        if state["uncertain" if "uncertain" in state else "unsure"]:  # Version 0.2.0 of the gateway says `unsure`.
+        if state["uncertain"]:
             raise Refused("uncertain", f"the cluster no longer knows how many records {self._name} has appended: it "
                           "dropped the producer, or was restored with --to", "read the log to find where to continue")
         return state

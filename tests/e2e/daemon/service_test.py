@@ -4,7 +4,6 @@ member would run outside its unit and not be restarted after a crash."""
 import os
 import pathlib
 import pwd
-import re
 import signal
 import subprocess
 import tarfile
@@ -197,8 +196,6 @@ class Upgrade(unittest.TestCase):
 
     def test_upgrade_fails_no_append_and_raise_prevents_downgrade(self):
         self.cluster = self.enterContext(Cluster(3, start=False))
-        file = self.cluster.dir / "cluster.toml"
-        file.write_text(re.sub(r"^http = .*\n", "", file.read_text(), flags=re.M))  # older versions have no gateway
         self.installed = self.cluster.work / "bin"
         self.installed.mkdir()
         self.install(OLDER)
@@ -217,7 +214,7 @@ class Upgrade(unittest.TestCase):
             load.finish()
         self.assertEqual(load.unknown(), 0)
         verify(self.cluster, load.writers)
-        self.assertIn("feature level 4", self.raftctl("feature", "raise").stdout)
+        self.assertIn("feature level 5", self.raftctl("feature", "raise").stdout)
 
         self.install(OLDER)  # downgrade
         units[2].starts = []

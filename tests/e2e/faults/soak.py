@@ -160,21 +160,6 @@ def soak_compaction(options):
         sys.exit(130)
 
 
-def soak_upgrade(options):
-    """Upgrades three members and their gateways from version 0.2.0 under load, and prints a transcript.
-
-    Native, HTTP and Kafka clients run throughout. The test also rolls a member back, raises the feature level, imports
-    the tokens, and restores a backup that version 0.2.0 took. Exits with code 1 if a client fails, a record or a
-    committed offset is lost, a record is stored twice, or the members' states differ. Needs python3-confluent-kafka.
-    """
-    from tests.e2e.faults import upgrade
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    try:
-        upgrade.run(options.old.resolve() if options.old else upgrade.build_old(ROOT / "build-0.2.0"))
-    except AssertionError as error:
-        sys.exit(f"upgrade: {error}")
-
-
 def soak_kafka(options):
     """Runs the integration tests of librdkafka against three members, and prints the result of each test.
 
@@ -251,9 +236,6 @@ def main():
     add("--updates", type=int, default=10_000_000, help="the number of updates (default: %(default)s)")
     add("--keys", type=int, default=100_000, help="the number of keys (default: %(default)s)")
     add("--value", type=parse_bytes, default="32", help="the size of a value (default: %(default)s)")
-    add = add_subcommand("upgrade", soak_upgrade)
-    add("--old", type=Path, metavar="DIR",
-        help="a directory with raftd, raftctl and raftgate of version 0.2.0 (default: build them in build-0.2.0)")
     add = add_subcommand("kafka", soak_kafka)
     add("tests", nargs="*", metavar="TEST", help="the number of a test, such as 0030 (default: all that apply)")
     add("--jobs", type=int, default=6, help="tests to run at the same time (default: %(default)s)")

@@ -440,18 +440,6 @@ class Outcomes(OneMember):
         self.assertEqual(list(log.resume("abcd")), ["d"])
         self.assertEqual(log.take_over(), 3)
 
-    def test_take_over_accepts_the_key_of_an_old_gateway(self):
-        def call_old_gateway(*arguments):
-            status, document, lost = call(*arguments)
-            return status, {key.replace("uncertain", "unsure"): value for key, value in document.items()}, lost
-
-        log = self.log(producer="old gateway")
-        log.append("a")
-        gateways = log._get_producer().gateways
-        call = gateways.call
-        with unittest.mock.patch.object(gateways, "call", call_old_gateway):
-            self.assertEqual(log.take_over(), 1)
-
     def test_an_anonymous_producer_has_no_name_and_is_closed(self):
         with LossyProxy(self.url) as lossy, raftd.Log(lossy.url, timeout=1) as log:
             log.append("x")

@@ -289,7 +289,6 @@ class WithTls(GatewayCase):
 
 class DifferentLimits(unittest.TestCase):
     def test_a_gateway_applies_the_batch_limit_of_the_leader(self):
-        """A member also reports a lower limit while it has not applied the command that raises the feature level."""
         with KafkaCluster(2, start=False) as cluster:
             cluster.configure("n1", "raft", batch_bytes_max="4KiB")
             cluster.run("start")

@@ -89,10 +89,9 @@ class Interfaces(unittest.TestCase):
         self.assertIn("add --topic", self.cluster.run("cursor", "delete", "kafka/none", check=6).stderr)
 
     def test_http_clients_cannot_open_the_producers_of_kafka_clients(self):
-        for name in ("kafka-groups", "__kafka/shop/1/0/1024"):
-            with self.assertRaises(urllib.error.HTTPError) as raised:
-                self.http(f"/v1/producers?name={name}", b"")
-            self.assertIn(b"reserved for Kafka clients", raised.exception.read())
+        with self.assertRaises(urllib.error.HTTPError) as raised:
+            self.http("/v1/producers?name=__kafka/shop/1/0/1024", b"")
+        self.assertIn(b"reserved for Kafka clients", raised.exception.read())
         self.assertIn("reserved for Kafka clients",
                       self.cluster.run("append", "--producer", "__kafka/shop/1/0/1024", "x", check=2).stderr)
 

@@ -8,12 +8,11 @@ import shutil
 import subprocess
 import unittest
 
-from tests.e2e.storage.disk_format_test import FROZEN, start_fixture
-from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
 
 NEWER = BUILD / "newer"
 TOO_NEW = 24
-NEXT = 4  # must match tests/CMakeLists.txt
+NEXT = 5  # must match tests/CMakeLists.txt
 
 
 class Mixed(Cluster):
@@ -120,23 +119,6 @@ class Upgrade(unittest.TestCase):
             cluster.new("start")
             self.assertEqual(cluster.features()["level"], NEXT)
             self.assertIn("the feature level is unchanged", cluster.new("feature", "raise").stderr)
-
-    @long_tier
-    def test_level_is_not_raised_if_its_size_limits_would_delete_records(self):
-        with Cluster(1, start=False) as cluster:
-            start_fixture(cluster, FROZEN / "cluster-0.2.0.tar.zst")  # has the hold `audit` at LSN 5
-            records = cluster.records("n1")
-            cluster.run("snapshot", "take")
-            cluster.run("retention", "set", "--bytes", "4KiB", "--yes")
-            cluster.run("topic", "create", *(f"{number:0200}" for number in range(30)))  # more than 4 KiB
-            self.assertRegex(cluster.run("feature", "raise", check=7).stderr,
-                             "would delete LSN 1 to 4,.* remains 2\nhint: .*retention set --bytes")
-            cluster.run("cursor", "set", "audit", 5, "--hold-max", "4KiB", "--yes")
-            self.assertRegex(cluster.run("feature", "raise", check=7).stderr,
-                             f"would delete LSN 1 to {len(records)},.*\nhint: .*--hold-max of cursor audit")
-            cluster.run("retention", "set", "--bytes", "1MiB")
-            self.assertEqual(cluster.run("feature", "raise").stdout, "feature level 3\n")
-            self.assertEqual(cluster.records("n1"), records)
 
     def test_feature_commands_fail_without_a_leader(self):
         with Mixed(made_by_old=True) as cluster:

@@ -9,7 +9,7 @@ import struct
 import subprocess
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 from tests.harness.corruption import archives, flip, small_log
 from tests.harness.terminal import run_on_tty
 
@@ -342,34 +342,6 @@ class Topics(unittest.TestCase):
             self.assertEqual(list(next_positions(cluster)), names)
             cluster.run("topic", "delete", names[0], "--yes")
             self.assertEqual(append(cluster, "more", "x"), [1])
-
-    @long_tier
-    def test_topics_need_feature_level_2(self):
-        with Cluster(1, start=False) as cluster:
-            cluster.dir = cluster.work / "old"
-            cluster.dir.mkdir()
-            subprocess.run(["tar", "-C", cluster.dir, "--zstd", "-xf",
-                            ROOT / "tests/support/golden/cluster-0.1.0.tar.zst"], check=True)
-            toml, ports = cluster.dir / "cluster.toml", iter(range(BASE_PORT, BASE_PORT + 9))
-            toml.write_text(re.sub(r"(?<=127.0.0.1:)\d+", lambda _: str(next(ports)), toml.read_text()))
-            cluster.run("start")
-            cluster.run("member", "apply")
-            for line in ("append --topic t x", "tail --topic t", "topic create t", "cursor set c 1 --topic t"):
-                self.assertIn("hint: raftctl feature raise", cluster.run(*line.split(), check=7).stderr, line)
-            warning = "version 0.1.0 can no longer connect"
-            self.assertIn(warning, cluster.run("feature", "show").stderr)
-            self.assertNotIn(warning, cluster.run("feature", "raise", "--to", 1).stderr)
-            cluster.run("retention", "set", "--bytes", "1TiB", "--yes")
-            size_warning = "the oldest records are deleted"
-            self.assertIn(size_warning, cluster.run("feature", "show").stderr)
-            notes = cluster.run("feature", "raise").stderr
-            self.assertIn(warning, notes)
-            self.assertIn(size_warning, notes)
-            self.assertNotIn("warning", cluster.run("feature", "raise").stderr)
-            self.assertEqual(append(cluster, "t", "x"), [1])
-            cluster.run("snapshot", "take")
-            cluster.run("restart")
-            self.check_topics(cluster, {"t": 2})
 
     @long_tier
     def test_permissions(self):

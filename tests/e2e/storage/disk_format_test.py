@@ -1,26 +1,27 @@
-"""Tests that the current version reads the on-disk format of every release since 0.1.0. Each golden file is a cluster
-directory with archives, log segments, a cursor, a checkpoint and a producer. From version 0.2.0 on, it also has a topic
-with Kafka records and a consumer group. From version 0.3.0 on, the log starts with the trimmed records of kept and
-compacted topics, the state has everything that feature level 3 adds, and the directory `bucket` is a continuous backup.
+"""Tests that the current version reads the on-disk format of every release since 0.4.0, and refuses that of 0.3.0. Each
+golden file is a cluster directory with archives, log segments, kept and compacted topics, cursors, a checkpoint,
+producers, a token and consumer groups. Its directory `bucket` is a continuous backup.
 
 If RAFTD_FREEZE=VERSION is set in the environment, the script creates the golden file for that version instead."""
 
-import json
 import os
 import re
 import shutil
 import socket
 import subprocess
+import tarfile
+import tempfile
 import unittest
 
 from client.python import raftd
-from tests.harness import kafka_wire
-from tests.harness.cluster import BASE_PORT, ROOT, long_tier, main, stop_processes_in
+from tests.harness import kafka_wire, wire
+from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, run_foreground, stop_processes_in
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver, append, document
 
 FROZEN = ROOT / "tests/support/golden"
+UNSUPPORTED = FROZEN / "cluster-0.3.0.tar.zst"
 EARLY = [f"early {number}" for number in range(1, 41)]
 LATE = [f"late {number}" for number in range(1, 11)]
 JOB = [f"job {number}" for number in range(1, 21)]
@@ -111,8 +112,8 @@ def add_log(cluster):
         assert saver.stop() == lsn
 
 
-def freeze(version):
-    """Creates the golden file for `version`."""
+def freeze(file):
+    """Creates the golden `file`."""
     with KafkaCluster(1, start=False) as cluster, StubServer() as server, server.configured():
         cluster.configure("n1", "log", segment_bytes="1MiB")
         add_limited_client(cluster)
@@ -125,22 +126,25 @@ def freeze(version):
             (cluster.dir / "bucket" / key).write_bytes(content)
         for log in cluster.dir.glob("n1/*.log*"):
             log.unlink()
-        subprocess.run(["tar", "-C", cluster.dir, "--zstd", "--sort=name", "--owner=0", "--group=0", "-cf",
-                        FROZEN / f"cluster-{version}.tar.zst", "."], check=True)
+        subprocess.run(["tar", "-C", cluster.dir, "--zstd", "--sort=name", "--owner=0", "--group=0", "-cf", file, "."],
+                       check=True)
 
 
-def list_fixtures(since):
-    """Returns the version as a tuple and the path of each golden file from the version `since` on."""
-    files = {tuple(map(int, re.findall(r"\d+", file.name))): file for file in FROZEN.glob("cluster-*.tar.zst")}
-    assert since in files, f"the golden file of version {since} is missing"
-    return [(version, file) for version, file in sorted(files.items()) if version >= since]
+def unpack(file, directory):
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir()
+    subprocess.run(["tar", "-C", directory, "--zstd", "-xf", file], check=True)
+
+
+def read_tree(directory):
+    """Returns the contents of the files by name, except for LOCK, which names the last process that held it."""
+    files = [path for path in directory.rglob("*") if path.is_file() and path.name != "LOCK"]
+    return {str(path.relative_to(directory)): path.read_bytes() for path in files}
 
 
 def start_fixture(cluster, file):
     """Replaces the directory of the stopped `cluster` with the golden `file`, checks it, and starts it."""
-    shutil.rmtree(cluster.dir)
-    cluster.dir.mkdir()
-    subprocess.run(["tar", "-C", cluster.dir, "--zstd", "-xf", file], check=True)
+    unpack(file, cluster.dir)
     cluster.run("fsck", "n1")
     toml = cluster.dir / "cluster.toml"
     ports = iter(range(BASE_PORT, BASE_PORT + 9))  # move the member to free ports (see running.md)
@@ -149,56 +153,85 @@ def start_fixture(cluster, file):
     cluster.run("member", "apply")
 
 
-class DiskFormat(unittest.TestCase):
-    @requires_kcat
-    def test_reads_the_data_of_every_released_version(self):
-        for version, file in list_fixtures(since=(0, 1, 0)):
-            with self.subTest(file.name), KafkaCluster(1, start=False) as cluster:
-                start_fixture(cluster, file)
-                self.check_log(cluster, version)
-                self.assertEqual(document(cluster, "retention", "show")["records"], 1000)
+class OldVersion(unittest.TestCase):
+    def assert_refused(self, cluster, *arguments, **options):
+        done = cluster.run(*arguments, check=False, **options)
+        self.assertNotEqual(done.returncode, 0, arguments)
+        self.assertIn("version 0.3.0 or earlier", done.stderr, arguments)
 
-    @long_tier
-    @requires_kcat
-    def test_reads_the_formats_of_level_3(self):
-        for version, file in list_fixtures(since=(0, 3, 0)):
-            with self.subTest(file.name), KafkaCluster(1, start=False) as cluster:
+    def test_a_data_directory_is_refused_and_not_modified(self):
+        with Cluster(1, start=False) as cluster:
+            unpack(UNSUPPORTED, cluster.dir)
+            before = read_tree(cluster.dir / "n1/data")
+            code, output = run_foreground(cluster, "n1")
+            self.assertEqual(code, 24, output)
+            self.assertIn("version 0.3.0 or earlier", output)
+            for line in ("start", "run", "fsck", "fsck --repair", "snapshot inspect n1/data",
+                         "recover --force-new-cluster n1/data --into ../new --yes"):
+                self.assert_refused(cluster, *line.split())
+            self.assertEqual(read_tree(cluster.dir / "n1/data"), before)
+            self.assertFalse((cluster.work / "new").exists())
+
+    def test_backups_are_refused_and_not_modified(self):
+        with Cluster(1, gateways=0) as cluster, StubServer() as server, server.configured():
+            cluster.run("append", "new")
+            old, directory, file = cluster.work / "old", cluster.work / "backup", cluster.work / "backup.tar"
+            unpack(UNSUPPORTED, old)
+            shutil.copytree(old / "n1/data/snapshot", directory)
+            with tarfile.open(file, "w", format=tarfile.USTAR_FORMAT) as archive:
+                for path in directory.iterdir():
+                    archive.add(path, path.name)
+            cluster_id = re.search(r'cluster_id = "(.*)"', (old / "n1/data/identity.toml").read_text())[1]
+            (directory / "BACKUP").write_text(f"raftd backup directory 1\ncluster {cluster_id}\ntls off\n")
+            server.objects = read_tree(old / "bucket")
+            before = read_tree(directory), dict(server.objects)
+            for backup in file, directory, LOCATION:
+                self.assert_refused(cluster, "snapshot", "verify", backup)
+                self.assert_refused(cluster, "snapshot", "inspect", backup)
+                self.assert_refused(cluster, "snapshot", "restore", backup, "../new")
+            for target in [directory], [LOCATION], [LOCATION, "--follow"]:
+                self.assert_refused(cluster, "snapshot", "save", "--into", *target)
+            self.assertEqual((read_tree(directory), server.objects), before)
+            self.assertFalse((cluster.work / "new").exists())
+
+    def test_a_client_is_refused(self):
+        with Cluster(1, gateways=0) as cluster:
+            port = re.search(r'client = ".*:(\d+)"', (cluster.dir / "cluster.toml").read_text())[1]
+            with socket.create_connection(("127.0.0.1", int(port)), TIMEOUT) as connection:
+                connection.sendall(wire.hello(version=2))
+                self.assertIn(b"runs version 0.3.0 or earlier", connection.makefile("rb").read())
+
+
+@long_tier
+@requires_kcat
+class DiskFormat(unittest.TestCase):
+    def test_reads_the_data_of_this_and_every_supported_version(self):
+        current = self.enterContext(tempfile.NamedTemporaryFile(suffix=".tar.zst")).name
+        freeze(current)
+        for file in [current, *(set(FROZEN.glob("cluster-*.tar.zst")) - {UNSUPPORTED})]:
+            with self.subTest(file), KafkaCluster(1, start=False) as cluster:
                 start_fixture(cluster, file)
                 archives = (cluster.dir / "n1/data/snapshot").glob("*.zst")
                 self.assertLessEqual({b"rarchiv\3", b"rarchiv\4"}, {path.read_bytes()[-24:-16] for path in archives})
                 cluster.run("verify", "--deep")
                 self.check_kept_topics(cluster)
+                self.check_log(cluster)
+                self.assertEqual(document(cluster, "retention", "show")["records"], 1000)
                 groups = {group["name"]: group["members"] for group in document(cluster, "group", "list")["groups"]}
                 self.assertEqual(groups, {"billing": 0, "mailer": 1})
                 self.check_limited_client(cluster)
-                self.check_bucket(cluster, version)
+                self.check_bucket(cluster)
 
-    def check_kafka_opens_at_level_3(self, cluster):
-        if json.loads(cluster.run("feature", "show", "-o", "json").stdout)["level"] >= 3:
-            return
-        pid = cluster.gateway_pid("n1")
-        self.assertRegex(cluster.run("status", "--check").stdout, "Kafka ports stay closed.*raftctl feature raise")
-        self.assertIn("raftctl feature raise", cluster.run("start").stderr)
-        cluster.run("member", "diff")
-        host, port = cluster.bootstrap().split(":")
-        self.assertRaises(ConnectionRefusedError, socket.create_connection, (host, port))
-        cluster.run("feature", "raise")
-        socket.create_connection((host, port)).close()
-        self.assertEqual(cluster.gateway_pid("n1"), pid)
-
-    def check_log(self, cluster, version):
-        has_topics, trimmed = version >= (0, 2, 0), TRIMMED_COUNT if version >= (0, 3, 0) else 0
-        records = EARLY + ARCHIVED_ORDERS + JOB + RECENT_ORDERS + LATE if has_topics else EARLY + JOB + LATE
-        self.assertEqual(cluster.records("n1"), list(enumerate(records, trimmed + 1)))
-        self.assertEqual(cluster.run("cursor", "get", "audit").stdout, f"{trimmed + 5}\n")
+    def check_log(self, cluster):
+        records = EARLY + ARCHIVED_ORDERS + JOB + RECENT_ORDERS + LATE
+        self.assertEqual(cluster.records("n1"), list(enumerate(records, TRIMMED_COUNT + 1)))
+        self.assertEqual(cluster.run("cursor", "get", "audit").stdout, f"{TRIMMED_COUNT + 5}\n")
         self.assertEqual(cluster.run("checkpoint", "get", "-").stdout, STATE)
         cluster.run("append", "--producer", "job", "--resume", stdin="\n".join([*JOB, "job 21"]))
-        self.assertEqual(cluster.records("n1"), list(enumerate([*records, "job 21"], trimmed + 1)))
-        if has_topics:
-            self.check_kafka_opens_at_level_3(cluster)
-            self.assertEqual(cluster.kcat("-C", "-t", "orders", "-c", 3, "-f", "%o %k %h %s\n").stdout.splitlines(),
-                             [f"{offset} key name=value order {offset + 1}" for offset in range(3)])
-            self.assertEqual(cluster.run("cursor", "get", "kafka/billing", "--topic", "orders").stdout, "3\n")
+        self.assertEqual(cluster.records("n1"), list(enumerate([*records, "job 21"], TRIMMED_COUNT + 1)))
+        self.assertEqual(cluster.kcat("-C", "-t", "orders", "-c", 3, "-f", "%o %k %h %s\n").stdout.splitlines(),
+                         [f"{offset} key name=value order {offset + 1}" for offset in range(3)])
+        self.assertEqual(cluster.run("cursor", "get", "kafka/billing", "--topic", "orders").stdout, "3\n")
 
     def check_kept_topics(self, cluster):
         with raftd.Log(cluster.url()) as log:
@@ -232,11 +265,9 @@ class DiskFormat(unittest.TestCase):
             self.assertRaises(raftd.Refused, log.append, "denied", topic="plans")
         stop_processes_in(cluster.dir)
 
-    def check_bucket(self, cluster, version):
+    def check_bucket(self, cluster):
         with StubServer() as server, server.configured():
-            bucket = cluster.dir / "bucket"
-            server.objects = {str(path.relative_to(bucket)): path.read_bytes()
-                              for path in bucket.rglob("*") if path.is_file()}
+            server.objects = read_tree(cluster.dir / "bucket")
             self.assertEqual({key.split("/")[1] for key in server.objects}, {"files", "log", "snapshots"})
             cluster.run("snapshot", "verify", LOCATION)
             cluster.run("snapshot", "restore", LOCATION, "../restored", "--nodes", 1)
@@ -245,11 +276,11 @@ class DiskFormat(unittest.TestCase):
         cluster.run("start")
         cluster.run("member", "set", "n1", "--kafka", f"127.0.0.1:{BASE_PORT + 250}")
         self.check_kept_topics(cluster)
-        self.check_log(cluster, version)
+        self.check_log(cluster)
 
 
 if __name__ == "__main__":
     if version := os.environ.get("RAFTD_FREEZE"):
-        freeze(version)
+        freeze(FROZEN / f"cluster-{version}.tar.zst")
     else:
         main()

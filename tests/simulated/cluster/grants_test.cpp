@@ -228,19 +228,5 @@ TEST_F(SimGrants, ChangedTokenLosesItsStreamsAndGroupMembers) {
     }
 }
 
-// A leader of version 0.2.0 would ignore the caller's grants, and never grants a lease.
-TEST_F(SimGrants, GatewayServesLimitedCallersOnlyAfterItsFirstLease) {
-    cut_off(gate, true);
-    gateways[gate].reset();
-    gateways[gate].emplace(*this, gate, ++starts, timeout);
-    enable_auth(gate);
-    const fakes::FakeResponse& refused = http(shop, "GET /v1/topics");
-    EXPECT_EQ(refused.status, 503);
-    EXPECT_NE(refused.body.find("feature level 3"), std::string::npos) << refused.body;
-    cut_off(gate, false);
-    run_until([&] { return registration(gate).state() == Registration::State::live; });
-    EXPECT_EQ(http(shop, "GET /v1/topics").status, 200);
-}
-
 }  // namespace
 }  // namespace raftd::gateway::kafka

@@ -237,7 +237,6 @@ TEST_F(SimTurnsWithManyArchives, DoNotCopyOrNameAllArchives) {
 
     const uint32_t leader = cluster.checker().leader();
     client.connect_to(Cluster::name_of(leader));
-    for (const uint32_t level : {2u, 3u}) call(fmt::format("raise_feature {{ to: {} }}", level));
     const Index end{call("take_snapshot {}").snapshot_started().index()};
     ASSERT_GT(end, manifest(kJoiningMember)->archives.front().last() + kArchives);
     until_all([&](uint32_t member) { return manifest(member)->at.index == end; });

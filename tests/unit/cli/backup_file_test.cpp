@@ -322,10 +322,11 @@ TEST(BackupDir, RefusesNewerCorruptOrForeignLabel) {
     ASSERT_TRUE(save_into_test_dir(files, sample_backup_files()));
     const std::string other_id(32, '1');
     const std::tuple<std::string, Errc, Errc> cases[] = {
-        {"raftd backup directory 2\n", Errc::too_new, Errc::too_new},
-        {"raftd backup directory 1\ncluster 1\n", Errc::damaged, Errc::damaged},
+        {"raftd backup directory 3\n", Errc::too_new, Errc::too_new},
+        {"raftd backup directory 1\ncluster " + other_id + "\ntls off\n", Errc::too_new, Errc::too_new},
+        {"raftd backup directory 2\ncluster 1\n", Errc::damaged, Errc::damaged},
         {"notes", Errc::damaged, Errc::damaged},
-        {"raftd backup directory 1\ncluster " + other_id + "\ntls off\n", Errc::damaged, Errc::conflict}};
+        {"raftd backup directory 2\ncluster " + other_id + "\ntls off\n", Errc::damaged, Errc::conflict}};
     for (const auto& [label, read_code, save_code] : cases) {
         snapshot::put_file(files, "/backup/BACKUP", label);
         EXPECT_EQ(open_backup_dir(files, "/backup").error().code, read_code) << label;

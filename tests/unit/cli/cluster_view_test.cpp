@@ -67,7 +67,7 @@ TEST(ClusterView, ReportsDataSizeAndLinksAsJson) {
         link.set_id(id);
         link.set_connected(id == 2);
     }
-    // Like version 0.1.0, n2 does not report the size.
+    // n2 does not report the size.
     const std::string json =
         view::to_json(view::build_cluster_view({leader, status_from(2, "follower", 2), failure_from(3, "timed out")},
                                                three_member_spec()))
@@ -427,13 +427,10 @@ TEST_F(GatewayTableView, ReportsGatewaysThatAreNotLiveOrNeverRegistered) {
     EXPECT_EQ(build().gateways[2].failure, "it has never registered with the leader");
 }
 
-// A gateway of version 0.2.0 passes its health check, but never registers. Its log and its network show no problem.
-TEST_F(GatewayTableView, AdvisesToRestartAnOutdatedGateway) {
+TEST_F(GatewayTableView, SaysThatAnUnregisteredGatewayIsRunning) {
     table().mutable_gateways()->RemoveLast();
     ClusterView view = build();
     view.gateways[2].health = view::GatewayHealth{};
-    EXPECT_EQ(view::diagnose(view, {}, 0).at(0).hint,
-              "the gateway runs version 0.2.0 or older; upgrade it, and run raftctl restart n3 on its machine");
     view.gateways[2].health->registration = view::kRegistrationPending;
     EXPECT_TRUE(view::diagnose(view, {}, 0).at(0).hint.starts_with("the gateway is running; "));
 }
@@ -485,16 +482,11 @@ TEST_F(GatewayTableView, FailedStandaloneGatewayLeavesTheClusterIntactUnlessNoBr
     EXPECT_FALSE(build().is_intact);
 }
 
-TEST_F(GatewayTableView, IsStaleWithoutLeaderAndMissingBelowLevel3) {
+TEST_F(GatewayTableView, IsStaleWithoutLeader) {
     table().mutable_gateways()->RemoveLast();
     leader().set_role("follower");
     EXPECT_TRUE(build().are_gateways_stale);
     EXPECT_EQ(build().gateways[2].state, GatewayView::State::unknown);
-    leader().set_role("leader");
-    leader().clear_gateways();
-    EXPECT_EQ(report(), "healthy");
-    spec_.members[0].kafka = "10.0.0.1:9092";
-    EXPECT_EQ(report(), "healthy kafka_feature_level:");
 }
 
 TEST(ClusterView, UsesMembersOfNewestConfiguration) {

@@ -175,8 +175,9 @@ TEST(Recover, RebuildsDerivedData) {
 /// Returns the state of the first new member after it has applied its entire log.
 daemon::State replay_recovered(io::Files& files) {
     const RestoreSource member = open_and_verify(files, "/new/m1/data").value();
-    daemon::State state = member.backup ? load_snapshot_state(files, member.dir)
-                                        : daemon::State(backup_source().limits, member.dir.base, 1, member.config);
+    daemon::State state =
+        member.backup ? load_snapshot_state(files, member.dir)
+                      : daemon::State(backup_source().limits, member.dir.base, kFirstFeatureLevel, member.config);
     EXPECT_TRUE(for_each_log_chunk(files, member, [&](ByteView entries) {
         EntryCursor cursor(entries);
         while (const EntryHeader* header = cursor.next()) state.apply(*header, cursor.body());

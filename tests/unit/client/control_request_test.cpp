@@ -185,18 +185,6 @@ TEST_F(ClientLostChange, IsUnknownIfNoLaterAttemptSucceeds) {
     EXPECT_EQ(open(cluster, options).erase().error().code, Errc::unknown);
 }
 
-// Version 0.2.0 reports an unknown request as bad input, which would not tell the user what to do.
-TEST_F(ClientLostChange, RulesAndErasureAskForAnUpgradeOfAnOldLeader) {
-    add_error(Errc::bad_input);
-    EXPECT_EQ(open(cluster, options).set_retention_rule("t", {}).error().reason, Reason::feature_level);
-    EXPECT_EQ(open(cluster, options).erase().error().reason, Reason::feature_level);
-    EXPECT_EQ(open(cluster, options).set_retention({.records = 5}).error().code, Errc::bad_input);
-    pb::Request erase;
-    erase.mutable_erase();
-    EXPECT_EQ(Admin(open(cluster, options)).call_leader(erase).value().error().code(),
-              static_cast<uint32_t>(Errc::conflict));
-}
-
 // Without the totals, reporting a batch as aborted could make the application append it twice.
 TEST(ClientResolveSequence, EvictedProducerIsResolvedOnlyFromItsTotals) {
     LeaderResponse response;

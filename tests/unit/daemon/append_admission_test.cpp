@@ -99,15 +99,9 @@ TEST_F(AdmissionTest, RejectsMalformedBatches) {
     EXPECT_EQ(harness.node().core().last(), last) << "invalid batches must not be appended";
 }
 
-// Otherwise, the outcome of an append during an upgrade would depend on the version of the leader.
-TEST_F(AdmissionTest, DefaultBatchSizeGrowsAtLevelThree) {
-    harness.genesis.feature_level = 2;
+TEST_F(AdmissionTest, DefaultLimitAllowsABatchLargerThanAReplicationMessage) {
     lead();
     const AppendDraft large = AppendDraft::of({std::string(800'000, 'x'), std::string(800'000, 'y')});
-    EXPECT_EQ(append_code(large), AppendCode::too_large);
-    pb::Request request;
-    request.mutable_raise_feature()->set_to(kLargeBatchesFeatureLevel);
-    ASSERT_TRUE(harness.rpc(request).has_features());
     EXPECT_EQ(append_code(large), AppendCode::committed);
 }
 

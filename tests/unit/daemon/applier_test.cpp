@@ -79,7 +79,7 @@ TEST_F(ApplierTest, ToleratesEvictionOfClosedProducer) {
 TEST_F(ApplierTest, DiscardsEntriesReadBeforeSnapshotInstall) {
     start();
     write(log.open_producer("a"));
-    State installed(options.state_limits, write(log.open_producer("b")), 1);
+    State installed(options.state_limits, write(log.open_producer("b")), kFirstFeatureLevel);
     write(log.open_producer("c"));
     applier->turn(end.index);
     applier->replace(std::move(installed));
@@ -229,7 +229,7 @@ TEST_F(ApplierTest, StartupExitsOnStoreWithNewerFeatureLevel) {
 }
 
 TEST_F(ApplierTest, StartupExitsIfSnapshotStateIsForDifferentEntry) {
-    const State earlier(options.state_limits, write(log.records(1, 4)), 1);
+    const State earlier(options.state_limits, write(log.records(1, 4)), kFirstFeatureLevel);
     snapshot::MemoryStore content;
     ASSERT_TRUE(content.write(earlier.encode()));
     dir.current.snapshot.emplace().state = snapshot::write_state_file(files(), "d/snapshot", end, content).value();

@@ -18,7 +18,7 @@ constexpr StateLimits kBoundsLimits{.producers_max = 8,
 
 TEST(ArchiveBounds, ArchiveEndsAtByteLimit) {
     StateLog log;
-    State state(kBoundsLimits, LogPoint{}, 3);
+    State state(kBoundsLimits, LogPoint{}, kFirstFeatureLevel);
     EXPECT_FALSE(apply(state, log.records(2, 400)).ends_archive);
     EXPECT_EQ(state.archives().open(), (OpenArchive{496, 1, 1, 496}));
     EXPECT_FALSE(apply(state, log.records(1, 407)).ends_archive);  // 999 bytes
@@ -32,13 +32,13 @@ TEST(ArchiveBounds, ArchiveEndsAtByteLimit) {
 
 TEST(ArchiveBounds, ArchiveEndsAtEntryLimit) {
     StateLog log;
-    State state(kBoundsLimits, LogPoint{}, 1);
+    State state(kBoundsLimits, LogPoint{}, kFirstFeatureLevel);
     for (int i = 1; i <= 16; ++i) EXPECT_EQ(apply(state, log.add(EntryKind::noop, {})).ends_archive, i % 8 == 0) << i;
 }
 
 TEST(ArchiveBounds, SnapshotCommandEndsOnlyArchiveWithChanges) {
     StateLog log;
-    State state(kBoundsLimits, LogPoint{}, 3);
+    State state(kBoundsLimits, LogPoint{}, kFirstFeatureLevel);
     EXPECT_FALSE(apply(state, log.take_snapshot()).ends_archive);
     EXPECT_FALSE(apply(state, log.add(EntryKind::noop, {})).ends_archive);
     apply(state, log.records(1, 4));
@@ -51,7 +51,7 @@ TEST(ArchiveBounds, SnapshotCommandEndsOnlyArchiveWithChanges) {
 }
 
 TEST(ArchiveBounds, FirstArchiveStartsAfterBase) {
-    State state(kBoundsLimits, LogPoint{Index{70}, Term{3}, 99, Lsn{41}, 5000}, 3);
+    State state(kBoundsLimits, LogPoint{Index{70}, Term{3}, 99, Lsn{41}, 5000}, kFirstFeatureLevel);
     EXPECT_EQ(state.archives().marks().front(), (ArchiveMark{Index{71}, Lsn{41}, 5000, 0, 0}));
 }
 
@@ -112,7 +112,7 @@ TEST(ArchiveBounds, MarksStayBoundedAndSurviveReload) {
     StateLimits limits = kBoundsLimits;
     limits.archive = {.bytes = 1, .entries = 10, .marks_max = 20};
     StateLog log;
-    State state(limits, LogPoint{}, 3);
+    State state(limits, LogPoint{}, kFirstFeatureLevel);
     snapshot::MemoryStore store;
     for (int i = 0; i < 5000; ++i) {
         apply(state, log.records(1, 10));
@@ -130,7 +130,7 @@ TEST(ArchiveBounds, MarksStayBoundedAndSurviveReload) {
 
 // The state can be rebuilt from the log instead.
 TEST(ArchiveBounds, RejectsStoreWithUnknownFormat) {
-    State state(kBoundsLimits, LogPoint{}, 1);
+    State state(kBoundsLimits, LogPoint{}, kFirstFeatureLevel);
     snapshot::MemoryStore store;
     snapshot::StoreBatch batch = state.encode();
     ++(*batch.keys.at("f"))[0];

@@ -258,6 +258,7 @@ TEST_F(ClientLimitsTest, ReservesCursorsForAdmins) {
         pb::CursorChange& change = *request.mutable_change_cursor();
         change.set_op(pb::CursorChange::ADVANCE), change.set_name(caller), change.set_lsn(1);
         request.set_caller(caller);
+        request.set_caller_permissions("read");
         return harness.rpc(request).has_retained();
     };
     EXPECT_FALSE(advance_as("alice"));

@@ -68,7 +68,7 @@ std::vector<pb::Command> sample_commands() {
     deleted.set_id(2048), deleted.set_name("orders"), deleted.set_next_position(8);
     add().mutable_change_cursor()->set_topic(2048);
     pb::CommitOffsets& commit = *add().mutable_commit_offsets();
-    commit.set_name("kafka/g"), commit.set_producer(7), commit.set_epoch(3);
+    commit.set_name("kafka/g");
     pb::CommitOffsets::Cursor& offset = *commit.add_cursors();
     offset.set_topic(2048), offset.set_lsn(8);
     add().mutable_commit_offsets()->set_coordinator_epoch(9);

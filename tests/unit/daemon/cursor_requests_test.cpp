@@ -10,7 +10,7 @@ struct CursorRequestsTest : RequestFixture, testing::Test {
         return fmt::format("change_cursor {{ name: '{}' lsn: {} }}", name, lsn);
     }
     static std::string swap_request(uint64_t expected, uint64_t lsn) {
-        return fmt::format("change_cursor_if {{ name: 'c' lsn: {} expected_lsn: {} }}", lsn, expected);
+        return fmt::format("change_cursor {{ name: 'c' lsn: {} expected_lsn: {} }}", lsn, expected);
     }
     static testing::AssertionResult is_mismatch(const pb::Response& response) {
         return is_error(response, Errc::conflict, Reason::cursor_moved);
@@ -42,13 +42,11 @@ TEST_F(CursorRequestsTest, MismatchChangesNothing) {
     const Index before = last();
     for (uint64_t expected : {0, 1, 3}) EXPECT_TRUE(is_mismatch(rpc(swap_request(expected, 4)))) << expected;
     EXPECT_TRUE(is_mismatch(rpc("change_cursor { name: 'c' op: REMOVE expected_lsn: 1 }")));
-    EXPECT_TRUE(is_error(rpc("change_cursor_if { name: 'c' lsn: 4 }"), Errc::bad_input, "expected LSN"));
     EXPECT_EQ(last(), before);
     EXPECT_TRUE(rpc(swap_request(2, 4)).has_retained());
     EXPECT_EQ(cursor().lsn(), 4u);
 }
 
-// Members of version 0.1.0 must be able to apply the entry.
 TEST_F(CursorRequestsTest, ConditionDoesNotEnterTheLog) {
     EXPECT_EQ(daemon::command_of(parse_request(swap_request(2, 4))).SerializeAsString(),
               daemon::command_of(parse_request(set_request(4))).SerializeAsString());
@@ -101,26 +99,6 @@ TEST_F(CursorRequestsTest, RetrySucceedsButIdenticalRequestOfAnotherClientFails)
     EXPECT_TRUE(is_mismatch(rpc(swap_request(0, 2) + " precondition {}"))) << "a first attempt";
     rpc(set_request(3));
     EXPECT_TRUE(is_mismatch(harness.rpc(winner)));
-}
-
-// Members of version 0.2.0 must be able to read the state, so it cannot identify the winner.
-TEST_F(CursorRequestsTest, LoserFailsInLaterTermAtFeatureLevelTwo) {
-    harness.genesis.feature_level = 2;
-    start_as_leader();
-    append(5);
-    const pb::Request winner = with_precondition(swap_request(0, 2)), loser = with_precondition(swap_request(0, 2));
-    ASSERT_TRUE(harness.rpc(winner).has_retained());
-    EXPECT_TRUE(harness.rpc(winner).has_retained());
-    change_term();
-    EXPECT_TRUE(is_mismatch(harness.rpc(loser)));
-    const pb::Request advance = with_precondition("change_cursor_if { op: ADVANCE name: 'c' lsn: 3 expected_lsn: 2 }");
-    ASSERT_TRUE(harness.rpc(advance).has_retained());
-    ASSERT_TRUE(rpc("change_retention { records: 100 }").has_retained());
-    change_term();
-    EXPECT_TRUE(harness.rpc(advance).has_retained()) << "a consumer loop must survive a leader change";
-    const auto keys = harness.node().state().encode().keys;
-    EXPECT_EQ(keys.at("n/c")->size(), 32u);
-    EXPECT_EQ(keys.at("t")->size(), 32u);
 }
 
 // A client whose response was lost repeats its change unless it is superseded, which would undo the newer change.

@@ -25,7 +25,6 @@ struct FakeSources {
         std::string name;  // the requested file or entry range
         proto::FrameType type = proto::FrameType::file_chunk;
         proto::FileChunk chunk{};
-        Term term{};  // 0 omits the term, as version 0.1.0 does
         std::string bytes{};
         int times = 1;  // how many times the reply is sent
         bool disconnects = false;
@@ -209,7 +208,7 @@ private:
         proto::FileRequest request{};
         EXPECT_TRUE(proto::read_fixed(sent.payload().view(), request));
         Reply reply{accepted.at(sent.conn), request.name};
-        reply.chunk = {sizeof reply.chunk, 0, request.request_id, request.offset, 0, kTag, 0};
+        reply.chunk = {sizeof reply.chunk, 0, request.request_id, request.offset, 0, kTag, 0, 0};
         if (const auto range = daemon::parse_range_name(reply.name)) {
             reply.set(reference.entries.at(range->first));
         } else if (reply.name.empty() || source_snapshot.files.contains(reply.name)) {
@@ -221,10 +220,7 @@ private:
             reply.refuse();
         }
         if (edit_reply) edit_reply(reply);
-        proto::FileChunkWithTerm extended{reply.chunk, raw(reply.term)};
-        extended.chunk.size = sizeof extended;
-        const ByteView fixed = reply.term == Term{} ? proto::fixed_bytes(reply.chunk) : proto::fixed_bytes(extended);
-        const Slice frame = proto::make_frame(reply.type, 0, fixed, as_bytes(reply.bytes));
+        const Slice frame = proto::make_frame(reply.type, 0, proto::fixed_bytes(reply.chunk), as_bytes(reply.bytes));
         for (int i = 0; i < reply.times; ++i) harness.deliver(sent.conn, frame, true);
         if (reply.disconnects) accepted.erase(sent.conn), disconnect(sent.conn);
     }

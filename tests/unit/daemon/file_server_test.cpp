@@ -38,10 +38,10 @@ struct FileServerTest : testing::Test {
         EXPECT_TRUE(harness.run_until([&] { return !harness.unhandled.empty(); })) << name;
         if (harness.unhandled.empty()) return {};
         const Slice payload = harness.unhandled.front().payload();
-        proto::FileChunkWithTerm fixed{};
+        proto::FileChunk fixed{};
         EXPECT_TRUE(proto::read_fixed(payload.view(), fixed));
         EXPECT_EQ(Term{fixed.term}, harness.node().core().term());
-        return {static_cast<proto::FileCode>(fixed.chunk.code),
+        return {static_cast<proto::FileCode>(fixed.code),
                 std::string(as_text(payload.suffix(proto::fixed_size(payload.view())).view()))};
     }
 };
@@ -114,7 +114,7 @@ struct FileFetchTest : testing::Test {
         ASSERT_TRUE(proto::read_fixed(std::ranges::find_if(harness.unhandled, is_request)->payload().view(), request));
         if (text.empty()) text.assign(request.bytes_max, 'x');
         const ByteView bytes = as_bytes(text);
-        proto::FileChunk part{sizeof part, 0, request.request_id, 0, bytes.size(), 7, checksum(bytes)};
+        proto::FileChunk part{sizeof part, 0, request.request_id, 0, bytes.size(), 7, checksum(bytes), 0};
         edit(part);
         harness.deliver(source.conn,
                         proto::make_frame(proto::FrameType::file_chunk, 0, proto::fixed_bytes(part), bytes), true);
@@ -144,7 +144,7 @@ TEST_F(FileFetchTest, RejectsInvalidResponses) {
 TEST_F(FileFetchTest, ExitsOnNewerSnapshotFormat) {
     snapshot::SnapshotManifest manifest;
     std::string text = snapshot::encode_snapshot_manifest(manifest);
-    const std::string format = "\"format\":1";
+    const std::string format = "\"format\":2";
     ASSERT_NE(text.find(format), std::string::npos) << text;
     text.replace(text.find(format), format.size(), "\"format\":9");
     serve_manifest(text, [](auto&) {});

@@ -21,7 +21,7 @@ pb::Request parse_gateway_request(const std::string& text) {
 struct GatewayState : testing::Test {
     static constexpr ClusterId kCluster{1, 1};
     daemon::StateLog log;
-    daemon::State state{{}, LogPoint{}, 3};
+    daemon::State state{{}, LogPoint{}, kFirstFeatureLevel};
 
     void apply(const std::string& text, ClusterId cluster = kCluster) {
         daemon::apply(state, log.add_gateway_request(parse_gateway_request(text), cluster));

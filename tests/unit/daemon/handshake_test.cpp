@@ -110,8 +110,10 @@ TEST_F(HandshakeTest, ProbeFailsOnAnyInvalidResponse) {
 TEST_F(HandshakeTest, RejectionIncludesReason) {
     harness.start();
     pb::Hello older = make_hello(2), no_cluster = make_hello(2), wrong_cluster = make_hello(0);
-    older.set_version_min(0), older.set_version_max(0);
-    EXPECT_EQ(reject_for(older, open_inbound()).code(), pb::HelloReject::VERSION);
+    older.set_version_min(1), older.set_version_max(2);
+    const pb::HelloReject too_old = reject_for(older, open_inbound());
+    EXPECT_EQ(too_old.code(), pb::HelloReject::VERSION);
+    EXPECT_TRUE(too_old.message().starts_with("runs version 0.3.0 or earlier")) << too_old.message();
     no_cluster.clear_cluster_id();
     EXPECT_EQ(reject_for(no_cluster, open_inbound()).message(), "a member's handshake must include a cluster ID");
     wrong_cluster.mutable_cluster_id()->set_low(99);

@@ -143,7 +143,7 @@ TEST_F(Int64BoundaryTest, ReplicatedStateCrossesBoundary) {
     log.end = kNearBoundary;
     log.term = kNearBoundary.term;
     log.now_ms = kNearBoundary.timestamp_ms;
-    daemon::State state(limits, log.end, 1);
+    daemon::State state(limits, log.end, kFirstFeatureLevel);
     auto apply = [&](const daemon::LoggedEntry& entry) { return state.apply(entry.header, entry.body); };
     const uint64_t first = apply(log.open_producer("first")).producer_id;
     EXPECT_EQ(first, raw(kNearBoundary.index) + 1);

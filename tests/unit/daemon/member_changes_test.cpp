@@ -57,7 +57,7 @@ struct FakeNewMember {
         auto hello = parse_message<pb::Hello>(raw_client.received.front().bytes.view());
         EXPECT_TRUE(hello.probe());
         pb::HelloAccept accept;
-        accept.set_version(1);
+        accept.set_version(proto::kProtocolVersion);
         *accept.mutable_cluster_id() = hello.cluster_id();
         accept.set_genesis(hello.genesis());
         accept.set_node_id(id);

@@ -189,7 +189,7 @@ void NodeHarness::accept_dial(FakePeer& peer, io::ConnId conn) {
     complete_dial(peer, conn);
     pb::HelloAccept hello;
     fill_identity(peer, hello);
-    hello.set_version(daemon::kProtocolVersion);
+    hello.set_version(proto::kProtocolVersion);
     deliver(conn, message_frame(proto::FrameType::hello_accept, 0, hello), true);
 }
 

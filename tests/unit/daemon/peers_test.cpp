@@ -185,7 +185,7 @@ TEST_F(PlainPeers, RejectsNewerProtocolVersion) {
     harness.open_connection(later);
     pb::Hello hello = client_hello();
     hello.set_node_id(2);
-    hello.set_version_min(2);  // only clients may use this version
+    hello.set_version_min(proto::kProtocolVersion + 1);
     hello.set_version_max(hello.version_min() + 1);
     harness.deliver(later.conn, message_frame(proto::FrameType::hello, 0, hello), true);
     harness.run_for(milliseconds(5));

@@ -216,16 +216,6 @@ TEST_F(PermissionsTest, OnlyAGatewayMayNameItsCaller) {
     }
 }
 
-// A member of version 0.2.0 would not store the owner.
-TEST_F(PermissionsTest, LimitedClientCannotOpenAProducerBelowLevel3) {
-    harness.genesis.feature_level = 2;
-    start();
-    harness.reconnect_client(make_principal(parse_permissions("append:*").value()));
-    pb::Request request;
-    request.mutable_open_producer();
-    EXPECT_EQ(static_cast<Reason>(harness.rpc(request).error().reason()), Reason::feature_level);
-}
-
 // A hold is known only once its entry is applied. A request that arrives just before that must not bypass it.
 TEST_F(PermissionsTest, InFlightHoldCannotBeBypassed) {
     start();

@@ -15,7 +15,7 @@ using VerdictKind = DedupResult::Kind;
 
 struct TableFixture {
     StateLimits limits{.producers_max = 4, .results_each_max = 3, .results_total_max = 8, .producer_idle_ms = 0};
-    State state{limits, LogPoint{}, 2};
+    State state{limits, LogPoint{}, kFirstFeatureLevel};
     ProducerTable table{state};
     std::vector<std::pair<EntryHeader, std::vector<std::byte>>> log;  // entry i has index i + 1
     std::vector<LogPoint> points{LogPoint{}};

@@ -15,7 +15,7 @@ constexpr uint64_t kArchivesPerTiB = 16'384;
 
 /// A state whose policy is enforced after every entry, as by a leader.
 struct TrimmedLog {
-    TrimmedLog(const StateLimits& limits, uint32_t level, const RetentionPolicy& policy) : state(limits, {}, level) {
+    TrimmedLog(const StateLimits& limits, const RetentionPolicy& policy) : state(limits, {}, kFirstFeatureLevel) {
         pb::RetentionChange change;
         change.set_bytes(policy.bytes), change.set_age_ms(policy.age_ms), change.set_records(policy.records);
         add(log.change_retention(change));
@@ -59,7 +59,7 @@ TEST(LargeRetention, EachLimitIsPreciseAtTenTiB) {
     constexpr uint64_t kKept = 10 * kArchivesPerTiB;
     for (const RetentionPolicy& policy : {RetentionPolicy{.bytes = kKept * kFullArchiveBytes},
                                           RetentionPolicy{.age_ms = kKept * 1000}, RetentionPolicy{.records = kKept}}) {
-        TrimmedLog large({}, 3, policy);
+        TrimmedLog large({}, policy);
         large.add_archives(kKept);
         for (int tib = 11; tib <= 22; ++tib) {
             ASSERT_LE(large.add_archives(kArchivesPerTiB), kKept + kKept / 8000 + 1) << tib;
@@ -71,7 +71,7 @@ TEST(LargeRetention, EachLimitIsPreciseAtTenTiB) {
 
 TEST(LargeRetention, HoldLimitIsPreciseAtTenTiB) {
     constexpr uint64_t kHeld = 10 * kArchivesPerTiB;
-    TrimmedLog large({}, 3, {.records = 1});
+    TrimmedLog large({}, {.records = 1});
     large.add(large.log.set_cursor("reader", 1, true, kHeld * kFullArchiveBytes));
     large.add_archives(kHeld);
     EXPECT_EQ(large.state.first_lsn(), Lsn{1});
@@ -79,23 +79,10 @@ TEST(LargeRetention, HoldLimitIsPreciseAtTenTiB) {
     EXPECT_LT(large.kept_bytes(), 2 * uint64_t{kFullArchiveBytes});
 }
 
-// The gaps that version 0.2.0 left between the oldest marks cannot be filled, but they stop growing.
-TEST(LargeRetention, BecomesPreciseAfterFeatureRaise) {
-    constexpr uint64_t kKept = 4 * kArchivesPerTiB;
-    TrimmedLog large({}, 2, {.bytes = kKept * kFullArchiveBytes});
-    large.add_archives(kKept);
-    const auto& marks = large.state.archives().marks();
-    const uint64_t gap = marks[1].lsn_first - marks[0].lsn_first;
-    EXPECT_GE(gap, 128u);
-    large.add(large.log.raise_feature(3));
-    EXPECT_LE(large.add_archives(kKept), kKept + gap);
-    EXPECT_LE(large.add_archives(kKept), kKept + kKept / 8000 + 1);
-}
-
 // The quiet archives are the closest in size. Merging all of them would postpone their expiry by the entire period.
 TEST(LargeRetention, QuietPeriodKeepsItsAgePrecision) {
     constexpr uint64_t kHourMs = 3'600'000, kHours = 6400;
-    TrimmedLog large({}, 3, {});
+    TrimmedLog large({}, {});
     for (uint64_t hour = 0; hour < kHours; ++hour) {
         large.log.now_ms += kHourMs;
         large.add(large.log.records(1));
@@ -110,7 +97,7 @@ TEST(LargeRetention, QuietPeriodKeepsItsAgePrecision) {
 
 // Small archives are merged first. If that hid them, a large log would have no rate limit on snapshots.
 TEST(LargeRetention, MergedArchivesStillDelayEarlyBoundaries) {
-    TrimmedLog large({.archive = {.marks_max = 100}}, 3, {});
+    TrimmedLog large({.archive = {.marks_max = 100}}, {});
     large.add_archives(1000);
     for (int i = 0; i < 90; ++i) {
         large.log.now_ms += 10'000;
@@ -161,7 +148,7 @@ TEST(OtherEntries, CannotGrowTheLogBeyondALimit) {
                           {{.records = 1}, false, 0}, {{.bytes = 1}, true, 5000},  {{.age_ms = 1}, true, 5000}};
     for (const auto& [kind, make_entry] : other_entries())
         for (const Case& each : cases) {
-            TrimmedLog small(kSmallArchives, 3, each.policy);
+            TrimmedLog small(kSmallArchives, each.policy);
             if (each.hold_bytes_max != 0) small.add(small.log.set_cursor("reader", 1, true, each.hold_bytes_max));
             if (each.has_record) small.add(small.log.records(1));
             for (int i = 0; i < 1000; ++i) {
@@ -172,9 +159,8 @@ TEST(OtherEntries, CannotGrowTheLogBeyondALimit) {
         }
 }
 
-// Otherwise raising the feature level would delete records from every log that has a consumer.
 TEST(OtherEntries, ConsumerDoesNotDisplaceRecords) {
-    TrimmedLog small(kSmallArchives, 3, {.bytes = 20'000});
+    TrimmedLog small(kSmallArchives, {.bytes = 20'000});
     const uint64_t batch_bytes = kEntryHeaderBytes + 64;  // about the size of a cursor update
     for (int i = 0; i < 1000; ++i) {
         small.add(small.log.records(1, 64));
@@ -185,7 +171,7 @@ TEST(OtherEntries, ConsumerDoesNotDisplaceRecords) {
 }
 
 TEST(OtherEntries, CurrentCheckpointDoesNotDisplaceRecords) {
-    TrimmedLog small(kSmallArchives, 3, {.bytes = 5000});
+    TrimmedLog small(kSmallArchives, {.bytes = 5000});
     small.add(small.log.records(2));
     for (uint64_t offset = 0; offset < 50'000; offset += 5000)
         small.add(small.log.put_checkpoint(1, 50'000, offset, 5000));
@@ -193,22 +179,6 @@ TEST(OtherEntries, CurrentCheckpointDoesNotDisplaceRecords) {
     EXPECT_EQ(small.state.first_lsn(), Lsn{1});
     for (int i = 0; i < 6; ++i) small.add(small.log.records(1, 1000));
     EXPECT_GT(small.state.first_lsn(), Lsn{1});
-}
-
-// Members of version 0.2.0 may apply the same log. That version computed the expected digest.
-TEST(OtherEntries, StateBelowLevelThreeIsThatOfTheOlderVersion) {
-    TrimmedLog small(kSmallArchives, 2, {.bytes = 100'000});
-    small.add(small.log.set_cursor("reader", 1, true, 110'000));
-    for (uint64_t i = 0; i < 1500; ++i) {
-        pb::Request create, remove;
-        for (const char* prefix : {"a", "b"}) create.mutable_create_topics()->add_names(prefix + std::to_string(i));
-        remove.mutable_delete_topics()->add_topics()->set_id(raw(make_topic_id(small.log.end.index + 1, i % 2)));
-        small.add(small.log.add_request(create));
-        small.add(small.log.add_request(remove));
-        small.add(small.log.records(1, 20));
-    }
-    EXPECT_EQ(small.state.topics().size(), 1500u);
-    EXPECT_EQ(small.state.digest(), 2939644380386031324u);
 }
 
 }  // namespace

@@ -33,7 +33,7 @@ struct RetentionFixture {
         return id;
     }
     StateLog log;
-    State state{kLimits, LogPoint{}, 3};
+    State state{kLimits, LogPoint{}, kFirstFeatureLevel};
 };
 
 TEST(RetentionState, TrimIsMonotonicAndStopsAtEnd) {
@@ -268,9 +268,8 @@ struct BatchModel {
     /// Applies `entry` to `to`, which must be `state`.
     ApplyResult add(State& to, const LoggedEntry& entry) {
         const EntryHeader& header = entry.header;
-        if (header.kind == EntryKind::batch || state.feature_level() >= kLogSizeFeatureLevel)
-            batches.push_back(
-                {header.index, header.lsn_first, header.record_count, encoded_bytes(header), header.timestamp_ms});
+        batches.push_back(
+            {header.index, header.lsn_first, header.record_count, encoded_bytes(header), header.timestamp_ms});
         return apply(to, entry);
     }
 
@@ -399,7 +398,7 @@ TEST(RetentionState, NeverFreesEntryThatIsStillNeeded) {
         limits.retention.upload_idle_bytes_max = 2000 + random.below(20'000);
         if (seed % 2 == 0) limits.archive.marks_max = 4 + seed / 4;
         StateLog log;
-        State state(limits, LogPoint{}, 3);
+        State state(limits, LogPoint{}, kFirstFeatureLevel);
         EntryModel model;
         uint64_t upload = 0, upto = 0;
         for (int i = 0; i < 1500; ++i) {

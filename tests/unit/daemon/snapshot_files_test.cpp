@@ -259,7 +259,7 @@ TEST(SnapshotFiles, RepairAbortsBackup) {
     part.set_offset(50);
     const pb::Error failure = sources.harness.rpc(request).error();
     EXPECT_EQ(failure.message(), "an archive was repaired during the backup");
-    EXPECT_EQ(static_cast<Errc>(failure.code()), Errc::conflict);  // as in version 0.2.0
+    EXPECT_EQ(static_cast<Errc>(failure.code()), Errc::conflict);
     EXPECT_EQ(static_cast<Errc>(sources.harness.rpc(request).error().code()), Errc::not_found);
 }
 

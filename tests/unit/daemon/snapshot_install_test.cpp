@@ -120,7 +120,7 @@ TEST(SnapshotInstall, SyncsALargeFileAsItArrives) {
 TEST(SnapshotInstall, AdoptsTermOfSource) {
     FakeSources sources;
     begin_install(sources);
-    sources.edit_reply = [](InstallReply& reply) { reply.term = Term{7}; };
+    sources.edit_reply = [](InstallReply& reply) { reply.chunk.term = 7; };
     expect_installed(sources);
     EXPECT_GE(sources.node().core().term(), Term{7});
 }

@@ -20,7 +20,7 @@ struct FilledStore {
     static constexpr uint64_t kComplete = 9, kUpload = 10, kApplied = 11;
 
     FilledStore() {
-        State state(limits, LogPoint{}, 2, StateLog::configuration({1}));
+        State state(limits, LogPoint{}, kFirstFeatureLevel, StateLog::configuration({1}));
         for (const LoggedEntry& entry :
              {log.open_producer("former"), log.batch(1, 1, 1), log.close_producer(1, 1), log.open_producer("first"),
               log.batch(kFirst, 1, 1), log.batch(kFirst, 1, 2), log.open_producer("second"),
@@ -130,7 +130,7 @@ TEST(StateLoad, RejectsInvalidCursorsAndCheckpoints) {
         {"too many checkpoints", [](FilledStore& s) { s.copy(complete, state_key('k', 2)); }},
         {"too many uploads", [](FilledStore& s) { s.copy(upload, state_key('k', 2)); }},
     });
-    EXPECT_FALSE(RetentionState({}, Lsn{1}, 2).decode_entry("z", "")) << "the key does not belong to retention";
+    EXPECT_FALSE(RetentionState({}, Lsn{1}).decode_entry("z", "")) << "the key does not belong to retention";
 }
 
 TEST(StateLoad, RejectsInvalidArchives) {
@@ -165,7 +165,7 @@ TEST(StateLoad, RejectsInvalidArchives) {
 // Loading does not compare the two positions, so the state must not read before its first archive mark.
 TEST(StateLoad, AFirstLsnBeforeTheFirstArchiveKeepsAllArchives) {
     const ArchiveBounds archives({}, LogPoint{.index = Index{20}, .lsn_next = Lsn{10}});
-    EXPECT_EQ(RetentionState({}, Lsn{3}, 2).first_index(archives), Index{21});
+    EXPECT_EQ(RetentionState({}, Lsn{3}).first_index(archives), Index{21});
 }
 
 // The epoch would wrap around to values that were already issued, and a fenced process could write again.

@@ -251,7 +251,7 @@ TEST(State, OrdersIdleProducersUnnamedFirstThenByLogTime) {
 }
 
 TEST(State, KeepsAllUsedIdsAndLatestConfigurations) {
-    State state(kSmallLimits, LogPoint{}, 2, StateLog::configuration({1, 2}));
+    State state(kSmallLimits, LogPoint{}, kFirstFeatureLevel, StateLog::configuration({1, 2}));
     StateLog log;
     for (uint64_t id = 3; id < 20; ++id) apply(state, log.change_members({1, id}));
     EXPECT_EQ(state.used_ids().size(), 19u);
@@ -264,15 +264,16 @@ TEST(State, KeepsAllUsedIdsAndLatestConfigurations) {
 }
 
 TEST(State, FeatureLevelNeverDecreases) {
-    State state(kSmallLimits, LogPoint{}, 1);
+    State state(kSmallLimits, LogPoint{}, kFirstFeatureLevel);
     StateLog log;
-    EXPECT_EQ(apply(state, log.raise_feature(2)).feature_level, 2u);
-    EXPECT_EQ(state.feature_level(), 2u);
-    EXPECT_FALSE(apply(state, log.raise_feature(1)).feature_level);
-    EXPECT_FALSE(apply(state, log.raise_feature(2)).feature_level);
-    EXPECT_EQ(state.feature_level(), 2u);
+    constexpr uint32_t kNext = kFirstFeatureLevel + 1;
+    EXPECT_EQ(apply(state, log.raise_feature(kNext)).feature_level, kNext);
+    EXPECT_EQ(state.feature_level(), kNext);
+    EXPECT_FALSE(apply(state, log.raise_feature(kFirstFeatureLevel)).feature_level);
+    EXPECT_FALSE(apply(state, log.raise_feature(kNext)).feature_level);
+    EXPECT_EQ(state.feature_level(), kNext);
     EXPECT_FALSE(apply(state, log.add(EntryKind::command, std::vector<std::byte>(3))).feature_level);
-    EXPECT_EQ(state.feature_level(), 2u);
+    EXPECT_EQ(state.feature_level(), kNext);
 }
 
 StateLimits random_limits(Random& random) {
@@ -298,7 +299,8 @@ TEST(State, DigestIsUnchangedByReloadAtAnyPoint) {
         StateLimits limits = random_limits(random);
         StateLog log;
         ClusterConfig genesis = StateLog::configuration({1});
-        State continuous(limits, LogPoint{}, 1, genesis), restarted(limits, LogPoint{}, 1, genesis);
+        State continuous(limits, LogPoint{}, kFirstFeatureLevel, genesis),
+            restarted(limits, LogPoint{}, kFirstFeatureLevel, genesis);
         snapshot::MemoryStore store;
         for (int i = 0; i < 1500; ++i) {
             LoggedEntry entry = random_entry(log, continuous, random);
@@ -383,7 +385,7 @@ TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
     StateLimits limits{.proxied_max = 0};
     StateLog log;
     struct mallinfo2 before = mallinfo2();
-    auto state = std::make_unique<State>(limits, LogPoint{}, 2);
+    auto state = std::make_unique<State>(limits, LogPoint{}, kFirstFeatureLevel);
     std::vector<uint64_t> ids;
     for (uint64_t i = 0; i < limits.producers_max; ++i) {
         std::string name = std::to_string(i);
@@ -447,7 +449,7 @@ TEST(State, MemoryOfProxiedProducersStaysWithinItsBound) {
     const uint64_t bytes_max = State::memory_bytes_max(limits) - State::memory_bytes_max({.proxied_max = 0});
     EXPECT_LE(bytes_max / limits.proxied_max * StateLimits().proxied_max, 96u << 20);  // docs/reference/operations.md
     StateLog log;
-    State state(limits, LogPoint{}, kProducerPropertiesFeatureLevel);
+    State state(limits, LogPoint{}, kFirstFeatureLevel);
     [[maybe_unused]] const struct mallinfo2 before = mallinfo2();
     for (uint64_t i = 0; i < limits.proxied_max; ++i, log.now_ms += 1000) {
         const uint64_t id = apply(state, log.open_proxied(fmt::format("{:0128}", i))).producer_id;
@@ -464,31 +466,6 @@ TEST(State, MemoryOfProxiedProducersStaysWithinItsBound) {
     EXPECT_EQ(loaded.digest(), state.digest());
     EXPECT_EQ(loaded.count_active_proxied(log.now_ms), 300u);
     EXPECT_EQ(loaded.find_idle_proxied(log.now_ms, [](uint64_t) { return true; }), 1u);
-}
-
-// A Kafka client may retry a batch that a gateway of version 0.2.0 has committed.
-TEST(State, RaisingTheLevelTurnsKafkaProducersIntoProxiedOnes) {
-    StateLog log;
-    State state({}, LogPoint{}, kTopicsFeatureLevel);
-    const uint64_t coordinator = apply(state, log.open_producer("kafka-groups")).producer_id;
-    const uint64_t id = apply(state, log.open_proxied("__kafka/a")).producer_id;  // level 2 ignores the properties
-    for (uint64_t sequence = 1; sequence <= 9; ++sequence) apply(state, log.batch(id, 1, sequence, 2));
-    EXPECT_FALSE(state.find(id)->is_proxied || state.find(id)->is_gateway_only);
-    EXPECT_EQ(state.idle_producers(UINT64_MAX, 9), std::vector{id});
-    const uint64_t checksum = state.find(id)->result_of(5)->body_checksum;
-    pb::Request raise;
-    raise.mutable_raise_feature()->set_to(kProducerPropertiesFeatureLevel);
-    apply(state, log.add_request(raise));
-    EXPECT_EQ(state.idle_producers(UINT64_MAX, 9), std::vector{coordinator});
-    EXPECT_EQ(state.evicted_producers().size() + state.result_count(), 0u);
-    EXPECT_EQ(apply(state, log.open_proxied("__kafka/a")).producer_id, id);
-    snapshot::MemoryStore store;
-    store.write(state.encode()).value();
-    const State loaded = reload_state({}, store);
-    const Producer& producer = *loaded.find(id);
-    EXPECT_TRUE(producer.is_proxied && producer.is_gateway_only);
-    EXPECT_EQ(producer.records, 18u);
-    EXPECT_EQ(producer.result_of(5)->body_checksum, checksum);
 }
 
 // A forged backup could otherwise make the next evicted name get a number that is already in use.

@@ -79,7 +79,7 @@ TEST(TurnWork, InstalledSnapshotDiscardsPartlyAppliedRead) {
     parts.options.turn_work_max = 1;
     parts.start();
     for (int i = 0; i < 3; ++i) parts.write(parts.log.open_producer());
-    State installed(parts.options.state_limits, parts.end, 1);
+    State installed(parts.options.state_limits, parts.end, kFirstFeatureLevel);
     parts.write(parts.log.open_producer());
     parts.apply_upto(parts.end.index);
     ASSERT_EQ(parts.applier->state().applied(), Index{1});

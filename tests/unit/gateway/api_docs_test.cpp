@@ -115,8 +115,7 @@ $ curl -X PUT 'URL/v1/retention?age=1d'
 $ curl -X POST 'URL/v1/trim?topic=audit/logins&before=5000'
 ```
 
-- These changes require `admin` in the gateway's own certificate too. All but the policy and the trim of the entire log
-  need feature level 3.
+- These changes require `admin` in the gateway's own certificate too.
 - A trim of the entire log stops at the first cursor with a hold. The status is still 200, so check `held_by`.
 - After the trim of a topic, its records remain visible in reads of the entire log until the log is trimmed. A read that
   is in progress may still deliver the records that it has already fetched.
@@ -164,7 +163,7 @@ The remaining records keep their positions, so a topic whose `has_gaps` is true 
 ## Patterns
 
 A `topic` that ends with `*` is a pattern. It selects all topics whose names start with the rest, including those that
-are created later, and needs feature level 3. `NAME@*` instead selects NAME and its partitions. The records are in log
+are created later. `NAME@*` instead selects NAME and its partitions. The records are in log
 order, and all numbers are LSNs:
 
 ```
@@ -329,7 +328,6 @@ for the same error (see `raftctl help exit-codes`). Some errors have additional 
 | 409 | `conflict` | records cannot be trimmed or erased, because a member's data has diverged |
 | 409 | `conflict` | the cursor belongs to another pattern |
 | 409 | `topic_limit`, `rule_limit` | the cluster cannot hold more topics or retention rules |
-| 409 | `feature_level` | the request needs `raftctl feature raise` |
 | 409 | `wrong_cluster` | `Last-Event-ID`, `key`, `receipt` or `precondition` was issued before a restore |
 | 410 | `trimmed` | the record was trimmed; `first_lsn` or `first_position` gives the oldest available record |
 | 410 | `trimmed` | a topic that matches the pattern has lost records; `accepted_loss` allows the read to continue |

@@ -20,21 +20,15 @@ pb::RetentionInfo page_of_groups(std::initializer_list<std::string> groups, cons
 
 TEST(GroupListing, KeepsTheFirstGroupsWithCompleteTotals) {
     GroupListing listing("", 2);
-    ASSERT_TRUE(listing.add_page(page_of_groups({"b", "c"}, "next")));
+    listing.add_page(page_of_groups({"b", "c"}, "next"));
     EXPECT_FALSE(listing.has_more());
     pb::RetentionInfo last = page_of_groups({"a", "b", "c"}, "");
     last.mutable_groups()->add_groups()->set_name("d");
-    ASSERT_TRUE(listing.add_page(last));
+    listing.add_page(last);
     EXPECT_TRUE(listing.has_more());
     EXPECT_EQ(listing.groups().size(), 2u);
     EXPECT_EQ(listing.groups().at("a").lag_records, 1u);
     EXPECT_EQ(listing.groups().at("b").lag_records, 2u);
-}
-
-TEST(GroupListing, FailsIfTheLeaderDoesNotKnowTheMembers) {
-    const Result<void> added = GroupListing().add_page(page_of_groups({"a"}, ""));
-    ASSERT_FALSE(added);
-    EXPECT_EQ(added.error().reason, Reason::feature_level);
 }
 
 }  // namespace

@@ -21,13 +21,9 @@ struct GatewayReads : GatewayTest {
     }
 };
 
-TEST(CursorRange, InfersStatusFromLsnsIfLeaderSendsNoReason) {
-    const Error without_reason = error(Errc::not_found, "x");
-    EXPECT_EQ(cursor_range_error(without_reason, Position{2}, Position{3}).status, 410);
-    EXPECT_EQ(cursor_range_error(without_reason, Position{9}, Position{3}).status, 416);
-    EXPECT_EQ(cursor_range_error(without_reason, Position{9}, {}).status, 503);
-    EXPECT_EQ(cursor_range_error(error(Errc::not_found, Reason::trimmed, "x"), Position{2}, {}).status, 410);
-    EXPECT_EQ(cursor_range_error(error(Errc::not_found, Reason::beyond_end, "x"), Position{9}, {}).status, 416);
+TEST(CursorRange, StatusFollowsFromTheReason) {
+    EXPECT_EQ(cursor_range_error(error(Errc::not_found, Reason::trimmed, "x"), {}).status, 410);
+    EXPECT_EQ(cursor_range_error(error(Errc::not_found, Reason::beyond_end, "x"), {}).status, 416);
 }
 
 TEST_F(GatewayReads, ReturnsRangeInEachFormat) {

@@ -108,8 +108,8 @@ Slice producer_response_frame() {
 Slice hello_frame() {
     pb::Hello hello;
     hello.set_magic(0x52414654);
-    hello.set_version_min(1);
-    hello.set_version_max(kClientProtocolVersion);
+    hello.set_version_min(kProtocolVersion);
+    hello.set_version_max(kProtocolVersion);
     return make_message_frame(FrameType::hello, 0, as_bytes(hello.SerializeAsString()));
 }
 

@@ -231,19 +231,22 @@ TEST_F(Archive, DetectsEveryCorruptByte) {
 
 // A newer format must be distinguished from a corrupt version number, because corrupt archives are fetched
 // again.
-TEST_F(Archive, ReportsNewerFormat) {
+TEST_F(Archive, ReportsOtherFormats) {
     const std::string name = write(small_log()).name(), original = files.content("/s/" + name);
     ArchiveFooter footer;
     std::memcpy(&footer, original.data() + original.size() - sizeof footer, sizeof footer);
-    footer.magic_version = kTimedArchiveMagic + (1ull << 56);
-    std::string newer = original;
-    std::memcpy(newer.data() + newer.size() - sizeof footer, &footer, sizeof footer);
-    const ByteView index = as_bytes(newer).last(footer.index_bytes);
-    footer.checksum = checksum(index.first(index.size() - sizeof footer.checksum));
-    std::memcpy(newer.data() + newer.size() - sizeof footer, &footer, sizeof footer);
-    auto info = verify(newer, name);
-    ASSERT_FALSE(info);
-    EXPECT_EQ(info.error().code, Errc::too_new) << info.error().message;
+    for (const uint64_t format : {1u, 2u, 5u}) {
+        footer.magic_version = (kArchiveMagic << 8 >> 8) | format << 56;
+        std::string other = original;
+        std::memcpy(other.data() + other.size() - sizeof footer, &footer, sizeof footer);
+        const ByteView index = as_bytes(other).last(footer.index_bytes);
+        footer.checksum = checksum(index.first(index.size() - sizeof footer.checksum));
+        std::memcpy(other.data() + other.size() - sizeof footer, &footer, sizeof footer);
+        auto info = verify(other, name);
+        ASSERT_FALSE(info);
+        EXPECT_EQ(info.error().code, Errc::too_new) << info.error().message;
+        EXPECT_EQ(info.error().reason == Reason::too_old, format < 5) << info.error().message;
+    }
 }
 
 TEST_F(Archive, RejectsEveryTruncation) {

@@ -87,7 +87,7 @@ TEST(BootsFile, TheDurableEndSurvivesCorruptionOfEitherCopy) {
         }
 }
 
-// Version 0.1.0 overwrites each copy only up to its checksum, so the old durable end remains after it.
+// A shorter copy leaves the bytes of the previous durable end in the file.
 TEST(BootsFile, ARewriteWithoutADurableEndInvalidatesTheOldOne) {
     fakes::FaultyFiles files;
     files.create_dir("/data");

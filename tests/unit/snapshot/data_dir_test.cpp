@@ -82,8 +82,9 @@ TEST(Manifest, RejectsMalformedOrNoncanonicalText) {
     EXPECT_FALSE(parse_genesis("{}"));
     EXPECT_FALSE(parse_genesis("[1,2"));
     std::string newer = text;
-    newer.replace(newer.find("\"format\":1"), 10, "\"format\":2");
+    newer.replace(newer.find("\"format\":2"), 10, "\"format\":3");
     EXPECT_EQ(parse_genesis(newer).error().code, Errc::too_new);
+    EXPECT_EQ(parse_genesis("{\"format\":1}").error().reason, Reason::too_old);
 }
 
 TEST(Manifest, ReportsNewerFeatureLevel) {
@@ -383,7 +384,7 @@ TEST(Identity, ReportsNewerFormat) {
     std::string text = encode_identity({kCluster, "demo", NodeId{2}, "n2", {1, 2}});
     ASSERT_TRUE(parse_identity(text));
     text.resize(text.rfind("checksum"));
-    text.replace(text.find("format = 1"), 10, "format = 2");
+    text.replace(text.find("format = 2"), 10, "format = 3");
     auto newer = parse_identity(text + "checksum = \"" + to_hex(checksum(as_bytes(text))) + "\"\n");
     ASSERT_FALSE(newer);
     EXPECT_EQ(newer.error().code, Errc::too_new) << newer.error().message;

@@ -81,8 +81,7 @@ TEST(StateValues, RejectsZeroInOneBasedFields) {
     StateHeader header{};
     header.format = kStateFormat;
     expect_rejects_zero(&StateHeader::feature_level, decode_state_header, header);
-    expect_rejects_zero(&ArchiveMarkRecord::lsn_first, decode_archive_mark, ArchiveMarkRecord{0, 0, 0, 0, 1});
-    expect_rejects_zero(&ArchiveMarkRecord::merged_early, decode_archive_mark, ArchiveMarkRecord{1, 0, 0, 0, 0});
+    expect_rejects_zero(&ArchiveMarkRecord::lsn_first, decode_archive_mark, ArchiveMarkRecord{});
     expect_rejects_zero(&RetentionRecord::first_lsn, decode_retention_record);
     expect_rejects_zero(&CursorRecord::lsn, decode_cursor_record);
     expect_rejects_zero(&CheckpointRecord::upto, decode_checkpoint_record);

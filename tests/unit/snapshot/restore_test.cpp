@@ -81,21 +81,18 @@ TEST(Restore, RestorePointMustKeepAnUntrimmedRecord) {
 }
 
 // Otherwise the new cluster would delete records a second after it starts.
-TEST(Restore, TurnsThePolicyOffAtEveryFeatureLevel) {
-    for (const uint32_t level : {1u, 2u, 3u}) {
-        RestoreRig rig;
-        pb::RetentionChange change;
-        change.set_bytes(1), change.set_age_ms(1), change.set_records(1);
-        rig.cluster.apply_entry(rig.cluster.log.raise_feature(level));
-        rig.cluster.apply_entry(rig.cluster.log.change_retention(change));
-        rig.cluster.apply_entry(rig.cluster.log.trim(3));
-        rig.make_backup();
-        for (const bool has_point : {false, true}) {
-            ASSERT_TRUE(!has_point || rig.set_restore_point(rig.last_lsn()));
-            const daemon::State state = rig.restore_and_load().value();
-            EXPECT_FALSE(state.retention().policy().is_bounded()) << level;
-            EXPECT_EQ(state.first_lsn(), Lsn{3});
-        }
+TEST(Restore, TurnsThePolicyOff) {
+    RestoreRig rig;
+    pb::RetentionChange change;
+    change.set_bytes(1), change.set_age_ms(1), change.set_records(1);
+    rig.cluster.apply_entry(rig.cluster.log.change_retention(change));
+    rig.cluster.apply_entry(rig.cluster.log.trim(3));
+    rig.make_backup();
+    for (const bool has_point : {false, true}) {
+        ASSERT_TRUE(!has_point || rig.set_restore_point(rig.last_lsn()));
+        const daemon::State state = rig.restore_and_load().value();
+        EXPECT_FALSE(state.retention().policy().is_bounded());
+        EXPECT_EQ(state.first_lsn(), Lsn{3});
     }
 }
 
@@ -305,7 +302,6 @@ TEST(Restore, RejectsFilesThatDoNotMatchTheManifest) {
 
 TEST(Restore, RejectsInvalidPolicyAndTopicTable) {
     RestoreRig rig;
-    rig.cluster.apply_entry(rig.cluster.log.raise_feature(kTopicsFeatureLevel));
     rig.make_backup([](StateKeys& keys) { keys["t"] = "?"; });
     EXPECT_TRUE(rig.restore().error().message.ends_with("the retention record is missing or invalid"));
     rig.make_backup([](StateKeys& keys) { keys[state_key(kTopicKeys, 1)] = "?"; });
@@ -316,7 +312,6 @@ TEST(Restore, RejectsInvalidPolicyAndTopicTable) {
 // If an unreadable archive were skipped, topics would keep the positions of records that the restore dropped.
 TEST(Restore, TopicRollbackReportsIoErrorsAndInterruption) {
     RestoreRig rig;
-    rig.cluster.apply_entry(rig.cluster.log.raise_feature(kTopicsFeatureLevel));
     rig.make_backup();
     ASSERT_TRUE(rig.set_restore_point(rig.cluster.batch_ends.front()));
     EXPECT_GT(rig.files.fail_each_call([&] { return rig.restore(); }), 40u);

@@ -73,10 +73,11 @@ TEST(SnapshotManifest, ReportsNewerFormat) {
     std::string text = encode_snapshot_manifest(sample_manifest());
     const size_t at = text.find("\"format\":") + 9;
     ASSERT_LT(at, text.size());
-    text.insert(at, "1");  // 1 becomes 11
+    text.insert(at, "1");  // 2 becomes 12
     auto newer = parse_snapshot_manifest(text);
     ASSERT_FALSE(newer);
     EXPECT_EQ(newer.error().code, Errc::too_new) << newer.error().message;
+    EXPECT_EQ(parse_snapshot_manifest("{\"archives\":[],\"format\":1}").error().reason, Reason::too_old);
 }
 
 TEST(SnapshotManifest, RejectsInconsistentFields) {

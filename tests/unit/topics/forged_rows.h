@@ -21,7 +21,7 @@ inline ArchiveHeader archive_header_of(const std::string& file) {
 inline std::string forge_topic_rows(std::string file, const std::function<void(std::span<TopicRow>)>& change) {
     const ArchiveHeader header = archive_header_of(file);
     std::vector<TopicRow> rows(header.topic_row_count);
-    const size_t row_bytes = stored_row_bytes(has_row_times(header.magic_version));
+    const size_t row_bytes = sizeof(TimedRow);
     const size_t rows_at = header.frames_bytes + kSkippableHeaderBytes, rows_bytes = rows.size() * row_bytes;
     for (size_t i = 0; i < rows.size(); ++i) std::memcpy(&rows[i], &file[rows_at + i * row_bytes], sizeof(TopicRow));
     change(rows);

@@ -55,17 +55,6 @@ TEST_F(Keeping, CopiesTrimmedArchivesAndMergesTheFiles) {
     EXPECT_EQ(read(debug, {}), through(81, 80));
 }
 
-// Such a client would report the compacted batches as corruption.
-TEST_F(Keeping, RefusesCompactedTopicToClientThatExpectsConsecutivePositions) {
-    add(audit);
-    EXPECT_EQ(read(audit, {}), through(1, 1));
-    ASSERT_TRUE(rpc("change_rule { pattern: 'audit' tombstone_ms: 1 }").has_retained());
-    EXPECT_EQ(read(audit, {}).code, proto::TailCode::bad_request);
-    ASSERT_TRUE(rpc("change_rule { pattern: 'audit' }").has_retained());
-    EXPECT_EQ(read(audit, {}).code, proto::TailCode::bad_request) << "the gaps would remain";
-    EXPECT_EQ(read(debug, {}).code, proto::TailCode::end);
-}
-
 TEST_F(Keeping, ChangesOnlyValidSettingsOfExistingTopics) {
     const auto change = [&](TopicId topic, const char* settings) {
         return rpc(fmt::format("change_settings {{ topic: {} settings {{ {} }} }}", topic, settings)).error().code();

@@ -17,11 +17,12 @@ struct KeptLog : BackupSource {
     };
     fakes::FaultyFiles files;
     std::optional<BackupReader> backup;
-    bool has_settings = false;  // step() also changes the settings of topics
+    bool has_settings = false;        // step() also changes the settings of topics
+    bool has_retention_steps = true;  // step() does more than append and delete
 
     KeptLog() : BackupSource(0) {
         files.create_dir("/member");
-        apply_entry(log.raise_feature(kTopicsFeatureLevel));
+        apply_entry(log.add(EntryKind::noop, {}));
     }
     void run(const pb::Command& command) { apply_entry(log.add(command)); }
     NamedTopic topic(const std::string& name) const {
@@ -44,7 +45,6 @@ struct KeptLog : BackupSource {
         const TopicFloor floor = floor_of(topic(name), state.first_lsn());
         info.set_id(raw(floor.topic)), info.set_name(name);
         info.set_next_position(raw(topic(name).record.next_position));
-        if (state.feature_level() < kTopicRetentionFeatureLevel) return command;
         encode_settings(topic(name).details.settings, *info.mutable_settings());
         info.set_position_floor(raw(floor.position)), info.set_lsn_floor(raw(floor.lsn));
         command.set_floors_index(raw(state.applied()));
@@ -160,7 +160,7 @@ struct KeptLog : BackupSource {
         const uint64_t choice = random.below(40), first = raw(state.first_lsn());
         if (choice < 18 || state.topics().find(name) == nullptr) return append(name);
         if (choice == 18 && random.chance(0.5)) return run(deletion(name));
-        if (state.feature_level() < kTopicRetentionFeatureLevel) return;
+        if (!has_retention_steps) return;
         const auto any_rule = [&] {
             return rule(pattern, random.chance(0.25) ? std::nullopt : std::optional(random.below(3)));
         };
@@ -197,7 +197,7 @@ struct KeptRestore : testing::Test, KeptLog {
     Lsns expected;
 
     KeptRestore() {
-        apply_entry(log.raise_feature(kTopicRetentionFeatureLevel));
+        apply_entry(log.add(EntryKind::noop, {}));
         run(rule("audit", 9000));
         run(rule("debug", 10));
         append("audit", 2);
@@ -337,7 +337,8 @@ TEST_F(KeptRestore, MatchesTheStateAtEachPoint) {
         std::map<uint64_t, daemon::State> states;  // by time
         model.on_applied = [&] { states.emplace(model.log.end.timestamp_ms, model.clone()); };
         for (int step = 0; step < 160; ++step) {
-            if (step == 10) model.apply_entry(model.log.raise_feature(kTopicRetentionFeatureLevel));
+            model.has_retention_steps = step >= 10;
+            if (step == 10) model.apply_entry(model.log.add(EntryKind::noop, {}));
             model.step(random, seed % 10 != 0 && step < 130);
         }
         model.save();

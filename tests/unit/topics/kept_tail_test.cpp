@@ -81,7 +81,7 @@ struct KeptTails : TopicFixture {
         const uint32_t stream = new_stream();
         const proto::TailOpen open{
             sizeof(proto::TailOpenWithOptions), proto::kTailFollow, start, 0, value, to_lsn, kAmpleCredit};
-        send_fixed(proto::FrameType::tail_open, stream, proto::TailOpenWithOptions{open, proto::kTailCanWait});
+        send_fixed(proto::FrameType::tail_open, stream, proto::TailOpenWithOptions{open, 0});
         return stream;
     }
     /// Runs enough turns for the member to stop visiting the idle tails.
@@ -464,22 +464,6 @@ TEST_F(KeptTails, CursorBelongsToOnePattern) {
     for (const char* fields : {"pattern: 'a'", "pattern: '*a*'", "pattern: 'a*' hold: true", "pattern: 'a*' topic: 1"})
         EXPECT_TRUE(is_error(change(std::string("name: 'new' ") + fields), Errc::bad_input, "pattern")) << fields;
     EXPECT_TRUE(change("op: REMOVE name: 'p'").has_retained());
-}
-
-struct KeptTailsAtLevel2 : KeptTails {
-    void SetUp() override {
-        harness.genesis.feature_level = 2;
-        start_as_leader();
-    }
-};
-
-TEST_F(KeptTailsAtLevel2, PatternsNeedLevel3) {
-    add(create("audit/a"));
-    EXPECT_EQ(read_audit({}).code, Code::feature_level);
-    EXPECT_TRUE(
-        is_error(rpc("change_cursor { name: 'p' lsn: 1 pattern: 'a*' }"), Errc::conflict, Reason::feature_level));
-    ASSERT_TRUE(rpc("raise_feature { to: 3 }").has_features());
-    EXPECT_EQ(read_audit({Start::lsn, 1}), (TailResult{{1}, Code::end, 1}));
 }
 
 }  // namespace

@@ -46,7 +46,7 @@ TEST(TopicPolicy, KeepsWhateverTheRuleOrTheSettingsKeep) {
 
 struct RuleState : testing::Test {
     daemon::StateLimits limits{.keep = {.rules_max = 6}};
-    daemon::State state{limits, {}, kTopicRetentionFeatureLevel};
+    daemon::State state{limits, {}, kFirstFeatureLevel};
     daemon::StateLog log;
 
     /// Applies a request in text format, and checks that the state survives being saved. Returns false if the request
@@ -271,30 +271,6 @@ TEST_F(RuleState, DeathDuringARoundNeedsAnotherRound) {
     EXPECT_EQ(state.keeping().record().death_ms, 1500u);
     purge(state.applied());
     EXPECT_EQ(state.keeping().record().death_ms, 0u);
-}
-
-// Version 0.2.0 rejects unknown keys.
-TEST_F(RuleState, AddsNoKeysBelowLevel3) {
-    state = daemon::State(limits, {}, kTopicsFeatureLevel);
-    append("t"), append("t");
-    trim(5);
-    EXPECT_FALSE(set("t"));
-    apply("change_cursor { name: 'c' lsn: 6 pattern: 't*' }");
-    for (const auto& [key, value] : state.encode().keys) EXPECT_EQ(key.find_first_of("rvxy") == 0, false) << key;
-    apply("raise_feature { to: 3 }");
-    EXPECT_EQ(loss_end_of(topic("t"), state.first_lsn()), Lsn{5});
-    EXPECT_NE(state.keeping().record().death_ms, 0u) << "earlier trims must be erased too";
-}
-
-// Otherwise a read of a pattern would report a loss for every topic of an upgraded cluster whose log was ever trimmed.
-TEST_F(RuleState, RaiseBlamesNoTopicForTrimsBeforeItsCreation) {
-    state = daemon::State(limits, {}, kTopicsFeatureLevel);
-    append("old"), append("old"), append("new");
-    trim(15);
-    apply("raise_feature { to: 3 }");
-    EXPECT_EQ(loss_end_of(topic("old"), state.first_lsn()), Lsn{15});
-    EXPECT_EQ(loss_end_of(topic("new"), Lsn{21}), Lsn{});
-    EXPECT_EQ(loss_end_of(topic("new"), Lsn{22}), Lsn{22});
 }
 
 }  // namespace

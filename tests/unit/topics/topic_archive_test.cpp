@@ -12,7 +12,7 @@ namespace raftd::snapshot {
 namespace {
 
 struct TopicArchive : Archive {
-    /// Returns the entries of archive_topics.hex.
+    /// Returns the entries of archive_times.hex.
     static ArchiveLog golden_log() {
         ArchiveLog log({Index{16}, Term{3}, 0x1122334455667788, Lsn{9}, 1'700'000'000'000});
         log.topic = TopicId{2049}, log.add_batch({"hello"});
@@ -80,19 +80,16 @@ TEST_F(TopicArchive, ZstdSkipsRowsAndIndex) {
 // A golden file has an uncompressed frame, so only its rows can be compared with those of the writer.
 TEST_F(TopicArchive, MatchesGoldenFile) {
     const ArchiveLog log = golden_log();
-    for (const bool has_times : {false, true}) {
-        ArchiveWriter writer("/s", log.before, 1);
-        if (has_times) writer.enable_row_times();
-        ASSERT_TRUE(writer.add(files, log.view()));
-        const ArchiveInfo written = writer.finish(files).value();
-        const auto rows_of = [row_bytes = has_times ? 40u : 32u](const std::string& file) {
-            return file.substr(archive_header_of(file).frames_bytes, kSkippableHeaderBytes + 2 * row_bytes);
-        };
-        const std::string golden(as_text(read_hex(has_times ? "archive_times.hex" : "archive_topics.hex")));
-        EXPECT_EQ(rows_of(files.content(path(written))), rows_of(golden));
-        const auto info = verify(golden, written.name());
-        EXPECT_TRUE(info) << info.error().message;
-    }
+    ArchiveWriter writer("/s", log.before, 1);
+    ASSERT_TRUE(writer.add(files, log.view()));
+    const ArchiveInfo written = writer.finish(files).value();
+    const auto rows_of = [](const std::string& file) {
+        return file.substr(archive_header_of(file).frames_bytes, kSkippableHeaderBytes + 2 * sizeof(TimedRow));
+    };
+    const std::string golden(as_text(read_hex("archive_times.hex")));
+    EXPECT_EQ(rows_of(files.content(path(written))), rows_of(golden));
+    const auto info = verify(golden, written.name());
+    EXPECT_TRUE(info) << info.error().message;
 }
 
 // The name has the hash of the content, so this also compares the encoding of the gap.
@@ -108,8 +105,7 @@ TEST_F(TopicArchive, KeptFileMatchesGoldenFile) {
     EXPECT_EQ(*info, written);
 }
 
-// Version 0.1.0 must be able to read the archives of a cluster that uses no topics.
-TEST_F(TopicArchive, HasFormatOneWithoutTopics) {
+TEST_F(TopicArchive, HasNoRowsWithoutTopics) {
     const std::string golden(as_text(read_hex("archive.hex")));
     const ArchiveHeader header = archive_header_of(golden);
     files.put("/s/golden", golden);
@@ -137,7 +133,6 @@ TEST_F(TopicArchive, DetectsEveryBitFlipInRowsAndIndex) {
     }
 }
 
-// A rebuilt index must keep its format, because version 0.2.0 cannot read the times.
 TEST_F(TopicArchive, RowTimesLetASearchSkipFrames) {
     ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
     Random random(5);
@@ -147,22 +142,18 @@ TEST_F(TopicArchive, RowTimesLetASearchSkipFrames) {
     for (EntryCursor cursor(log.view()); const EntryHeader* header = cursor.next();)
         if (header->topic != kNoTopic) batches.push_back(*header);
     const TopicQuery latest{TopicId{1}, Position{1}, {}, batches.back().timestamp_ms};
-    for (const bool has_times : {false, true}) {
-        ArchiveWriter writer("/s", log.before, 1);
-        if (has_times) writer.enable_row_times();
-        ASSERT_TRUE(writer.add(files, log.view()));
-        const ArchiveInfo info = writer.finish(files).value();
-        const std::string original = files.content(path(info));
-        EXPECT_EQ(archive_header_of(original).magic_version, has_times ? kTimedArchiveMagic : kTopicArchiveMagic);
-        ArchiveReader reader = ArchiveReader::open(files, path(info)).value();
-        EXPECT_TRUE(reader.verify());
-        ASSERT_GT(reader.frames().size(), 1u);
-        const std::vector<TopicRow> rows = reader.find_topic_rows({latest}).value();
-        EXPECT_EQ(rows.at(0).position > Position{1}, has_times);
-        EXPECT_EQ(rows.back().last(), Index{batches.back().index});
-        ASSERT_TRUE(ArchiveReader::open_without_index(files, path(info), info)->copy_with_new_index(files, "/s/new"));
-        EXPECT_TRUE(files.content("/s/new") == original);
-    }
+    ArchiveWriter writer("/s", log.before, 1);
+    ASSERT_TRUE(writer.add(files, log.view()));
+    const ArchiveInfo info = writer.finish(files).value();
+    const std::string original = files.content(path(info));
+    ArchiveReader reader = ArchiveReader::open(files, path(info)).value();
+    EXPECT_TRUE(reader.verify());
+    ASSERT_GT(reader.frames().size(), 1u);
+    const std::vector<TopicRow> rows = reader.find_topic_rows({latest}).value();
+    EXPECT_GT(rows.at(0).position, Position{1});
+    EXPECT_EQ(rows.back().last(), Index{batches.back().index});
+    ASSERT_TRUE(ArchiveReader::open_without_index(files, path(info), info)->copy_with_new_index(files, "/s/new"));
+    EXPECT_TRUE(files.content("/s/new") == original);
 }
 
 // Everything after the frames is derived from them, so its corruption must lose nothing.

@@ -174,18 +174,6 @@ TEST_F(TopicClient, PatternRequiresLogOrderAndConsecutivePositions) {
     for (const Payload& frame : invalid) EXPECT_EQ(read(strict, {frame}), "damaged") << &frame - invalid;
 }
 
-// Version 0.2.0 refuses the unknown flag.
-TEST_F(TopicClient, PatternOnOldMemberNamesTheCause) {
-    fakes::FakeCluster cluster(1);
-    cluster.member(1).tail_code = proto::TailCode::bad_request;
-    Session session(cluster, cluster, {.endpoints = cluster.addresses()});
-    cluster.attach(session);
-    TailStream& tail = session.tail(session.open_tail({.scope = "t*"}));
-    session.end_turn(cluster.now());
-    cluster.run_for(seconds(1));
-    EXPECT_EQ(tail.failure().value_or(Error{}).reason, Reason::feature_level);
-}
-
 // Names reach terminals and HTTP headers, so they are validated.
 TEST_F(TopicClient, ChecksNamesInTailOfEntireLog) {
     const auto read_with = [&](std::string_view name, size_t missing_bytes = 0) {

@@ -106,51 +106,18 @@ TEST_F(TopicRequests, RefusesInvalidRequestsAndLimitsAtomically) {
     EXPECT_NE(create("d"), kNoTopic);
 }
 
-// Members of version 0.1.0 may still be in the cluster.
-TEST_F(TopicRequests, WritesNothingAtFeatureLevelOne) {
-    harness.genesis.feature_level = 1;
+TEST_F(TopicRequests, NewerClientsAreAcceptedAndOlderOnesRefused) {
     start_as_leader();
-    const Index before = last();
-    const pb::Response refusal = rpc("create_topics { names: 'orders' }");
-    EXPECT_TRUE(is_error(refusal, Errc::conflict, Reason::feature_level));
-    EXPECT_EQ(refusal.error().hint(), "raftctl feature raise");
-    EXPECT_TRUE(is_error(rpc("get_topics { names: 'orders' }"), Errc::conflict, Reason::feature_level));
-    EXPECT_EQ(names_from(deletion_of(TopicId{1024})), "");
-    EXPECT_TRUE(change_cursor(TopicId{1024}, "lsn: 1").has_error());
-    EXPECT_TRUE(
-        is_error(rpc("commit_offsets { name: 'kafka/g' cursors { lsn: 1 } }"), Errc::unavailable, "feature level"));
-    EXPECT_EQ(send(batch(TopicId{1024})), Appended(Code::no_topic, 0, 0));
-    AppendDraft with_metadata = AppendDraft::of({"a"});
-    with_metadata.body.resize(with_metadata.body.size() + 4);
-    with_metadata.header = make_batch_header(1, with_metadata.body);
-    with_metadata.header.flags = kEntryHasMetadata;
-    EXPECT_EQ(send(with_metadata), Appended(Code::bad_batch, 0, 0));
-    EXPECT_EQ(last(), before);
-    ASSERT_TRUE(rpc("raise_feature { to: 2 }").has_features());
-    EXPECT_EQ(send(with_metadata.with_topic(create("orders"))), Appended(Code::committed, 1, 1));
-}
-
-// A client of version 1 would report an entry that has a topic as corrupt.
-TEST_F(TopicRequests, OldClientsAreAcceptedUntilLevelIsRaised) {
-    harness.genesis.feature_level = 1;
-    start_as_leader();
-    const NodeHarness::SentFrame old_client = greet(1), new_client = greet(9);
-    EXPECT_EQ(parse_message<pb::HelloAccept>(old_client.payload().view()).version(), 1u);
-    EXPECT_EQ(parse_message<pb::HelloAccept>(new_client.payload().view()).version(), 2u);
-    EXPECT_TRUE(harness.closed.empty());
-    ASSERT_TRUE(rpc("raise_feature { to: 2 }").has_features());
-    EXPECT_EQ(harness.closed, std::set{old_client.conn});
-    const NodeHarness::SentFrame rejection = greet(1);
+    EXPECT_EQ(parse_message<pb::HelloAccept>(greet(9).payload().view()).version(), proto::kProtocolVersion);
+    const NodeHarness::SentFrame rejection = greet(proto::kProtocolVersion - 1);
     ASSERT_EQ(rejection.type(), proto::FrameType::hello_reject);
     EXPECT_EQ(parse_message<pb::HelloReject>(rejection.payload().view()).code(), pb::HelloReject::VERSION);
-    EXPECT_EQ(greet(2).type(), proto::FrameType::hello_accept);
 }
 
 // A gateway refuses the batches that exceed the limit in the latest HelloAccept.
-TEST_F(TopicRequests, ConnectedClientsHaveTheBatchLimitOfTheCurrentLevel) {
-    harness.genesis.feature_level = 2;
+TEST_F(TopicRequests, EveryHelloAcceptHasTheBatchLimit) {
     start_as_leader();
-    const io::ConnId client = greet(2).conn;
+    const io::ConnId client = greet(proto::kProtocolVersion).conn;
     const auto latest = [&] {
         harness.run_for(milliseconds(2));
         pb::HelloAccept accept;
@@ -158,8 +125,6 @@ TEST_F(TopicRequests, ConnectedClientsHaveTheBatchLimitOfTheCurrentLevel) {
             if (sent.conn == client) accept = parse_message<pb::HelloAccept>(sent.payload().view());
         return accept;
     };
-    EXPECT_EQ(latest().batch_bytes_max(), 1u << 20);
-    ASSERT_TRUE(rpc("raise_feature { to: 3 }").has_features());
     EXPECT_EQ(latest().batch_bytes_max(), 4u << 20);
 
     ASSERT_FALSE(harness.rpc(harness.change_members_request({1, 2}, {3})).has_error());

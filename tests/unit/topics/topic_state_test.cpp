@@ -13,7 +13,6 @@ struct TopicState : testing::Test {
     daemon::State& state = cluster.state;
     daemon::StateLog& log = cluster.log;
 
-    TopicState() { cluster.apply_entry(log.raise_feature(kTopicsFeatureLevel)); }
     TopicId create(const std::string& name) {
         pb::Request request;
         request.mutable_create_topics()->add_names(name);
@@ -46,12 +45,21 @@ struct TopicState : testing::Test {
         change.set_name("audit"), change.set_topic(raw(topic)), change.set_lsn(position);
         cluster.apply_entry(log.add_request(request));
     }
-    /// Applies a commit of the group `g` with epoch 1, and returns its result unless the commit was ignored.
-    std::optional<daemon::RetentionResult::Rejection> commit(uint64_t producer,
+    /// Makes a gateway the coordinator of consumer groups, and returns its epoch.
+    uint64_t elect_coordinator() {
+        pb::Request request;
+        pb::GatewayInfo& gateway = *request.mutable_change_gateway();
+        gateway.set_id(1), gateway.set_incarnation(1), gateway.set_state(gateway.LIVE), gateway.set_can_append(true);
+        gateway.add_listeners()->set_name("default");
+        daemon::apply(state, log.add_gateway_request(request, cluster.genesis.cluster_id));
+        return state.gateways().contents(cluster.genesis.cluster_id).table().epoch();
+    }
+    /// Applies a commit of the group `g`, and returns its result unless the commit was ignored.
+    std::optional<daemon::RetentionResult::Rejection> commit(uint64_t epoch,
                                                              const std::map<TopicId, uint64_t>& positions) {
         pb::Request request;
         pb::CommitOffsets& offsets = *request.mutable_commit_offsets();
-        offsets.set_name("kafka/g"), offsets.set_producer(producer), offsets.set_epoch(1);
+        offsets.set_name("kafka/g"), offsets.set_coordinator_epoch(epoch);
         for (const auto& [topic, position] : positions) {
             pb::CommitOffsets::Cursor& cursor = *offsets.add_cursors();
             cursor.set_topic(raw(topic)), cursor.set_lsn(position);
@@ -64,11 +72,6 @@ struct TopicState : testing::Test {
         EXPECT_TRUE(store.write(state.encode()));
         return store;
     }
-    static std::set<char> kinds_of_keys(const MemoryStore& store) {
-        std::set<char> kinds;
-        for (const auto& [key, value] : store.keys) kinds.insert(key[0]);
-        return kinds;
-    }
     static Positions next_positions(const daemon::State& of) {
         Positions positions;
         for (size_t rank = 0; rank < of.topics().size(); ++rank)
@@ -77,67 +80,28 @@ struct TopicState : testing::Test {
     }
 };
 
-// Members of version 0.2.0 refuse these names, so their states would diverge.
-TEST_F(TopicState, UnderscoresAreReservedBelowLevelThree) {
+TEST_F(TopicState, NameMayStartWithUnderscores) {
     pb::Request request;
     request.mutable_create_topics()->add_names("__heartbeat");
     cluster.apply_entry(log.add_request(request));
-    EXPECT_EQ(state.topics().size(), 0u);
-    cluster.apply_entry(log.raise_feature(kUnderscoreNamesFeatureLevel));
-    cluster.apply_entry(log.add_request(request));
     EXPECT_EQ(daemon::State::load(cluster.limits, save()).value().topics().size(), 1u);
-}
-
-// Members of version 0.1.0 reject unknown keys and results of another size.
-TEST_F(TopicState, UsesNoNewKeysWithoutTopics) {
-    const uint64_t producer = open_producer();
-    append(kNoTopic, producer, 1);
-    const MemoryStore store = save();
-    EXPECT_EQ(kinds_of_keys(store), (std::set{'a', 'c', 'f', 'k', 'm', 'n', 'p', 't', 'u'}));
-    EXPECT_EQ(store.keys.at(results_key(producer, 0)).size(), 48u);
-    EXPECT_EQ(state.find(producer)->result_of(1)->body_checksum, checksum(std::vector<std::byte>(8)));
-    EXPECT_TRUE(store.keys.contains("n/reader1"));
 }
 
 TEST_F(TopicState, AppliesAllOfAGroupsCommitOrNothing) {
     using Rejection = daemon::RetentionResult::Rejection;
     const TopicId orders = create("orders"), users = create("users");
-    const uint64_t coordinator = open_producer();
+    const uint64_t coordinator = elect_coordinator();
     EXPECT_EQ(commit(coordinator, {{kNoTopic, 1'000'000}, {orders, 7}, {users + 1, 1}}), Rejection::none);
     EXPECT_EQ(daemon::State::load(cluster.limits, save()).value().digest(), state.digest());
     cluster.apply_entry(log.set_cursor("kafka/g", raw(log.end.lsn_next), true));
     EXPECT_EQ(commit(coordinator, {{kNoTopic, 1}, {orders, 1}}), Rejection::held);
-    while (state.retention().cursor_count() < cluster.limits.retention.consumer_cursors_max())
-        daemon::apply(state, log.set_cursor(std::to_string(raw(log.end.index)), raw(log.end.lsn_next)));
+    cluster.limits.retention.offsets_max = 1;
+    state = std::move(daemon::State::load(cluster.limits, save()).value());
     EXPECT_EQ(commit(coordinator, {{orders, 1}, {users, 1}}), Rejection::full);
     EXPECT_EQ(state.retention().find_cursor(orders, "kafka/g")->position, Position{7});
     EXPECT_EQ(commit(coordinator, {{orders, 2}}), Rejection::none);
-    open_producer();  // fences epoch 1
-    EXPECT_EQ(commit(coordinator, {{orders, 3}}), std::nullopt);
+    EXPECT_EQ(commit(coordinator - 1, {{orders, 3}}), std::nullopt);
     EXPECT_EQ(state.retention().find_cursor(orders, "kafka/g")->position, Position{2});
-}
-
-// Kafka clients choose new names all the time, which would displace the names that other producers depend on.
-TEST_F(TopicState, EvictsKafkaProducersFirstAndNeverTheCoordinator) {
-    for (const bool has_topics : {true, false}) {
-        daemon::State fresh({}, genesis_point(cluster.genesis), has_topics ? kTopicsFeatureLevel : 1,
-                            daemon::genesis_config(cluster.genesis));
-        log.end = fresh.point();
-        std::vector<uint64_t> ids;
-        for (const char* name : {"kafka-groups", "named", "__kafka/a"}) {
-            ids.push_back(daemon::apply(fresh, log.open_producer(name)).producer_id);
-            daemon::apply(fresh, log.batch(ids.back(), 1, 1));
-            ++log.now_ms;
-        }
-        log.now_ms += fresh.limits().producer_idle_ms;
-        // At level 1, every member must treat these names as version 0.1.0 does.
-        const std::vector<uint64_t> idle = fresh.idle_producers(log.now_ms, 3);
-        EXPECT_EQ(idle, (has_topics ? std::vector{ids[2], ids[1]} : std::vector{ids[1], ids[2]}));
-        daemon::apply(fresh, log.open_producer("next", idle));
-        EXPECT_EQ(fresh.find(ids[2]), nullptr);
-        EXPECT_NE(fresh.evicted_producers().find("named"), nullptr);
-        EXPECT_EQ(fresh.evicted_producers().find("__kafka/a") == nullptr, has_topics);
-    }
 }
 
 TEST_F(TopicState, SurvivesSavingAndLoading) {

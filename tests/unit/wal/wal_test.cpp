@@ -87,7 +87,7 @@ TEST(WalGrowth, TruncationsAndResetsKeepTheSize) {
     EXPECT_EQ(segment_sizes_kib(rig), (std::vector<uint64_t>{64, 64}));
 }
 
-// Version 0.1.0 preallocated a spare of the configured size after a small first segment.
+// The configured size of a segment may have changed since the spare was preallocated.
 TEST(WalGrowth, RestartKeepsSpareOnlyIfItsSizeIsUsable) {
     for (const auto& [bytes, kept_kib] : std::vector<std::pair<uint64_t, uint64_t>>{
              {64 << 10, 64}, {128 << 10, 128}, {256 << 10, 256}, {32 << 10, 0}, {100'000, 0}, {512 << 10, 0}}) {
