@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/format.h"
+#include "base/host_name.h"
 #include "base/text.h"
 
 namespace raftd::conf {
@@ -113,6 +114,11 @@ std::string format_host_port(const HostPort& address) {
     return (has_colon ? "[" + address.host + "]" : address.host) + ":" + std::to_string(address.port);
 }
 
+std::string canonical_address(std::string_view address) {
+    const std::optional<HostPort> parsed = parse_host_port(address);
+    return parsed ? format_host_port({canonical_host(parsed->host), parsed->port}) : std::string(address);
+}
+
 std::string default_client_address(HostPort peer) {
     if (peer.port > UINT16_MAX - kClientPortOffset) return "";
     peer.port = static_cast<uint16_t>(peer.port + kClientPortOffset);
@@ -154,8 +160,12 @@ bool is_valid_name(std::string_view name) {
 }
 
 bool is_loopback(std::string_view address) {
-    std::string_view host = address.substr(0, address.rfind(':'));
-    if (host == "localhost" || host == "[::1]" || host == "::1") return true;
+    std::string_view written = address.substr(0, address.rfind(':'));
+    if (written.starts_with('[') && written.ends_with(']')) written = written.substr(1, written.size() - 2);
+    const std::string host = canonical_host(written);
+    if (host == "localhost" || host == "::1") return true;
+    if (host.starts_with("::ffff:127.")) return is_ipv6(host);
+    if (written.ends_with('.')) return false;  // the resolver would look up such a host as a name
     if (!host.starts_with("127.")) return false;
     // Rejects host names such as 127.example.org.
     return host.find_first_not_of("0123456789.") == std::string_view::npos;

@@ -55,7 +55,14 @@ std::string wrap_list_item(std::string text);
 /// `-`, starting with a letter or digit.
 bool is_valid_name(std::string_view name);
 
-/// Returns true if the host in the `HOST:PORT` address is localhost, 127.x.x.x or [::1].
+/// Returns a `HOST:PORT` address with the canonical_host(), for comparisons. Returns any other text unchanged.
+std::string canonical_address(std::string_view address);
+/// Returns true if two `HOST:PORT` addresses differ at most in the spelling of their hosts.
+inline bool is_same_address(std::string_view one, std::string_view other) {
+    return canonical_address(one) == canonical_address(other);
+}
+
+/// Returns true if the host in the `HOST:PORT` address is any spelling of localhost, 127.x.x.x or [::1].
 bool is_loopback(std::string_view address);
 
 }  // namespace raftd::conf

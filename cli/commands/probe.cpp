@@ -79,7 +79,7 @@ Result<uint64_t> check_leader(const LocatedCluster& cluster, const MemberRespons
 Result<void> check_own_gateway(const LocalMember& member, const Deadline& deadline) {
     if (!conf::has_gateway(member.spec)) return {};
     conf::HostPort address = *conf::parse_host_port(member.spec.http);
-    if (conf::is_wildcard_host(address.host)) address.host = address.host == "::" ? "::1" : "127.0.0.1";
+    if (conf::is_wildcard_host(address.host)) address.host = "127.0.0.1";
     const auto settings = conf::load_node_settings(member.config_file());
     io::asio::HealthProbe probe(conf::format_host_port(address), settings && !settings->tls.dir.empty());
     std::optional<std::string> failure = probe.poll();

@@ -83,14 +83,12 @@ int probe_listen_errno(const std::string& address) {
         io::asio::resolve_blocking({false, parsed->host, std::to_string(parsed->port)}, io::asio::kBlockingLookupWait);
     const auto local_address = std::ranges::find_if(resolution.addresses, io::asio::is_own_address);
     if (local_address == resolution.addresses.end()) return EADDRNOTAVAIL;
-    int probe = ::socket(local_address->storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    int on = 1;
-    // Like the daemon, ignore connections in TIME_WAIT.
-    ::setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-    bool is_free = ::bind(probe, local_address->get(), local_address->bytes) == 0 && ::listen(probe, 1) == 0;
-    int err = errno;
+    int err = 0;
+    const int probe = io::asio::bind_socket(*local_address, err);
+    if (probe < 0) return err;
+    err = io::asio::start_listening(probe);
     ::close(probe);
-    return is_free ? 0 : err;
+    return err;
 }
 
 bool can_listen(const std::string& address) {

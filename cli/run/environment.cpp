@@ -119,7 +119,7 @@ private:
     Result<void> parse_initial_members() {
         constexpr const char* kVariable = "RAFTD_INITIAL_MEMBERS";
         domain_ = read("RAFTD_DOMAIN");
-        if (domain_.starts_with('.') || !conf::parse_host_port("a." + domain_ + ":1"))
+        if (domain_.starts_with('.') || domain_.ends_with("..") || !conf::parse_host_port("a." + domain_ + ":1"))
             return variable_error("RAFTD_DOMAIN", fmt::format("`{}` is not a domain name", domain_));
         const bool is_set = unread_.contains(kVariable);
         for (const std::string& item : split_variable(read(kVariable))) {
@@ -138,10 +138,14 @@ private:
     /// Checks that `member` can be in one cluster with the initial members that have been parsed.
     Result<void> check_new_member(std::string_view variable, const conf::MemberSpec& member) const {
         std::vector<conf::MemberSpec> all = settings_.initial_members;
-        for (const conf::MemberSpec& other : all)
-            if (other.name == member.name || std::set{other.peer, other.client, member.peer, member.client}.size() < 4)
+        for (const conf::MemberSpec& other : all) {
+            std::set<std::string> addresses;
+            for (const std::string& address : {other.peer, other.client, member.peer, member.client})
+                addresses.insert(conf::canonical_address(address));
+            if (other.name == member.name || addresses.size() < 4)
                 return variable_error(variable,
                                       fmt::format("{} and {} have the same name or address", other.name, member.name));
+        }
         all.push_back(member);
         const Result<void> checked = check_member_addresses(all);
         return checked ? checked : variable_error(variable, checked.error().message);
@@ -163,7 +167,7 @@ private:
                                               initial.front().name));
         TRY(self, make_member("RAFTD_ADDRESS", name, read("RAFTD_ADDRESS", fallback)));
         if (listed == initial.end()) TRY_VOID(check_new_member("RAFTD_ADDRESS", self));
-        if (listed != initial.end() && listed->peer != self.peer)
+        if (listed != initial.end() && !conf::is_same_address(listed->peer, self.peer))
             return variable_error("RAFTD_ADDRESS", fmt::format("RAFTD_INITIAL_MEMBERS puts {} at {}, not at {}", name,
                                                                listed->peer, self.peer));
         is_alone_ = initial.empty() || (initial.size() == 1 && listed != initial.end());
@@ -214,8 +218,7 @@ private:
             unread_.contains("RAFTD_TLS_DIR") || (exposure != unread_.end() && exposure->second != "loopback");
         const bool is_loopback = conf::is_loopback(settings_.self.peer);
         bind_host_ = peer_.host;
-        if (is_exposed_ && (is_alone_ || !is_loopback))
-            bind_host_ = peer_.host.find(':') == std::string::npos ? "0.0.0.0" : "::";
+        if (is_exposed_ && (is_alone_ || !is_loopback)) bind_host_ = "0.0.0.0";  // includes IPv6
         if (!is_exposed_ && is_alone_)
             settings_.warnings.push_back(fmt::format(
                 "listening only on loopback, which is unreachable from outside a container; {}", kExposureHint));

@@ -13,6 +13,7 @@
 #include "cli/local/supervision.h"
 #include "cli/membership/member_edit.h"
 #include "conf/load.h"
+#include "conf/units.h"
 #include "daemon/bootstrap/bootstrap.h"
 #include "snapshot/datadir/identity.h"
 
@@ -131,7 +132,10 @@ Result<void> Volume::check_identity() const {
                      "delete this volume; to keep the old cluster instead, unset RAFTD_RECOVER on all members");
     const auto spec = conf::load_cluster_spec(dir_ + "/cluster.toml");
     const conf::MemberSpec* listed = spec ? conf::find_member(*spec, member_.spec.name) : nullptr;
-    if (listed == nullptr || (listed->peer == member_.spec.peer && listed->client == member_.spec.client)) return {};
+    if (listed == nullptr) return {};
+    if (conf::is_same_address(listed->peer, member_.spec.peer) &&
+        conf::is_same_address(listed->client, member_.spec.client))
+        return {};
     return error(Errc::conflict,
                  fmt::format("{} is a member at {} and {}, but the settings put it at {} and {}", listed->name,
                              listed->peer, listed->client, member_.spec.peer, member_.spec.client),
@@ -256,7 +260,8 @@ Result<void> Volume::write_cluster_file(conf::ClusterSpec spec) {
     std::ranges::sort(spec.members, std::greater(), &conf::MemberSpec::id);
     for (const conf::MemberSpec& other : spec.members)
         if (std::ranges::none_of(members, [&](const conf::MemberSpec& kept) {
-                return kept.name == other.name || kept.peer == other.peer || kept.client == other.client;
+                return kept.name == other.name || conf::is_same_address(kept.peer, other.peer) ||
+                       conf::is_same_address(kept.client, other.client);
             }))
             members.push_back(other);
     if (std::ranges::all_of(members, &conf::MemberSpec::learner)) members.front().learner = false;

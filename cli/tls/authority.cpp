@@ -13,6 +13,7 @@
 #include <memory>
 
 #include "base/format.h"
+#include "base/host_name.h"
 #include "io/asio/tls.h"
 
 namespace raftd::cli {
@@ -178,7 +179,7 @@ Result<KeyPair> create_ca(const std::string& subject, int days) {
 Result<void> check_hosts(const std::vector<std::string>& hosts) {
     constexpr std::string_view kAllowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-.";
     for (const std::string& host : hosts)
-        if (!is_ip_address(host) && (host.empty() || host.size() > 253 || host.front() == '.' ||
+        if (!is_ip_address(host) && (host.empty() || host.size() > 253 || host.front() == '.' || host.ends_with("..") ||
                                      host.find_first_not_of(kAllowed) != std::string::npos))
             return error(Errc::bad_input, fmt::format("`{}` is not a valid host name or IP address", host),
                          "omit the port, as in --host log.example.org --host 10.0.0.1");
@@ -190,7 +191,11 @@ Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal,
     TRY(uri, make_principal_uri(principal));
     TRY_VOID(check_hosts(hosts));
     std::string names = "URI:" + uri;
-    for (const std::string& host : hosts) names += (is_ip_address(host) ? ",IP:" : ",DNS:") + host;
+    for (const std::string& written : hosts) {
+        const std::string host = canonical_host(written);
+        const std::string name = (is_ip_address(host) ? ",IP:" : ",DNS:") + host;
+        if ((names + ",").find(name + ",") == std::string::npos) names += name;
+    }
     const OpensslPtr<X509> issuer = parse_pem_certificate(ca.certificate);
     const OpensslPtr<EVP_PKEY> signing_key = parse_pem_key(ca.key);
     if (issuer == nullptr || signing_key == nullptr || X509_check_private_key(issuer.get(), signing_key.get()) != 1)

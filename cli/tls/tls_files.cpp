@@ -9,6 +9,7 @@
 
 #include "base/features.h"
 #include "base/format.h"
+#include "base/host_name.h"
 #include "cli/framework/command.h"
 #include "cli/tls/permission_flags.h"
 #include "conf/edit.h"
@@ -200,8 +201,8 @@ CertificateHolder gateway_holder(const fs::path& cluster_dir, const fs::path& di
         address = conf::parse_host_port(member.client);
     const bool is_needed =
         address && !conf::is_wildcard_host(address->host) && !(previous && conf::is_loopback(member.http));
-    if (is_needed && std::ranges::find(gateway.hosts, address->host) == gateway.hosts.end())
-        gateway.hosts.insert(previous ? gateway.hosts.end() : gateway.hosts.begin(), address->host);
+    if (is_needed && std::ranges::count(gateway.hosts, canonical_host(address->host), canonical_host) == 0)
+        gateway.hosts.insert(previous ? gateway.hosts.end() : gateway.hosts.begin(), canonical_host(address->host));
     add_advertised_hosts(cluster_dir, member, gateway.hosts);
     return gateway;
 }
@@ -209,7 +210,7 @@ CertificateHolder gateway_holder(const fs::path& cluster_dir, const fs::path& di
 void add_advertised_hosts(const fs::path& cluster_dir, const conf::MemberSpec& member,
                           std::vector<std::string>& hosts) {
     const auto add = [&](const std::string& host) {
-        if (std::ranges::find(hosts, host) == hosts.end()) hosts.push_back(host);
+        if (std::ranges::count(hosts, canonical_host(host), canonical_host) == 0) hosts.push_back(canonical_host(host));
     };
     if (conf::has_kafka_listener(member)) add(conf::reachable_host(member.kafka, {}, &member));
     if (member.data.empty()) return;

@@ -37,7 +37,8 @@ int remove_recursively(io::Files& files, const std::string& path) {
 
 std::string format_member_list(const std::vector<conf::MemberSpec>& members) {
     std::vector<std::string> items;
-    for (const conf::MemberSpec& member : members) items.push_back(member.name + "=" + member.peer);
+    for (const conf::MemberSpec& member : members)
+        items.push_back(member.name + "=" + conf::canonical_address(member.peer));
     return fmt::to_string(fmt::join(items, ","));
 }
 
@@ -70,7 +71,9 @@ NodeId find_founder_id(const snapshot::Genesis& genesis, Incarnation incarnation
 bool has_founder_among(const std::string& genesis_text, const std::vector<conf::MemberSpec>& members) {
     const auto genesis = snapshot::parse_genesis(genesis_text);
     return genesis && std::ranges::any_of(genesis->members, [&](const snapshot::GenesisMember& founder) {
-               return std::ranges::count(members, founder.peer, &conf::MemberSpec::peer) != 0;
+               return std::ranges::any_of(members, [&](const conf::MemberSpec& member) {
+                   return conf::is_same_address(member.peer, founder.peer);
+               });
            });
 }
 
@@ -217,7 +220,8 @@ void Bootstrap::on_frame(const io::Frame& frame) {
         response.stage() == Stage::UNKNOWN || !Stage::Stage_IsValid(response.stage()))
         return fail_query(*query, "sent an invalid response");
     // After a change in DNS, an address may lead to another container, which may even belong to another cluster.
-    if (response.peer() != query->address || (!query->name.empty() && response.name() != query->name))
+    if (!conf::is_same_address(response.peer(), query->address) ||
+        (!query->name.empty() && response.name() != query->name))
         return fail_query(*query, fmt::format("the address leads to {} at {}", response.name(), response.peer()));
     if (query->name == options_.self.name && proto::get_id(response.incarnation()) != incarnation_)
         return fail_query(*query, "the address leads to another volume with the same member name");

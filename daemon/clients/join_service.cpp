@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/host_name.h"
 #include "conf/units.h"
 #include "daemon/clients/membership_plan.h"
 #include "proto/control.pb.h"
@@ -103,8 +104,9 @@ Result<void> JoinService::authorize(const pb::JoinRequest& request, const std::o
     const std::string host = host_in(request.peer());
     bool is_own_host = host == request.name() || host.starts_with(request.name() + ".");
     for (const auto& [id, member] : context_.members)
-        if (member.name == request.name()) is_own_host = host == host_in(member.peer);
-    if (is_own_host && host == host_in(request.client()) && is_issued_for(*principal, host)) return {};
+        if (member.name == request.name()) is_own_host = canonical_host(host) == canonical_host(host_in(member.peer));
+    const bool has_one_host = canonical_host(host) == canonical_host(host_in(request.client()));
+    if (is_own_host && has_one_host && is_issued_for(*principal, host)) return {};
     return error(Errc::denied, fmt::format("the certificate is not for the host of member {}", request.name()),
                  "a replacement must keep its host name, and a new member's host name must start with its name");
 }

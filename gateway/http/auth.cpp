@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/host_name.h"
 #include "base/text.h"
 #include "conf/units.h"
 
@@ -11,13 +12,13 @@ namespace {
 
 constexpr std::string_view kSchemeSeparator = "://";
 
-/// Returns the host of `HOST:PORT` or `HOST` in lower case. Keeps the brackets of an IPv6 address.
+/// Returns the host of `HOST:PORT` or `HOST` as a canonical_host(). Keeps the brackets of an IPv6 address.
 std::string extract_host(std::string_view authority) {
     const size_t bracket = authority.rfind(']');
     const size_t colon = authority.rfind(':');
     if (colon != std::string_view::npos && (bracket == std::string_view::npos || colon > bracket))
         authority = authority.substr(0, colon);
-    return to_lower(authority);
+    return canonical_host(authority);
 }
 
 std::optional<HttpError> check_host_header(const io::HttpRequest& request) {

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <charconv>
 
+#include "base/host_name.h"
 #include "base/topic.h"
 #include "base/uuid.h"
 
@@ -151,14 +152,10 @@ Error permission_error(const Principal& principal, Permission required, std::str
 }
 
 bool matches_host(std::string_view pattern, std::string_view host) {
-    if (pattern.starts_with("*.")) {
-        const size_t dot = host.find('.');
-        if (dot == 0 || dot == std::string_view::npos) return false;
-        pattern.remove_prefix(1);
-        host.remove_prefix(dot);
-    }
-    const auto lowercase = [](char c) { return c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c; };
-    return !host.empty() && std::ranges::equal(pattern, host, {}, lowercase, lowercase);
+    const std::string wanted = canonical_host(pattern), name = canonical_host(host);
+    if (!wanted.starts_with("*.")) return !name.empty() && name == wanted;
+    const size_t dot = name.find('.');
+    return dot != 0 && dot != std::string::npos && name.substr(dot) == wanted.substr(1);
 }
 
 bool is_issued_for(const Principal& principal, std::string_view host) {

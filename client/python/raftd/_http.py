@@ -96,7 +96,7 @@ def parse_url(text, headers):
         return url, headers
     if any(name.lower() == "authorization" for name in headers):
         raise ValueError("a URL with user:password@ cannot be combined with a token or an Authorization header")
-    if url.scheme == "http" and not re.fullmatch(r"localhost|::1|127\.[\d.]+", url.hostname):
+    if url.scheme == "http" and not re.fullmatch(r"localhost\.?|::1|127\.[\d.]+", url.hostname):
         raise ValueError(f"refusing to send a password to {url.hostname} unencrypted; use https://")
     credentials = urllib.parse.unquote_to_bytes(f"{url.username}:{url.password or ''}")
     return url, {**headers, "Authorization": "Basic " + base64.b64encode(credentials).decode()}
@@ -259,10 +259,12 @@ class Gateways:
                 connection.close()
         url = self._targets[index][0]
         if url.scheme == "https":
-            connection = http.client.HTTPSConnection(url.hostname, url.port, timeout=timeout, context=self._tls.get())
+            # A certificate has no trailing dot, but the lookup below needs it.
+            connection = http.client.HTTPSConnection(url.hostname.removesuffix("."), url.port or 443,
+                                                     timeout=timeout, context=self._tls.get())
         else:
-            connection = http.client.HTTPConnection(url.hostname, url.port, timeout=timeout)
-        connection._create_connection = _open_socket
+            connection = http.client.HTTPConnection(url.hostname, url.port or 80, timeout=timeout)
+        connection._create_connection = lambda address, *rest: _open_socket((url.hostname, address[1]), *rest)
         connection.connect()
         return connection
 

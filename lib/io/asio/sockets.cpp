@@ -9,6 +9,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/host_name.h"
 #include "io/asio/resolver.h"
 
 namespace raftd::io::asio {
@@ -94,6 +95,32 @@ int listen_unix(const std::string& path, int& error) {
     return socket;
 }
 
+const in6_addr& ipv6_host(const SocketAddress& address) {
+    return reinterpret_cast<const sockaddr_in6*>(address.get())->sin6_addr;
+}
+
+/// Converts `::` and IPv4-mapped addresses to IPv4, so that a caller or a listener has one form on any kind of socket.
+SocketAddress unmap(const SocketAddress& address) {
+    if (address.storage.ss_family != AF_INET6) return address;
+    const in6_addr& host = ipv6_host(address);
+    if (!IN6_IS_ADDR_V4MAPPED(&host) && !IN6_IS_ADDR_UNSPECIFIED(&host)) return address;
+    SocketAddress result{.bytes = sizeof(sockaddr_in)};
+    auto* ipv4 = reinterpret_cast<sockaddr_in*>(&result.storage);
+    ipv4->sin_family = AF_INET;
+    ipv4->sin_port = reinterpret_cast<const sockaddr_in6*>(address.get())->sin6_port;
+    std::memcpy(&ipv4->sin_addr, host.s6_addr + 12, sizeof ipv4->sin_addr);
+    return result;
+}
+
+int bind_exactly(const SocketAddress& address, int& error) {
+    const int socket = new_socket(address.storage.ss_family, error);
+    if (socket < 0) return -1;
+    set_option(socket, SOL_SOCKET, SO_REUSEADDR, 1);
+    if (address.storage.ss_family == AF_INET6)
+        set_option(socket, IPPROTO_IPV6, IPV6_V6ONLY, 0);  // overrides net.ipv6.bindv6only
+    return ::bind(socket, address.get(), address.bytes) == 0 ? socket : close_with_error(socket, errno, error);
+}
+
 SocketAddress query_address(int socket, int (*query)(int, sockaddr*, socklen_t*)) {
     SocketAddress address;
     address.bytes = sizeof address.storage;
@@ -156,17 +183,15 @@ bool is_loopback(const SocketAddress& address) {
 }
 
 bool is_loopback_alias(const Address& address, const SocketAddress& resolved) {
-    return is_loopback(resolved) && address.host != "localhost" && numeric_addresses(address).empty();
+    return is_loopback(resolved) && canonical_host(address.host) != "localhost" && numeric_addresses(address).empty();
 }
 
 bool is_own_address(SocketAddress address) {
     int error = 0;
-    const int socket = new_socket(address.storage.ss_family, error);
-    if (socket < 0) return error != EAFNOSUPPORT;
     set_port(address, 0);
-    const bool is_missing = ::bind(socket, address.get(), address.bytes) != 0 && errno == EADDRNOTAVAIL;
-    ::close(socket);
-    return !is_missing;
+    const int socket = bind_socket(address, error);
+    if (socket >= 0) ::close(socket);
+    return error != EAFNOSUPPORT && error != EADDRNOTAVAIL;
 }
 
 std::string host_of(const SocketAddress& address) {
@@ -174,7 +199,8 @@ std::string host_of(const SocketAddress& address) {
     return text.substr(0, text.rfind(':'));
 }
 
-std::string text_of(const SocketAddress& address) {
+std::string text_of(const SocketAddress& original) {
+    const SocketAddress address = unmap(original);
     if (address.bytes == 0) return "?";
     if (address.storage.ss_family == AF_UNIX) {
         const auto* local = reinterpret_cast<const sockaddr_un*>(&address.storage);
@@ -197,16 +223,25 @@ int listen_on(const Address& address, int& error) {
 
 int start_listening(int socket) { return ::listen(socket, kBacklog) == 0 ? 0 : errno; }
 
+int bind_socket(const SocketAddress& address, int& error) {
+    const SocketAddress plain = unmap(address);
+    const auto* ipv4 = reinterpret_cast<const sockaddr_in*>(plain.get());
+    if (plain.storage.ss_family != AF_INET || ipv4->sin_addr.s_addr != INADDR_ANY) return bind_exactly(plain, error);
+    SocketAddress both_families{.bytes = sizeof(sockaddr_in6)};
+    both_families.storage.ss_family = AF_INET6;
+    set_port(both_families, ntohs(ipv4->sin_port));
+    const int socket = bind_exactly(both_families, error);
+    if (socket >= 0 || error == EADDRINUSE) return socket;
+    return bind_exactly(plain, error);  // the machine has no IPv6
+}
+
 int bind_to(const Address& address, int& error) {
     error = EADDRNOTAVAIL;
     Resolution resolution = last_resolution(address);
     if (resolution.addresses.empty()) resolution = resolve_blocking(address, kBlockingLookupWait);
     for (const SocketAddress& candidate : resolution.addresses) {
-        int socket = new_socket(candidate.storage.ss_family, error);
-        if (socket < 0) continue;
-        set_option(socket, SOL_SOCKET, SO_REUSEADDR, 1);
-        if (::bind(socket, candidate.get(), candidate.bytes) == 0) return socket;
-        close_with_error(socket, errno, error);
+        const int socket = bind_socket(candidate, error);
+        if (socket >= 0) return socket;
     }
     return -1;
 }

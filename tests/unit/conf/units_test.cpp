@@ -69,10 +69,11 @@ TEST(Names, AreSafeInPathsAndFiles) {
 // A listener on a non-loopback address is exposed to the network, so addresses that merely resemble loopback
 // addresses must not qualify.
 TEST(Addresses, RecognizesOnlyRealLoopbackAddresses) {
-    for (const char* loopback : {"127.0.0.1:7101", "127.8.8.8:1", "localhost:7101", "[::1]:7101"})
+    for (const char* loopback : {"127.0.0.1:7101", "127.8.8.8:1", "localhost:7101", "[::1]:7101", "LocalHost.:1",
+                                 "[0::1]:1", "[::ffff:127.0.0.1]:1"})
         EXPECT_TRUE(is_loopback(loopback)) << loopback;
-    for (const char* external :
-         {"0.0.0.0:7101", "10.0.0.1:7101", "[::]:7101", "127.example.org:7101", "n1:7101", ":7101"})
+    for (const char* external : {"0.0.0.0:7101", "10.0.0.1:7101", "[::]:7101", "127.example.org:7101", "n1:7101",
+                                 ":7101", "127.0.0.1.:1", "[::ffff:10.0.0.1]:1"})
         EXPECT_FALSE(is_loopback(external)) << external;
 }
 

@@ -1,0 +1,104 @@
+"""Tests that "all addresses" means both IP families, and that hosts match however they are spelled. Each case runs in a
+network namespace of its own, with its own /etc/hosts."""
+
+import functools
+import os
+import pathlib
+import socket
+import subprocess
+import sys
+import urllib.request
+
+from client.python import raftd
+from tests.e2e.cli import run_test
+from tests.harness.authority import Authority, install, requires_openssl
+from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main
+
+UNSHARE = ["unshare", "--net", "--mount", "--map-root-user"]
+
+
+def in_namespace(test):
+    """Makes `test` run in a child process that has new namespaces."""
+    @functools.wraps(test)
+    def run(self):
+        if os.environ.get("IN_NAMESPACE"):
+            subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+            return test(self)
+        if subprocess.run([*UNSHARE, "ip", "address", "add", "fd00::1", "dev", "lo"], check=False).returncode != 0:
+            self.skipTest("NOT TESTED: IPv6 (cannot create a network namespace with an IPv6 address)")
+        command = [*UNSHARE, sys.executable, "-B", "-m", __spec__.name, f"{type(self).__name__}.{test.__name__}"]
+        done = subprocess.run(command, env=os.environ | {"IN_NAMESPACE": "1"}, text=True, capture_output=True,
+                              timeout=3 * TIMEOUT, check=False)
+        return self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+    return run
+
+
+def set_sysctl(name):
+    pathlib.Path("/proc/sys/net/ipv6", name).write_text("1")
+
+
+class Families(run_test.RunTest):
+    def set_hosts(self, text):
+        (self.work / "hosts").write_text("127.0.0.1 localhost\n" + text)
+        subprocess.run(["mount", "--bind", self.work / "hosts", "/etc/hosts"], check=True)
+
+    def assert_listening(self, host, *ports):
+        for port in ports:
+            socket.create_connection((host, port), TIMEOUT).close()
+
+    @in_namespace
+    def test_names_with_only_ipv6_addresses_form_a_cluster(self):
+        set_sysctl("bindv6only")
+        subprocess.run(["ip", "address", "add", "fd00::1", "dev", "lo", "nodad"], check=True)
+        self.set_hosts("fd00::1 n1.test n2.test\n")
+        addresses = {"n1": "n1.test:7101", "n2": "n2.test:7102", "n3": "[fd00:0::1]:7103"}
+        for name, address in addresses.items():
+            self.container(name, INITIAL_MEMBERS=",".join(map("=".join, addresses.items())), ADDRESS=address,
+                           LISTEN_EXPOSURE="unencrypted", KAFKA=9000 + int(name[1])).start()
+        for container in self.containers:
+            container.ready()
+        for host in ("fd00::1", "::1", "127.0.0.1"):
+            self.assert_listening(host, 7101, 7201, 7301, 9001, 7103, 7203, 7303, 9003)
+        with raftd.Log("http://[fd00::1]:7303") as log:
+            log.append("a")
+        self.assertEqual(self.containers[0].run("--endpoint", "[fd00::1]:7201", "tail").stdout, "a\n")
+
+    @in_namespace
+    def test_a_machine_without_ipv6_listens_on_ipv4(self):
+        set_sysctl("conf/all/disable_ipv6")
+        set_sysctl("bindv6only")
+        with Cluster(1, start=False) as cluster:
+            cluster.configure("n1", "listen", exposure="unencrypted", client=f"[::]:{BASE_PORT + 100}")
+            file = cluster.dir / "cluster.toml"
+            file.write_text(file.read_text().replace('http = "127.0.0.1', 'http = "0.0.0.0'))
+            cluster.run("start")
+            cluster.run("append", "a")
+            urllib.request.urlopen(f"http://127.0.0.1:{BASE_PORT + 200}/v1/records/1", timeout=TIMEOUT).close()
+            self.assertEqual(cluster.run("status").stderr, "")
+
+    @requires_openssl
+    @in_namespace
+    def test_a_trailing_dot_is_ignored(self):
+        self.set_hosts("127.0.0.1 n1.raftd.test n1.raftd.test.\n")
+        (self.work / "secret").write_text("s" * 32)
+        tls = install(self.work / "tls", Authority(self.work).issue("n1.raftd.test"))
+        n1 = self.container("n1", ADDRESS="", DOMAIN="raftd.test.", TLS_DIR=tls,
+                            GATEWAY_SIGNING_SECRET_FILE=self.work / "secret").start().ready()
+        token = n1.run("token", "create", "app", "--permissions", "append").stdout.strip()
+        with raftd.Log("https://n1.raftd.test.:7301", ca=tls / "ca.crt", token=token) as log:
+            log.append("a")
+        n1.stop()
+        n1.start(DOMAIN="raftd.test").ready()
+        self.assertEqual(n1.run("tail").stdout, "a\n")
+
+    @requires_openssl
+    def test_certificates_have_no_trailing_dot(self):
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            cluster.run("tls", "gateway", "n1", "--host", "log.example.org.")
+            names = subprocess.check_output(["openssl", "x509", "-noout", "-ext", "subjectAltName", "-in",
+                                             cluster.dir / "n1/tls/gate.pem"], text=True)
+            self.assertRegex(names, r"DNS:log\.example\.org[,\n]")
+
+
+if __name__ == "__main__":
+    main()
