@@ -2,8 +2,10 @@
 
 #include <algorithm>
 #include <chrono>
+#include <cstdlib>
 #include <ctime>
 #include <optional>
+#include <set>
 #include <string>
 
 #include "base/format.h"
@@ -14,7 +16,7 @@ namespace {
 
 constexpr const char* kLocationHint = "use a number (1 or greater), first, end, @2026-11-20T10:00, @1732100000, or -2h";
 
-Error invalid_time_error(const std::string& message) { return error(Errc::bad_input, message); }
+Error invalid_time_error(const std::string& message) { return error(Errc::bad_input, message, kLocationHint); }
 
 bool is_all_digits(std::string_view text) {
     return !text.empty() && text.find_first_not_of("0123456789") == std::string_view::npos;
@@ -81,27 +83,46 @@ Result<int64_t> parse_epoch(std::string_view text) {
     return std::stoll(std::string(seconds)) * 1000 + *ms;
 }
 
-Result<int64_t> local_time_to_ms(std::chrono::year_month_day day, int second_of_day) {
-    std::tm requested{};
-    requested.tm_year = static_cast<int>(day.year()) - 1900;
-    requested.tm_mon = static_cast<int>(static_cast<unsigned>(day.month())) - 1;
-    requested.tm_mday = static_cast<int>(static_cast<unsigned>(day.day()));
-    requested.tm_hour = second_of_day / 3600;
-    requested.tm_min = second_of_day / 60 % 60;
-    requested.tm_sec = second_of_day % 60;
-    requested.tm_isdst = -1;
-    std::tm normalized = requested;
-    std::time_t at = ::mktime(&normalized);
-    if (normalized.tm_hour != requested.tm_hour || normalized.tm_min != requested.tm_min)
-        return invalid_time_error(
-            "this time does not exist in the local time zone; specify a time zone, such as Z for UTC");
-    return int64_t{at} * 1000;
-}
-
 struct TimeOfDay {
     int seconds = 0, ms = 0;
     std::optional<int> zone;
 };
+
+/// Returns the offset of the local time zone at `time_s` since the Unix epoch, in seconds east of UTC.
+int64_t local_offset_at(int64_t time_s) {
+    const std::time_t time = time_s;
+    std::tm parts{};
+    ::localtime_r(&time, &parts);
+    return parts.tm_gmtoff;
+}
+
+/// Formats the clock reading `clock_ms`, which counts from 1970-01-01T00:00, with the zone `offset_s` east of UTC.
+std::string format_with_offset(int64_t clock_ms, int64_t offset_s) {
+    std::string text = format_time_ms(clock_ms);
+    text.pop_back();  // Z
+    if (text.ends_with(".000")) text.resize(text.size() - 4);
+    if (text.ends_with(":00")) text.resize(text.size() - 3);
+    const int64_t minutes = std::abs(offset_s) / 60;
+    return fmt::format("{}{}{:02}:{:02}", text, offset_s < 0 ? '-' : '+', minutes / 60, minutes % 60);
+}
+
+/// Returns the offset that the local time zone has when its clocks show `clock_ms`. Fails if the clocks skip or repeat
+/// that time.
+Result<int64_t> find_local_offset(int64_t clock_ms) {
+    constexpr int64_t kDaySeconds = 86'400;  // more than any offset, and less than the time between two changes
+    ::tzset();
+    const int64_t clock_s = clock_ms / 1000;
+    const int64_t before = local_offset_at(clock_s - kDaySeconds), after = local_offset_at(clock_s + kDaySeconds);
+    std::set<int64_t> offsets;
+    for (const int64_t offset : {before, after})
+        if (local_offset_at(clock_s - offset) == offset) offsets.insert(offset);
+    if (offsets.size() == 1) return *offsets.begin();
+    return error(Errc::bad_input,
+                 offsets.empty() ? "this time does not exist in the local time zone"
+                                 : "this time occurs twice in the local time zone",
+                 fmt::format("specify the offset: @{} before the clocks change, or @{} after they change",
+                             format_with_offset(clock_ms, before), format_with_offset(clock_ms, after)));
+}
 
 Result<TimeOfDay> parse_time_of_day(TimeScanner& scanner) {
     TimeOfDay time;
@@ -149,13 +170,10 @@ Result<ParsedTime> parse_timestamp(std::string_view text) {
         TRY(parsed, parse_time_of_day(scanner));
         time = parsed;
     }
-    if (!time.zone) {
-        TRY(ms, local_time_to_ms(date, time.seconds));
-        return ParsedTime{std::max<int64_t>(ms + time.ms, 0), true};
-    }
-    int64_t days = sys_days(date).time_since_epoch().count();
-    int64_t seconds_utc = days * 86'400 + time.seconds - *time.zone;
-    return ParsedTime{std::max<int64_t>(seconds_utc * 1000 + time.ms, 0)};
+    const int64_t days = sys_days(date).time_since_epoch().count();
+    const int64_t clock_ms = (days * 86'400 + time.seconds) * 1000 + time.ms;
+    TRY(offset, time.zone ? Result<int64_t>(int64_t{*time.zone}) : find_local_offset(clock_ms));
+    return ParsedTime{std::max<int64_t>(clock_ms - offset * 1000, 0), !time.zone};
 }
 
 Result<int64_t> parse_time_ms(std::string_view text) {
@@ -179,7 +197,7 @@ Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms) {
     if (text.starts_with("@")) {
         auto time = parse_timestamp(text.substr(1));
         if (!time)
-            return wrap_error(time.error(), Errc::bad_input, message + ": " + time.error().message, kLocationHint);
+            return wrap_error(time.error(), Errc::bad_input, message + ": " + time.error().message, time.error().hint);
         return ParsedLocation{Location::unix_ms(static_cast<uint64_t>(time->ms)), time->is_local_time};
     }
     const bool dash = text.starts_with("-");

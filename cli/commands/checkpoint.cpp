@@ -201,7 +201,7 @@ Result<void> download_checkpoint(const Context& context, Client& client, const C
 /// Only the application knows which records its state includes. A location that the cluster evaluates could cover more
 /// records, whose effect would be lost when they are trimmed.
 Result<Lsn> parse_upto(const std::string& text) {
-    TRY(location, parse_location_argument(text, "raftctl checkpoint put"));
+    TRY(location, parse_location_argument(text));
     if (location.number()) return as_lsn(*location.number());
     return error(
         Errc::bad_input,

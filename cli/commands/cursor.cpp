@@ -229,7 +229,7 @@ void warn_of_loss(const Context& context, Client& client, const Scope& scope, co
 }
 
 Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) {
-    TRY(location, parse_location_argument(options.next, "raftctl cursor set"));
+    TRY(location, parse_location_argument(options.next));
     TRY(cursor, parse_cursor(options));
     TRY(connection, connect(context));
     Client& client = connection.client;

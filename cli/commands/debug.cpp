@@ -32,7 +32,10 @@ struct DebugWalOptions {
 /// directory.
 Result<std::vector<std::string>> list_segment_files(io::Files& files, std::string path) {
     std::error_code ec;
-    if (!std::filesystem::is_directory(path, ec)) return std::vector<std::string>{path};
+    if (!std::filesystem::is_directory(path, ec)) {
+        TRY(file, follow_argument(path));
+        return std::vector<std::string>{file};
+    }
     while (path.size() > 1 && path.ends_with('/')) path.pop_back();
     if (std::filesystem::is_directory(path + "/wal", ec)) path += "/wal";
     std::vector<std::string> paths;

@@ -58,7 +58,7 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     const Scope named = named_scope(options.topic);
     TRY_VOID(check_data_flag(context, options.data,
                              fmt::format("raftctl get{} {}", topic_flag(named), shell_quote(options.location))));
-    TRY(location, parse_location_argument(options.location, "raftctl get"));
+    TRY(location, parse_location_argument(options.location));
     TRY(max_lag, parse_max_lag_ms(options.max_lag, options.stale, false));
     TRY(connection, connect(context, {}, options.stale ? Requirement::member : Requirement::leader));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));

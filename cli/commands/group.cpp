@@ -88,8 +88,8 @@ Result<GroupOffsets> read_idle_offsets(Client& client, const std::string& name) 
 /// Returns the error for a failure after `done` of `total` offsets have been changed. The codes for an unavailable
 /// cluster would promise that nothing was changed.
 Error partial_change_error(const Error& cause, size_t done, size_t total) {
-    const bool is_outage = cause.code == Errc::unavailable || cause.code == Errc::unreachable;
-    const Errc code = is_outage ? Errc::unknown : cause.code;
+    const bool is_in_doubt = cause.code == Errc::unavailable || cause.code == Errc::unreachable;
+    const Errc code = is_in_doubt ? Errc::unknown : cause.code;
     const char* const bound = code == Errc::unknown ? "at least" : "only";
     const std::string progress = done == total ? "changed all offsets, but cannot check whether a consumer joined"
                                                : fmt::format("changed {} {} of {} offsets", bound, done, total);
@@ -232,7 +232,7 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
 }
 
 Result<ExitCode> group_reset(const Context& context, const GroupOptions& options) {
-    const auto location = parse_location_argument(options.location, "raftctl group reset");
+    const auto location = parse_location_argument(options.location);
     if (!location || location->number())
         return error(Errc::bad_input,
                      "a group can be reset only to first, end or a time such as @2026-11-20T10:00 or -2h",

@@ -103,7 +103,8 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
         if (argument == "-")
             return error(Errc::bad_input, "this command cannot read standard input",
                          "to verify a stream, use raftctl snapshot restore - DIR --dry-run");
-        TRY(file, resolve_data_path(context, argument));
+        TRY(named, resolve_data_path(context, argument));
+        TRY(file, std::filesystem::is_directory(named, ec) ? Result<std::string>(named) : follow_argument(named));
         if (is_backup_dir(files, file)) {
             const std::string dir = resolve_data_dir(file);  // removes trailing slashes
             TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::read));
@@ -115,12 +116,13 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
                                  ", and running members with raftctl verify --deep");
             add(inspect_data_dir(files, resolve_data_dir(file)));
         } else if (snapshot::looks_like_backup(files, file)) {
-            add(inspect_backup(snapshot::BackupReader::open(files, file), file, verify_contents));
+            add(inspect_backup(snapshot::BackupReader::open(files, file), named, verify_contents));
         } else if (auto opened = snapshot::ArchiveReader::open(files, file);
                    !opened && opened.error().code == Errc::damaged && !file.ends_with(".zst")) {
             return error(Errc::bad_input, file + " is not an archive or a backup", "raftctl snapshot verify --help");
         } else {
             inspections.push_back(inspect_archive(files, file, verify_contents));
+            inspections.back().path = named;
         }
     }
     if (!options.files.empty()) return inspections;

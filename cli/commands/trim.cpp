@@ -208,7 +208,7 @@ ExitCode finish_with_erasure(const Context& context, ClusterConnection& connecti
 
 Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     if (options.before.empty()) return run_erase(context, options);
-    TRY(location, parse_location_argument(options.before, "raftctl trim"));
+    TRY(location, parse_location_argument(options.before));
     TRY(connection, connect(context));
     Client& client = connection.client;
     if (options.erase) TRY_VOID(check_may_erase(client));

@@ -35,10 +35,25 @@ Error file_access_error(const char* verb, const fs::path& path, int err) {
                  denied && impersonation_hint().empty() ? "run the command as a user with write permission" : "");
 }
 
+/// Returns false if this process is root, and a user can make `link` lead to `target` although another user owns it.
+bool has_same_owner(const fs::path& link, const fs::path& target) {
+    const std::optional<User> link_owner = find_path_owner(link);
+    if (!link_owner) return true;
+    std::error_code ec;
+    const std::optional<User> target_owner = find_path_owner(fs::weakly_canonical(target, ec));
+    return target_owner && target_owner->id == link_owner->id;
+}
+
 /// Returns true if the symlink `from`, whose status is `link`, is trusted to redirect a write to `to`.
 bool can_follow_symlink(const struct stat& link, const fs::path& from, const fs::path& to) {
     if (::geteuid() != 0) return link.st_uid == 0 || link.st_uid == ::geteuid();
-    return can_redirect_to(from, to);
+    return has_same_owner(from, to);
+}
+
+Error untrusted_link_error(const fs::path& link, const fs::path& target) {
+    return error(Errc::denied,
+                 fmt::format("{} is a symbolic link to {} that another user created", link.string(), target.string()),
+                 "if you trust the link, specify its target directly");
 }
 
 /// Copies the owner, group and mode of a replaced file to `fd`, limiting the mode to `mode_max`. If the group
@@ -98,6 +113,17 @@ Result<void> check_writable_dir(const fs::path& dir, uint64_t bytes) {
                  "free up space or choose a directory on another disk");
 }
 
+Result<std::string> follow_argument(const std::string& path) {
+    std::error_code ec;
+    if (!fs::is_symlink(path, ec)) return path;
+    const fs::path target = fs::canonical(path, ec);
+    if (ec)
+        return os_error(ec.value() == ENOENT ? Errc::not_found : Errc::io, "cannot follow the symbolic link " + path,
+                        ec.value(), "ls -l " + shell_quote(path));
+    if (!has_same_owner(path, target)) return untrusted_link_error(path, target);
+    return target.string();
+}
+
 Result<fs::path> resolve_output_file(const fs::path& path) {
     if (path.empty()) return error(Errc::bad_input, "the file name is empty");
     fs::path current = path;
@@ -113,11 +139,7 @@ Result<fs::path> resolve_output_file(const fs::path& path) {
         const fs::path target = fs::read_symlink(current, ec);
         if (ec) return file_access_error("read", current, ec.value());
         const fs::path next = target.is_absolute() ? target : absolute_parent(current) / target;
-        if (!can_follow_symlink(st, current, next))
-            return error(
-                Errc::denied,
-                fmt::format("{} is a symbolic link to {} that another user created", current.string(), next.string()),
-                "if you trust the link, specify its target directly");
+        if (!can_follow_symlink(st, current, next)) return untrusted_link_error(current, next);
         current = next;
     }
     return file_access_error("follow", path, ELOOP);

@@ -32,6 +32,11 @@ public:
 /// fail early. Errors: not_found, denied, io (including insufficient space).
 Result<void> check_writable_dir(const std::filesystem::path& dir, uint64_t bytes = 0);
 
+/// Returns the target of `path` if `path` is a symlink, and otherwise `path`. Use this for a path that the user has
+/// named, because OwnerFiles opens no symlinks. Errors: not_found or io if the link is broken; denied if this process
+/// is root and the link leads from one user's files to another's.
+Result<std::string> follow_argument(const std::string& path);
+
 /// Follows trusted symlinks in `path` and returns the file to write, which does not have to exist.
 ///
 /// Errors: bad_input if `path` is empty or is not a regular file; denied if an untrusted user controls a

@@ -15,6 +15,7 @@
 #include <sstream>
 
 #include "base/format.h"
+#include "cli/framework/flags.h"
 
 namespace raftd::cli {
 namespace {
@@ -127,11 +128,23 @@ void record_endpoint_result(const std::string& endpoint, std::string result) {
         existing->result = std::move(result);
 }
 
+/// Returns the hint for an error whose source has given none, or an empty string.
+static std::string default_hint(const Context& context, const Error& error) {
+    if (error.reason == Reason::permission_denied) return denied_hint_callback();
+    if (error.reason == Reason::beyond_end)
+        return "raftctl status shows the last LSN, and raftctl topic list the last positions";
+    if (error.code == Errc::damaged) return "use an intact copy, such as another backup or another member's data";
+    if (context.raftctl == nullptr || (error.reason != Reason::none && error.code != Errc::bad_input)) return {};
+    const std::string help = context.raftctl->help_command();
+    if (error.code == Errc::not_found) return "check the names and paths in the command; see " + help;
+    return error.code == Errc::bad_input ? help : "";
+}
+
 ExitCode fail(const Context& context, const Error& original, const std::vector<EndpointAttempt>& tried) {
     Error error = original;
     error.code = effective_error_code(original);
     error.hint = add_cluster_flag(context, error.hint);
-    if (error.hint.empty() && error.reason == Reason::permission_denied) error.hint = denied_hint_callback();
+    if (error.hint.empty()) error.hint = default_hint(context, error);
     ExitCode exit = to_exit_code(error.code);
     if (exit == ExitCode::failed && is_interrupted()) exit = ExitCode::interrupted;
     if (context.output == Output::text) {

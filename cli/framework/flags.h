@@ -144,6 +144,8 @@ public:
     /// Declares the --yes and --dry-run flags of a destructive command.
     void add_confirm_flags(ConfirmOptions& target);
 
+    /// Returns the command line that prints the help of the command that run() has selected.
+    std::string help_command() const { return selected().path() + " --help"; }
     /// Parses `args` (the words after `raftctl`), runs the selected command and returns its exit code.
     /// Reports a usage error, with a suggestion if possible, if `args` is invalid. Commands may call this to
     /// run other commands, as `restart` does with `stop` and `start`.

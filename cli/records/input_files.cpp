@@ -20,7 +20,8 @@ Result<uint64_t> total_input_bytes(const std::vector<std::string>& files) {
         }
         const bool is_readable = ::access(file.c_str(), R_OK) == 0 && ::stat(file.c_str(), &st) == 0;
         if (!is_readable || S_ISDIR(st.st_mode))
-            return os_error(Errc::bad_input, "cannot read " + file, is_readable ? EISDIR : errno);
+            return os_error(Errc::bad_input, "cannot read " + file, is_readable ? EISDIR : errno,
+                            "specify a readable file, or - for standard input");
         is_size_known &= S_ISREG(st.st_mode);
         bytes += static_cast<uint64_t>(st.st_size);
     }

@@ -13,12 +13,12 @@
 
 namespace raftd::cli {
 
-/// Parses `text`, an argument of `command`, with view::parse_location(). A relative time counts back from this
-/// machine's clock. The hint of an error is the command that prints the help.
-inline Result<ParsedLocation> parse_location_argument(const std::string& text, const std::string& command) {
+/// Parses `text` with view::parse_location(). A relative time counts back from this machine's clock. The hint for an
+/// invalid time says how to write the time. Other errors have no hint, so fail() refers to the command's help.
+inline Result<ParsedLocation> parse_location_argument(const std::string& text) {
     auto location = parse_location(text, client::make_asio_runner({})->clock().wall_ms());
-    if (location) return location;
-    return error(Errc::bad_input, location.error().message + "; " + location.error().hint, command + " --help");
+    if (location || text.starts_with('@')) return location;
+    return error(Errc::bad_input, location.error().message + "; " + location.error().hint);
 }
 
 /// Returns Client::locate() of `location`, which the user wrote as `text`, and prints the result unless `text` is a

@@ -125,7 +125,8 @@ Result<void> TarWriter::finish() {
 }
 
 Error TarFiles::corruption_error(uint64_t offset, std::string_view reason) const {
-    return error_in_file(Errc::damaged, {path_, offset, std::string(reason)});
+    return error_in_file(Errc::damaged, {path_, offset, std::string(reason)},
+                         "this backup is unusable; if it is a copy, copy it again, and otherwise try another backup");
 }
 
 Error TarFiles::read_error(uint64_t offset, int err) const {

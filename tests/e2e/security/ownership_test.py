@@ -97,6 +97,18 @@ class OtherUsersDirectory(unittest.TestCase):
         self.run_("tls", "renew", "n1", check=9)
         self.assertEqual(contents_of(self.victim), before)
 
+    def test_an_argument_does_not_lead_to_the_files_of_another_user(self):
+        self.init()
+        link, secret = self.dir / "latest", self.victim / "secret"
+        secret.write_text("root's")
+        link.symlink_to(secret)
+        (self.work / "own").symlink_to(link)
+        for owner in (0, self.user - 1):
+            os.chown(self.victim, owner, 0)
+            for path in (link, self.work / "own"):
+                for command in ("snapshot verify", "debug wal"):
+                    self.assertIn("another user created", self.run_(*command.split(), path, check=9).stderr)
+
     def test_destroy_does_not_follow_symlink(self):
         self.init()
         before = self.plant_symlink("data", "wal/one", "snapshot/two", "identity.toml")
