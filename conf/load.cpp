@@ -47,12 +47,11 @@ Result<std::string> read_text_file(const std::string& path) {
 Error problems_to_error(const std::vector<Problem>& problems) {
     const Problem& first = problems.front();
     std::string message = first.location + ": " + first.message, hint = first.hint;
-    if (size_t more = problems.size() - 1; more != 0) {
-        message += fmt::format(" (and {} more)", more);
-        if (hint.empty())
-            hint = fmt::format("raftctl config check {} lists all errors",
-                               first.location.substr(0, first.location.find(':')));
-    }
+    const size_t more = problems.size() - 1;
+    if (more != 0) message += fmt::format(" (and {} more)", more);
+    const std::string file = first.location.substr(0, first.location.find(':'));
+    if (hint.empty())
+        hint = more == 0 ? "correct it in " + file : fmt::format("raftctl config check {} lists all errors", file);
     return error(Errc::bad_input, std::move(message), std::move(hint));
 }
 
@@ -60,7 +59,7 @@ Result<NodeSettings> load_node_settings(const std::string& path) {
     return load_file<NodeSettings>(path, [](auto&... arguments) { return parse_node_settings(arguments...); });
 }
 
-Result<ClusterSpec> load_cluster_spec(const std::string& path) {
+Result<ClusterSpec> load_complete_cluster_spec(const std::string& path) {
     return load_file<ClusterSpec>(path, parse_cluster_spec);
 }
 

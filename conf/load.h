@@ -32,7 +32,14 @@ ClusterSpec parse_cluster_spec(std::string_view text, const std::string& path, s
 Result<NodeSettings> load_node_settings(const std::string& path);
 /// Reads and parses a cluster.toml. Returns the error of read_text_file() if the file cannot be read, and
 /// Errc::bad_input with the first problem if the file is invalid.
-Result<ClusterSpec> load_cluster_spec(const std::string& path);
+Result<ClusterSpec> load_complete_cluster_spec(const std::string& path);
+/// Like load_complete_cluster_spec(), but omits each invalid block whose member is not known to be in the cluster, and
+/// adds a problem for that block to `warnings` if `warnings` is not null. The result must not be used to change the
+/// membership or to rewrite the file.
+Result<ClusterSpec> load_cluster_spec(const std::string& path, std::vector<Problem>* warnings = nullptr);
+/// Fails with Errc::bad_input if the cluster.toml at `path` is valid TOML, but `format` or `[cluster]` is invalid.
+/// Returns the error of read_text_file() if the file cannot be read.
+Result<void> check_cluster_section(const std::string& path);
 /// Returns the contents of a small file, such as settings, a certificate or tokens. Fails with
 /// Errc::not_found, Errc::denied or Errc::io if the file cannot be read, and with Errc::bad_input if it
 /// exceeds 16 MiB.

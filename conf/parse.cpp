@@ -2,6 +2,9 @@
 // invalid setting, so that one pass reports every problem with its position.
 #include <toml++/toml.h>
 #include <algorithm>
+#include <map>
+#include <set>
+#include <tuple>
 
 #include "base/access_list.h"
 #include "base/format.h"
@@ -238,7 +241,8 @@ public:
     void check(TableReader& reader, const char* key, const std::string& group, const std::string& value,
                const std::string& owner) {
         if (value.empty()) return;
-        auto [it, inserted] = seen_.emplace(group + "=" + value, owner);
+        const bool is_address = group.starts_with("address");
+        auto [it, inserted] = seen_.emplace(group + "=" + (is_address ? canonical_address(value) : value), owner);
         if (!inserted) reader.report_error(key, fmt::format("{} is already {}", toml_quote(value), it->second));
     }
 
@@ -254,44 +258,58 @@ std::string gateway_scope(const MemberSpec& member, const std::string& address) 
     return is_per_machine && peer && !is_loopback(member.peer) ? "address on " + peer->host : "address";
 }
 
-void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& report) {
+/// Reads one [[member]] block, and checks it against the blocks that `uniqueness` has seen.
+MemberSpec read_unique_member(const toml::table& table, UniquenessChecker& uniqueness, ProblemReport& report) {
+    report.add_unknown_keys(table, "member.",
+                            {"id", "name", "peer", "client", "http", "kafka", "role", "priority", "data"});
+    TableReader reader(table, "member.", report);
+    MemberSpec member = read_member(reader);
+    std::string owner_suffix = " of " + member.name;
+    if (table.contains("id"))
+        uniqueness.check(reader, "id", "id", std::to_string(raw(member.id)), "the id" + owner_suffix);
+    uniqueness.check(reader, "name", "name", member.name, "another member's name");
+    uniqueness.check(reader, "data", "data", member.data, "the directory" + owner_suffix);
+    uniqueness.check(reader, "peer", "address", member.peer, "the peer address" + owner_suffix);
+    uniqueness.check(reader, "client", "address", member.client, "the client address" + owner_suffix);
+    if (has_gateway(member))
+        uniqueness.check(reader, "http", gateway_scope(member, member.http), member.http,
+                         "the http address" + owner_suffix);
+    if (has_kafka_listener(member))
+        uniqueness.check(reader, "kafka", gateway_scope(member, member.kafka), member.kafka,
+                         "the kafka address" + owner_suffix);
+    return member;
+}
+
+size_t count_voters(const std::vector<MemberSpec>& members) {
+    return static_cast<size_t>(std::ranges::count(members, false, &MemberSpec::learner));
+}
+
+void check_member_limits(const std::vector<MemberSpec>& members, ProblemReport& report) {
+    const size_t voters = count_voters(members);
+    if (voters > kVotersMax || members.size() > kMembersMax)
+        report.add_at_end(
+            fmt::format("the cluster has {} voters and {} members; the limits are {} voters and {} members", voters,
+                        members.size(), kVotersMax, kMembersMax));
+}
+
+using Blocks = std::set<const toml::node*>;
+
+void read_members(const toml::table& root, const Blocks& ignored, ClusterSpec& spec, ProblemReport& report) {
     const toml::array* array = root["member"].as_array();
     if (array == nullptr || array->empty())
         return report.add_at_end("the file has no [[member]] section",
                                  "raftctl init DIR creates a cluster and its cluster.toml");
     UniquenessChecker uniqueness;
-    size_t voters = 0;
     for (const toml::node& node : *array) {
-        const toml::table* table = node.as_table();
-        if (table == nullptr) {
+        if (ignored.contains(&node)) continue;
+        if (const toml::table* table = node.as_table())
+            spec.members.push_back(read_unique_member(*table, uniqueness, report));
+        else
             report.add_at(node.source(), "member", "must be a table, written as [[member]]");
-            continue;
-        }
-        report.add_unknown_keys(*table, "member.",
-                                {"id", "name", "peer", "client", "http", "kafka", "role", "priority", "data"});
-        TableReader reader(*table, "member.", report);
-        MemberSpec member = read_member(reader);
-        std::string owner_suffix = " of " + member.name;
-        if (table->contains("id"))
-            uniqueness.check(reader, "id", "id", std::to_string(raw(member.id)), "the id" + owner_suffix);
-        uniqueness.check(reader, "name", "name", member.name, "another member's name");
-        uniqueness.check(reader, "data", "data", member.data, "the directory" + owner_suffix);
-        uniqueness.check(reader, "peer", "address", member.peer, "the peer address" + owner_suffix);
-        uniqueness.check(reader, "client", "address", member.client, "the client address" + owner_suffix);
-        if (has_gateway(member))
-            uniqueness.check(reader, "http", gateway_scope(member, member.http), member.http,
-                             "the http address" + owner_suffix);
-        if (has_kafka_listener(member))
-            uniqueness.check(reader, "kafka", gateway_scope(member, member.kafka), member.kafka,
-                             "the kafka address" + owner_suffix);
-        voters += !member.learner;
-        spec.members.push_back(std::move(member));
     }
-    if (voters == 0) report.add_at_end("the cluster has no voters", "set role = \"voter\" for at least one member");
-    if (voters > kVotersMax || spec.members.size() > kMembersMax)
-        report.add_at_end(
-            fmt::format("the cluster has {} voters and {} members; the limits are {} voters and {} members", voters,
-                        spec.members.size(), kVotersMax, kMembersMax));
+    if (count_voters(spec.members) == 0)
+        report.add_at_end("the cluster has no voters", "set role = \"voter\" for at least one member");
+    check_member_limits(spec.members, report);
 }
 
 void read_cluster(const toml::table& root, ClusterSpec& spec, ProblemReport& report) {
@@ -308,6 +326,111 @@ void read_cluster(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
         reader.report_error("id", "expected 32 lowercase hex digits, as written by raftctl init");
     spec.id = parsed.value_or(Uuid{});
     spec.config_index = reader.read_number("config_index", 0, uint64_t{1} << 53, 1);
+}
+
+/// A table that describes a member, with the evidence that the member is in the cluster. The table may be invalid.
+struct Block {
+    const toml::table* table = nullptr;
+    std::string header;  // `member`, unless it is misspelled
+    int64_t id = 0;      // 0 if missing or invalid
+    std::string name;
+    bool has_directory = false;  // raftctl has created a directory on this machine for a member with this name
+};
+
+Block describe_block(const toml::table& table, std::string_view header, const std::string& path) {
+    Block block{&table, std::string(header), table["id"].value_or(int64_t{0}), table["name"].value_or(std::string())};
+    for (const std::string& dir : {table["data"].value_or(std::string()), block.name}) {
+        if (dir.empty()) continue;
+        const auto settings = load_node_settings(resolve_relative_to_file(path, dir) + "/raftd.toml");
+        if (!settings) continue;
+        if (!is_valid_name(block.name)) block.name = settings->name;
+        block.has_directory |= settings->name == block.name;
+    }
+    return block;
+}
+
+/// Returns the tables that describe members, whatever their headers are. If two of them have the same name, ID or
+/// address, the one that is more likely in the cluster comes first, and otherwise the one that is earlier in the file.
+std::vector<Block> list_blocks(const toml::table& root, const std::string& path) {
+    std::vector<Block> blocks;
+    for (const auto& entry : root) {
+        const std::string_view header = entry.first.str();
+        const auto add = [&](const toml::node& node) {
+            const toml::table* table = node.as_table();
+            if (table == nullptr || header == "cluster") return;
+            if (header == "member" || table->contains("name") || table->contains("peer"))
+                blocks.push_back(describe_block(*table, header, path));
+        };
+        add(entry.second);
+        if (const toml::array* array = entry.second.as_array())
+            for (const toml::node& node : *array) add(node);
+    }
+    std::ranges::sort(blocks, {}, [](const Block& block) {
+        return std::tuple(block.id == 0, !block.has_directory, block.id, block.table->source().begin.line);
+    });
+    return blocks;
+}
+
+/// Returns true if the member of the invalid `block` is known to be in the cluster. `valid` has the other members.
+bool is_in_cluster(const Block& block, const std::vector<MemberSpec>& valid) {
+    if (std::ranges::count(valid, block.name, &MemberSpec::name) != 0) return false;
+    if (block.has_directory) return true;
+    const NodeId id{static_cast<uint64_t>(block.id)};
+    if (block.id <= 0 || std::ranges::count(valid, id, &MemberSpec::id) != 0) return false;
+    // The cluster assigns IDs in increasing order.
+    return std::ranges::any_of(valid, [&](const MemberSpec& member) { return member.id > id; });
+}
+
+/// Returns the invalid blocks whose members are not known to be in the cluster, and adds the first problem of each to
+/// `warnings`.
+Blocks find_invalid_drafts(const toml::table& root, std::string_view text, const std::string& path,
+                           std::vector<Problem>& warnings) {
+    std::vector<MemberSpec> valid;
+    std::vector<std::pair<Block, Problem>> invalid;
+    UniquenessChecker uniqueness;
+    for (const Block& block : list_blocks(root, path)) {
+        std::vector<Problem> problems;
+        ProblemReport report(text, path, problems);
+        if (block.header != "member")
+            report.add_at(block.table->source(), block.header, "unknown table; did you mean [[member]]?");
+        UniquenessChecker with_block = uniqueness;
+        valid.push_back(read_unique_member(*block.table, with_block, report));
+        check_member_limits(valid, report);
+        if (problems.empty()) {
+            uniqueness = std::move(with_block);
+            continue;
+        }
+        valid.pop_back();
+        invalid.emplace_back(block, problems.front());
+    }
+    Blocks drafts;
+    for (auto& [block, problem] : invalid) {
+        if (is_in_cluster(block, valid)) continue;
+        drafts.insert(block.table);
+        problem.message += "; the block is ignored";
+        problem.hint = fmt::format("correct or delete the block at line {}", block.table->source().begin.line);
+        warnings.push_back(std::move(problem));
+    }
+    return drafts;
+}
+
+/// Reads a cluster.toml as if it did not have the blocks in `ignored`.
+ClusterSpec read_cluster_spec(const toml::table& root, const Blocks& ignored, ProblemReport& report) {
+    const auto is_ignored = [&](const toml::node& node) { return ignored.contains(&node); };
+    std::vector<std::string_view> known = {"format", "cluster", "member"};
+    for (const auto& [key, node] : root) {
+        const toml::array* array = node.as_array();
+        const bool has_elements = array != nullptr && !array->empty();
+        if (has_elements ? std::all_of(array->begin(), array->end(), is_ignored) : is_ignored(node))
+            known.push_back(key.str());
+    }
+    ClusterSpec spec;
+    check_format(root, report);
+    report.add_unknown_keys(root, "", known);
+    read_cluster(root, spec, report);
+    read_members(root, ignored, spec, report);
+    report.sort();
+    return spec;
 }
 
 }  // namespace
@@ -327,7 +450,8 @@ std::optional<toml::table> parse_toml(std::string_view text, const std::string& 
         return toml::parse(text, path);
     } catch (const toml::parse_error& e) {
         const std::string explanation = explain_syntax_error(text, e);
-        report.add_at(e.source(), "", explanation.empty() ? std::string(e.description()) : explanation);
+        report.add_at(e.source(), "", explanation.empty() ? std::string(e.description()) : explanation,
+                      fmt::format("correct the TOML syntax in line {} of {}", e.source().begin.line, path));
     } catch (const std::exception& e) {
         report.add_at_top(fmt::format("cannot parse the file as TOML: {}", e.what()));
     }
@@ -368,16 +492,37 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
 }
 
 ClusterSpec parse_cluster_spec(std::string_view text, const std::string& path, std::vector<Problem>& problems) {
-    ClusterSpec spec;
     ProblemReport report(text, path, problems);
-    std::optional<toml::table> root = parse_toml(text, path, report);
-    if (!root) return spec;
-    check_format(*root, report);
-    report.add_unknown_keys(*root, "", {"format", "cluster", "member"});
-    read_cluster(*root, spec, report);
-    read_members(*root, spec, report);
-    report.sort();
+    const std::optional<toml::table> root = parse_toml(text, path, report);
+    return root ? read_cluster_spec(*root, {}, report) : ClusterSpec();
+}
+
+Result<ClusterSpec> load_cluster_spec(const std::string& path, std::vector<Problem>* warnings) {
+    TRY(text, read_text_file(path));
+    std::vector<Problem> problems, unused;
+    ClusterSpec spec = parse_cluster_spec(text, path, problems);
+    if (problems.empty()) return spec;
+    problems.clear();
+    ProblemReport report(text, path, problems);
+    if (const std::optional<toml::table> root = parse_toml(text, path, report)) {
+        const Blocks drafts = find_invalid_drafts(*root, text, path, warnings != nullptr ? *warnings : unused);
+        spec = read_cluster_spec(*root, drafts, report);
+    }
+    if (!problems.empty()) return problems_to_error(problems);
     return spec;
+}
+
+Result<void> check_cluster_section(const std::string& path) {
+    TRY(text, read_text_file(path));
+    std::vector<Problem> problems;
+    ProblemReport report(text, path, problems);
+    const std::optional<toml::table> root = parse_toml(text, path, report);
+    if (!root) return {};
+    ClusterSpec spec;
+    check_format(*root, report);
+    read_cluster(*root, spec, report);
+    if (!problems.empty()) return problems_to_error(problems);
+    return {};
 }
 
 }  // namespace raftd::conf

@@ -340,14 +340,17 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
 
 /// Loads the cluster.toml that the settings refer to, if it exists. The data directory must then belong to
 /// that cluster. The path is relative to the settings file, and the OS resolves any symbolic links.
-Result<void> read_cluster_file(const Arguments& arguments, daemon::NodeOptions& options) {
+Result<void> read_cluster_file(const Arguments& arguments, LogSink& log, daemon::NodeOptions& options) {
     std::error_code ignored;
     const std::string file =
         (std::filesystem::path(arguments.config).parent_path() / options.settings.cluster).string();
     options.peer = arguments.peer;
     options.client = arguments.client;
     if (!std::filesystem::exists(file, ignored)) return {};
-    TRY(spec, conf::load_cluster_spec(file));
+    std::vector<conf::Problem> warnings;
+    TRY(spec, conf::load_cluster_spec(file, &warnings));
+    for (const conf::Problem& warning : warnings)
+        LogLine(log, LogLevel::warn, "settings_warning")("message", warning.location + ": " + warning.message);
     options.cluster_spec = std::move(spec);
     return {};
 }
@@ -398,7 +401,7 @@ int run(const Arguments& arguments) {
 
     daemon::NodeOptions node_options;
     node_options.settings = *settings;
-    if (auto read = read_cluster_file(arguments, node_options); !read)
+    if (auto read = read_cluster_file(arguments, log, node_options); !read)
         return report_failure(log, "start_failed", read.error());
     node_options.accepts_joins = arguments.accepts_joins;
     node_options.version = RAFTD_VERSION;

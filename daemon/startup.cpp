@@ -74,7 +74,7 @@ snapshot::AddressHints address_hints_of(const std::optional<conf::ClusterSpec>& 
     snapshot::AddressHints hints;
     if (!spec || Index{spec->config_index} < config.index) return hints;
     for (const conf::MemberSpec& member : spec->members)
-        if (auto it = config.infos.find(member.id); it != config.infos.end())
+        if (auto it = config.infos.find(member.id); it != config.infos.end() && it->second.name == member.name)
             hints.push_back(snapshot::make_address_hint(it->second, member.peer, member.client));
     return hints;
 }

@@ -54,7 +54,7 @@ Result<std::vector<std::string>> select_config_files(const Context& context, con
             for (const std::string& directory : options.files) add_gateway_file(directory, files);
         return files;
     }
-    auto located = find_local_cluster(context);
+    auto located = find_local_cluster(context, with_cluster ? load_strictly : load_with_warnings);
     // If cluster.toml is invalid, the local members cannot be determined, so check only that file.
     if (!located && located.error().code == Errc::bad_input && with_cluster) {
         TRY(file, find_cluster_file(context));
@@ -109,7 +109,7 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
     if (!problems.empty()) return problems;
     for (const std::string& warning : conf::find_warnings(settings)) warnings.push_back({path, warning, ""});
     std::string cluster_file = conf::resolve_relative_to_file(path, settings.cluster);
-    auto spec = conf::load_cluster_spec(cluster_file);
+    auto spec = conf::load_complete_cluster_spec(cluster_file);
     const conf::MemberSpec* member = spec ? conf::find_member(*spec, settings.name) : nullptr;
     if (member != nullptr)
         if (const auto allowed = conf::check_exposure(settings, conf::listen_addresses(settings, *member)); !allowed)

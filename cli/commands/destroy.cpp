@@ -165,7 +165,7 @@ Result<void> check_explicit_target(const Context& context, const LocatedCluster&
 }
 
 Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confirm_options) {
-    TRY(cluster, find_local_cluster(context));
+    TRY(cluster, find_local_cluster(context, load_strictly));
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
     TRY(members, local_members(cluster, {}));
     TRY_VOID(check_explicit_target(context, cluster));

@@ -40,7 +40,7 @@ struct MemberSetOptions {
 };
 
 Result<ExitCode> member_list(const Context& context, const MemberListOptions& options) {
-    TRY(cluster, find_cluster(context));
+    TRY(cluster, find_cluster(context, load_strictly));
     pb::Request request;
     request.mutable_list_members();
     auto response = query_leader(context, cluster, request);

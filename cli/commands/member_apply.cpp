@@ -68,7 +68,7 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
             Errc::bad_input,
             fmt::format("FILE is required because {} specifies endpoints instead of a cluster.toml", cluster.origin),
             context.command_line + " cluster.toml");
-    TRY(spec, conf::load_cluster_spec(desired.path));
+    TRY(spec, conf::load_complete_cluster_spec(desired.path));
     desired.spec = std::move(spec);
     if (cluster.spec && cluster.spec->id != desired.spec.id)
         return error(Errc::conflict, fmt::format("{} belongs to cluster {}, but this is cluster {}", desired.path,
@@ -136,7 +136,7 @@ Result<ExitCode> run_rebase(const Context& context, DesiredState& desired, bool 
 }
 
 Result<ExitCode> member_diff(const Context& context, const MemberFileOptions& options) {
-    TRY(cluster, find_cluster(context));
+    TRY(cluster, find_cluster(context, load_strictly));
     auto desired = load_desired_state(context, std::move(cluster), options.file);
     if (!desired) return fail_interruptible(context, desired.error());
     TRY_VOID(fill_member_defaults(desired->cluster, desired->list, desired->edit));

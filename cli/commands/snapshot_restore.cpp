@@ -163,7 +163,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
         cluster.spec = std::move(spec);
         renumber_members(cluster.spec, source.next_id);
     } else {
-        TRY(spec, conf::load_cluster_spec(options.config));
+        TRY(spec, conf::load_complete_cluster_spec(options.config));
         TRY(text, conf::read_text_file(options.config));
         cluster.spec = std::move(spec);
         if (cluster.spec.id == source.dir.genesis.cluster_id) return same_cluster_id_error(source, options.config);
@@ -191,9 +191,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
 Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& options) {
     if (options.to.empty()) return std::optional<RestoreTarget>();
     constexpr const char* kUsageHint = "raftctl snapshot restore FILE DIR --to 5000, or --to @2026-11-20T10:00";
-    const auto parsed = parse_location_argument(options.to, "raftctl snapshot restore");
-    if (!parsed) return wrap_error(parsed.error(), parsed.error().code, parsed.error().message, kUsageHint);
-    const ParsedLocation& position = *parsed;
+    TRY(position, parse_location_argument(options.to));
     if (position == Location::end()) return std::optional<RestoreTarget>();
     if (position.number()) return std::optional(RestoreTarget{RestoreTarget::By::lsn, raw(*position.number())});
     if (!position.time_ms())
@@ -663,6 +661,10 @@ Result<ExitCode> snapshot_restore(const Context& context, const RestoreOptions& 
     if (!given.is_from_stdin() && !is_bucket) {
         TRY(from, resolve_data_path(context, given.from));
         options.from = from;
+    }
+    if (std::error_code ec; !given.dir.empty() && fs::is_symlink(normalize_restore_path(given.dir), ec)) {
+        TRY(dir, follow_argument(normalize_restore_path(given.dir)));
+        options.dir = dir;
     }
     auto result = is_bucket ? restore_from_bucket(context, options) : execute_restore(context, options, nullptr);
     return result ? *result : fail_interruptible(context, result.error());

@@ -1,12 +1,19 @@
 // `raftctl stop`: stops the daemons and gateways of the local members.
+#include <filesystem>
+#include <set>
+
 #include "base/format.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
+#include "cli/files/owner.h"
+#include "cli/files/ports.h"
 #include "cli/framework/flags.h"
 #include "conf/load.h"
+#include "snapshot/datadir/identity.h"
 
 namespace raftd::cli {
+namespace fs = std::filesystem;
 namespace {
 
 constexpr Duration kStopQueryTimeout = milliseconds(500);
@@ -62,8 +69,53 @@ Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster, 
     return others;
 }
 
+/// Returns the members whose raftd.toml refers to the cluster.toml at `file`, without reading that file. Examines the
+/// directories beside the file and those of the running processes.
+conf::ClusterSpec find_members_on_disk(const std::string& file) {
+    const fs::path cluster_dir = conf::resolve_relative_to_file(file, ".");
+    std::set<fs::path> dirs;
+    std::error_code ec;
+    for (const auto& entry : fs::directory_iterator(cluster_dir, ec)) dirs.insert(entry.path());
+    for (const pid_t pid : list_processes()) {
+        const fs::path dir = fs::path(process_config_file(pid)).parent_path();
+        const auto is_same = [&](const fs::path& known) { return fs::equivalent(known, dir, ec); };
+        if (!dir.empty() && std::ranges::none_of(dirs, is_same)) dirs.insert(dir);
+    }
+    conf::ClusterSpec spec;
+    spec.name = cluster_dir.filename().string();
+    for (const fs::path& dir : dirs) {
+        if (!can_redirect_to(cluster_dir, dir)) continue;
+        const std::string config = (dir / "raftd.toml").string();
+        const auto settings = conf::load_node_settings(config);
+        if (settings && !fs::equivalent(conf::resolve_relative_to_file(config, settings->cluster), file, ec)) continue;
+        const LocalMember local{{}, dir.string(), settings ? settings->data_dir : (dir / "data").string()};
+        const auto text = conf::read_text_file(local.data_dir + "/identity.toml");
+        const auto identity = text ? snapshot::parse_identity(*text) : text.error();
+        if (!identity || (!settings && dir.parent_path() != cluster_dir)) continue;
+        spec.id = identity->cluster_id;
+        spec.name = identity->cluster_name;
+        spec.members.push_back({.id = identity->id,
+                                .name = identity->name,
+                                .peer = {},
+                                .client = local.admin_endpoint(),
+                                .data = dir.lexically_proximate(cluster_dir).string()});
+    }
+    return spec;
+}
+
+/// Like load_with_warnings(), but falls back to the members' directories if the list of members is unusable.
+Result<conf::ClusterSpec> load_to_stop(const Context& context, const std::string& file) {
+    const Result<conf::ClusterSpec> spec = load_with_warnings(context, file);
+    if (spec || spec.error().code != Errc::bad_input) return spec;
+    TRY_VOID(conf::check_cluster_section(file));
+    const conf::ClusterSpec on_disk = find_members_on_disk(file);
+    if (on_disk.members.empty()) return spec;
+    print_note(context, "warning: " + spec.error().message + "; no member can start until this is corrected");
+    return on_disk;
+}
+
 Result<ExitCode> run_stop(const Context& context, const StopOptions& options) {
-    TRY(cluster, find_local_cluster(context));
+    TRY(cluster, find_local_cluster(context, load_to_stop));
     TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
     TRY(members, members_to_stop(cluster, options.nodes));
     std::vector<std::string> stopped_gateways;

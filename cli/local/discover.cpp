@@ -4,8 +4,10 @@
 
 #include <array>
 #include <filesystem>
+#include <set>
 
 #include "base/format.h"
+#include "cli/files/files.h"
 #include "cli/files/ports.h"
 #include "cli/local/credentials.h"
 #include "cli/local/local_member.h"
@@ -42,10 +44,11 @@ std::string missing_cluster_file_hint(const fs::path& missing) {
     return "--cluster " + shell_quote(parent.string());
 }
 
-Result<LocatedCluster> cluster_from_file(const fs::path& path, const std::string& origin) {
+Result<LocatedCluster> cluster_from_file(const Context& context, const fs::path& path, const std::string& origin,
+                                         SpecLoader load) {
     std::error_code ec;
     fs::path file = fs::is_directory(path, ec) ? path / kClusterFileName : path;
-    auto spec = conf::load_cluster_spec(file.string());
+    auto spec = load(context, file.string());
     if (!spec && spec.error().code == Errc::not_found)
         return error(Errc::not_found, fmt::format("{}: {} does not exist", origin, file.string()),
                      missing_cluster_file_hint(file));
@@ -94,21 +97,43 @@ Result<ClusterPath> search_parent_dirs() {
                        "--endpoint HOST:PORT");
 }
 
+/// Returns true if the directory of `file` has a member's directory or a cluster's certificates.
+bool has_cluster_files_beside(const fs::path& file) {
+    std::error_code ec, ignored;
+    for (const auto& entry : fs::directory_iterator(fs::absolute(file, ec).parent_path(), ec))
+        if (fs::exists(entry.path() / "raftd.toml", ignored) || fs::exists(entry.path() / "client.pem", ignored))
+            return true;
+    return false;
+}
+
+/// Follows `path` if it is a symbolic link into a cluster's directory. A cluster.toml may also be a link from that
+/// directory to a shared file, and then its relative paths start beside the link.
+Result<ClusterPath> follow_cluster_path(const std::string& path, const std::string& origin) {
+    std::error_code ec;
+    if (!fs::is_symlink(path, ec) || !fs::is_regular_file(path, ec)) return ClusterPath{path, origin};
+    const fs::path target = fs::canonical(path, ec);
+    const bool is_shortcut = has_cluster_files_beside(target) &&
+                             (fs::path(path).filename() != kClusterFileName || !has_cluster_files_beside(path));
+    if (!is_shortcut) return ClusterPath{path, origin};
+    TRY(file, follow_argument(path));
+    return ClusterPath{file, origin};
+}
+
 /// Returns the path from --cluster or $RAFTCTL_CLUSTER, or else the nearest cluster.toml.
 Result<ClusterPath> find_cluster_path(const Context& context) {
-    if (!context.cluster.empty()) return ClusterPath{context.cluster, "--cluster"};
-    if (const char* value = nonempty_env("RAFTCTL_CLUSTER")) return ClusterPath{value, "$RAFTCTL_CLUSTER"};
+    if (!context.cluster.empty()) return follow_cluster_path(context.cluster, "--cluster");
+    if (const char* value = nonempty_env("RAFTCTL_CLUSTER")) return follow_cluster_path(value, "$RAFTCTL_CLUSTER");
     return search_parent_dirs();
 }
 
-Result<LocatedCluster> search_cluster(const Context& context, bool local_only) {
+Result<LocatedCluster> search_cluster(const Context& context, bool local_only, SpecLoader load) {
     if (!context.endpoints.empty() && !local_only) return cluster_from_endpoints(context.endpoints, "--endpoint");
     const char* value = context.cluster.empty() && !local_only ? nonempty_env("RAFTCTL_ENDPOINTS") : nullptr;
     if (value != nullptr) return cluster_from_endpoints(split_at_commas(value), "$RAFTCTL_ENDPOINTS");
     TRY(location, find_cluster_path(context));
     const fs::path dir = location.path.filename() == kClusterFileName ? location.path.parent_path() : location.path;
     if (auto reason = query_waiting_reason(dir.empty() ? "." : dir.string(), kWaitingQueryTimeout)) return *reason;
-    return cluster_from_file(location.path, location.origin);
+    return cluster_from_file(context, location.path, location.origin, load);
 }
 
 /// Returns true if `file` may have changed since `other` was written. Uses ctime, so a rename counts.
@@ -135,8 +160,8 @@ void add_unlisted_endpoints(LocatedCluster& cluster) {
     }
 }
 
-Result<LocatedCluster> locate_cluster(const Context& context, bool local_only) {
-    TRY(cluster, search_cluster(context, local_only));
+Result<LocatedCluster> locate_cluster(const Context& context, bool local_only, SpecLoader load) {
+    TRY(cluster, search_cluster(context, local_only, load));
     add_unlisted_endpoints(cluster);
     print_verbose(context, "cluster found via " + cluster.origin);
     auto tls = load_credentials(context, cluster.dir);
@@ -149,8 +174,27 @@ Result<LocatedCluster> locate_cluster(const Context& context, bool local_only) {
 
 }  // namespace
 
-Result<LocatedCluster> find_cluster(const Context& context) { return locate_cluster(context, false); }
-Result<LocatedCluster> find_local_cluster(const Context& context) { return locate_cluster(context, true); }
+Result<conf::ClusterSpec> load_with_warnings(const Context& context, const std::string& file) {
+    static std::set<std::string> reported;  // a command may locate its cluster several times
+    std::vector<conf::Problem> warnings;
+    TRY(spec, conf::load_cluster_spec(file, &warnings));
+    for (const conf::Problem& warning : warnings) {
+        if (!reported.insert(warning.hint).second) continue;
+        print_note(context, fmt::format("warning: {}: {} ({})", warning.location, warning.message, warning.hint));
+    }
+    return spec;
+}
+
+Result<conf::ClusterSpec> load_strictly(const Context&, const std::string& file) {
+    return conf::load_complete_cluster_spec(file);
+}
+
+Result<LocatedCluster> find_cluster(const Context& context, SpecLoader load) {
+    return locate_cluster(context, false, load);
+}
+Result<LocatedCluster> find_local_cluster(const Context& context, SpecLoader load) {
+    return locate_cluster(context, true, load);
+}
 
 Result<ClusterDirLock> lock_cluster(const Context& context, LocatedCluster& cluster) {
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
@@ -161,7 +205,7 @@ Result<ClusterDirLock> lock_cluster(const Context& context, LocatedCluster& clus
 
 Result<LocatedCluster> load_cluster_file(const Context& context) {
     TRY(file, find_cluster_file(context));
-    auto spec = conf::load_cluster_spec(file);
+    auto spec = load_with_warnings(context, file);
     if (!spec) return find_local_cluster(context);  // produces a more helpful error
     LocatedCluster cluster;
     cluster.file = file;
@@ -174,7 +218,8 @@ Result<LocatedCluster> load_cluster_file(const Context& context) {
 
 Result<LocatedCluster> find_enclosing_cluster() {
     TRY(location, search_parent_dirs());
-    return cluster_from_file(location.path, location.origin);
+    return cluster_from_file({}, location.path, location.origin,
+                             [](const Context&, const std::string& file) { return conf::load_cluster_spec(file); });
 }
 
 Result<std::string> find_cluster_file(const Context& context) {

@@ -22,13 +22,20 @@ struct LocatedCluster {
     std::string file;                       // path of cluster.toml
     std::string tls_dir;                    // directory of the client certificate; empty without TLS
 };
+/// Reads the cluster.toml at `file`, and decides which mistakes in the file are errors.
+using SpecLoader = Result<conf::ClusterSpec> (*)(const Context& context, const std::string& file);
+/// Returns conf::load_cluster_spec(), and warns about each ignored block once per process.
+Result<conf::ClusterSpec> load_with_warnings(const Context& context, const std::string& file);
+/// Returns conf::load_complete_cluster_spec(), for commands that act on the desired membership.
+Result<conf::ClusterSpec> load_strictly(const Context& context, const std::string& file);
+
 /// Locates the cluster from the flags, the environment or the nearest cluster.toml, and loads the client
 /// certificate. Errors: not_found if no cluster is found; bad_input; any error of load_credentials() or
 /// query_waiting_reason().
-Result<LocatedCluster> find_cluster(const Context& context);
+Result<LocatedCluster> find_cluster(const Context& context, SpecLoader load = load_with_warnings);
 /// Locates and loads cluster.toml for a command that manages local members. Ignores --endpoint and
 /// $RAFTCTL_ENDPOINTS, and only warns if the client certificate cannot be loaded.
-Result<LocatedCluster> find_local_cluster(const Context& context);
+Result<LocatedCluster> find_local_cluster(const Context& context, SpecLoader load = load_with_warnings);
 /// Locates and loads cluster.toml without loading the client certificate, which the caller may be about to
 /// create or repair. Leaves `endpoints` empty.
 Result<LocatedCluster> load_cluster_file(const Context& context);

@@ -154,6 +154,8 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster, co
         bool is_named = std::ranges::find(names, spec.name) != names.end();
         if (!names.empty() && !is_named) continue;
         LocalMember member{spec, conf::resolve_relative_to_file(cluster.file, spec.data), {}};
+        const bool is_draft = spec.id == NodeId{} && !fs::exists(member.config_file(), ec) && !ec;
+        if (is_draft && !is_named) continue;
         if (spec.data.empty() || !fs::is_directory(member.dir, ec)) {
             if (!is_named) continue;
             if (!spec.data.empty()) return error(Errc::not_found, missing_dir_message(spec), missing_dir_hint(spec));

@@ -420,10 +420,10 @@ private:
 }  // namespace
 
 Result<LockedCluster> begin_change(const Context& context) {
-    TRY(cluster, find_cluster(context));
+    TRY(cluster, find_cluster(context, load_strictly));
     if (!cluster.spec) return LockedCluster{std::move(cluster), std::nullopt};
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
-    TRY(reloaded, find_cluster(context));  // the file may have changed during the wait for the lock
+    TRY(reloaded, find_cluster(context, load_strictly));  // the file may have changed during the wait for the lock
     TRY_VOID(check_member_dirs(reloaded, {}));
     return LockedCluster{std::move(reloaded), std::move(lock)};
 }

@@ -161,7 +161,7 @@ Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterI
     const std::string file = (dir / "cluster.toml").string();
     std::error_code ec;
     if (!fs::exists(fs::symlink_status(file, ec))) return {};
-    const auto existing = conf::load_cluster_spec(file);
+    const auto existing = conf::load_complete_cluster_spec(file);
     const conf::MemberSpec* listed = existing ? conf::find_member(*existing, name) : nullptr;
     const bool is_ours = listed != nullptr && listed->data == name;
     auto is_other_local = [&](const conf::MemberSpec& member) { return member.name != name && !member.data.empty(); };

@@ -2,9 +2,9 @@
 # If a program marks cases with @long_tier, those cases become the separate test e2e.NAME.long.
 
 # All cases of these programs belong to the long tier.
-set(long_programs bounded catch_up chaos churn confluent_kafka dashboard disk_fault full_disk kafka kafka_clients
-    kafka_frameworks kafka_limits kafka_net kafka_requests kv mixed net power_loss proxy python_topics running
-    s3_follow s3_kill timeline tokens topic_counters)
+set(long_programs bounded catch_up chaos churn confluent_kafka dashboard disk_fault full_disk ipv6 kafka
+    kafka_clients kafka_frameworks kafka_limits kafka_net kafka_requests kv mixed net power_loss proxy python_topics
+    running s3_follow s3_kill timeline tokens topic_counters)
 
 function(raftd_e2e_test name module labels)
     raftd_add_test(e2e.${name} LABELS ${labels} COMMAND ${Python3_EXECUTABLE} -B -m ${module})
@@ -47,15 +47,15 @@ function(raftd_e2e_programs directory)
     endforeach()
 endfunction()
 
-raftd_e2e_programs(cli append_tail completion config confirm debug follow help init output run running start status
-    stop_restart timeline transcript why)
+raftd_e2e_programs(cli append_tail arguments completion config confirm debug draft follow help init output run running
+    start status stop_restart timeline transcript why)
 raftd_e2e_programs(records checkpoint consumer data exactly_once keys kv lag locations partitions patterns
     retention tail time topic_retention topics)
 raftd_e2e_programs(membership apply churn feature member member_change member_limits member_mistakes readdress
     recover)
 raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck kept_files repair restore s3
     s3_follow snapshot state verify)
-raftd_e2e_programs(daemon bounded graceful_stop hostnames limit_alarms limits metrics reload service)
+raftd_e2e_programs(daemon bounded graceful_stop hostnames ipv6 limit_alarms limits metrics reload service)
 raftd_e2e_programs(kafka confluent_kafka group_command kafka_clients kafka_frameworks kafka_limits kafka_listeners
     kafka_requests kcat)
 raftd_e2e_programs(security external_ca malformed_input names ownership sharing tenants tls tls_files)
