@@ -176,8 +176,7 @@ private:
         if (!options_.follow || failure.reason == Reason::cursor_moved) return false;
         // A topic that is created later gets a new ID.
         if (failure.reason == Reason::no_topic) return is_topic_missing() && options_.topic.id() == kNoTopic;
-        // Creating the cursor is not retried, because waiting does not help if all cursor slots are in use.
-        if (next_ != Position{} && saved_ == Position{}) return false;
+        if (failure.reason == Reason::cursor_limit) return false;  // waiting frees no cursor slot
         return failure.code == Errc::unavailable || failure.code == Errc::unreachable || failure.code == Errc::unknown;
     }
 

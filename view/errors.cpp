@@ -24,6 +24,7 @@ constexpr PublishedReason kPublishedReasons[] = {
     {Reason::topic_limit, "topic_limit"},
     {Reason::rule_limit, "rule_limit"},
     {Reason::too_old, "too_old"},
+    {Reason::cursor_limit, "cursor_limit"},
     {Reason::condition_failed, "condition_failed"},
     {Reason::fenced, "fenced"},
     {Reason::out_of_order, "out_of_order"},

@@ -17,7 +17,7 @@ namespace raftd::cli {
 
 namespace {
 
-constexpr Duration kLeaderCheckTimeout = seconds(1);
+constexpr Duration kLeaderCheckTimeout = seconds(1), kReconnectPause = milliseconds(100);
 
 /// Returns a hint for a failure to connect, or an empty string if there is none.
 std::string connect_error_hint(const LocatedCluster& cluster, const Error& failure) {
@@ -38,9 +38,26 @@ std::string connect_error_hint(const LocatedCluster& cluster, const Error& failu
 
 }  // namespace
 
+bool is_outage(const Error& failure) {
+    if (failure.reason == Reason::cursor_limit) return false;
+    return failure.code == Errc::unavailable || failure.code == Errc::unreachable || failure.code == Errc::unknown;
+}
+
 boost::system::result<ClusterConnection, ExitCode> connect(const Context& context, client::SessionOptions options,
                                                            Requirement requirement) {
+    bool has_noted_wait = false;
+    // Pauses and returns true if the command waits for the end of `failure`.
+    const auto wait_through = [&](const Error& failure) {
+        if (requirement != Requirement::eventual_member || !is_outage(failure) || is_interrupted()) return false;
+        if (!std::exchange(has_noted_wait, true))
+            print_note(context, "no member is running; waiting for one to start (" + failure.message + ")");
+        return sleep_while_following(kReconnectPause);
+    };
+    // A wait that ends without an interrupt has found standard output closed.
+    const auto exit_after_wait = [] { return is_interrupted() ? ExitCode::interrupted : ExitCode::success; };
     auto cluster = find_cluster(context);
+    while (!cluster && wait_through(cluster.error())) cluster = find_cluster(context);
+    if (!cluster && has_noted_wait && is_outage(cluster.error())) return exit_after_wait();
     if (!cluster) return fail(context, cluster.error());
     options.endpoints = cluster->endpoints;
     options.tls_dir = cluster->tls_dir;
@@ -53,17 +70,13 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
     ClusterConnection connection{std::move(*cluster), std::move(*client), requirement};
     // Wait in short steps so that Ctrl-C is noticed. A member that is down does not delay the others.
     Instant deadline = connection.admin.now() + context.timeout;
-    for (bool has_noted_wait = false;;) {
+    for (;;) {
         auto result = connection.admin.connect(milliseconds(100));
         if (result) break;
         const bool has_time = !is_interrupted() && connection.admin.now() < deadline;
         if (has_time && !connection.admin.has_fatal_error()) continue;
-        if (has_time && requirement == Requirement::starting_member && result.error().code == Errc::unreachable) {
-            if (!std::exchange(has_noted_wait, true))
-                print_note(context, "no member is running; waiting until --timeout for one to start");
-            sleep_interruptibly(milliseconds(100));
-            continue;
-        }
+        if (wait_through(result.error())) continue;
+        if (has_noted_wait && is_outage(result.error())) return exit_after_wait();
         Error failure = result.error();
         failure.hint = connect_error_hint(connection.cluster, failure);
         return fail_with_cluster(context, connection, failure, "no member of the cluster responded: ");

@@ -13,7 +13,7 @@ namespace raftd::cli {
 enum class Requirement : uint8_t {
     member,
     leader,
-    starting_member,  // any member; if none is running, waits until the timeout for one to start
+    eventual_member,  // any member; waits through an outage of any length
 };
 /// A connected client and the cluster that it is connected to.
 struct ClusterConnection {
@@ -22,6 +22,8 @@ struct ClusterConnection {
     Requirement requirement = Requirement::leader;
     client::Admin admin{client};
 };
+/// Returns true if `failure` may end without any change to the request, so that a reader with -f waits.
+bool is_outage(const Error& failure);
 /// Locates the cluster and completes the handshake with a member. The endpoints, TLS directory, cluster ID
 /// and timeout in `options` are filled in from `context`. If a leader is required but too many voters are
 /// down to elect one, fails without waiting for the timeout.

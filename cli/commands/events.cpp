@@ -5,6 +5,7 @@
 #include <map>
 
 #include "base/format.h"
+#include "cli/cluster/connect.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/files.h"
 #include "cli/framework/deadline.h"
@@ -226,6 +227,13 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
     if (!options.html.empty()) return write_events_page(context, options, cluster);
     EventReader reader(cluster, options);
     auto initial = reader.read();
+    for (bool has_noted = false; !initial && options.follow && is_outage(initial.error()); has_noted = true) {
+        TRY_VOID(check_status_allowed());
+        if (!has_noted) print_note(context, initial.error().message + "; waiting for one to start");
+        if (!sleep_while_following(kEventsPollInterval))
+            return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
+        initial = reader.read();
+    }
     TRY_VOID(reader.check_names());
     if (!initial) return initial.error();
     for (const MemberView& member : reader.view().members)

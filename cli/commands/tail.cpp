@@ -52,8 +52,8 @@ struct TailRange {
     std::optional<Position> to;   // the last record to include
     uint64_t to_ms = UINT64_MAX;  // last timestamp to include, if --to is a time
     uint64_t count = UINT64_MAX;
-    bool counts_back_from_to = false;   // -n with --to: select the `from.count()` records ending at --to
-    std::optional<Cursor> exec_cursor;  // with --exec: the cursor, if it exists
+    bool counts_back_from_to = false;  // -n with --to: select the `from.count()` records ending at --to
+    Cursor exec_cursor;                // with --exec: the result of prepare_cursor()
 };
 
 Result<void> set_range_start(const TailFlags& options, int64_t now_ms, TailRange& range) {
@@ -178,6 +178,7 @@ Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
 Result<void> count_back_over_gaps(Client& client, TailRange& range, uint64_t count) {
     if (!range.scope.is_topic() || range.count == 0) return {};
     const Result<TopicInfo> topic = client::find_topic(client, range.scope);
+    if (!topic && is_outage(topic.error())) return topic.error();
     if (!topic || !topic->has_gaps) return {};  // the tail reports the error, or waits
     const Position last = std::min(range.to.value_or(Position{UINT64_MAX}), topic->next_position - 1);
     TRY(first, client.locate(Location::first(), range.scope));
@@ -215,8 +216,11 @@ Result<Cursor> find_cursor(Client& client, const Scope& scope, const std::string
 }
 
 /// Returns `range` with everything that the cluster has to supply before the first record: the topic, the bounds and
-/// the cursor. Creates and moves no cursor, so it can be repeated after any failure.
-Result<TailRange> resolve_range(const Context& context, const TailFlags& options, Client& client, TailRange range) {
+/// the cursor. Can be repeated after any failure.
+Result<TailRange> resolve_range(const Context& context, const TailFlags& options, ClusterConnection& connection,
+                                TailRange range) {
+    Client& client = connection.client;
+    if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
     TRY(scope, find_scope(context, client, options.topic));
     range.scope = scope;
     const std::optional<uint64_t> last_count = options.cursor.empty() ? range.from.count() : std::nullopt;
@@ -224,7 +228,7 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
         TRY_VOID(resolve_range_end(client, range, options.stale));
     if (last_count) TRY_VOID(count_back_over_gaps(client, range, *last_count));
     if (!options.exec.empty()) {
-        TRY(cursor, find_writable_cursor(client, range.scope, options.cursor));
+        TRY(cursor, prepare_cursor(context, client, range.scope, options.cursor));
         range.exec_cursor = cursor;
     } else if (!options.cursor.empty()) {
         TRY(cursor, find_cursor(client, range.scope, options.cursor));
@@ -236,9 +240,10 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
 
 /// Replaces `range` with the result of resolve_range(). With -f, waits for a leader, and waits for a missing topic and
 /// then starts at its first record. Returns false if the wait was interrupted or standard output was closed.
-Result<bool> wait_for_range(const Context& context, const TailFlags& options, Client& client, TailRange& range) {
+Result<bool> wait_for_range(const Context& context, const TailFlags& options, ClusterConnection& connection,
+                            TailRange& range) {
     const auto wait = options.exec.empty() ? sleep_while_following : sleep_interruptibly;
-    auto resolved = resolve_range(context, options, client, range);
+    auto resolved = resolve_range(context, options, connection, range);
     for (bool was_missing = false, has_noted = false; !resolved && options.follow; has_noted = true) {
         if (is_interrupted()) return false;
         const Error& cause = resolved.error();
@@ -248,13 +253,13 @@ Result<bool> wait_for_range(const Context& context, const TailFlags& options, Cl
                 range.from = range.from.in_new_topic();
                 range.counts_back_from_to = false;
             }
-        } else if (cause.code != Errc::unavailable && cause.code != Errc::unreachable && cause.code != Errc::unknown) {
+        } else if (!is_outage(cause)) {
             break;
         } else if (!has_noted) {
-            print_note(context, cause.message + "; waiting for a leader");
+            print_note(context, cause.message + (options.node.empty() ? "; waiting for a leader" : "; waiting"));
         }
         if (!wait(kTopicPollInterval)) return false;
-        resolved = resolve_range(context, options, client, range);
+        resolved = resolve_range(context, options, connection, range);
     }
     if (!resolved) return resolved.error();
     range = *resolved;
@@ -290,6 +295,13 @@ public:
             if (tail.has_ended()) {
                 const auto [failure, nearest] = client::Admin::ending(tail);
                 if (failure && failure->reason == Reason::no_topic) return fail_run(*failure);
+                // A following tail times out only if it has never reached a member.
+                if (failure && failure->code == Errc::unreachable && range_.options.follow) {
+                    if (!sleep_while_following(kTopicPollInterval))
+                        return is_interrupted() ? finish_on_interrupt() : finish_output(ExitCode::success);
+                    tail = open_tail();
+                    continue;
+                }
                 if (!failure || is_at_end(*failure, nearest)) {
                     if (failure && failure->reason == Reason::trimmed)
                         print_note(context_, "warning: " + failure->message);
@@ -520,10 +532,9 @@ Result<ExitCode> run_tail(const Context& context, const TailFlags& flags) {
     bool can_cancel = true;  // becomes false for --exec, because the cursor must still be saved after Ctrl-C
     session.should_cancel = [&can_cancel] { return can_cancel && is_interrupted(); };
     Requirement requirement = options.stale ? Requirement::member : Requirement::leader;
-    if (options.follow) requirement = Requirement::starting_member;
+    if (options.follow) requirement = Requirement::eventual_member;
     TRY(connection, connect(context, session, requirement));
-    if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
-    const auto has_range = wait_for_range(context, options, connection.client, range);
+    const auto has_range = wait_for_range(context, options, connection, range);
     if (!has_range) return fail_with_cluster(context, connection, has_range.error());
     if (!*has_range) return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
     can_cancel = options.exec.empty();

@@ -18,7 +18,6 @@ public:
         : context_(context), client_(client), options_(options), scope_(options.scope) {}
 
     Result<void> run() {
-        if (!options_.stored) TRY_VOID(announce_new_cursor());
         const Result<void> result = client_.consume(
             options_.cursor, [this](const Record& record) { return process(record); },
             {.follow = options_.follow,
@@ -38,24 +37,6 @@ private:
         reached_end,  // process() has declined a record, which it can only do by returning an error
         command_failed,
     };
-
-    /// Tells the user where a new cursor starts, because earlier records may have been trimmed, and because a cursor
-    /// that was deleted or lost in a restore causes all records to be delivered again.
-    Result<void> announce_new_cursor() {
-        const std::string hint =
-            "add --topic; to consume the entire log, first run " + cursor_set_command(options_.cursor, "first");
-        TRY(first, scope_.is_topic() ? client_.locate(Location::first(), scope_)
-                                     : client::find_new_cursor_start(client_, scope_, options_.cursor, hint));
-        next_ = first;
-        print_note(
-            context_,
-            fmt::format("cursor {} does not exist; creating it at the first record{}",
-                        escape_unprintable(options_.cursor),
-                        first == Position{1} ? "" : fmt::format(" that was not trimmed, {} {}", scope_.unit(), first)));
-        if (!scope_.is_topic()) return {};
-        // Client::consume() would create the cursor at position 1, because it cannot tell the user about the gap.
-        return client_.set_cursor(options_.cursor, first, {.must_not_exist = true, .topic = scope_});
-    }
 
     Result<void> process(const Record& record) {
         const Position number = record.position_in(scope_);
@@ -106,24 +87,43 @@ private:
     const ExecConsumerOptions& options_;
     const Scope& scope_;
     State state_ = State::running;
-    const Cursor cursor_ = options_.stored.value_or(Cursor{});  // as it was before the first record
-    Position next_ = cursor_.position;                          // the first record that has not been processed
+    const Cursor cursor_ = options_.stored;  // as it was before the first record
+    Position next_ = cursor_.position;       // the first record that has not been processed
     uint64_t processed_ = 0;
     std::optional<Error> save_failure_;  // of the save that follows the end of State::running
     bool has_noted_interrupt_ = false;
 };
 
+/// Tells the user where a new cursor starts, because earlier records may have been trimmed, and because a cursor that
+/// was deleted or lost in a restore causes all records to be delivered again.
+Result<Cursor> announce_new_cursor(const Context& context, Client& client, const Scope& scope,
+                                   const std::string& name) {
+    const std::string hint = "add --topic; to consume the entire log, first run " + cursor_set_command(name, "first");
+    TRY(first, scope.is_topic() ? client.locate(Location::first(), scope)
+                                : client::find_new_cursor_start(client, scope, name, hint));
+    print_note(
+        context,
+        fmt::format("cursor {} does not exist; creating it at the first record{}", escape_unprintable(name),
+                    first == Position{1} ? "" : fmt::format(" that was not trimmed, {} {}", scope.unit(), first)));
+    // Client::consume() would create the cursor of a topic at position 1, because it cannot tell the user about the
+    // gap.
+    if (scope.is_topic()) TRY_VOID(client.set_cursor(name, first, {.must_not_exist = true, .topic = scope}));
+    Cursor cursor;
+    cursor.position = first;
+    return cursor;
+}
+
 }  // namespace
 
-Result<std::optional<Cursor>> find_writable_cursor(Client& client, const Scope& scope, const std::string& name) {
+Result<Cursor> prepare_cursor(const Context& context, Client& client, const Scope& scope, const std::string& name) {
     const Result<Cursor> cursor = client.cursor(name, scope);
     if (!cursor && (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic))
         return cursor.error();
-    if (!cursor) return std::optional<Cursor>();
+    if (!cursor) return announce_new_cursor(context, client, scope, name);
     const Location next = client::in_scope(cursor->position, scope);
     const Result<void> written = client.advance_cursor(name, next, next, scope);
     if (!written && written.error().reason != Reason::trimmed) return written.error();
-    return std::optional(*cursor);
+    return cursor;
 }
 
 ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection, const ExecConsumerOptions& options) {

@@ -1,7 +1,6 @@
 // `raftctl tail --cursor NAME --exec COMMAND`, which is Client::consume() with a shell command as the handler.
 #pragma once
 
-#include <optional>
 #include <string>
 
 #include "cli/cluster/connect.h"
@@ -13,18 +12,19 @@ namespace raftd::cli {
 struct ExecConsumerOptions {
     Scope scope;
     std::string cursor;
-    std::optional<Cursor> stored;  // the result of find_writable_cursor()
-    std::string command;           // a shell command line
-    bool follow = false;           // wait for new records at the end of the log
-    bool skip_trimmed = false;     // continue at the oldest available record if the next one was trimmed
-    Position to{UINT64_MAX};       // the last record to process
-    uint64_t to_ms = UINT64_MAX;   // the last timestamp to process
-    uint64_t count = UINT64_MAX;   // the maximum number of records to process
+    Cursor stored;                // the result of prepare_cursor()
+    std::string command;          // a shell command line
+    bool follow = false;          // wait for new records at the end of the log
+    bool skip_trimmed = false;    // continue at the oldest available record if the next one was trimmed
+    Position to{UINT64_MAX};      // the last record to process
+    uint64_t to_ms = UINT64_MAX;  // the last timestamp to process
+    uint64_t count = UINT64_MAX;  // the maximum number of records to process
 };
 
-/// Returns the cursor `name`, or std::nullopt if it does not exist. Writes an existing cursor without moving it, so
-/// that no command runs if this client cannot record its progress.
-Result<std::optional<Cursor>> find_writable_cursor(Client& client, const Scope& scope, const std::string& name);
+/// Returns the cursor `name`. Writes an existing cursor without moving it, so that no command runs if this client
+/// cannot record its progress. For a missing cursor, prints and returns where it starts, and creates it if `scope` is a
+/// topic. Can be repeated after any failure.
+Result<Cursor> prepare_cursor(const Context& context, Client& client, const Scope& scope, const std::string& name);
 
 /// Runs the command for each record in order, starting at the cursor. Creates a missing cursor at the oldest available
 /// record, or at LSN 1 for a pattern. After an interrupt, waits for the running command. Reports any error and returns

@@ -67,9 +67,6 @@ class Consumer:
         self._next = self._stored or self._find_new_start()
         while True:
             try:
-                # Creation is not retried, because waiting does not help if all cursor slots are in use.
-                if not self._stored:
-                    self._commit()
                 self._retry(self._commit)
                 return (yield from self._read_from_next(last))
             except Refused as refusal:

@@ -9,8 +9,10 @@ import signal
 import socket
 import subprocess
 import unittest
+import unittest.mock
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from client.python import raftd
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
 
 FOLLOWERS = (["tail", "-f"], ["events", "-f"], ["events", "-f", "-o", "jsonl"], ["logs", "-f"], ["status", "--watch"],
              ["append"])
@@ -101,6 +103,54 @@ class ClosedOutput(unittest.TestCase):
         subprocess.run("seq 100000 | raftctl append | head -1", shell=True, cwd=self.cluster.dir, env=ENVIRONMENT,
                        stdout=subprocess.DEVNULL, timeout=TIMEOUT, check=True)
         until(lambda: self.cluster.status()["commit_lsn"] == before + 100000, "all records")
+
+
+@long_tier
+class Outage(unittest.TestCase):
+    READERS = ("--cursor c", "--cursor new --exec cat", "--from 1", "--from -1h", "--topic t", "--topic t*",
+               "--topic t --cursor other --exec cat", "--member n2 --from 1")
+
+    def follow(self, cluster, command):
+        process = subprocess.Popen(["raftctl", "--timeout", "300ms", *command.split()], cwd=cluster.dir, text=True,
+                                   env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        self.enterContext(process)
+        self.addCleanup(process.kill)
+        return process
+
+    def test_readers_wait_for_a_member_and_then_for_a_leader(self):
+        with Cluster(2, gateways=0) as cluster:
+            cluster.run("topic", "create", "t")
+            cluster.run("append", "--topic", "t", "a")
+            cluster.run("cursor", "set", "c", "1")
+            cluster.run("stop")
+            readers = [self.follow(cluster, f"tail -f --count 1 {flags}") for flags in self.READERS]
+            events, failing = self.follow(cluster, "events -f"), self.follow(cluster, "tail -f --cursor missing")
+            for reader in (*readers, events, failing):
+                self.assertIn("waiting", reader.stderr.readline())
+            cluster.run("wait", "leader", "--timeout", "1s", check=3)  # outlasts the readers' timeout
+            cluster.run("start", "n1", "--wait", "none")
+            self.assertIn("waiting for a leader", readers[0].stderr.readline())
+            cluster.run("start")
+            for flags, reader in zip(self.READERS, readers):
+                output, errors = reader.communicate(timeout=TIMEOUT)
+                self.assertEqual((reader.returncode, output.strip()), (0, "a"), f"{flags}: {errors}")
+            self.assertTrue(events.stdout.readline())
+            self.assertEqual(failing.wait(TIMEOUT), 6)
+
+    def test_python_consumer_repeats_the_creation_of_its_cursor(self):
+        with Cluster(1) as cluster, raftd.Log(cluster.url()) as log:
+            log.append("a")
+            for code, expected in (("unavailable", "handled"), ("cursor_limit", "refused")):
+                failures, change = [raftd.Refused(code, "refused")], log._change_cursor
+
+                def fail_once(*arguments, failures=failures, change=change):
+                    if failures:
+                        raise failures.pop()
+                    change(*arguments)
+
+                with unittest.mock.patch.object(log, "_change_cursor", fail_once):
+                    with self.assertRaisesRegex(Exception, expected):
+                        log.consume(code, unittest.mock.Mock(side_effect=LookupError("handled")))
 
 
 class Interrupted(unittest.TestCase):

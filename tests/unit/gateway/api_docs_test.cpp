@@ -343,6 +343,7 @@ for the same error (see `raftctl help exit-codes`). Some errors have additional 
 | 424 | `unknown_outcome` | the request may have taken effect, and repeating it is **not safe** |
 | 429, 503, 507 | `busy`, `unavailable`, `disk_full` | **the request had no effect**; retry after `Retry-After` |
 | 502 | `failed`, `damaged` | a member sent an invalid response, or the stored data is corrupt |
+| 503 | `cursor_limit` | the cluster cannot hold more cursors; delete one before you retry |
 | 504 | `unknown_outcome` | the request may have taken effect, and repeating it is safe |
 )";
 
