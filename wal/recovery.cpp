@@ -49,6 +49,7 @@ public:
     }
 
 private:
+    Result<void> sync_files();
     Result<void> read_file_headers();
     Result<void> classify_files();
     Result<void> apply_outcome(FileOutcome outcome, SegmentFile* file);
@@ -85,6 +86,12 @@ private:
     uint64_t torn_end_ = 0;          // end offset of a torn final group with a valid header
 };
 
+Result<void> Recovery::sync_files() {
+    for (const SegmentFile& file : all_files_) TRY_VOID(sync_and_drop_cache(files_, file.path));
+    if (int err = files_.sync_dir(options_.dir).error; err != 0) return io_error(options_.dir, "sync", err);
+    return {};
+}
+
 Result<void> Recovery::read_file_headers() {
     int err = 0;
     std::vector<std::string> names = files_.list(options_.dir, err);
@@ -107,8 +114,8 @@ Result<void> Recovery::read_file_headers() {
     std::sort(all_files_.begin(), all_files_.end(),
               [](const SegmentFile& a, const SegmentFile& b) { return a.id < b.id; });
     log_files_.next_segment_id = all_files_.back().id + 1;
-    for (const SegmentFile& file : all_files_) TRY_VOID(sync_and_drop_cache(files_, file.path));
-    if (err = files_.sync_dir(options_.dir).error; err != 0) return io_error(options_.dir, "sync", err);
+    // A reader must also work on a disk that has failed or is read-only, and can therefore not be synced.
+    if (Result<void> synced = sync_files(); !synced && mode_ == RecoveryMode::repair) return synced;
     for (SegmentFile& file : all_files_) TRY_VOID(read_header_and_seal(files_, file, result_.stats.bytes_read));
     return {};
 }

@@ -9,7 +9,7 @@
 namespace raftd::wal {
 
 Result<void> sync_and_drop_cache(io::Files& files, const std::string& path) {
-    io::ScopedFile file(files, path, io::OpenMode::read_write);
+    io::ScopedFile file(files, path, io::OpenMode::read);
     if (!file) return io_error(path, "open", file.error());
     if (int err = files.sync(file.id()).error; err != 0) return io_error(path, "sync", err);
     if (int err = files.drop_cache(file.id()).error; err != 0) return io_error(path, "drop the page cache of", err);

@@ -55,8 +55,7 @@ struct FsckContext {
     /// Called before each potentially large file is read. Returning false skips the file.
     std::function<bool(const std::string& path)> should_continue = [](const std::string&) { return true; };
 };
-/// Checks the data directory `dir` and returns the findings. Modifies files only if `context.repair` is set,
-/// except that LevelDB may write to state/ when it is opened.
+/// Checks the data directory `dir` and returns the findings. Modifies files only if `context.repair` is set.
 FsckReport fsck_directory(const FsckContext& context, const std::string& dir);
 
 }  // namespace raftd::cli

@@ -243,8 +243,9 @@ void fsck_state(FsckRun& run) {
     if (run.context.store == nullptr) return;
     std::optional<std::string> reason;
     {
-        auto store = run.context.store->open();
-        if (!store && store.error().code != Errc::damaged)  // an error such as a full disk is not corruption
+        auto store = run.context.store->open_existing();
+        if (!store && store.error().code == Errc::not_found) return;
+        if (!store && store.error().code != Errc::damaged)  // an error such as a failed read is not corruption
             return void(run.add_finding(Severity::leftover, "state", "state",
                                         fmt::format("cannot be opened: {}; skipped", store.error().message)));
         if (!store) {

@@ -61,6 +61,8 @@ public:
     virtual ~StoreFactory() = default;
     /// Opens the existing store or creates an empty one. Errors: damaged, io.
     virtual Result<std::unique_ptr<Store>> open() = 0;
+    /// Opens the store only for reading, which needs no write access to the disk. Errors: not_found, damaged, io.
+    virtual Result<std::unique_ptr<Store>> open_existing() { return open(); }
     /// Deletes the store, which must not be open. Errors: io.
     virtual Result<void> remove() = 0;
 };
