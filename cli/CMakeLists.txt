@@ -72,6 +72,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         files/initial_members.cpp
         files/owner.cpp
         files/ports.cpp
+        files/processes.cpp
         files/staging_dir.cpp
         framework/aliases.cpp
         framework/command.cpp

@@ -22,7 +22,9 @@
 #include "daemon/node.h"
 #include "daemon/peers/handshake.h"
 #include "daemon/state/config_history.h"
+#include "io/asio/directory.h"
 #include "io/asio/file_watcher.h"
+#include "io/asio/files.h"
 #include "io/asio/listen_wait.h"
 #include "io/asio/log_file.h"
 #include "io/asio/loop.h"
@@ -45,7 +47,8 @@ struct Arguments {
 struct CrashContext {
     io::asio::LogFile* log = nullptr;
     daemon::Node* node = nullptr;
-    std::string member_dir, name;
+    std::shared_ptr<const io::asio::Directory> member_dir;
+    std::string name;
 } crash_context;
 
 int print_error(const std::string& message, const std::string& hint, ExitCode code) {
@@ -137,8 +140,8 @@ void write_black_box(std::string_view message) {
         if (const int null_fd = ::open("/dev/null", O_WRONLY | O_CLOEXEC); null_fd >= 0) ::dup2(null_fd, STDERR_FILENO);
     if (crash_context.node == nullptr) return;
     std::vector<std::byte> recording = crash_context.node->black_box();
-    std::string path = fmt::format("{}/blackbox-{}.bin", crash_context.member_dir, ::time(nullptr));
-    io::asio::write_file_best_effort(path, as_text(recording));
+    std::string path = fmt::format("{}/blackbox-{}.bin", crash_context.member_dir->path(), ::time(nullptr));
+    io::asio::write_file_best_effort(crash_context.member_dir->locate(path), as_text(recording));
     if (crash_context.log != nullptr) LogLine(*crash_context.log, LogLevel::error, "black_box_written")("path", path);
 }
 
@@ -155,10 +158,18 @@ void write_black_box(std::string_view message) {
     ::_exit(static_cast<int>(code));
 }
 
-io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::LoggingSettings& settings,
-                                     const std::string& dir) {
+/// Exits as in a crash. A graceful shutdown would need the directory, and would keep the ports from its successor.
+void exit_without_directory(const Error& cause) {
+    fatal(ExitCode::directory_in_use, cause.message,
+          substitute_member_name("if the data still exists, move it back or run raftctl start at its new location; if "
+                                 "only this member has lost its data, run: raftctl member replace NAME --local",
+                                 crash_context.name));
+}
+
+io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::LoggingSettings& settings) {
     io::asio::LogFileOptions options;
-    std::string default_path = dir + "/raftd.log";
+    options.member_dir = crash_context.member_dir;
+    std::string default_path = options.member_dir->path() + "/raftd.log";
     // When raftctl starts the member, standard error is already the log file and only needs rotation.
     options.redirect_stderr = arguments.log_file.empty() && io::asio::is_stderr_file(default_path);
     options.path = options.redirect_stderr ? default_path : arguments.log_file;
@@ -214,8 +225,13 @@ Result<Credentials> load_credentials(const conf::NodeSettings& settings) {
 class Process final : public io::Handler {
 public:
     Process(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log,
-            Credentials credentials)
-        : arguments_(arguments), loop_(loop), node_(node), log_(log), credentials_(std::move(credentials)) {}
+            io::asio::DirectoryWatch& watch, Credentials credentials)
+        : arguments_(arguments),
+          loop_(loop),
+          node_(node),
+          log_(log),
+          watch_(watch),
+          credentials_(std::move(credentials)) {}
     void handle(io::Event& event) override {
         if (std::holds_alternative<io::Reload>(event.payload)) reload();
         if (std::holds_alternative<io::Stop>(event.payload)) io::asio::notify_service_manager("STOPPING=1");
@@ -240,6 +256,7 @@ public:
 private:
     /// Reloads the settings and the certificates independently. Whichever is invalid keeps its old value.
     void reload() {
+        watch_.check();
         log_.reopen();
         const auto new_settings = conf::load_node_settings(arguments_.config);
         set_error(settings_error_, new_settings ? Error() : new_settings.error());
@@ -247,7 +264,7 @@ private:
         const auto renewed = credentials_.files.load_now([&] { return reload_certificates(reloaded.applied); });
         if (!renewed) set_error(certificate_error_, renewed.error());
         if (!new_settings && reloaded.applied.empty()) return;
-        auto options = log_options(arguments_, node_.settings().logging, crash_context.member_dir);
+        auto options = log_options(arguments_, node_.settings().logging);
         log_.configure(options.level, options.json, options.bytes_max);
         log_reloaded(reloaded);
         log_setting_warnings(node_.settings(), log_);
@@ -256,6 +273,7 @@ private:
     /// Reloads the certificates from the directory configured at startup, and extends `applied` if they have changed.
     /// Fails and keeps the current certificate if the other members would reject the new certificate.
     Result<void> reload_certificates(std::vector<std::string>& applied) {
+        watch_.check();
         TRY(keys, daemon::load_member_keys(node_.settings(), true));
         if (keys == nullptr) return {};
         const Result<io::asio::Validity> gateway = load_gateway_validity(node_.settings());
@@ -287,6 +305,7 @@ private:
     io::asio::Loop& loop_;
     daemon::Node& node_;
     io::asio::LogFile& log_;
+    io::asio::DirectoryWatch& watch_;  // settings and certificates are read by path
     Credentials credentials_;
     std::string settings_error_, certificate_error_;  // empty if the last reload succeeded
     Instant log_check_at_{};
@@ -303,7 +322,7 @@ std::string status_line(const daemon::Node& node) {
 }
 
 int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log,
-                      io::asio::DirectoryLock& lock, Credentials credentials) {
+                      io::asio::DirectoryWatch& watch, Credentials credentials) {
     const auto addresses = node.listen_addresses();
     if (!addresses) return report_failure(log, "start_failed", addresses.error());
     auto early_events = io::asio::wait_for_listen_addresses(loop, *addresses);
@@ -312,9 +331,8 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
         return 0;
     }
     if (auto started = node.start(); !started) return report_failure(log, "start_failed", started.error());
-    lock.keep();
     const bool supervised = io::asio::notify_service_manager(fmt::format("READY=1\nMAINPID={}", ::getpid()));
-    Process process(arguments, loop, node, log, std::move(credentials));
+    Process process(arguments, loop, node, log, watch, std::move(credentials));
     for (io::Event& event : *early_events) process.handle(event);
     if (!early_events->empty()) {
         process.end_turn(loop.world().clock.now());
@@ -362,45 +380,48 @@ void describe_certificate(const io::asio::TlsKeys& keys, daemon::NodeOptions& op
     options.certificates_warning_s = validity.warning_s;
 }
 
-int run(const Arguments& arguments) {
-    io::asio::configure_malloc();
-    auto settings = conf::load_node_settings(arguments.config);
-    if (!settings) return print_error(settings.error().message, settings.error().hint, ExitCode::usage);
-    std::error_code ignored;
-    crash_context.name = settings->name.empty() ? "NAME" : settings->name;
-    crash_context.member_dir = std::filesystem::absolute(arguments.config, ignored).parent_path().string();
+Result<std::shared_ptr<const io::asio::Directory>> open_data_dir(const std::string& path) {
+    auto directory = io::asio::Directory::open(path);
+    if (directory || directory.error().code != Errc::not_found) return directory;
+    return error(Errc::not_found, "data directory " + path + " does not exist",
+                 "check that its disk is mounted and that data_dir in raftd.toml is correct; if the data is lost, "
+                 "raftctl member replace NAME --local rebuilds the member from the others");
+}
 
-    io::asio::LogFile log(log_options(arguments, settings->logging, crash_context.member_dir));
-    if (int err = log.open_or_use_stderr(); err != 0)
-        return print_error(
-            fmt::format("cannot open the log file {}: {}", arguments.log_file, std::generic_category().message(err)),
-            {}, ExitCode::usage);
-    crash_context.log = &log;
-    set_check_hook(write_black_box);
-    set_fatal_hook(exit_on_fatal);
-    if (auto files = io::asio::raise_descriptor_limit(); !files)
-        return report_failure(log, "start_failed", files.error());
+snapshot::LevelDbFactory make_store_factory(const io::asio::Directory& data_dir) {
+    const std::string path = data_dir.path() + "/state";
+    const auto hold = [&data_dir, path] {
+        io::asio::FileTable table;
+        (void)io::asio::PosixFiles(table, nullptr, &data_dir).create_dir(path);  // LevelDB reports a failure
+        return io::asio::locate_directory(&data_dir, path).path_through_descriptor();
+    };
+    return {path, hold};
+}
 
-    auto lock = io::asio::DirectoryLock::acquire(settings->data_dir);
+int run_member(const Arguments& arguments, const conf::NodeSettings& settings, io::asio::LogFile& log) {
+    const io::asio::Directory& member_dir = *crash_context.member_dir;
+    const auto data_dir = open_data_dir(settings.data_dir);
+    if (!data_dir) return report_failure(log, "start_failed", data_dir.error());
+    const auto lock = io::asio::DirectoryLock::acquire(*data_dir);
     if (!lock) return report_failure(log, "start_failed", lock.error());
+    io::asio::DirectoryWatch watch({crash_context.member_dir, *data_dir}, exit_without_directory);
     // `raftctl init` or a restore may have been killed before it synced the names of these directories.
-    for (const std::string& directory : {settings->data_dir, crash_context.member_dir})
-        io::asio::sync_path_to(directory);
-    io::asio::PidFile pid_file(crash_context.member_dir + "/raftd.pid");
+    for (const std::string& directory : {settings.data_dir, member_dir.path()}) io::asio::sync_path_to(directory);
+    io::asio::PidFile pid_file(member_dir.locate(member_dir.path() + "/raftd.pid"));
 
     io::asio::LoopOptions options;
-    options.data_dir = settings->data_dir;
-    options.connections_max = settings->limits.connections_max + kOverflowConnections;
+    options.data_dir = *data_dir;
+    options.connections_max = settings.limits.connections_max + kOverflowConnections;
     options.signals = options.trims_heap = true;
-    auto credentials = load_credentials(*settings);
+    auto credentials = load_credentials(settings);
     if (!credentials) return report_failure(log, "start_failed", credentials.error());
     options.tls = credentials->keys;
     options.tls_mismatch_frame = daemon::encode_tls_mismatch(options.tls != nullptr);
-    snapshot::LevelDbFactory store(settings->data_dir + "/state");  // must outlive the loop's workers
+    snapshot::LevelDbFactory store = make_store_factory(**data_dir);  // must outlive the loop's workers
     io::asio::Loop loop(options, log);
 
     daemon::NodeOptions node_options;
-    node_options.settings = *settings;
+    node_options.settings = settings;
     if (auto read = read_cluster_file(arguments, log, node_options); !read)
         return report_failure(log, "start_failed", read.error());
     node_options.accepts_joins = arguments.accepts_joins;
@@ -411,10 +432,33 @@ int run(const Arguments& arguments) {
     auto node = daemon::Node::open(loop.world(), node_options);
     if (!node) return report_failure(log, "start_failed", node.error());
     crash_context.node = node->get();
-    log_setting_warnings(*settings, log);
-    int code = run_until_stopped(arguments, loop, **node, log, *lock, std::move(*credentials));
+    log_setting_warnings(settings, log);
+    int code = run_until_stopped(arguments, loop, **node, log, watch, std::move(*credentials));
     crash_context.node = nullptr;
     return code;
+}
+
+int run(const Arguments& arguments) {
+    io::asio::configure_malloc();
+    // The directory is opened first, so that the watch notices if the settings came from its replacement.
+    const auto member_dir = io::asio::Directory::open(conf::resolve_relative_to_file(arguments.config, "."));
+    const auto settings = conf::load_node_settings(arguments.config);
+    if (!settings) return print_error(settings.error().message, settings.error().hint, ExitCode::usage);
+    if (!member_dir) return print_error(member_dir.error().message, {}, ExitCode::usage);
+    crash_context.name = settings->name.empty() ? "NAME" : settings->name;
+    crash_context.member_dir = *member_dir;
+
+    io::asio::LogFile log(log_options(arguments, settings->logging));
+    if (int err = log.open_or_use_stderr(); err != 0)
+        return print_error(
+            fmt::format("cannot open the log file {}: {}", arguments.log_file, std::generic_category().message(err)),
+            {}, ExitCode::usage);
+    crash_context.log = &log;
+    set_check_hook(write_black_box);
+    set_fatal_hook(exit_on_fatal);
+    if (auto files = io::asio::raise_descriptor_limit(); !files)
+        return report_failure(log, "start_failed", files.error());
+    return run_member(arguments, *settings, log);
 }
 
 }  // namespace

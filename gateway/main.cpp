@@ -17,6 +17,7 @@
 #include "gateway/credential_reloader.h"
 #include "gateway/gateway.h"
 #include "gateway/member_files.h"
+#include "io/asio/directory.h"
 #include "io/asio/http_server.h"
 #include "io/asio/listen_wait.h"
 #include "io/asio/log_file.h"
@@ -29,7 +30,7 @@
 namespace raftd::gateway {
 namespace {
 
-constexpr Duration kDrainTimeout = seconds(1), kLockCheckInterval = milliseconds(100);
+constexpr Duration kDrainTimeout = seconds(1);
 
 int report_fatal(const Error& cause) {
     std::fprintf(stderr, "raftgate: %s\n", cause.message.c_str());
@@ -40,6 +41,7 @@ int report_fatal(const Error& cause) {
 struct Arguments {
     std::string config, cluster, endpoints, listen, credentials;
     std::string member_dir;            // the directory of the --config file
+    std::string data_dir;              // that member's data directory
     std::string member_name = "NAME";  // the member that --config describes
     std::string tls_dir;               // contains the gateway's certificate; empty without TLS
     AccessList access;                 // who may call the gateway with a certificate from another CA
@@ -58,9 +60,9 @@ struct Arguments {
 /// Completes `arguments` from the member's raftd.toml and from cluster.toml.
 Result<Arguments> apply_member_config(Arguments arguments) {
     TRY(settings, conf::load_node_settings(arguments.config));
-    std::error_code ignored;
-    const std::filesystem::path member_dir = std::filesystem::absolute(arguments.config, ignored).parent_path();
+    const std::filesystem::path member_dir = conf::resolve_relative_to_file(arguments.config, ".");
     arguments.member_dir = member_dir.string();
+    arguments.data_dir = settings.data_dir;
     arguments.member_name = settings.name;
     arguments.tls_dir = settings.tls.dir.empty() ? arguments.credentials : settings.tls.dir;
     TRY(access, conf::parse_access_list(settings.tls));
@@ -143,7 +145,7 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
         "A second SIGTERM makes it exit immediately.\n");
     parser.add_string("--config FILE", arguments.config,
                       "serve the member configured by this raftd.toml: listen on its `http` address,\nlog to "
-                      "its directory, and exit if that directory is removed");
+                      "its directory, and exit if that directory is deleted or moved");
     parser.add_string("--cluster PATH", arguments.cluster, "a cluster.toml file or its directory");
     parser.add_string("--endpoint ADDRESS", arguments.endpoints, "comma-separated client addresses of members");
     add_listener_options(parser, arguments);
@@ -408,14 +410,13 @@ void log_start(LogSink& log, const pb::GatewayInfo& self) {
              view::format_address(listener));
 }
 
-/// Serves requests until the gateway is stopped or its member's directory is removed.
+/// Serves requests until the gateway is stopped.
 void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, CredentialReloader& credentials,
-           CertificateReloader& certificate, const std::optional<GatewayLock>& lock) {
+           CertificateReloader& certificate) {
     io::Clock& clock = loop.world().clock;
     credentials.end_turn(clock.now());
     loop.turn(credentials, Instant{});  // starts connecting to the members
     bool is_listening = true;
-    Instant check_lock_at{};
     while (!gateway.is_stopped(clock.now())) {
         if (!http.has_events()) loop.turn(credentials, clock.now() + io::asio::kFilePollInterval);
         credentials.poll(clock.now());
@@ -426,10 +427,6 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, C
             loop.turn(credentials, Instant{});  // sends the output that end_turn() queued
         }
         if (gateway.is_cluster_replaced() && !gateway.is_stopping()) gateway.stop();
-        if (lock && clock.now() >= check_lock_at) {
-            check_lock_at = clock.now() + kLockCheckInterval;
-            if (lock->is_lost() && !gateway.is_stopping()) gateway.stop();
-        }
         if (gateway.is_stopping() && std::exchange(is_listening, false)) http.streams().stop_listening();
     }
     gateway.close_producers();
@@ -438,7 +435,37 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, C
         loop.turn(credentials, deadline);
 }
 
-int run(const Arguments& arguments) {
+using Directories = std::vector<std::shared_ptr<const io::asio::Directory>>;
+
+/// Opens the member's directory and, if it exists, its data directory. Returns none for a standalone gateway.
+Result<Directories> open_member_dirs(const Arguments& arguments) {
+    if (arguments.member_dir.empty()) return Directories();
+    TRY(member_dir, io::asio::Directory::open(arguments.member_dir));
+    Directories directories{member_dir};
+    if (const auto data_dir = io::asio::Directory::open(arguments.data_dir)) directories.push_back(*data_dir);
+    return directories;
+}
+
+io::asio::LogFileOptions gateway_log_options(const Arguments& arguments, const Directories& directories) {
+    io::asio::LogFileOptions options;
+    // A gateway that runs as its own user cannot write to the member's directory and logs to the journal.
+    options.redirect_stderr =
+        !arguments.logs_to_stderr && !directories.empty() && ::access(arguments.member_dir.c_str(), W_OK) == 0;
+    if (!options.redirect_stderr) return options;
+    options.path = arguments.member_dir + "/raftgate.log";
+    options.member_dir = directories.front();
+    return options;
+}
+
+/// Exits without draining, as the member does, so that the ports are free for a successor.
+void exit_without_directory(LogSink& log, const Error& cause) {
+    const int code = static_cast<int>(view::to_exit_code(cause.code));
+    LogLine(log, LogLevel::error, "fatal")("message", cause.message)(
+        "hint", "raftctl start starts the gateway together with its member")("exit", code);
+    ::_exit(code);
+}
+
+int run(const Arguments& arguments, const Directories& directories) {
     io::asio::configure_malloc();
     const bool requires_auth = !arguments.tls_dir.empty();
     KeySource source = make_key_source(arguments);
@@ -449,20 +476,16 @@ int run(const Arguments& arguments) {
     const auto addresses = listen_addresses(arguments, options->settings);
     if (!addresses) return report_fatal(addresses.error());
     if (auto files = io::asio::raise_descriptor_limit(); !files) return report_fatal(files.error());
-    io::asio::LogFileOptions log_options;
-    // A gateway that runs as its own user cannot write to the member's directory and logs to the journal.
-    log_options.redirect_stderr =
-        !arguments.logs_to_stderr && !arguments.member_dir.empty() && ::access(arguments.member_dir.c_str(), W_OK) == 0;
-    if (log_options.redirect_stderr) log_options.path = arguments.member_dir + "/raftgate.log";
+    const io::asio::LogFileOptions log_options = gateway_log_options(arguments, directories);
     io::asio::LogFile log(log_options);
     if (const int error_number = log.open_or_use_stderr(); error_number != 0)
         return report_fatal(error(Errc::io, fmt::format("cannot open {}: {}", log_options.path,
                                                         std::generic_category().message(error_number))));
-    std::optional<GatewayLock> lock;
-    if (!arguments.member_dir.empty()) {
-        auto acquired = GatewayLock::acquire(arguments.member_dir);
-        if (!acquired) return report_fatal(acquired.error());
-        lock.emplace(std::move(*acquired));
+    std::optional<io::asio::DirectoryWatch> watch;
+    if (!directories.empty()) {
+        if (auto locked = io::asio::lock_for_gateway(*directories.front()); !locked)
+            return report_fatal(locked.error());
+        watch.emplace(directories, [&log](const Error& cause) { exit_without_directory(log, cause); });
     }
     io::asio::LoopOptions loop_options;
     loop_options.signals = loop_options.trims_heap = true;
@@ -486,7 +509,7 @@ int run(const Arguments& arguments) {
         "raftctl tls gateway " + arguments.member_name + (arguments.config.empty() ? " --host HOST" : ""));
     log_start(log, *options->self);
     io::asio::notify_service_manager("READY=1");
-    serve(loop, http, gateway, credentials, certificate, lock);
+    serve(loop, http, gateway, credentials, certificate);
     if (gateway.failure()) return report_fatal(*gateway.failure());
     if (gateway.is_cluster_replaced()) {
         LogLine(log, LogLevel::error, "cluster_replaced")("message",
@@ -510,5 +533,6 @@ int main(int count, char** args) {
         const auto shared = gateway::share_files(arguments->config);
         return shared ? 0 : gateway::report_fatal(shared.error());
     }
-    return gateway::run(*arguments);
+    const auto directories = gateway::open_member_dirs(*arguments);
+    return directories ? gateway::run(*arguments, *directories) : gateway::report_fatal(directories.error());
 }

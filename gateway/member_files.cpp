@@ -1,10 +1,6 @@
 #include "gateway/member_files.h"
 
-#include <fcntl.h>
-#include <poll.h>
-#include <sys/file.h>
 #include <sys/stat.h>
-#include <unistd.h>
 
 #include <cerrno>
 #include <filesystem>
@@ -25,11 +21,6 @@ bool change_mode(const fs::path& path, mode_t removed, mode_t added) {
     return before == after || ::chmod(path.c_str(), after) == 0;
 }
 
-void create_if_missing(const fs::path& path) {
-    const int file = ::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    if (file >= 0) ::close(file);
-}
-
 }  // namespace
 
 Result<void> share_files(const std::string& config) {
@@ -45,10 +36,10 @@ Result<void> share_files(const std::string& config) {
             return os_error(Errc::denied, fmt::format("cannot protect {} from the gateway", secret.string()), errno,
                             "chmod go= " + secret.string());
     // raftctl keeps the mode of a file that it replaces, so the gateway can also read later versions.
-    create_if_missing(member / "LOCK");
     for (const fs::path& directory : {cluster, cluster / "tls", member, tls}) change_mode(directory, S_IWGRP, S_IXGRP);
+    change_mode(member, 0, S_IRGRP);  // the gateway locks the directory
     for (const fs::path& file :
-         {fs::path(config), cluster_file, member / "LOCK", member / "gateway.toml", tls / "gate.pem", tls / "gate.key",
+         {fs::path(config), cluster_file, member / "gateway.toml", tls / "gate.pem", tls / "gate.key",
           tls / "members-ca.pem", tls / "clients-ca.pem", tls / "tls.crt", tls / "tls.key", tls / "ca.crt"})
         change_mode(file, S_IWGRP, S_IRGRP);
     return {};
@@ -62,34 +53,6 @@ std::string load_signing_secret(const std::string& key_file, const std::string& 
             "message", fmt::format("{} has no signing secret, so callers can forge producer keys", key_file))(
             "hint", reissue_command);
     return secret;
-}
-
-Result<GatewayLock> GatewayLock::acquire(const std::string& directory) {
-    constexpr int kAttempts = 100, kRetryMs = 10;
-    const std::string path = directory + "/LOCK";
-    constexpr int kFlags = O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK;
-    int file = ::open(path.c_str(), O_RDWR | O_CREAT | kFlags, 0600);  // NFS locks only writable files
-    if (file < 0) file = ::open(path.c_str(), O_RDONLY | kFlags);
-    struct stat status {};
-    if (file < 0 || ::fstat(file, &status) != 0) return os_error(Errc::io, "cannot open " + path, errno);
-    // raftctl holds the lock for a moment when it checks for a gateway, and so does a gateway that is
-    // exiting.
-    for (int attempt = 1; ::flock(file, LOCK_EX | LOCK_NB) != 0; ++attempt) {
-        const int failure = errno;
-        if (failure == EWOULDBLOCK && attempt < kAttempts) {
-            ::poll(nullptr, 0, kRetryMs);
-            continue;
-        }
-        ::close(file);
-        if (failure != EWOULDBLOCK) return os_error(Errc::io, "cannot lock " + path, failure);
-        return error(Errc::conflict, "another raftgate is already running for " + directory, "raftctl stop");
-    }
-    return GatewayLock(path, status.st_ino);
-}
-
-bool GatewayLock::is_lost() const {
-    struct stat status {};
-    return ::stat(path_.c_str(), &status) != 0 || status.st_ino != inode_;
 }
 
 }  // namespace raftd::gateway

@@ -19,11 +19,11 @@ constexpr AlarmInfo kAlarms[] = {
      "not enough disk space on"},
     {AlarmKind::disk_stalled, "has a stalled disk", "run raftctl doctor on that machine to test the disk",
      "disk writes are stalled on"},
-    {AlarmKind::log_removed, "is running but cannot write: its data directory was removed",
-     "if the directory was only moved, move it back; otherwise rebuild the member with raftctl member "
+    {AlarmKind::log_removed, "is running but cannot write: its log was removed",
+     "rebuild the member with raftctl member "
      "replace NAME --local. If all members are affected, first copy the log while they are still running: "
      "raftctl tail -n all --stale",
-     "the data directory is missing on"},
+     "the log is missing on"},
     {AlarmKind::corrupt, "has a corrupt file",
      "the member repairs the file automatically from the other members; if the alarm persists, see raftctl "
      "logs NAME",

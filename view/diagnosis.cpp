@@ -374,15 +374,6 @@ private:
         if (info->kind == AlarmKind::disk_stalled && member.status->unsynced_ms() != 0)
             detail =
                 fmt::format(" (a write has been waiting {} for fsync)", format_millis(member.status->unsynced_ms()));
-        const auto processes = processes_.find(member.name);
-        if (info->kind == AlarmKind::log_removed && processes != processes_.end() && processes->second.has_data)
-            return add(
-                with_restart_hint({cause,
-                                   member.name,
-                                   fmt::format("{} is running but cannot write: its directory was moved", member.name),
-                                   {},
-                                   blocks},
-                                  {member.name}));
         // The leader raises clock_skew on behalf of the affected member.
         const std::string subject = info->kind == AlarmKind::clock_skew ? parse_alarm_member(alarm) : "";
         if (!subject.empty())
@@ -445,7 +436,8 @@ private:
             return down;
         }
         if (process.is_running) return diagnose_running_member(member, process);
-        if (!process.has_data) {
+        // If the member stopped because its data was moved, only its own message says where the data is.
+        if (!process.has_data && !process.exit_reason.is_fatal) {
             const Finding lost{"member_down", name,
                                fmt::format("{} has lost its data: {} is empty", name, process.data_dir),
                                "raftctl member replace " + name + " --local"};

@@ -21,8 +21,9 @@ struct Finding {
 
 /// The reason why a daemon exited, taken from its log file.
 struct ExitReason {
-    std::string message;  // empty if the daemon is running, was stopped on request, or logged no reason
-    std::string hint;     // the hint that the daemon logged, if any
+    std::string message;    // empty if the daemon is running, was stopped on request, or logged no reason
+    std::string hint;       // the hint that the daemon logged, if any
+    bool is_fatal = false;  // the daemon stopped itself, as opposed to refusing to start
 };
 /// Information about an unresponsive member that is gathered from the local machine.
 struct LocalProcessInfo {

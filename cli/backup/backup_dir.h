@@ -13,6 +13,7 @@
 #include <utility>
 #include <vector>
 
+#include "cli/files/directories.h"
 #include "client/backup_fetcher.h"
 #include "snapshot/backup/backup_reader.h"
 
@@ -43,12 +44,13 @@ public:
     /// without a lock if LOCK cannot be opened or locked, as in a copy on read-only media. Errors: conflict if
     /// another process holds the lock; denied; io.
     static Result<BackupDirLock> acquire(const std::string& dir, Mode mode);
-    BackupDirLock(BackupDirLock&& other) noexcept : fd_(std::exchange(other.fd_, -1)) {}
+    BackupDirLock(BackupDirLock&& other) noexcept : dir_(std::move(other.dir_)), fd_(std::exchange(other.fd_, -1)) {}
     BackupDirLock& operator=(BackupDirLock&&) = delete;
     ~BackupDirLock();
 
 private:
-    explicit BackupDirLock(int fd) : fd_(fd) {}
+    BackupDirLock(HeldDirectory dir, int fd) : dir_(std::move(dir)), fd_(fd) {}
+    HeldDirectory dir_;
     int fd_;
 };
 

@@ -138,16 +138,6 @@ Result<void> provide_gateway_certificate(const Context& context, const LocatedCl
     return {};
 }
 
-/// Waits for a gateway whose directory was removed and created again. Such a gateway has lost its lock and
-/// pid file, so raftctl cannot stop it, but it exits within two seconds.
-void wait_for_orphan(const LocalMember& gateway) {
-    if (probe_listen_errno(gateway.spec.http) != EADDRINUSE) return;
-    const pid_t pid = find_listener(list_processes(), gateway.spec.http);
-    if (pid == 0 || process_config_file(pid) != gateway.config_file()) return;
-    for (const Deadline deadline(kGatewayStartTimeout); deadline.wait_to_poll(kGatewayPollInterval);)
-        if (probe_listen_errno(gateway.spec.http) != EADDRINUSE) return;
-}
-
 /// Prepares for a new gateway process and returns its command line.
 Result<std::vector<std::string>> prepare_gateway(const Context& context, const LocatedCluster& cluster,
                                                  const LocalMember& member) {
@@ -160,7 +150,7 @@ Result<std::vector<std::string>> prepare_gateway(const Context& context, const L
     }
     TRY_VOID(provide_gateway_certificate(context, cluster, member));
     TRY_VOID(stop_members(context, {gateway}));
-    wait_for_orphan(gateway);
+    wait_for_orphans(cluster.dir);
     return std::vector<std::string>{program, "--config", gateway.config_file()};
 }
 

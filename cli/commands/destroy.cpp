@@ -125,7 +125,7 @@ void remove_data_subdirs(const fs::path& data_dir) {
 
 void remove_data(const std::string& data_dir) {
     remove_data_subdirs(data_dir);
-    for (const char* name : {"boots", "boots.tmp", "erased", "erased.tmp", "admin.sock", "identity.toml", "LOCK"})
+    for (const char* name : {"boots", "boots.tmp", "erased", "erased.tmp", "admin.sock", "identity.toml"})
         remove_file(fs::path(data_dir) / name);
 }
 
@@ -136,7 +136,7 @@ void remove_member(const LocalMember& member, bool with_data, OptionalLock& lock
     std::error_code ec;
     if (const fs::path link = fs::path(member.dir) / "data"; fs::is_symlink(link, ec)) remove_file(link);
     for (const char* name : {"raftd.toml", "raftd.log", "raftd.log.1", "raftd.pid", "raftgate.log", "raftgate.log.1",
-                             "raftgate.pid", "gateway.toml", "LOCK"})
+                             "raftgate.pid", "gateway.toml"})
         remove_file(fs::path(member.dir) / name);
     remove_file(member.dir);
 }
@@ -176,6 +176,7 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
     if (auto exit = confirm(context, cluster, confirm_options, describe_destroy_loss(cluster, members, former),
                             cluster.spec->name))
         return *exit;
+    TRY_VOID(check_held_directories(cluster.dir));  // the prompt may have been open for a long time
     for (const LocalMember& member : members) print_disable_unit_hint(context, member);
     TRY(locks, lock_members(members));
     TRY_VOID(stop_gateways(context, members));

@@ -43,8 +43,8 @@ Result<std::string> check_live(const LocalMember& member) {
         if (reply.reason != Reason::connection_refused && has_admin_socket(member))
             return probe_failure(fmt::format("{} is not responding: {}", name, reply.failure));
     }
-    const pid_t pid = pid_from_pid_file(member);
-    if (pid != 0 && is_paused(pid)) return probe_failure(name + " is paused");
+    const pid_t pid = running_pid(member);
+    if (pid > 0 && is_paused(pid)) return probe_failure(name + " is paused");
     if (pid == 0 && !is_supervised(member.dir)) return probe_failure(name + " is not running");
     return name + " is starting or stopping";
 }

@@ -99,6 +99,7 @@ Result<LocalMember> select_stopped_member(const LocatedCluster& cluster, const s
     TRY_VOID(check_member_dirs(cluster, names));
     TRY(members, local_members(cluster, names));
     TRY_VOID(check_accessible(members));
+    wait_for_orphans(cluster.dir);
     const std::string first = members.front().spec.name;
     std::erase_if(members, [](const LocalMember& member) { return running_pid(member) != 0; });
     if (members.empty()) return error(Errc::conflict, first + " is already running", "raftctl stop " + first);

@@ -16,6 +16,7 @@
 #include "cli/backup/s3_bucket.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/observe.h"
+#include "cli/files/directories.h"
 #include "cli/files/directory_builder.h"
 #include "cli/files/disk_probe.h"
 #include "cli/files/files.h"
@@ -625,10 +626,10 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     if (!lock && !retention.incomplete_topics.empty())
         if (auto exit = confirm(context, LocatedCluster{}, {options.yes}, "restore these topics without such records"))
             return *exit;
-    bool has_staging_dir = false;
-    cluster.on_staging_created = [&has_staging_dir] { has_staging_dir = true; };
+    std::optional<Result<HeldDirectory>> staging;  // another restore may create the directory again if it is deleted
+    cluster.on_staging_created = [&] { staging.emplace(hold_directory(staging_dir_path(cluster.dir))); };
     auto genesis = create_restored_cluster(files, source, cluster);
-    if (!genesis && has_staging_dir) remove_tree(staging_dir_path(cluster.dir));
+    if (!genesis && staging) remove_tree(staging_dir_path(cluster.dir));
     if (!genesis) return genesis.error();
     if (!options.config.empty() && cluster.cluster_toml.empty())
         print_note(context, fmt::format("renumbered the members in {}/cluster.toml to avoid previously used IDs: {}",

@@ -80,6 +80,7 @@ Result<StartPlan> make_start_plan(const Context& context, const StartOptions& op
     TRY(members, local_members(plan.cluster, options.nodes));
     TRY_VOID(check_accessible(members));
     if (options.nodes.empty()) warn_of_missing_dirs(context, plan.cluster);
+    wait_for_orphans(plan.cluster.dir);
     for (LocalMember& member : members) {
         pid_t pid = running_pid(member);
         if (pid != 0)

@@ -21,6 +21,7 @@ namespace {
 constexpr Duration kLockPollInterval = milliseconds(50);
 
 std::vector<ino_t> locked_dir_inodes;  // directories that this process has locked
+std::vector<std::weak_ptr<const io::asio::Directory>> held_directories;
 
 Error directory_error(const char* verb, const fs::path& path) {
     const int err = errno;
@@ -34,7 +35,31 @@ struct stat stat_fd(int fd) {
     return st;
 }
 
+/// Returns the absolute path without `.`, `..` and a trailing slash, unless a symbolic link gives `..` another meaning.
+std::string absolute_spelling(const fs::path& path) {
+    std::error_code ec;
+    const fs::path absolute = fs::absolute(path, ec), normal = (absolute / "").lexically_normal().parent_path();
+    return fs::exists(absolute, ec) && !fs::equivalent(absolute, normal, ec) ? absolute : normal;
+}
+
 }  // namespace
+
+Result<HeldDirectory> hold_directory(const fs::path& dir) {
+    const ScopedImpersonation as_owner(dir);
+    TRY(held, io::asio::Directory::open(absolute_spelling(dir)));
+    std::erase_if(held_directories, [](const auto& other) { return other.expired(); });
+    held_directories.push_back(held);
+    return held;
+}
+
+Result<void> check_held_directories(const fs::path& path) {
+    const std::string spelling = absolute_spelling(path);
+    for (const auto& entry : held_directories) {
+        const HeldDirectory held = entry.lock();
+        if (held != nullptr && (spelling == held->path() || held->contains(spelling))) TRY_VOID(held->check_in_place());
+    }
+    return {};
+}
 
 Result<PinnedDirectory> PinnedDirectory::open(const fs::path& parent, const char* name, bool create) {
     const fs::path path = parent / name;
@@ -81,16 +106,17 @@ PinnedDirectory::~PinnedDirectory() {
 }
 
 Result<ClusterDirLock> ClusterDirLock::acquire(const fs::path& dir, Duration timeout) {
+    TRY(held, hold_directory(dir));
     int fd = -1;
     {
         const ScopedImpersonation as_owner(dir);
-        fd = ::open(dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+        fd = held->open_for_reading();
     }
     if (fd < 0) return directory_error("open", dir);
     const ino_t inode = stat_fd(fd).st_ino;
     if (std::ranges::find(locked_dir_inodes, inode) != locked_dir_inodes.end()) {
         ::close(fd);
-        return ClusterDirLock(-1);
+        return ClusterDirLock(held, -1);
     }
     Deadline deadline(timeout);
     // If the file system cannot lock directories (NFS), concurrent commands proceed unprotected.
@@ -106,7 +132,9 @@ Result<ClusterDirLock> ClusterDirLock::acquire(const fs::path& dir, Duration tim
                      "try again after that process has finished");
     }
     locked_dir_inodes.push_back(inode);
-    return ClusterDirLock(fd);
+    ClusterDirLock lock(held, fd);
+    TRY_VOID(held->check_in_place());
+    return lock;
 }
 
 ClusterDirLock::~ClusterDirLock() {

@@ -9,6 +9,7 @@
 #include <cstring>
 
 #include "base/format.h"
+#include "cli/files/directories.h"
 #include "cli/framework/command.h"
 #include "io/asio/posix.h"
 #include "snapshot/file_names.h"
@@ -69,6 +70,10 @@ void copy_owner_and_mode(int fd, const struct stat& old_stat, mode_t mode_max) {
 }  // namespace
 
 io::FileId OwnerFiles::open(std::string_view path, io::OpenMode mode, int& error) {
+    if (mode != io::OpenMode::read && !check_held_directories(path)) {
+        error = ESTALE;
+        return io::kNoFile;
+    }
     const ScopedImpersonation as_owner(absolute_parent(path));
     return PosixFiles::open(path, mode, error);
 }
@@ -77,18 +82,22 @@ io::FileResult OwnerFiles::sync_dir(std::string_view path) {
     return PosixFiles::sync_dir(path);
 }
 io::FileResult OwnerFiles::rename(std::string_view from, std::string_view to) {
+    if (!check_held_directories(from) || !check_held_directories(to)) return {ESTALE};
     const ScopedImpersonation as_owner(absolute_parent(to));
     return PosixFiles::rename(from, to);
 }
 io::FileResult OwnerFiles::rename_no_replace(std::string_view from, std::string_view to) {
+    if (!check_held_directories(from) || !check_held_directories(to)) return {ESTALE};
     const ScopedImpersonation as_owner(absolute_parent(to));
     return PosixFiles::rename_no_replace(from, to);
 }
 io::FileResult OwnerFiles::remove(std::string_view path) {
+    if (!check_held_directories(path)) return {ESTALE};
     const ScopedImpersonation as_owner(absolute_parent(path));
     return PosixFiles::remove(path);
 }
 io::FileResult OwnerFiles::create_dir(std::string_view path) {
+    if (!check_held_directories(path)) return {ESTALE};
     const ScopedImpersonation as_owner(absolute_parent(path));
     return PosixFiles::create_dir(path);
 }
@@ -146,6 +155,7 @@ Result<fs::path> resolve_output_file(const fs::path& path) {
 }
 
 Result<AtomicFileWriter> AtomicFileWriter::open(const fs::path& path) {
+    TRY_VOID(check_held_directories(path));
     TRY(file, resolve_output_file(path));
     std::string temp_path = file.string() + ".tmp-XXXXXX";  // unique, so concurrent writers do not collide
     struct stat old_stat {};
@@ -192,6 +202,7 @@ Result<void> replace_file(const fs::path& path, std::string_view content) {
 }
 
 Result<int> open_for_writing(const fs::path& path, WriteMode mode) {
+    TRY_VOID(check_held_directories(path));
     const ScopedImpersonation as_owner(absolute_parent(path));
     const int flags = O_WRONLY | O_CREAT | (mode == WriteMode::append ? O_APPEND : 0);
     int err = 0;
@@ -205,6 +216,7 @@ Result<int> open_for_writing(const fs::path& path, WriteMode mode) {
 }
 
 Result<void> set_symlink(const fs::path& path, const fs::path& target) {
+    TRY_VOID(check_held_directories(path));
     const ScopedImpersonation as_owner(absolute_parent(path));
     std::error_code ec;
     if (fs::read_symlink(path, ec) == target) return {};
@@ -214,12 +226,14 @@ Result<void> set_symlink(const fs::path& path, const fs::path& target) {
 }
 
 void remove_file(const fs::path& path) {
+    if (!check_held_directories(path)) return;
     const ScopedImpersonation as_owner(absolute_parent(path));
     std::error_code ignored;
     fs::remove(path, ignored);
 }
 
 void remove_tree(const fs::path& path) {
+    if (!check_held_directories(path)) return;
     const ScopedImpersonation as_owner(absolute_parent(path));
     std::error_code ignored;
     fs::remove_all(path, ignored);
@@ -235,9 +249,8 @@ std::string resolve_data_dir(const std::string& path) {
 
 Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir) {
     const ScopedImpersonation as_owner{fs::path(data_dir)};
-    TRY(lock, io::asio::DirectoryLock::acquire(data_dir));
-    lock.keep();  // otherwise LOCK would be removed later, after the impersonation has ended
-    return lock;
+    TRY(held, hold_directory(data_dir));
+    return io::asio::DirectoryLock::acquire(held);
 }
 
 /// Returns true if a member needs the entry `path`, which is `depth` levels below the entries of its data directory.

@@ -1,6 +1,7 @@
 // File operations for raftctl, which makes all file system changes through these functions. When run as root,
 // they use the permissions of the directory's owner (owner.h). They never write through a symlink that
-// another user may have planted. All calls block.
+// another user may have planted, and never into the replacement of a held directory (directories.h).
+// All calls block.
 #pragma once
 
 #include <filesystem>
@@ -9,13 +10,14 @@
 
 #include "base/result.h"
 #include "cli/files/owner.h"
+#include "io/asio/directory.h"
 #include "io/asio/files.h"
 #include "io/asio/process.h"
 
 namespace raftd::cli {
 
 /// Blocking file access that, when run as root, impersonates the directory's owner for each operation on a
-/// path.
+/// path. A change fails with ESTALE if check_held_directories() does.
 class OwnerFiles : public io::asio::PosixFiles {
 public:
     using PosixFiles::PosixFiles;
@@ -91,13 +93,12 @@ void remove_tree(const std::filesystem::path& path);
 /// raftd.toml and data/, but no identity.toml), returns `path`/data. Otherwise, returns `path` without
 /// trailing slashes.
 std::string resolve_data_dir(const std::string& path);
-/// Takes the exclusive lock on `data_dir`/LOCK that a running daemon holds, and fails if another process has
-/// it. When run as root, creates the file as the directory's owner. The LOCK file remains after the lock is
-/// released.
+/// Takes the exclusive lock on `data_dir` that a running daemon holds. Needs no write access. Errors: conflict if
+/// another process has the lock; not_found; denied; io.
 Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir);
 /// Checks that `data_dir` is a readable data directory and returns an exclusive lock on it, which fails while
 /// the daemon is running. Errors: conflict (with `running_hint`) if another process holds the lock; not_found
-/// if it is not a data directory (no LOCK file is created then); denied if a file is unreadable; any error of
+/// if it is not a data directory; denied if a file is unreadable; any error of
 /// acquire_dir_lock().
 Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir, const char* running_hint);
 

@@ -127,20 +127,9 @@ std::string lookup_error(const std::string& address, Duration timeout) {
     return resolution.addresses.empty() ? resolution.error : std::string();
 }
 
-std::vector<pid_t> list_processes() {
-    std::vector<pid_t> processes;
-    std::error_code ec;
-    for (const auto& entry : fs::directory_iterator("/proc", ec)) {
-        const std::string name = entry.path().filename();
-        pid_t pid = 0;
-        const auto [end, parse_ec] = std::from_chars(name.data(), name.data() + name.size(), pid);
-        if (parse_ec == std::errc{} && end == name.data() + name.size()) processes.push_back(pid);
-    }
-    return processes;
-}
-
 PortAllocator::PortAllocator(std::string host, fs::path directory, ClusterId replaced_cluster)
     : host_(std::move(host)) {
+    wait_for_orphans(directory);  // a cluster that starts over gets its previous ports
     std::error_code ec;
     while (!fs::exists(directory, ec) && directory.has_relative_path()) directory = directory.parent_path();
     reserve_cluster(directory, replaced_cluster);

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "base/result.h"
+#include "cli/files/processes.h"
 #include "io/asio/sockets.h"
 #include "raftd/types.h"
 
@@ -33,8 +34,6 @@ std::vector<std::string> listening_addresses(pid_t pid);
 /// Returns why the host name of `address` does not resolve, or an empty string if it does. Blocks for up to
 /// `timeout`.
 std::string lookup_error(const std::string& address, Duration timeout);
-/// Returns the IDs of all processes that are visible in /proc.
-std::vector<pid_t> list_processes();
 
 /// Chooses ports for new members. Skips ports that are in use, that it has already returned, or that a
 /// neighboring cluster needs, even if that cluster is stopped.

@@ -17,8 +17,8 @@ namespace {
 constexpr uint64_t kSmallFileBytesMax = 16u << 20;
 
 /// The only entries that belong in a data directory.
-constexpr std::string_view kDataDirEntries[] = {"LOCK", "identity.toml", "boots",      "snapshot",
-                                                "wal",  "state",         "admin.sock", "erased"};
+constexpr std::string_view kDataDirEntries[] = {"identity.toml", "boots",      "snapshot", "wal",
+                                                "state",         "admin.sock", "erased"};
 
 /// Reads and parses a required file. On failure, adds a finding and returns std::nullopt.
 template <class T>

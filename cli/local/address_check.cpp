@@ -39,7 +39,7 @@ std::optional<AddressProblem> check_listen_address(const conf::ClusterSpec& spec
     const auto local_address = std::ranges::find_if(resolution.addresses, io::asio::is_own_address);
 
     // A running daemon keeps the address that it bound, whatever the name resolves to now.
-    const pid_t pid = pid_from_pid_file(member);
+    const pid_t pid = running_pid(member);
     auto bound = pid > 0 ? bound_address(pid, text) : std::nullopt;
     if (!bound && local_address != resolution.addresses.end()) bound = *local_address;
     if (bound && io::asio::is_loopback_alias(address, *bound))

@@ -1,9 +1,5 @@
 #include "cli/local/local_member.h"
 
-#include <fcntl.h>
-#include <signal.h>
-#include <sys/file.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -19,6 +15,7 @@
 #include "cli/files/owner.h"
 #include "conf/load.h"
 #include "conf/units.h"
+#include "io/asio/directory.h"
 #include "snapshot/datadir/identity.h"
 
 namespace raftd::cli {
@@ -26,16 +23,6 @@ namespace fs = std::filesystem;
 namespace {
 
 constexpr std::streamsize kIdentityBytesMax = 64 << 10;  // a valid file has a few hundred bytes
-
-bool has_file_open(pid_t pid, const struct stat& target) {
-    std::error_code ec;
-    for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec)) {
-        struct stat st {};
-        if (::stat(entry.path().c_str(), &st) == 0 && st.st_ino == target.st_ino && st.st_dev == target.st_dev)
-            return true;
-    }
-    return false;
-}
 
 bool uses_config_file(pid_t pid, const std::string& config_file) {
     std::error_code ec;
@@ -48,21 +35,6 @@ bool is_run_by_user(pid_t pid, uid_t user) {
     for (std::string line; std::getline(file, line);)
         if (line.starts_with("Uid:")) return std::strtoul(line.c_str() + 4, nullptr, 10) == user;
     return false;
-}
-
-/// Returns the processes that hold a write lock on the inode of `file`. Lines in /proc/locks look like this:
-/// `1: FLOCK  ADVISORY  WRITE 4101 fe:01:1311 0 EOF`.
-std::vector<pid_t> list_lock_holders(const struct stat& file) {
-    std::vector<pid_t> holders;
-    std::ifstream locks("/proc/locks");
-    for (std::string line; std::getline(locks, line);) {
-        std::istringstream fields(line);
-        std::string number, kind, advisory, access, pid_text, where;
-        fields >> number >> kind >> advisory >> access >> pid_text >> where;
-        if (access != "WRITE" || !where.ends_with(":" + std::to_string(file.st_ino))) continue;
-        holders.push_back(static_cast<pid_t>(std::atoi(pid_text.c_str())));
-    }
-    return holders;
 }
 
 /// Opens `path` only if it is a regular file. Another user could substitute a FIFO, which would block
@@ -79,38 +51,29 @@ pid_t read_pid_file(const std::string& pid_file) {
     return file ? pid : 0;
 }
 
-bool is_locked(const std::string& path) {
-    int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
-    if (file < 0) return false;
-    bool locked = ::flock(file, LOCK_SH | LOCK_NB) != 0 && errno == EWOULDBLOCK;
-    ::close(file);
-    return locked;
+/// Returns true if `pid` is the member's program and was started for the member's directory. Unlike raftd.toml, that
+/// directory cannot be a hard link in a copy of the cluster.
+bool was_started_for(pid_t pid, const LocalMember& member) {
+    std::error_code ignored;
+    return pid > 0 && process_name(pid) == member.program &&
+           fs::equivalent(fs::path(process_config_file(pid)).parent_path(), member.dir, ignored);
 }
 
-/// Returns the process that has locked `path`, 0 if the file is not locked, or -1 if the holder is not
-/// visible.
-pid_t find_lock_holder(const std::string& path, pid_t recorded_pid) {
-    struct stat file {};
-    if (::stat(path.c_str(), &file) != 0) return 0;
-    for (pid_t holder : list_lock_holders(file))
-        if (holder > 0 && has_file_open(holder, file)) return holder;
-    // /proc/locks omits holders in other PID namespaces, so test the lock itself.
-    if (!is_locked(path)) return 0;
-    return recorded_pid > 0 && has_file_open(recorded_pid, file) ? recorded_pid : -1;
+/// Returns the result of running_pid() without checking the user.
+pid_t find_process(const LocalMember& member) {
+    const pid_t recorded = read_pid_file(member.pid_file());
+    const pid_t holder = member.program == "raftgate" ? io::asio::find_gateway(member.dir)
+                                                      : io::asio::DirectoryLock::find_holder(member.data_dir, recorded);
+    // A process that is starting has no lock yet, and one whose data directory has left its path locks another one.
+    if (holder <= 0) return was_started_for(recorded, member) ? recorded : holder;
+    // The lock may belong to a command such as fsck, which must not be stopped in the member's place.
+    const bool is_program = process_name(holder).starts_with(member.program) || !process_config_file(holder).empty();
+    return is_program ? holder : 0;
 }
 
 std::string configured_data_dir(const LocalMember& member) {
     auto settings = conf::load_node_settings(member.config_file());
     return settings ? settings->data_dir : member.dir + "/data";
-}
-
-/// Returns the state letter from proc(5), such as R, S, T or Z, or '\0' if it is unknown.
-char process_state(pid_t pid) {
-    std::ifstream stat("/proc/" + std::to_string(pid) + "/stat");
-    std::string line;
-    std::getline(stat, line);
-    const size_t name_end = line.rfind(") ");
-    return name_end == std::string::npos || name_end + 2 >= line.size() ? '\0' : line[name_end + 2];
 }
 
 /// Rejects a path to another user's directory. Following it would let a member's owner trick root into
@@ -252,31 +215,21 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
 
 Result<void> check_accessible(const std::vector<LocalMember>& members) {
     for (const LocalMember& member : members)
-        if (::eaccess(member.data_dir.c_str(), X_OK) != 0 && errno == EACCES)
+        if (::eaccess(member.data_dir.c_str(), R_OK | X_OK) != 0 && errno == EACCES)
             return os_error(Errc::denied, "cannot access " + member.data_dir, EACCES,
                             fmt::format("run the command as the owner of {} or as root", member.dir));
     return {};
 }
 
 pid_t running_pid(const LocalMember& member) {
-    pid_t recorded_pid = read_pid_file(member.pid_file());
-    pid_t pid = find_lock_holder(member.data_dir + "/LOCK", recorded_pid);
-    // If the data directory was removed or replaced while the daemon ran, the daemon locks an unlinked file.
-    if (pid == 0 && recorded_pid > 0 && uses_config_file(recorded_pid, member.config_file())) pid = recorded_pid;
-    // The directory's owner could link to the lock file of another user's daemon to make root kill it.
+    const pid_t pid = find_process(member);
+    // The directory's owner could link to the data of another user's daemon to make root kill it.
     if (pid <= 0) return pid;
     const std::optional<User> owner = find_path_owner(member.dir);
     if (!owner || is_run_by_user(pid, owner->id)) return pid;
-    // A gateway may have its own user. Unlike a file, the directory that it names cannot be a hard link.
-    std::error_code ignored;
-    const bool is_own_gateway = member.program == "raftgate" &&
-                                fs::equivalent(fs::path(process_config_file(pid)).parent_path(), member.dir, ignored);
+    const bool is_own_gateway =
+        member.program == "raftgate" && was_started_for(pid, member);  // it may have its own user
     return is_own_gateway ? pid : -1;
-}
-
-pid_t pid_from_pid_file(const LocalMember& member) {
-    const pid_t recorded_pid = read_pid_file(member.pid_file());
-    return recorded_pid > 0 && uses_config_file(recorded_pid, member.config_file()) ? recorded_pid : 0;
 }
 
 Result<void> check_process_matches(const LocalMember& member, pid_t pid) {
@@ -290,21 +243,6 @@ Result<void> check_process_matches(const LocalMember& member, pid_t pid) {
         fmt::format("raftctl --cluster {} status; a copied cluster directory still refers to the original's data",
                     shell_quote(fs::path(config).parent_path().parent_path().string())));
 }
-
-std::string process_config_file(pid_t pid) {
-    const fs::path proc_dir = "/proc/" + std::to_string(pid);
-    std::ifstream file(proc_dir / "cmdline", std::ios::binary);
-    std::string program, flag, config;
-    std::getline(file, program, '\0');
-    std::getline(file, flag, '\0');
-    std::getline(file, config, '\0');
-    std::error_code ec;
-    return file && flag == "--config" ? (fs::read_symlink(proc_dir / "cwd", ec) / config).string() : "";
-}
-
-bool has_exited(pid_t pid) { return (::kill(pid, 0) != 0 && errno == ESRCH) || process_state(pid) == 'Z'; }
-
-bool is_paused(pid_t pid) { return process_state(pid) == 'T'; }
 
 Result<std::string> find_program(const std::string& name) {
     std::error_code ec;

@@ -1,5 +1,5 @@
 // Finds the members of a cluster that are on this machine, with their directories and processes. A member's
-// process is the one that holds the lock on data/LOCK. The PID file is only informational.
+// process is the one that holds the lock on its data directory. The PID file is only informational.
 #pragma once
 
 #include <sys/types.h>
@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/result.h"
+#include "cli/files/processes.h"
 #include "cli/local/discover.h"
 
 namespace raftd::cli {
@@ -51,23 +52,13 @@ void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster)
 /// Fails with denied if this user cannot access the data directory of one of `members`, and therefore cannot
 /// tell whether that member is running.
 Result<void> check_accessible(const std::vector<LocalMember>& members);
-/// Returns the ID of the process that holds the member's lock, even if the data directory has since been
-/// removed. Returns 0 if the member is not running, or -1 if the process is not visible or belongs to an
+/// Returns the ID of the process that runs the member, even if its PID file is missing or wrong.
+/// Returns 0 if the member is not running, or -1 if the process is not visible or belongs to an
 /// unexpected user.
 pid_t running_pid(const LocalMember& member);
-/// Returns the process ID in the member's PID file if that process is running the member, and otherwise 0.
-/// Unlike running_pid(), never tests the lock, so it cannot interfere with a daemon that is starting.
-pid_t pid_from_pid_file(const LocalMember& member);
 /// Fails with conflict if the process `pid` was started with another member's raftd.toml. This happens when a
 /// cluster directory is copied and its settings or symlinks still point to the original data.
 Result<void> check_process_matches(const LocalMember& member, pid_t pid);
-/// Returns the absolute path of FILE if the process `pid` was started as `PROGRAM --config FILE`. Returns an
-/// empty string if the process has other arguments, has exited or is not visible.
-std::string process_config_file(pid_t pid);
-/// Returns true if the process `pid` no longer exists or is a zombie.
-bool has_exited(pid_t pid);
-/// Returns true if the process `pid` is suspended by a signal such as SIGSTOP.
-bool is_paused(pid_t pid);
 
 /// Returns the path of the executable `name`, searching the directory of raftctl and then PATH. Errors:
 /// not_found.

@@ -37,13 +37,10 @@ Result<void> check_member_certificates(const LocalMember& member, const conf::No
     return snapshot::check_certificate(*identity, keys->principal(), dir);
 }
 
-std::string process_name(pid_t pid) {
-    const auto name = conf::read_text_file("/proc/" + std::to_string(pid) + "/comm");
-    return name ? name->substr(0, name->find('\n')) : "process";
-}
-
 /// Returns a description such as "n2 of prod (/srv/prod)" for a member, or else the program name and PID.
 std::string describe_process(pid_t pid) {
+    if (has_lost_directory(pid))
+        return fmt::format("{} (pid {}), whose directory was deleted, moved or replaced", process_name(pid), pid);
     const std::string config = process_config_file(pid);
     const auto settings = conf::load_node_settings(config);
     if (!settings) return fmt::format("{} (pid {})", process_name(pid), pid);
@@ -115,9 +112,12 @@ Result<void> check_can_listen(const LocalMember& member, const std::string& clus
     const int err = probe_listen_errno(listener.address);
     if (err == EADDRNOTAVAIL && wait == AddressWait::unresolved_or_not_local) return {};
     if (err == 0 || (err == EADDRINUSE && find_listener(running, listener.address) != 0)) return {};
-    const std::string reason = describe_listen_error(listener.address, err);
+    const std::string message =
+        fmt::format("{} cannot start: {}", member.spec.name, describe_listen_error(listener.address, err));
+    if (const pid_t pid = find_listener(list_processes(), listener.address); has_lost_directory(pid))
+        return error(Errc::conflict, message, fmt::format("kill -9 {}", pid));  // suspended, or stuck on its disk
     return error(
-        Errc::conflict, fmt::format("{} cannot start: {}", member.spec.name, reason),
+        Errc::conflict, message,
         listener.is_overridden
             ? fmt::format("set a different {} address under [listen] in {}", listener.key, member.config_file())
             : fmt::format("set a different {} address for {} in {}, then: raftctl start && raftctl member apply",

@@ -82,8 +82,9 @@ void Supervisor::wait(Duration timeout, int other_fd) {
     for (const int fd : {interrupt_fd(), child_signal_pipe[0], daemon().output, gateway().output, listener_, other_fd})
         events.push_back({fd, POLLIN, 0});  // poll() ignores descriptor -1
     ::poll(events.data(), events.size(), static_cast<int>((timeout.ns + 999'999) / 1'000'000));
-    handle_signals();
     reap();
+    exit_if_directory_is_lost();
+    handle_signals();
     log_.flush_dropped_count();
     for (int client; listener_ >= 0 && (client = ::accept4(listener_, nullptr, nullptr, SOCK_NONBLOCK)) >= 0;) {
         const LogRecord record{.event = "waiting",
@@ -92,6 +93,20 @@ void Supervisor::wait(Duration timeout, int other_fd) {
         [[maybe_unused]] ssize_t written = ::write(client, text.data(), text.size());
         ::close(client);
     }
+}
+
+/// Exits at once, because every next step, such as restarting the gateway, would use the files of another cluster.
+void Supervisor::exit_if_directory_is_lost() {
+    if (!member_dir_) return;
+    const Result<void> in_place = (*member_dir_)->check_in_place();
+    if (in_place) return;
+    for (const Child& child : children_) signal_child(child, SIGKILL);
+    for (const Child& child : children_)
+        if (child.pid != 0) ::waitpid(child.pid, nullptr, 0);
+    const int code = static_cast<int>(raftd::ExitCode::directory_in_use);
+    LogLine(*this, LogLevel::error, "fatal")("message", in_place.error().message)(
+        "hint", "check which directory this member should use, and start it again")("exit", code);
+    ::_exit(code);
 }
 
 void Supervisor::handle_signals() {

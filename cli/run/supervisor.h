@@ -6,6 +6,7 @@
 #include <array>
 #include <optional>
 
+#include "cli/files/directories.h"
 #include "cli/local/local_member.h"
 #include "io/asio/log_file.h"
 
@@ -35,7 +36,7 @@ public:
     Result<void> start(Child& child, std::vector<std::string> args);
     /// Waits up to `timeout` for a signal, for output, for an exit or until `other_fd` is readable, and handles all but
     /// the last. Forwards SIGHUP. Kills the children on the second SIGTERM or SIGINT; is_interrupted() reports the
-    /// first.
+    /// first. If the member's directory was deleted, moved or replaced, kills the children and exits with code 23.
     void wait(Duration timeout, int other_fd = -1);
     /// Stops the gateway, which needs the member to finish its appends, and then the daemon. Returns when both are
     /// gone.
@@ -50,8 +51,10 @@ private:
     void relay_line(const Child& child, std::string_view line);
     void handle_signals();
     void reap();
+    void exit_if_directory_is_lost();
 
     const LocalMember member_;
+    const Result<HeldDirectory> member_dir_ = hold_directory(member_.dir);
     io::asio::LogFile log_{{}};
     std::array<Child, 2> children_;
     int stop_signal_count_ = 0;

@@ -65,6 +65,8 @@ Result<void> Volume::open() {
     DirectoryBuilder builder;  // removes the new directories if the volume is refused
     TRY_VOID(builder.create_dir(dir_));
     TRY(cluster_lock, ClusterDirLock::acquire(dir_, seconds(10)));
+    TRY(held_dir, hold_directory(dir_));
+    held_dir_ = std::move(held_dir);
     TRY_VOID(check_other_members());
     TRY_VOID(builder.create_dir(member_.dir));
     TRY(lock, lock_member_dir(member_));

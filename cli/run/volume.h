@@ -66,6 +66,7 @@ private:
     const std::string dir_;
     const RunSettings settings_;
     LocalMember member_;
+    HeldDirectory held_dir_;
     std::optional<ClusterDirLock> lock_;
     std::optional<snapshot::Identity> identity_;
     std::vector<std::string> saved_files_;

@@ -37,8 +37,8 @@ public:
     uint64_t capacity() const { return append_capacity(context_, wal_); }
     /// Returns true if there is too little free space to accept client appends.
     bool is_full() const { return capacity() == 0; }
-    /// Returns true if the log or the whole data directory was removed while this member was running.
-    bool is_removed() const { return wal_.is_removed() || !context_.world.disk.directory_exists(); }
+    /// Returns true if the log's files were removed while this member was running.
+    bool is_removed() const { return wal_.is_removed(); }
     /// Returns the flags of proto::kTrailerCannotLead that currently apply to this member.
     uint32_t unfit_flags() const;
     uint64_t free_bytes() const { return context_.world.disk.free_bytes(); }

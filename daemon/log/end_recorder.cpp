@@ -30,11 +30,8 @@ DurableEnd EndRecorder::current() const {
     return end;
 }
 
-/// Returns true if `boots` needs an update. Returns false if the data directory was removed, because its path
-/// may now belong to another member.
-bool EndRecorder::is_outdated() const {
-    return current() != recorded_ && !wal_.is_removed() && context_.world.disk.directory_exists();
-}
+/// Returns true if `boots` needs an update. A log whose files were removed has no durable end to record.
+bool EndRecorder::is_outdated() const { return current() != recorded_ && !wal_.is_removed(); }
 
 void EndRecorder::end_turn() {
     if (due_at_ == kNever && !is_writing_ && is_outdated()) due_at_ = context_.now + kDelay;

@@ -121,7 +121,7 @@ void Eraser::begin_turn() {
     if (!round_) return;
     compaction_.request_boundary(std::nullopt);
     // During a divergence, an operator may need the records to find the cause.
-    if (!context_.stopping && context_.divergent_member().empty() && context_.world.disk.directory_exists()) advance();
+    if (!context_.stopping && context_.divergent_member().empty()) advance();
 }
 
 Instant Eraser::deadline() const {

@@ -51,8 +51,6 @@ public:
     virtual uint64_t free_bytes() = 0;
     /// Returns false if the file system has run out of inodes, so that no file can be created.
     virtual bool has_free_inodes() { return true; }
-    /// Returns false if the data directory has been moved or removed.
-    virtual bool directory_exists() { return true; }
 };
 
 }  // namespace raftd::io

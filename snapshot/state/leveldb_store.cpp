@@ -32,18 +32,25 @@ static_assert(sizeof(MarkerRecord) == 88);
 std::string_view to_string_view(const leveldb::Slice& slice) { return {slice.data(), slice.size()}; }
 leveldb::Slice to_slice(std::string_view text) { return {text.data(), text.size()}; }
 
+/// The directory of a database, as messages show it and as LevelDB opens it.
+struct StorePath {
+    std::string shown, opened;
+};
+
 /// Returns the status text with unprintable bytes replaced, because LevelDB may quote arbitrary file content.
-std::string describe_status(const leveldb::Status& status) {
+std::string describe_status(const leveldb::Status& status, const StorePath& path) {
     std::string text = status.ToString();
+    if (const size_t at = text.find(path.opened); at != std::string::npos)
+        text.replace(at, path.opened.size(), path.shown);
     for (char& byte : text)
         if (byte < ' ' || byte > '~') byte = '?';
-    return text;
+    return path.shown + ": " + text;
 }
 
-Error to_error(const leveldb::Status& status, const std::string& path) {
+Error to_error(const leveldb::Status& status, const StorePath& path) {
     // A file missing from an existing database also counts as corruption.
     bool is_corrupt = status.IsCorruption() || status.IsNotFound() || status.IsInvalidArgument();
-    return error(is_corrupt ? Errc::damaged : Errc::io, path + ": " + describe_status(status));
+    return error(is_corrupt ? Errc::damaged : Errc::io, describe_status(status, path));
 }
 
 uint64_t hash_key_value(std::string_view key, std::string_view value) {
@@ -70,7 +77,7 @@ public:
 
 class LevelDbStore final : public Store {
 public:
-    LevelDbStore(std::string path, leveldb::Env* env) : path_(std::move(path)) {
+    LevelDbStore(StorePath path, leveldb::Env* env) : path_(std::move(path)) {
         options_.paranoid_checks = true;
         options_.compression = leveldb::kNoCompression;
         options_.write_buffer_size = kWriteBufferBytes;
@@ -85,12 +92,12 @@ public:
     Result<void> open_copy() {
         memory_env_.reset(leveldb::NewMemEnv(leveldb::Env::Default()));
         std::vector<std::string> names;
-        leveldb::Status status = options_.env->GetChildren(path_, &names);
+        leveldb::Status status = options_.env->GetChildren(path_.opened, &names);
         for (const std::string& name : names) {
             const bool is_data =
                 name == "CURRENT" || name.starts_with("MANIFEST-") || name.ends_with(".log") || name.ends_with(".ldb");
             if (!is_data || !status.ok()) continue;
-            const std::string file = path_ + "/" + name;
+            const std::string file = path_.opened + "/" + name;
             std::string bytes;
             status = leveldb::ReadFileToString(options_.env, file, &bytes);
             if (status.ok()) status = leveldb::WriteStringToFile(memory_env_.get(), bytes, file);
@@ -106,7 +113,7 @@ public:
     Result<void> open(bool create) {
         options_.create_if_missing = create;
         leveldb::DB* opened = nullptr;
-        leveldb::Status status = leveldb::DB::Open(options_, path_, &opened);
+        leveldb::Status status = leveldb::DB::Open(options_, path_.opened, &opened);
         db_.reset(opened);
         if (!status.ok()) return to_error(status, path_);
         return verify();
@@ -184,14 +191,14 @@ private:
         }));
         if (status.IsNotFound()) {
             if (hashes_.empty()) return {};
-            return error(Errc::damaged, path_ + ": the store has keys but no applied-index marker");
+            return error(Errc::damaged, path_.shown + ": the store has keys but no applied-index marker");
         }
         ByteReader reader(as_bytes(value));
         auto record = reader.get<MarkerRecord>();
         if (!reader.is_at_end() || record.format != kMarkerFormat)
-            return error(Errc::damaged, path_ + ": invalid applied-index marker");
+            return error(Errc::damaged, path_.shown + ": invalid applied-index marker");
         if (record.sum != sum_)
-            return error(Errc::damaged, path_ + ": checksum mismatch: keys are missing or were modified");
+            return error(Errc::damaged, path_.shown + ": checksum mismatch: keys are missing or were modified");
         marker_ = {
             record.cluster_id, record.incarnation,
             LogPoint{Index{record.index}, Term{record.term}, record.chain, Lsn{record.lsn_next}, record.timestamp_ms}};
@@ -204,7 +211,7 @@ private:
                 raw(at.term),  at.chain, raw(at.lsn_next),  at.timestamp_ms,    sum_};
     }
 
-    std::string path_;
+    StorePath path_;
     NullLogger null_logger_;
     ReplacingEnv replacing_env_;
     std::unique_ptr<leveldb::Env> memory_env_;  // set by open_copy()
@@ -220,15 +227,15 @@ private:
 }  // namespace
 
 Result<std::unique_ptr<Store>> LevelDbFactory::open() {
-    auto store = std::make_unique<LevelDbStore>(path_, env_);
+    auto store = std::make_unique<LevelDbStore>(StorePath{path_, hold_()}, env_);
     TRY_VOID(store->open(true));
     return std::unique_ptr<Store>(std::move(store));
 }
 
 Result<std::unique_ptr<Store>> LevelDbFactory::open_existing() {
     leveldb::Env* env = env_ != nullptr ? env_ : leveldb::Env::Default();
-    if (!env->FileExists(path_ + "/CURRENT")) return error(Errc::not_found, path_ + ": no state store found");
-    auto store = std::make_unique<LevelDbStore>(path_, env_);
+    if (!env->FileExists(hold_() + "/CURRENT")) return error(Errc::not_found, path_ + ": no state store found");
+    auto store = std::make_unique<LevelDbStore>(StorePath{path_, hold_()}, env_);
     TRY_VOID(store->open_copy());
     return std::unique_ptr<Store>(std::move(store));
 }
@@ -236,9 +243,10 @@ Result<std::unique_ptr<Store>> LevelDbFactory::open_existing() {
 Result<void> LevelDbFactory::remove() {
     leveldb::Options options;
     if (env_ != nullptr) options.env = env_;
-    leveldb::Status status = leveldb::DestroyDB(path_, options);
+    const StorePath path{path_, hold_()};
+    leveldb::Status status = leveldb::DestroyDB(path.opened, options);
     // DestroyDB() keeps files that do not belong to LevelDB. A missing database is not an error.
-    if (!status.ok() && !status.IsNotFound()) return error(Errc::io, path_ + ": " + describe_status(status));
+    if (!status.ok() && !status.IsNotFound()) return error(Errc::io, describe_status(status, path));
     return {};
 }
 

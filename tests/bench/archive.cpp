@@ -148,7 +148,7 @@ private:
 
 int run(const std::string& dir, const Arguments& arguments) {
     NullLog null_log;
-    io::asio::Loop loop({.data_dir = dir}, null_log);
+    io::asio::Loop loop({}, null_log);
     LogPoint end;
     const auto megabytes = static_cast<uint64_t>(arguments.number("--megabytes", 64));
     const auto record = static_cast<uint64_t>(arguments.number("--record", 4096));

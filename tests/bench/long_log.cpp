@@ -251,7 +251,7 @@ void fill_record(uint64_t lsn, char* into, uint64_t bytes) {
 
 Result<LongLogSummary> make_long_log(const std::string& path, const LongLogOptions& options) {
     NullLog null_log;
-    io::asio::Loop loop({.data_dir = path}, null_log);
+    io::asio::Loop loop({}, null_log);
     TRY(dir, snapshot::prepare_startup(loop.world().files, path, 1));
     TRY(recovered, wal::open(loop.world(), {.dir = path + "/wal",
                                             .cluster_id = dir.identity.cluster_id,

@@ -142,8 +142,25 @@ const char* path_of(int descriptor) {
     return is_watched ? state.paths[descriptor] : nullptr;
 }
 
+/// The path that a call names, as the program would spell it without a descriptor of a watched directory.
+struct FullPath {
+    FullPath(int dir, const char* name) {
+        int length = 0;
+        if (std::sscanf(name, "/proc/self/fd/%d%n", &dir, &length) == 1 && path_of(dir) != nullptr)
+            name += length + (name[length] == '/' ? 1 : 0);
+        const char* parent = name[0] == '/' ? nullptr : path_of(dir);
+        if (parent == nullptr)
+            std::snprintf(text, sizeof text, "%s", name);
+        else if (name[0] == 0 || std::strcmp(name, ".") == 0)
+            std::snprintf(text, sizeof text, "%s", parent);
+        else
+            std::snprintf(text, sizeof text, "%s/%s", parent, name);
+    }
+    char text[2 * kPathMax];
+};
+
 void trace_call(const char* kind, const char* path, uint64_t offset, uint64_t bytes) {
-    char line[kPathMax + 80];
+    char line[2 * kPathMax + 80];
     const int length = std::snprintf(line, sizeof line, "%s|%s|%lu|%lu\n", kind, path, offset, bytes);
     if (state.trace >= 0) syscall(SYS_write, state.trace, line, static_cast<size_t>(length));
     if (state.awaited_line != nullptr && fnmatch(state.awaited_line, line, 0) == 0) state.awaited_line = nullptr;
@@ -178,23 +195,26 @@ bool is_zero(const void* bytes, size_t count) {
     return count >= 512 && at[0] == 0 && std::memcmp(at, at + 1, count - 1) == 0;
 }
 
-int intercept_open(const char* path, int flags, mode_t mode) {
+int intercept_open(int dir, const char* name, int flags, va_list args) {
+    const mode_t mode = (flags & O_CREAT) != 0 ? va_arg(args, mode_t) : 0;
     Lock lock;
     init_locked();
+    const FullPath full(dir, name);
+    const char* path = full.text;
     const bool is_watched = is_watched_path(path);
     bool creates = false;
     if (is_watched && (flags & O_CREAT) != 0) {
         struct stat info {};
-        const bool exists = fstatat(AT_FDCWD, path, &info, AT_SYMLINK_NOFOLLOW) == 0;
+        const bool exists = fstatat(dir, name, &info, AT_SYMLINK_NOFOLLOW) == 0;
         creates = exists ? (flags & O_TRUNC) != 0 : true;
     }
     if (creates) {
         trace_call("create", path, 0, 0);
         if (apply_fault(create, path, 1) < 0) return -1;
     }
-    const int opened = static_cast<int>(syscall(SYS_openat, AT_FDCWD, path, flags, mode));
+    const int opened = static_cast<int>(syscall(SYS_openat, dir, name, flags, mode));
     if (is_watched && opened >= 0 && opened < kFilesMax) {
-        std::snprintf(state.paths[opened], kPathMax, "%s", path);
+        std::memcpy(state.paths[opened], path, std::strlen(path) + 1);  // is_watched_path() checked the length
         state.directory[opened] = (flags & O_DIRECTORY) != 0;
     }
     return opened;
@@ -312,16 +332,36 @@ time_t time(time_t* result) noexcept {
 int open(const char* path, int flags, ...) {
     va_list args;
     va_start(args, flags);
-    const mode_t mode = (flags & O_CREAT) != 0 ? va_arg(args, mode_t) : 0;
+    const int opened = intercept_open(AT_FDCWD, path, flags, args);
     va_end(args);
-    return intercept_open(path, flags, mode);
+    return opened;
 }
 int open64(const char* path, int flags, ...) {
     va_list args;
     va_start(args, flags);
-    const mode_t mode = (flags & O_CREAT) != 0 ? va_arg(args, mode_t) : 0;
+    const int opened = intercept_open(AT_FDCWD, path, flags, args);
     va_end(args);
-    return intercept_open(path, flags, mode);
+    return opened;
+}
+int openat(int dir, const char* path, int flags, ...) {
+    va_list args;
+    va_start(args, flags);
+    const int opened = intercept_open(dir, path, flags, args);
+    va_end(args);
+    return opened;
+}
+int openat64(int dir, const char* path, int flags, ...) {
+    va_list args;
+    va_start(args, flags);
+    const int opened = intercept_open(dir, path, flags, args);
+    va_end(args);
+    return opened;
+}
+int closedir(DIR* stream) {
+    static const auto real = reinterpret_cast<int (*)(DIR*)>(dlsym(RTLD_NEXT, "closedir"));
+    Lock lock;
+    if (path_of(dirfd(stream)) != nullptr) state.paths[dirfd(stream)][0] = 0;
+    return real(stream);
 }
 int close(int descriptor) {
     Lock lock;
@@ -376,31 +416,35 @@ int posix_fadvise64(int descriptor, off_t offset, off_t bytes, int advice) noexc
 int renameat2(int from_dir, const char* from, int to_dir, const char* to, unsigned flags) noexcept {
     Lock lock;
     init_locked();
-    if (is_watched_path(from) && flags != RENAME_NOREPLACE) {
-        trace_call("rename", from, 0, 0);
-        if (apply_fault(rename_, from, 1) < 0) return -1;
+    if (const FullPath path(from_dir, from); is_watched_path(path.text) && flags != RENAME_NOREPLACE) {
+        trace_call("rename", path.text, 0, 0);
+        if (apply_fault(rename_, path.text, 1) < 0) return -1;
     }
     return static_cast<int>(syscall(SYS_renameat2, from_dir, from, to_dir, to, flags));
 }
 int rename(const char* from, const char* to) noexcept { return renameat2(AT_FDCWD, from, AT_FDCWD, to, 0); }
-int unlink(const char* path) noexcept {
+int unlinkat(int dir, const char* name, int flags) noexcept {
     Lock lock;
     init_locked();
-    if (is_watched_path(path)) {
-        trace_call("remove", path, 0, 0);
-        if (apply_fault(remove_, path, 1) < 0) return -1;
+    if (const FullPath path(dir, name); is_watched_path(path.text) && flags != AT_REMOVEDIR) {
+        trace_call("remove", path.text, 0, 0);
+        if (apply_fault(remove_, path.text, 1) < 0) return -1;
     }
-    return static_cast<int>(syscall(SYS_unlink, path));
+    return static_cast<int>(syscall(SYS_unlinkat, dir, name, flags));
+}
+int unlink(const char* path) noexcept { return unlinkat(AT_FDCWD, path, 0); }
+int mkdirat(int dir, const char* name, mode_t mode) noexcept {
+    Lock lock;
+    init_locked();
+    if (const FullPath path(dir, name); is_watched_path(path.text)) {
+        trace_call("make_dir", path.text, 0, 0);
+        if (apply_fault(create, path.text, 1) < 0) return -1;
+    }
+    return static_cast<int>(syscall(SYS_mkdirat, dir, name, mode));
 }
 int mkdir(const char* path, mode_t mode) noexcept {
     // A sanitizer creates its report directory before it can handle a mutex and before `environ` is set.
     if (environ == nullptr) return static_cast<int>(syscall(SYS_mkdir, path, mode));
-    Lock lock;
-    init_locked();
-    if (is_watched_path(path)) {
-        trace_call("make_dir", path, 0, 0);
-        if (apply_fault(create, path, 1) < 0) return -1;
-    }
-    return static_cast<int>(syscall(SYS_mkdir, path, mode));
+    return mkdirat(AT_FDCWD, path, mode);
 }
 }

@@ -53,8 +53,8 @@ raftd_e2e_programs(records checkpoint consumer data exactly_once keys kv lag loc
     retention tail time topic_retention topics)
 raftd_e2e_programs(membership apply churn feature member member_change member_limits member_mistakes readdress
     recover)
-raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck kept_files repair restore s3
-    s3_follow snapshot state verify)
+raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck kept_files moved_directories
+    repair restore s3 s3_follow snapshot state verify)
 raftd_e2e_programs(daemon bounded graceful_stop hostnames ipv6 limit_alarms limits metrics reload service)
 raftd_e2e_programs(kafka confluent_kafka group_command kafka_clients kafka_frameworks kafka_limits kafka_listeners
     kafka_requests kcat)

@@ -2,6 +2,7 @@ raftd_add_library(raftd_asio
     SOURCES
         asio_impl.cpp
         direct_writer.cpp
+        directory.cpp
         disk.cpp
         disk_request.cpp
         file_remover.cpp

@@ -10,8 +10,8 @@ constexpr size_t kFreeRequestsMax = 64;
 constexpr int64_t kFreeBytesStaleNs = 1'500'000'000;
 }  // namespace
 
-RealDisk::RealDisk(std::string data_dir) : data_dir_(std::move(data_dir)) {
-    if (!data_dir_.empty()) stats_.free_space.refresh(data_dir_);
+RealDisk::RealDisk(std::shared_ptr<const Directory> data_dir) : data_dir_(std::move(data_dir)) {
+    if (data_dir_ != nullptr) stats_.free_space.refresh(data_dir_->descriptor());
 }
 
 RealDisk::~RealDisk() {
@@ -43,7 +43,8 @@ PoolThread& RealDisk::pool_thread(WorkQueue work_queue) {
 }
 
 FileThread& RealDisk::file_thread() {
-    if (!file_thread_) file_thread_ = std::make_unique<FileThread>(completions_, table_, remover_, stats_, data_dir_);
+    if (!file_thread_)
+        file_thread_ = std::make_unique<FileThread>(completions_, table_, remover_, stats_, data_dir_.get());
     return *file_thread_;
 }
 
@@ -106,10 +107,9 @@ void RealDisk::close(FileId file) {
 
 uint64_t RealDisk::free_bytes() { return stats_.free_space.bytes.load(std::memory_order_relaxed); }
 bool RealDisk::has_free_inodes() { return stats_.free_space.has_inodes.load(std::memory_order_relaxed); }
-bool RealDisk::directory_exists() { return stats_.free_space.directory_exists.load(std::memory_order_relaxed); }
 
 void RealDisk::refresh_free_bytes(Instant now) {
-    if (is_refresh_in_flight_ || data_dir_.empty()) return;
+    if (is_refresh_in_flight_ || data_dir_ == nullptr) return;
     if (now.ns - stats_.free_bytes_at_ns.load(std::memory_order_relaxed) <= kFreeBytesStaleNs) return;
     is_refresh_in_flight_ = true;
     file_thread().enqueue(acquire_request(DiskRequest::Kind::free_bytes, Token{}));

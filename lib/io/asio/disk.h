@@ -12,7 +12,8 @@ namespace raftd::io::asio {
 /// events. Request objects are pooled. Use it only on the loop thread.
 class RealDisk final : public Disk, public Worker {
 public:
-    explicit RealDisk(std::string data_dir);
+    /// See LoopOptions::data_dir.
+    explicit RealDisk(std::shared_ptr<const Directory> data_dir);
     ~RealDisk() override;
 
     FileId open(std::string_view path, int& error) override;
@@ -25,7 +26,6 @@ public:
     void close(FileId file) override;
     uint64_t free_bytes() override;
     bool has_free_inodes() override;
-    bool directory_exists() override;
     void enqueue(WorkQueue work_queue, std::unique_ptr<Job> job) override;
 
     Files& files() { return files_; }
@@ -45,11 +45,11 @@ private:
     DiskRequestPtr acquire_request(DiskRequest::Kind kind, Token token);
     void release_request(DiskRequestPtr request);
 
-    const std::string data_dir_;
+    const std::shared_ptr<const Directory> data_dir_;
     ThreadStats stats_;
     FileTable table_;
     FileRemover remover_{stats_};
-    PosixFiles files_{table_, &remover_};
+    PosixFiles files_{table_, &remover_, data_dir_.get()};
     CompletionQueue completions_;
     std::vector<DiskRequestPtr> completed_, free_requests_;
     // The threads start on first use, so a client has none. Pool threads are indexed by WorkQueue, and the

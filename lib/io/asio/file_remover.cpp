@@ -35,20 +35,20 @@ FileRemover::~FileRemover() {
     if (thread_.joinable()) thread_.join();
 }
 
-int FileRemover::remove(const std::string& path) {
+int FileRemover::remove(const posix::Location& file) {
     UnlinkedFile unlinked;
     int ignored = 0;
-    if (const int descriptor = is_log_active() && has_capacity() ? posix::open_file(path, O_WRONLY, ignored) : -1;
+    if (const int descriptor = is_log_active() && has_capacity() ? posix::open_file(file, O_WRONLY, ignored) : -1;
         descriptor >= 0) {
-        unlinked.file = std::make_unique<OpenFile>(descriptor, path);
+        unlinked.file = std::make_unique<OpenFile>(descriptor, file.path);
         unlinked.bytes = posix::size_of(descriptor).bytes;
     }
-    if (::unlink(path.c_str()) != 0) return errno;
+    if (const int error_number = posix::unlink_file(file); error_number != 0) return error_number;
     // The files awaiting truncation may hold at most a quarter of the free space in total.
     if (unlinked.bytes <= kTruncateStepBytes || unlinked.bytes > stats_.free_space.bytes / (4 * kFilesMax)) return 0;
     if (!posix::is_unlinked(unlinked.file->descriptor)) return 0;
     // Without the sync, a power loss could bring the name back with a truncated file.
-    if (posix::sync_dir(posix::parent_of(path)) == 0) enqueue(unlinked);
+    if (posix::sync_dir(file.parent()) == 0) enqueue(unlinked);
     return 0;
 }
 

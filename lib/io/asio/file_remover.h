@@ -18,9 +18,9 @@ public:
     /// Frees all remaining files at once.
     ~FileRemover();
 
-    /// Unlinks `path` and returns 0 or an errno value. Skips the gradual truncation if the log is idle, disk
+    /// Unlinks `file` and returns 0 or an errno value. Skips the gradual truncation if the log is idle, disk
     /// space is low, or the file is open elsewhere or has another hard link. Thread-safe.
-    int remove(const std::string& path);
+    int remove(const posix::Location& file);
 
 private:
     struct UnlinkedFile {

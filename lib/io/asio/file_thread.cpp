@@ -27,12 +27,12 @@ constexpr int64_t kSecondNs = 1'000'000'000;
 }  // namespace
 
 FileThread::FileThread(CompletionQueue& completions, FileTable& table, FileRemover& remover, ThreadStats& stats,
-                       std::string data_dir)
+                       const Directory* data_dir)
     : completions_(completions),
       table_(table),
       remover_(remover),
       stats_(stats),
-      data_dir_(std::move(data_dir)),
+      data_dir_(data_dir),
       thread_(start_thread("raftd-files", [this] { run(); })) {}
 
 FileThread::~FileThread() {
@@ -82,10 +82,11 @@ void FileThread::execute(DiskRequest& request) {
     switch (request.kind) {
         case DiskRequest::Kind::create: create(request); break;
         case DiskRequest::Kind::remove:
-            request.error = remover_.remove(request.path);
+            request.error = remover_.remove(locate(data_dir_, request.path));
             // A missing file may have been removed by an earlier attempt whose sync failed.
             if (request.error == 0 || request.error == ENOENT)
-                if (const int error_number = posix::sync_dir(posix::parent_of(request.path)); error_number != 0)
+                if (const int error_number = posix::sync_dir(locate(data_dir_, request.path).parent());
+                    error_number != 0)
                     request.error = error_number;
             break;
         case DiskRequest::Kind::free_bytes: break;
@@ -95,7 +96,7 @@ void FileThread::execute(DiskRequest& request) {
     }
     // Refresh after every file, because a fast log uses many segments per second and admission control
     // depends on this value.
-    stats_.free_space.refresh(data_dir_);
+    if (data_dir_ != nullptr) stats_.free_space.refresh(data_dir_->descriptor());
     stats_.free_bytes_at_ns = monotonic_ns();
 }
 
@@ -104,17 +105,18 @@ void FileThread::execute(DiskRequest& request) {
 /// `request.error` set. Returns false if recycling failed and the old file has been removed, so that the
 /// caller must create a new file.
 bool FileThread::recycle(DiskRequest& request) {
-    const std::string unfinished = request.path + kUnfinishedSuffix, dir = posix::parent_of(request.path);
+    const posix::Location old_file = locate(data_dir_, request.old_path), new_file = locate(data_dir_, request.path);
+    const posix::Location unfinished = locate(data_dir_, request.path + kUnfinishedSuffix), dir = new_file.parent();
     int error_number = 0;
-    const int descriptor = posix::open_file(request.old_path, O_RDWR, error_number);
+    const int descriptor = posix::open_file(old_file, O_RDWR, error_number);
     if (descriptor >= 0) request.file = std::make_shared<OpenFile>(descriptor, request.path);
     if (error_number == 0 && !posix::has_size_and_single_link(descriptor, request.bytes)) error_number = EINVAL;
-    if (error_number == 0 && std::rename(request.old_path.c_str(), unfinished.c_str()) != 0) error_number = errno;
+    if (error_number == 0) error_number = posix::try_rename(old_file, unfinished);
     if (error_number == 0) error_number = posix::sync_dir(dir);
     if (error_number == 0)
         error_number = posix::write_at(descriptor, 0, posix::zeros().first(request.zeroed_bytes)).error;
     if (error_number == 0) error_number = posix::sync_all(descriptor, request.path);
-    if (error_number == 0 && std::rename(unfinished.c_str(), request.path.c_str()) != 0) error_number = errno;
+    if (error_number == 0) error_number = posix::try_rename(unfinished, new_file);
     if (error_number == 0) error_number = posix::sync_dir(dir);
     if (error_number == 0) {
         request.created_file = table_.add(request.file);
@@ -123,16 +125,21 @@ bool FileThread::recycle(DiskRequest& request) {
     request.file.reset();
     leftover_path_ = request.path;
     request.error = remove_leftover();
-    for (const std::string& leftover : {request.old_path, unfinished})
-        if (::unlink(leftover.c_str()) != 0 && errno != ENOENT) request.error = errno;
+    for (const std::string& leftover : {request.old_path, unfinished.path})
+        if (const int failure = remove_if_present(leftover); failure != 0) request.error = failure;
     if (request.error == 0) request.error = posix::sync_dir(dir);
     return request.error != 0;
 }
 
+int FileThread::remove_if_present(const std::string& path) {
+    const int error_number = posix::unlink_file(locate(data_dir_, path));
+    return error_number == ENOENT ? 0 : error_number;
+}
+
 int FileThread::remove_leftover() {
-    if (!leftover_path_.empty() && ::unlink(leftover_path_.c_str()) != 0 && errno != ENOENT) return errno;
-    leftover_path_.clear();
-    return 0;
+    const int error_number = leftover_path_.empty() ? 0 : remove_if_present(leftover_path_);
+    if (error_number == 0) leftover_path_.clear();
+    return error_number;
 }
 
 void FileThread::create(DiskRequest& request) {
@@ -140,12 +147,13 @@ void FileThread::create(DiskRequest& request) {
     request.error = remove_leftover();
     if (request.error != 0) return;
     if (!request.old_path.empty() && recycle(request)) return;
-    int descriptor = posix::open_file(request.path, O_RDWR | O_CREAT | O_EXCL, request.error);
+    const posix::Location file = locate(data_dir_, request.path);
+    int descriptor = posix::open_file(file, O_RDWR | O_CREAT | O_EXCL, request.error);
     if (descriptor < 0) return;
     request.file = std::make_shared<OpenFile>(descriptor, request.path);
     preallocate(request);
     if (request.error == 0) request.error = posix::sync_all(descriptor, request.path);
-    if (request.error == 0) request.error = posix::sync_dir(posix::parent_of(request.path));
+    if (request.error == 0) request.error = posix::sync_dir(file.parent());
     if (request.error == 0) {
         request.created_file = table_.add(request.file);
         return;

@@ -3,6 +3,7 @@
 // and archiving.
 #pragma once
 
+#include "io/asio/directory.h"
 #include "io/asio/file_remover.h"
 #include "io/asio/threads.h"
 
@@ -12,7 +13,7 @@ namespace raftd::io::asio {
 class FileThread {
 public:
     FileThread(CompletionQueue& completions, FileTable& table, FileRemover& remover, ThreadStats& stats,
-               std::string data_dir);
+               const Directory* data_dir);
     /// Stops after the current chunk, drops queued requests and removes a partially created file.
     ~FileThread();
 
@@ -25,6 +26,8 @@ private:
     void execute(DiskRequest& request);
     void create(DiskRequest& request);
     bool recycle(DiskRequest& request);
+    /// Removes a file. Returns 0 if it no longer exists, and otherwise an errno value.
+    int remove_if_present(const std::string& path);
     /// Removes `leftover_path_`. Returns 0 if the file no longer exists, and otherwise an errno value.
     int remove_leftover();
     void preallocate(DiskRequest& request);
@@ -38,7 +41,7 @@ private:
     FileTable& table_;
     FileRemover& remover_;
     ThreadStats& stats_;
-    const std::string data_dir_;
+    const Directory* const data_dir_;  // see locate()
     std::mutex mutex_;
     std::condition_variable work_available_;
     std::deque<DiskRequestPtr> queue_;

@@ -10,6 +10,7 @@
 
 #include "base/check.h"
 #include "io/asio/direct_writer.h"
+#include "io/asio/directory.h"
 #include "io/asio/file_remover.h"
 #include "io/asio/posix.h"
 
@@ -64,7 +65,7 @@ FileResult result_of(int return_code) { return {return_code == 0 ? 0 : errno, 0}
 }  // namespace
 
 FileId PosixFiles::open(std::string_view path, OpenMode mode, int& error) {
-    int descriptor = posix::open_file(path, flags_of(mode), error);
+    int descriptor = posix::open_file(locate(root_, path), flags_of(mode), error);
     if (descriptor < 0) return kNoFile;
     return table_.add(std::make_shared<OpenFile>(descriptor, path));
 }
@@ -108,21 +109,26 @@ FileResult PosixFiles::sync(FileId file) {
     return {posix::sync_all(open_file->descriptor, open_file->path), 0};
 }
 
-FileResult PosixFiles::sync_dir(std::string_view path) { return {posix::sync_dir(path), 0}; }
+FileResult PosixFiles::sync_dir(std::string_view path) { return {posix::sync_dir(locate_directory(root_, path)), 0}; }
 
-FileResult PosixFiles::rename(std::string_view from, std::string_view to) { return {posix::rename_file(from, to), 0}; }
+FileResult PosixFiles::rename(std::string_view from, std::string_view to) {
+    return {posix::rename_file(locate(root_, from), locate(root_, to)), 0};
+}
 
 FileResult PosixFiles::rename_no_replace(std::string_view from, std::string_view to) {
-    return {posix::rename_no_replace(from, to), 0};
+    return {posix::rename_no_replace(locate(root_, from), locate(root_, to)), 0};
 }
 
 FileResult PosixFiles::remove(std::string_view path) {
-    const std::string name(path);
-    const int err = remover_ != nullptr ? remover_->remove(name) : result_of(::unlink(name.c_str())).error;
-    return err == EISDIR ? result_of(::rmdir(name.c_str())) : FileResult{err, 0};
+    const posix::Location file = locate(root_, path);
+    const int err = remover_ != nullptr ? remover_->remove(file) : posix::unlink_file(file);
+    return err == EISDIR ? result_of(::unlinkat(file.directory, file.name.c_str(), AT_REMOVEDIR)) : FileResult{err, 0};
 }
 
-FileResult PosixFiles::create_dir(std::string_view path) { return result_of(::mkdir(std::string(path).c_str(), 0700)); }
+FileResult PosixFiles::create_dir(std::string_view path) {
+    const posix::Location dir = locate(root_, path);
+    return result_of(::mkdirat(dir.directory, dir.name.c_str(), 0700));
+}
 
 FileResult PosixFiles::size(FileId file) {
     auto open_file = table_.find(file);
@@ -151,9 +157,12 @@ FileResult PosixFiles::fill_zeros(FileId file, uint64_t from, uint64_t to) {
 
 std::vector<std::string> PosixFiles::list(std::string_view dir, int& error) {
     std::vector<std::string> names;
-    DIR* dir_stream = ::opendir(std::string(dir).c_str());
+    const posix::Location location = locate_directory(root_, dir);
+    const int descriptor = ::openat(location.directory, location.name.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC, 0);
+    DIR* dir_stream = descriptor < 0 ? nullptr : ::fdopendir(descriptor);
     if (dir_stream == nullptr) {
         error = errno;
+        if (descriptor >= 0) ::close(descriptor);
         return names;
     }
     errno = 0;

@@ -5,6 +5,7 @@
 
 namespace raftd::io::asio {
 
+class Directory;
 class FileRemover;
 
 /// Blocking file operations, for recovery before the loop starts and for jobs on worker threads.
@@ -12,8 +13,9 @@ class PosixFiles : public Files {
 public:
     PosixFiles() : table_(own_table_) {}
     /// Uses the `shared` table of open files. If `remover` is set, large files are freed gradually so that
-    /// they do not delay syncs of the log.
-    explicit PosixFiles(FileTable& shared, FileRemover* remover = nullptr) : table_(shared), remover_(remover) {}
+    /// they do not delay syncs of the log. If `root` is set, all paths must be inside it and are resolved through it.
+    explicit PosixFiles(FileTable& shared, FileRemover* remover = nullptr, const Directory* root = nullptr)
+        : table_(shared), remover_(remover), root_(root) {}
 
     FileId open(std::string_view path, OpenMode mode, int& error) override;
     void close(FileId file) override;
@@ -35,6 +37,7 @@ private:
     FileTable own_table_;
     FileTable& table_;
     FileRemover* remover_ = nullptr;
+    const Directory* root_ = nullptr;
 };
 
 }  // namespace raftd::io::asio

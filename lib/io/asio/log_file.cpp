@@ -12,7 +12,10 @@
 #include <climits>
 #include <cstdio>
 #include <ctime>
+#include <filesystem>
 #include <system_error>
+
+#include "io/asio/directory.h"
 
 namespace raftd::io::asio {
 namespace {
@@ -41,6 +44,15 @@ bool is_same_file(int a, int b) {
            first.st_ino == second.st_ino;
 }
 
+posix::Location locate_log(const LogFileOptions& options) {
+    if (options.member_dir == nullptr) return options.path;
+    const std::string& dir = options.member_dir->path();
+    std::error_code ignored;
+    const std::filesystem::path file = std::filesystem::absolute(options.path, ignored);
+    if (!std::filesystem::equivalent(file.parent_path(), dir, ignored)) return options.path;
+    return options.member_dir->locate(dir + "/" + file.filename().string());
+}
+
 }  // namespace
 
 bool is_writable(int descriptor) {
@@ -61,7 +73,8 @@ std::string format_log_line(bool json, int64_t wall_ms, LogLevel level, std::str
     return format_line(json, format_timestamp(wall_ms), level, line);
 }
 
-LogFile::LogFile(LogFileOptions options) : options_(std::move(options)), level_(options_.level) {}
+LogFile::LogFile(LogFileOptions options)
+    : options_(std::move(options)), file_(locate_log(options_)), level_(options_.level) {}
 
 LogFile::~LogFile() {
     if (descriptor_ > 2) ::close(descriptor_);
@@ -91,10 +104,10 @@ int LogFile::open_locked() {
         if (int stderr_fd = shared ? ::open("/proc/self/fd/2", kFlags) : -1; stderr_fd >= 0) set_descriptor(stderr_fd);
         return 0;
     }
-    const char* path = options_.path.c_str();
-    int fd = ::open(path, kFlags | O_CREAT | O_NOFOLLOW, 0600);
+    const char* name = file_.name.c_str();
+    int fd = ::openat(file_.directory, name, kFlags | O_CREAT | O_NOFOLLOW, 0600);
     // For a FIFO without a reader, O_RDWR succeeds and buffers the first lines until a reader arrives.
-    if (fd < 0 && errno == ENXIO) fd = ::open(path, O_RDWR | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    if (fd < 0 && errno == ENXIO) fd = ::openat(file_.directory, name, O_RDWR | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK, 0);
     if (fd < 0) return errno;
     set_descriptor(fd);
     if (!options_.redirect_stderr) return 0;
@@ -121,9 +134,8 @@ void LogFile::configure(LogLevel level, bool json, uint64_t bytes_max) {
 }
 
 void LogFile::rotate() {
-    std::string rotated_path = options_.path + ".1";
-    if (std::rename(options_.path.c_str(), rotated_path.c_str()) != 0 || open_locked() != 0)
-        bytes_ = 0;  // retry after another bytes_max
+    const posix::Location rotated(file_.directory, file_.name + ".1", file_.path + ".1");
+    if (posix::try_rename(file_, rotated) != 0 || open_locked() != 0) bytes_ = 0;  // retry after another bytes_max
 }
 
 void LogFile::write(LogLevel level, std::string_view line) { write_at({}, level, line); }

@@ -3,12 +3,16 @@
 #pragma once
 
 #include <atomic>
+#include <memory>
 #include <mutex>
 #include <string>
 
 #include "base/log.h"
+#include "io/asio/posix.h"
 
 namespace raftd::io::asio {
+
+class Directory;
 
 /// The destination, format and verbosity of a LogFile.
 struct LogFileOptions {
@@ -19,6 +23,9 @@ struct LogFileOptions {
     /// Redirects standard error to the file, to capture the runtime's abort messages. Standard output is
     /// redirected too if it refers to the same file as standard error.
     bool redirect_stderr = false;
+    /// If the file is directly in this directory, it is opened and rotated through it, so that a directory that takes
+    /// over the path stays unchanged.
+    std::shared_ptr<const Directory> member_dir = {};
 };
 
 /// A thread-safe LogSink that never blocks on a slow reader. Lines that cannot be written are dropped and
@@ -56,6 +63,7 @@ private:
     size_t write_nonblocking(std::string_view text) const;
 
     LogFileOptions options_;  // guarded by mutex_, as are the fields below it; level_ is not
+    const posix::Location file_;
     std::atomic<LogLevel> level_;
     std::mutex mutex_;
     int descriptor_ = 2;

@@ -15,12 +15,15 @@ class io_context;
 
 namespace raftd::io::asio {
 
+class Directory;
 class TlsKeys;
 
 /// The resource limits, timeouts and TLS settings of a Loop.
 struct LoopOptions {
-    uint64_t seed = 0;                           // 0 selects a random seed
-    std::string data_dir;                        // the directory that Disk::free_bytes() reports on, if any
+    uint64_t seed = 0;  // 0 selects a random seed
+    /// A member's data directory. Files and Disk reach nothing outside of it, and Disk::free_bytes() reports on it.
+    /// Without one, they use ordinary paths.
+    std::shared_ptr<const Directory> data_dir = {};
     uint32_t frame_bytes_max = 17u << 20;        // a longer frame closes its connection
     uint32_t first_frame_bytes_max = 64u << 10;  // the limit for a connection's first frame
     uint32_t connections_max = 4096;             // limit for clients; admins have a few extra slots

@@ -9,6 +9,7 @@
 #include <cstring>
 #include <system_error>
 
+#include "io/asio/directory.h"
 #include "io/asio/network.h"
 
 namespace raftd::io::asio {
@@ -173,6 +174,8 @@ void RealNetwork::mark_open(Connection& conn) {
 int RealNetwork::listen(ConnClass kind, std::string_view text) {
     Address address;
     if (!parse_address(text, address)) return EINVAL;
+    if (address.is_unix && options_.data_dir != nullptr && options_.data_dir->contains(address.host))
+        address.host = options_.data_dir->locate(address.host).path_through_descriptor();
     int error = 0;
     int socket = listen_on(address, error);
     if (socket < 0) return error;

@@ -29,20 +29,40 @@ auto retry_on_eintr(Call call) {
 
 bool is_file_system_failure(int error) { return error == EIO || error == EROFS || error == ENOSPC || error == EDQUOT; }
 
-bool are_different_regular_files(const std::string& path_a, const std::string& path_b) {
+bool has_type(const Location& file, mode_t type, struct stat& info) {
+    return ::fstatat(file.directory, file.name.c_str(), &info, AT_SYMLINK_NOFOLLOW) == 0 &&
+           (info.st_mode & S_IFMT) == type;
+}
+
+bool are_different_regular_files(const Location& a, const Location& b) {
     struct stat first {
     }, second{};
-    return ::lstat(path_a.c_str(), &first) == 0 && ::lstat(path_b.c_str(), &second) == 0 && S_ISREG(first.st_mode) &&
-           S_ISREG(second.st_mode) && first.st_ino != second.st_ino;
+    return has_type(a, S_IFREG, first) && has_type(b, S_IFREG, second) && first.st_ino != second.st_ino;
+}
+
+int rename_with_flags(const Location& from, const Location& to, unsigned flags) {
+    return ::renameat2(from.directory, from.name.c_str(), to.directory, to.name.c_str(), flags) == 0 ? 0 : errno;
+}
+
+std::string parent_of(std::string_view path) {
+    size_t slash = path.rfind('/');
+    if (slash == std::string_view::npos) return ".";
+    return std::string(slash == 0 ? path.substr(0, 1) : path.substr(0, slash));
 }
 
 }  // namespace
 
-int open_file(std::string_view path, int flags, int& error) {
-    std::string name(path);
+Location Location::parent() const { return {directory, parent_of(name), parent_of(path)}; }
+
+std::string Location::path_through_descriptor() const {
+    if (directory == AT_FDCWD) return name;
+    return "/proc/self/fd/" + std::to_string(directory) + (name == "." ? "" : "/" + name);
+}
+
+int open_file(const Location& file, int flags, int& error) {
     // O_NONBLOCK: opening a pipe in the file's place would block until the pipe has another end.
-    int descriptor =
-        retry_on_eintr([&] { return ::open(name.c_str(), flags | O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK, 0600); });
+    flags |= O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK;
+    int descriptor = retry_on_eintr([&] { return ::openat(file.directory, file.name.c_str(), flags, 0600); });
     error = descriptor < 0 ? errno : 0;
     return descriptor;
 }
@@ -143,58 +163,52 @@ int sync_all(int descriptor, std::string_view path) {
     return retry_on_eintr([&] { return ::fsync(descriptor); }) == 0 ? 0 : on_sync_failed("sync", path, errno);
 }
 
-int sync_dir(std::string_view path) {
+int sync_dir(const Location& dir) {
     // Unlike a file, a directory may be a symbolic link, for example to a data directory on another disk.
-    std::string name(path);
-    int descriptor = retry_on_eintr([&] { return ::open(name.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC); });
+    int descriptor = retry_on_eintr(
+        [&] { return ::openat(dir.directory, dir.name.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC, 0); });
     if (descriptor < 0) return errno;
-    const int error = sync_all(descriptor, path);
+    const int error = sync_all(descriptor, dir.path);
     ::close(descriptor);
     return error;
 }
 
-int rename_file(std::string_view from, std::string_view to) {
-    const std::string old_name(from), new_name(to);
+int rename_file(const Location& from, const Location& to) {
     // rename() frees the file that it replaces. On ext4 without a journal, the freed inode can reach the disk
     // before the directory does, and after a power loss `to` then names neither file. So exchange the files,
     // and free the replaced one only when the directory is synced.
-    if (are_different_regular_files(old_name, new_name)) {
-        if (::renameat2(AT_FDCWD, old_name.c_str(), AT_FDCWD, new_name.c_str(), RENAME_EXCHANGE) == 0) {
+    if (are_different_regular_files(from, to)) {
+        const int error = rename_with_flags(from, to, RENAME_EXCHANGE);
+        if (error == 0) {
             // The rename has happened, so neither step may fail it. The caller syncs the directory again.
-            (void)sync_dir(parent_of(new_name));
-            ::unlink(old_name.c_str());
+            (void)sync_dir(to.parent());
+            unlink_file(from);
             return 0;
         }
-        if (const int error = errno; is_file_system_failure(error)) return on_sync_failed("rename", to, error);
+        if (is_file_system_failure(error)) return on_sync_failed("rename", to.path, error);
     }
-    if (std::rename(old_name.c_str(), new_name.c_str()) == 0) return 0;
-    const int error = errno;
-    return is_file_system_failure(error) ? on_sync_failed("rename", to, error) : error;
+    const int error = try_rename(from, to);
+    return is_file_system_failure(error) ? on_sync_failed("rename", to.path, error) : error;
 }
 
-int rename_no_replace(std::string_view from, std::string_view to) {
-    const std::string old_name(from), new_name(to);
-    if (::renameat2(AT_FDCWD, old_name.c_str(), AT_FDCWD, new_name.c_str(), RENAME_NOREPLACE) == 0) return 0;
-    const int error = errno;
+int rename_no_replace(const Location& from, const Location& to) {
+    const int error = rename_with_flags(from, to, RENAME_NOREPLACE);
     if (error == EINVAL || error == ENOSYS) return rename_by_link(from, to);  // for example on NFS
-    return is_file_system_failure(error) ? on_sync_failed("rename", to, error) : error;
+    return is_file_system_failure(error) ? on_sync_failed("rename", to.path, error) : error;
 }
 
-int rename_by_link(std::string_view from, std::string_view to) {
-    const std::string old_name(from), new_name(to);
+int rename_by_link(const Location& from, const Location& to) {
     struct stat info {};
     // Directories cannot be hard-linked, but rename() replaces only an empty directory.
-    if (::lstat(old_name.c_str(), &info) == 0 && S_ISDIR(info.st_mode)) return rename_file(from, to);
-    const int error = ::link(old_name.c_str(), new_name.c_str()) == 0 ? 0 : errno;
-    if (error == 0) ::unlink(old_name.c_str());  // a leftover link is harmless
-    return is_file_system_failure(error) ? on_sync_failed("link", to, error) : error;
+    if (has_type(from, S_IFDIR, info)) return rename_file(from, to);
+    const int error = ::linkat(from.directory, from.name.c_str(), to.directory, to.name.c_str(), 0) == 0 ? 0 : errno;
+    if (error == 0) unlink_file(from);  // a leftover link is harmless
+    return is_file_system_failure(error) ? on_sync_failed("link", to.path, error) : error;
 }
 
-std::string parent_of(std::string_view path) {
-    size_t slash = path.rfind('/');
-    if (slash == std::string_view::npos) return ".";
-    return std::string(slash == 0 ? path.substr(0, 1) : path.substr(0, slash));
-}
+int unlink_file(const Location& file) { return ::unlinkat(file.directory, file.name.c_str(), 0) == 0 ? 0 : errno; }
+
+int try_rename(const Location& from, const Location& to) { return rename_with_flags(from, to, 0); }
 
 AlignedBuffer::AlignedBuffer(size_t bytes) {
     const size_t align = bytes >= kHugePageBytes ? kHugePageBytes : kDirectAlign;
@@ -218,23 +232,11 @@ bool set_direct(int descriptor, bool on) {
     return flags >= 0 && ::fcntl(descriptor, F_SETFL, on ? flags | O_DIRECT : flags & ~O_DIRECT) == 0;
 }
 
-namespace {
-void store_free_space(FreeSpace& space, const struct statvfs& info) {
-    space.bytes = static_cast<uint64_t>(info.f_bavail) * static_cast<uint64_t>(info.f_frsize);
-    space.has_inodes = info.f_files == 0 || info.f_favail != 0;  // f_files is 0 if inodes are dynamic
-}
-}  // namespace
-
 void FreeSpace::refresh(int descriptor) {
     struct statvfs info {};
-    if (retry_on_eintr([&] { return ::fstatvfs(descriptor, &info); }) == 0) store_free_space(*this, info);
-}
-
-void FreeSpace::refresh(const std::string& path) {
-    struct statvfs info {};
-    const int error_number = retry_on_eintr([&] { return ::statvfs(path.c_str(), &info); });
-    if (error_number == 0) store_free_space(*this, info);
-    directory_exists = error_number == 0 || errno != ENOENT;
+    if (retry_on_eintr([&] { return ::fstatvfs(descriptor, &info); }) != 0) return;
+    bytes = static_cast<uint64_t>(info.f_bavail) * static_cast<uint64_t>(info.f_frsize);
+    has_inodes = info.f_files == 0 || info.f_favail != 0;  // f_files is 0 if inodes are dynamic
 }
 
 }  // namespace raftd::io::asio::posix

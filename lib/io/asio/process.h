@@ -1,47 +1,17 @@
-// Process-level services for a daemon: the data directory lock, the PID file, service manager notifications,
-// heap tuning and descriptor limits.
+// Process-level services for a daemon: the PID file, service manager notifications, heap tuning and descriptor
+// limits.
 #pragma once
 
 #include <sys/types.h>
 
-#include <array>
-#include <ctime>
 #include <string>
 #include <string_view>
 
 #include "base/result.h"
+#include "io/asio/posix.h"
 #include "raftd/instant.h"
 
 namespace raftd::io::asio {
-
-/// Holds an exclusive flock() on DIR/LOCK, so that only one process uses a data directory. The lock is
-/// released however the process exits. Unless keep() is called, the destructor restores LOCK to its previous
-/// state.
-class DirectoryLock {
-public:
-    /// Locks `directory`, waiting briefly if the current holder is exiting. Fails with not_found if the
-    /// directory does not exist, with conflict if another process holds the lock, and otherwise with io.
-    static Result<DirectoryLock> acquire(const std::string& directory);
-    DirectoryLock(DirectoryLock&& other) noexcept
-        : descriptor_(std::exchange(other.descriptor_, -1)), path_(other.path_), previous_(other.previous_) {}
-    DirectoryLock& operator=(DirectoryLock&&) = delete;
-    ~DirectoryLock();
-    /// Leaves this process's ID in LOCK after the lock is released. Call once the process starts to use the
-    /// directory.
-    void keep() { previous_.kept = true; }
-
-private:
-    struct PreviousState {
-        bool kept = false, existed = false;
-        std::string text;
-        std::array<timespec, 2> times{};
-    };
-    DirectoryLock(int descriptor, std::string path, PreviousState previous)
-        : descriptor_(descriptor), path_(std::move(path)), previous_(std::move(previous)) {}
-    int descriptor_;
-    std::string path_;
-    PreviousState previous_;
-};
 
 /// Syncs `directory` and its parents on the same file system, so that a power loss cannot undo the creation
 /// or renaming of any of them. Skips directories that are read-only or cannot be opened. A failed sync is
@@ -51,13 +21,13 @@ void sync_path_to(const std::string& directory);
 /// Writes the process ID to a file, for operators and scripts, and removes the file on destruction.
 class PidFile {
 public:
-    explicit PidFile(std::string path);
+    explicit PidFile(posix::Location file);
     ~PidFile();
     PidFile(const PidFile&) = delete;
     PidFile& operator=(const PidFile&) = delete;
 
 private:
-    std::string path_;
+    posix::Location file_;
 };
 
 /// Sends `state`, such as `READY=1` or `STATUS=...`, to the service manager at $NOTIFY_SOCKET. Returns false
@@ -88,6 +58,6 @@ Result<void> raise_descriptor_limit();
 /// Returns true if standard error refers to the file at `path` and that file is a regular file.
 bool is_stderr_file(const std::string& path);
 /// Writes a file with plain system calls and ignores errors. Intended for a process that is about to abort.
-void write_file_best_effort(const std::string& path, std::string_view bytes);
+void write_file_best_effort(const posix::Location& location, std::string_view bytes);
 
 }  // namespace raftd::io::asio

@@ -100,8 +100,7 @@ class Records(unittest.TestCase):
 
 class DryRun(unittest.TestCase):
     def read_files(self, cluster):
-        return {file: hashlib.sha256(file.read_bytes()).digest() for file in cluster.work.rglob("*")
-                if file.is_file() and file.name != "LOCK"}
+        return {file: hashlib.sha256(file.read_bytes()).digest() for file in cluster.work.rglob("*") if file.is_file()}
 
     def read_last_index(self, cluster):
         return re.search(r"^raftd_last_index.*", cluster.run("debug", "metrics").stdout, re.M)[0]

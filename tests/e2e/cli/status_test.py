@@ -218,14 +218,6 @@ class Status(unittest.TestCase):
         cluster.run("start", "n1", "--wait", "ready")
         check(["append x", "member list", "wait leader --timeout 2s"], 4, "no_leader")
 
-    def test_idle_member_detects_moved_data_directory(self):
-        cluster = self.cluster(1)
-        (cluster.dir / "n1/data").rename(cluster.work / "moved")
-        removed = "the data directory is missing on n1\n"
-        until(lambda: cluster.run("status", check=False).stdout.endswith(removed), "status reports the directory")
-        (cluster.work / "moved").rename(cluster.dir / "n1/data")
-        cluster.run("wait", "healthy")
-
     def test_problems_are_shown_in_color(self):
         cluster = self.cluster()
         follower = next(name for name in cluster.names if name != cluster.wait_leader())

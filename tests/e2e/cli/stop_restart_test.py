@@ -8,7 +8,7 @@ import socket
 import subprocess
 import unittest
 
-from tests.harness.cluster import Cluster, ENVIRONMENT, Load, TIMEOUT, main, raftctl, verify
+from tests.harness.cluster import Cluster, ENVIRONMENT, Load, TIMEOUT, main, raftctl, until, verify
 
 
 def hints_of(done):
@@ -56,12 +56,10 @@ class Stop(unittest.TestCase):
                 self.assertIsNone(unrelated.poll())
                 unrelated.kill()
 
-    def test_a_member_whose_directory_was_removed_can_be_stopped(self):
+    def test_a_member_whose_directory_was_removed_stops_and_cannot_be_started(self):
         with Cluster(3) as cluster:
             (cluster.dir / "n3" / "data").rename(cluster.work / "gone")
-            self.assertIn("n3 is already running", cluster.run("start").stderr)
-            cluster.run("stop", "n3")
-            self.assertFalse(cluster.alive("n3"))
+            until(lambda: not cluster.alive("n3"), "n3 stops")
             done = cluster.run("start", "n3", check=1)
             self.assertIn("check that its disk is mounted and that data_dir in raftd.toml is correct", last_hint(done))
             self.assertIn("raftctl member replace n3 --local", last_hint(done))

@@ -179,7 +179,6 @@ class Changes(unittest.TestCase):
             self.assertEqual(states(cluster), dict.fromkeys(before, "up"))
             pid = gateway_pid(cluster, "n3")
             cluster.kill("n3")
-            shutil.rmtree(cluster.dir / "n3/data")
             cluster.run("member", "remove", "n3", "--yes")
             self.assertFalse(running(pid))
 
@@ -383,7 +382,7 @@ class Security(unittest.TestCase):
             token = cluster.run("token", "create", "alice", "--permissions", "read").stdout.strip()
             self.assertEqual(request(url + "/v1/status", token=token, ca=ca)[0], 200)
             cluster.run("tls", "renew")
-            self.assertEqual(find("-r"), {"cluster.toml", "n1/raftd.toml", "n1/gateway.toml", "n1/LOCK",
+            self.assertEqual(find("-r"), {"cluster.toml", "n1/raftd.toml", "n1/gateway.toml", "n1",
                                           "n1/tls/gate.pem", "n1/tls/gate.key", "n1/tls/members-ca.pem",
                                           "n1/tls/clients-ca.pem"})
             self.assertEqual(find("-w"), set())

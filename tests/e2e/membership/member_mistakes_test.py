@@ -69,20 +69,13 @@ class Mistakes(unittest.TestCase):
             self.assertIn("is a copy: member n1 of demo is already running", done.stderr)
             self.assertIn("raftctl snapshot save", done.stderr)
 
-    def test_moved_directory_is_reported_and_fixed_by_restart(self):
+    def test_moved_directory_is_reported_and_fixed_by_start(self):
         cluster = self.cluster()
         cluster.dir = cluster.dir.rename(cluster.work / "elsewhere")
-        until(lambda: "its directory was moved" in cluster.run("why", check=False).stdout, "a report of the move")
+        until(lambda: not any(map(cluster.alive, cluster.names)), "the members stop")
         reason = cluster.run("why", check=False)
-        self.assertNotIn("replace", reason.stderr)
-        leader = cluster.leader()
-        follower = next(name for name in cluster.names if name != leader)
-        cluster.run("stop", follower)
-        # The leader cannot record a peer's new boot number, so it accepts no peer. `start` fails without waiting for
-        # the timeout.
-        done = cluster.run("start", follower, "--timeout", f"{TIMEOUT}s", check=4)
-        self.assertIn("the data directory is missing on", done.stderr)
-        cluster.run("restart")
+        self.assertIn(f"was moved to {cluster.dir}", reason.stdout)
+        cluster.run("start")
         cluster.run("wait", "healthy")
 
     def test_why_suggests_recover_if_a_majority_lost_its_data(self):
@@ -115,7 +108,9 @@ class Mistakes(unittest.TestCase):
     def test_verify_reports_data_removed_from_a_running_member(self):
         cluster = self.cluster()
         cluster.run("append", "one")
-        shutil.rmtree(cluster.dir / "n3" / "data")
+        for segment in (cluster.dir / "n3/data/wal").iterdir():
+            segment.unlink()
+        cluster.run("append", "two", check=False)
         until(lambda: "log_removed" in cluster.run("why", check=False).stdout, "the log_removed alarm")
         self.assertIn("corruption in n3", cluster.run("verify", "--deep", check=8).stderr)
 

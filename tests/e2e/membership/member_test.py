@@ -107,7 +107,7 @@ class Members(unittest.TestCase):
             cluster.run("append", "one")
             cluster.run("member", "add", "n2", "--local", "--learner")
             before = members(cluster)["n2"]["id"]
-            shutil.rmtree(cluster.dir / "n2" / "data")  # the daemon keeps running but cannot write
+            shutil.rmtree(cluster.dir / "n2" / "data")  # the daemon is still running
             cluster.run("member", "replace", "n2", "--local")
             after = members(cluster)
             self.assertGreater(after["n2"]["id"], before)
@@ -284,8 +284,10 @@ data = "{name}"
             cluster.run("append", "still works")
 
     def remove_data(self, cluster, name):
-        """Removes the data directory of a running member and waits until the status reports it."""
-        shutil.rmtree(cluster.dir / name / "data")
+        """Removes the log files of a running member and waits until the status reports it."""
+        for segment in (cluster.dir / name / "data/wal").iterdir():
+            segment.unlink()
+        cluster.run("append", "reveals the removal", "--timeout", "1s", check=False)
         until(lambda: any("log_removed" in member["alarms"] for member in cluster.status().get("members", [])),
               f"the alarm of {name}")
 
@@ -302,11 +304,11 @@ data = "{name}"
             self.write_file_without(cluster, healthy)
             for words in (("remove", healthy, "--yes"), ("demote", healthy), ("apply", "wanted.toml", "--dry-run")):
                 message = cluster.run("member", *words, check=7).stderr
-                self.assertIn(f"{broken} cannot write because its data directory was removed", message)
+                self.assertIn(f"{broken} cannot write because its log was removed", message)
                 self.assertIn(f"raftctl member replace {broken}", message)
             self.assertEqual(voters(cluster), cluster.names)
             cluster.run("append", "still works")
-            self.assertIn(f"the data directory is missing on {broken}", cluster.run("stop", healthy).stderr)
+            self.assertIn(f"the log is missing on {broken}", cluster.run("stop", healthy).stderr)
             cluster.run("start", healthy)
             cluster.run("member", "remove", broken, "--yes")
             cluster.run("append", "works without it")
@@ -332,7 +334,8 @@ data = "{name}"
             self.add(cluster, "n2", "--learner")
             cluster.run("wait", "caught-up", "n2")
             self.remove_data(cluster, "n2")
-            self.assertIn("n2 cannot write", cluster.run("member", "promote", "n2", check=7).stderr)
+            refusal = cluster.run("member", "promote", "n2", "--timeout", "1s", check=4).stderr
+            self.assertIn("n2 is not catching up", refusal)
             self.assertEqual(voters(cluster), ["n1"])
             cluster.run("append", "still works")
 

@@ -232,7 +232,7 @@ class Startup(unittest.TestCase):
                 self.assertEqual([path for path, content in before.items() if path.read_bytes() != content], [])
 
             before = {path: path.read_bytes() for path in (cluster.dir / "n1/data").rglob("*")
-                      if path.is_file() and path.name != "LOCK"}
+                      if path.is_file()}
             issue, directory = cluster.ca.issue, cluster.dir / "n1/tls"
             good = issue("n1.raftd.test")
             for expected, files in (

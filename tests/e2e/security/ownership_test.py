@@ -1,18 +1,16 @@
 """Tests root running raftctl in a directory of another user, who may plant symbolic links. The service user must not be
 able to make root write elsewhere, and root must not lock the service user out of the cluster."""
 
-import contextlib
 import os
 import pathlib
 import pwd
 import shutil
-import signal
 import stat
 import subprocess
 import tempfile
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, main, raftctl
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, main, raftctl, stop_processes_in
 
 OWNER = "nobody"
 
@@ -62,9 +60,7 @@ class OtherUsersDirectory(unittest.TestCase):
         return raftctl(*arguments, cwd=self.dir, **options)
 
     def kill(self):
-        for file in filter(pathlib.Path.is_file, self.dir.glob("*/data/LOCK")):
-            with contextlib.suppress(OSError, ValueError):
-                os.kill(int(file.read_text()), signal.SIGKILL)
+        stop_processes_in(self.work)
 
     def plant_symlink(self, name, *files):
         """Replaces `name` with a symbolic link to root's directory, creates `files` there, and returns its contents."""
@@ -152,7 +148,7 @@ class OtherUsersDirectory(unittest.TestCase):
 
     def test_fifo_does_not_block_commands(self):
         self.init()
-        for name in ("raftd.pid", "raftd.log", "data/LOCK"):
+        for name in ("raftd.pid", "raftd.log"):
             (self.own / name).unlink(missing_ok=True)
             os.mkfifo(self.own / name)
             for command in ("why", "stop", "start --wait none", "logs"):

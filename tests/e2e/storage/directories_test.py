@@ -121,8 +121,8 @@ class Directories(unittest.TestCase):
             load.progress()
             load.finish()
 
-    def test_leader_steps_down_if_its_directory_is_removed(self):
-        """Further writes would be lost when the process exits, so the leader must stop acknowledging and step down."""
+    def test_leader_stops_if_its_directory_is_removed(self):
+        """Further writes would be lost when the process exits, so the leader must not acknowledge them."""
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
             leader = cluster.wait_leader()
@@ -130,10 +130,7 @@ class Directories(unittest.TestCase):
             (cluster.dir / leader / "data").rename(removed)
             shutil.rmtree(removed)
             self.assertNotEqual(cluster.wait_leader(other_than=leader), leader)
-            load.progress()
-            alarms = {member["name"]: member["alarms"] for member in cluster.status()["members"]}
-            self.assertIn("log_removed", alarms[leader])
-            cluster.kill(leader)
+            until(lambda: not cluster.alive(leader), "the leader stops")
             self.check_without(cluster, load, leader)
 
     def test_directory_of_another_member_is_rejected(self):

@@ -38,7 +38,6 @@ class Fsck(unittest.TestCase):
         self.assertEqual((error["code"], error["exit"]), ("conflict", 7))
         done = self.cluster.run("fsck", self.cluster.work, check=6)
         self.assertIn("not a data directory", done.stderr)
-        self.assertFalse((self.cluster.work / "LOCK").exists())
 
     def test_repairs_footer_state_and_leftover_files(self):
         self.cluster.run("snapshot", "take")

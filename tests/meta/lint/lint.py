@@ -187,6 +187,13 @@ word_rule("foreign", "raftctl may run as root among another user's symbolic link
           r"|\bfs::remove\(|\b(O_CREAT|PosixFiles|DirectoryLock::(take|acquire))\b",
           inside=["cli/*"], outside=["cli/files/files.*", "cli/files/directories.*"])
 
+word_rule("paths", "a member changes files only through the directories that it holds open (docs/decisions/0052)",
+          {"wal/a.cpp": "// A.\nvoid f(const char* p) { ::unlink(p); }\n"},
+          r"\b(ofstream|fopen|AT_FDCWD)\b|(?<!\w)::(unlink|rename|mkdir|rmdir|link|symlink|truncate|opendir)\("
+          r"|(?<!\w)::open\(.*O_(CREAT|TRUNC|RDWR)"
+          r"|\b(std|fs|filesystem)::(rename|remove_all|create_director\w+|copy_file)\(|\b(fs|filesystem)::remove\(",
+          inside=["daemon/*", "wal/*", "snapshot/*", "lib/io/asio/disk*", "lib/io/asio/file*", "lib/io/asio/threads*"])
+
 word_rule("clock", "time and randomness are inputs, so that a seed reproduces a simulation",
           {"wal/a.cpp": "// A.\nauto t = std::chrono::steady_clock::now();\n"},
           r"\b(steady_clock|system_clock|high_resolution_clock)::now|\bclock_gettime\s*\("

@@ -136,11 +136,11 @@ TEST(ClusterView, IsHealthyOnlyIfAppendsAreAcceptedAndAllCanWrite) {
              {"disk_full", {{}, {"disk_full"}, {"disk_full"}}, degraded, "not enough disk space on n2, n3"},
              {"disk_full", {{"disk_full no_inodes"}}, degraded, "; appends are refused: no free inodes on n1"},
              {"disk_stalled", {{"disk_stalled"}}, degraded, "refused: disk writes are stalled on n1"},
-             {"log_removed", {{"log_removed"}}, degraded, "refused: the data directory is missing on n1"},
+             {"log_removed", {{"log_removed"}}, degraded, "refused: the log is missing on n1"},
              {"stopping", {}, degraded, "refused: n1 is transferring leadership"},
              {"transfer", {}, degraded, "refused: n1 is transferring leadership"},
              {"", {{}, {}, {"disk_stalled"}}, degraded, "5 records; disk writes are stalled on n3"},
-             {"", {{}, {"log_removed"}}, degraded, "5 records; the data directory is missing on n2"},
+             {"", {{}, {"log_removed"}}, degraded, "5 records; the log is missing on n2"},
          }) {
         const ClusterView view = view_with_alarms(test_case.refused, test_case.alarms);
         EXPECT_EQ(view.state, test_case.state) << test_case.expected_suffix;

@@ -334,8 +334,7 @@ TEST(Fsck, DetectsEveryHarmfulBitFlip) {
         ASSERT_TRUE(member.storage.flip_bit(path, at, static_cast<int>(random.below(8))));
         const bool is_log = path.find("/wal/") != std::string::npos;
         // The boots file holds two copies and consists mostly of padding.
-        const bool is_harmful =
-            is_log ? !member.is_log_readable() : !path.ends_with("/LOCK") && !path.ends_with("/boots");
+        const bool is_harmful = is_log ? !member.is_log_readable() : !path.ends_with("/boots");
         FsckReport report = member.fsck();
         harmful += is_harmful;
         detected += report.count_corruptions() != 0;

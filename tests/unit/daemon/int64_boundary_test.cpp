@@ -34,7 +34,7 @@ struct Int64BoundaryTest : testing::Test {
 
     Int64BoundaryTest() {
         EXPECT_NE(::mkdtemp(dir.data()), nullptr);
-        loop = std::make_unique<io::asio::Loop>(io::asio::LoopOptions{.data_dir = dir}, log_sink);
+        loop = std::make_unique<io::asio::Loop>(io::asio::LoopOptions{}, log_sink);
     }
     ~Int64BoundaryTest() override {
         loop.reset();

@@ -29,7 +29,7 @@ struct LongLogTest : testing::Test {
     LongLogTest() {
         EXPECT_NE(::mkdtemp(temp_dir.data()), nullptr);
         path = temp_dir + "/data";
-        io::asio::Loop loop({.data_dir = temp_dir}, log_sink);
+        io::asio::Loop loop({}, log_sink);
         snapshot::Genesis manifest;
         manifest.cluster_id = {1, 2};
         manifest.cluster_name = "long";
@@ -83,7 +83,7 @@ struct LongLogTest : testing::Test {
     }
     /// Checks the entire data directory through recovery and by reading every record.
     void expect_complete_log(const LongLogOptions& spec, const LongLogSummary& summary) {
-        io::asio::Loop loop({.data_dir = temp_dir}, log_sink);
+        io::asio::Loop loop({}, log_sink);
         io::Files& files = loop.world().files;
         auto dir = snapshot::inspect_data_dir(files, path);
         ASSERT_TRUE(dir) << dir.error().message;

@@ -32,7 +32,7 @@ struct LargeOffsetsTest : testing::Test {
 
     LargeOffsetsTest() {
         EXPECT_NE(::mkdtemp(dir.data()), nullptr);
-        loop = std::make_unique<io::asio::Loop>(io::asio::LoopOptions{.data_dir = dir}, log_sink);
+        loop = std::make_unique<io::asio::Loop>(io::asio::LoopOptions{}, log_sink);
     }
     ~LargeOffsetsTest() override {
         loop.reset();

@@ -17,6 +17,7 @@
 #include "base/check.h"
 #include "base/random.h"
 #include "io/asio/direct_writer.h"
+#include "io/asio/directory.h"
 #include "io/asio/posix.h"
 #include "tests/unit/io/test_world.h"
 
@@ -63,7 +64,7 @@ struct DiskTest : testing::Test {
     TempDir dir;
     LoopOptions options = [this] {
         LoopOptions result;
-        result.data_dir = dir.path;
+        result.data_dir = Directory::open(dir.path).value();
         return result;
     }();
     TestWorld world{options};
@@ -448,13 +449,24 @@ TEST_F(DiskTest, ReportsFreeBytes) {
     EXPECT_NE(disk.free_bytes(), UINT64_MAX);
 }
 
-TEST_F(DiskTest, DetectsMissingDirectory) {
-    posix::FreeSpace space;
-    space.refresh(dir.path);
-    EXPECT_TRUE(space.directory_exists);
-    space.refresh(dir / "moved");
-    EXPECT_FALSE(space.directory_exists);
-    EXPECT_NE(space.bytes, 0u);  // keeps the previous value
+// An operation by path would change the directory that has taken the place of the original.
+TEST_F(DiskTest, KeepsUsingSubdirectoryAfterItWasReplaced) {
+    Files& files = world.world.files;
+    ASSERT_EQ(files.create_dir(dir / "wal").error, 0);
+    create(dir / "wal/first", kDirectAlign, Token{1});
+    EXPECT_TRUE(options.data_dir->check_in_place());
+    std::filesystem::rename(dir / "wal", dir / "moved");
+    std::filesystem::create_directory(dir / "wal");
+    EXPECT_FALSE(options.data_dir->check_in_place());
+
+    disk.recycle(dir / "wal/first", dir / "wal/second", kDirectAlign, kDirectAlign, Token{2});
+    create(dir / "wal/third", kDirectAlign, Token{3});
+    EXPECT_EQ(write_file_atomically(files, dir / "wal", "fourth", as_bytes("x")).error, 0);
+    EXPECT_EQ(files.remove(dir / "wal/third").error, 0);
+    int error = 0;
+    EXPECT_EQ(files.list(dir / "wal", error), (std::vector<std::string>{"fourth", "second"}));
+    EXPECT_TRUE(std::filesystem::exists(dir / "moved/second"));
+    EXPECT_TRUE(std::filesystem::is_empty(dir / "wal"));
 }
 
 TEST_F(DiskTest, BlockingFileOperationsFollowContract) {

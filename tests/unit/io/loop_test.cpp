@@ -8,6 +8,7 @@
 #include <set>
 #include <thread>
 
+#include "io/asio/directory.h"
 #include "tests/unit/io/test_world.h"
 
 namespace raftd::io::asio {
@@ -204,7 +205,7 @@ TEST(Loop, ShutsDownCleanlyWithOperationsInProgress) {
     for (int round = 0; round < 200; ++round) {
         std::vector<int> done;  // outlives the jobs that write to it
         LoopOptions options;
-        options.data_dir = dir.path;
+        options.data_dir = Directory::open(dir.path).value();
         TestWorld server(options), client;
         server.world.network.listen(ConnClass::peer_control, "127.0.0.1:0");
         std::string address = server.loop.listen_addresses().at(0);

@@ -15,6 +15,7 @@
 #include <sstream>
 #include <thread>
 
+#include "io/asio/directory.h"
 #include "io/asio/log_file.h"
 #include "io/asio/process.h"
 #include "tests/unit/io/test_world.h"
@@ -211,18 +212,18 @@ TEST(LogFile, ParsesLogLevels) {
 TEST(DirectoryLock, IsExclusiveAndReportsHolder) {
     TempDir dir;
     {
-        auto lock = DirectoryLock::acquire(dir.path);
+        auto lock = DirectoryLock::acquire(Directory::open(dir.path).value());
         ASSERT_TRUE(lock);
-        auto second = DirectoryLock::acquire(dir.path);
+        auto second = DirectoryLock::acquire(Directory::open(dir.path).value());
         ASSERT_FALSE(second);
         EXPECT_EQ(second.error().code, Errc::conflict);
         EXPECT_NE(second.error().message.find("in use by process " + std::to_string(::getpid())), std::string::npos);
     }
-    EXPECT_TRUE(DirectoryLock::acquire(dir.path));
-    auto missing = DirectoryLock::acquire(dir / "none");
+    EXPECT_TRUE(DirectoryLock::acquire(Directory::open(dir.path).value()));
+    auto missing = Directory::open(dir / "none");
     ASSERT_FALSE(missing);
     EXPECT_EQ(missing.error().code, Errc::not_found);
-    EXPECT_FALSE(std::filesystem::exists(dir / "none"));  // acquire() does not create it
+    EXPECT_FALSE(std::filesystem::exists(dir / "none"));
 }
 
 // After `kill -9`, the main thread may have exited while another thread still keeps the process's files open.
@@ -232,9 +233,8 @@ TEST(DirectoryLock, WaitsForExitingProcess) {
     ASSERT_EQ(::pipe(exit_pipe), 0);
     const pid_t child = ::fork();
     if (child == 0) {
-        auto lock = DirectoryLock::acquire(dir.path);
+        auto lock = DirectoryLock::acquire(Directory::open(dir.path).value());
         if (!lock) ::_exit(1);
-        lock->keep();
         std::thread([&exit_pipe] {
             char byte = 0;
             ::_exit(::read(exit_pipe[0], &byte, 1) == 1 ? 0 : 1);
@@ -245,15 +245,15 @@ TEST(DirectoryLock, WaitsForExitingProcess) {
     while (read_whole_file(path).find(") Z ") == std::string::npos) std::this_thread::yield();
     const auto is_lock_file = [&dir](const std::filesystem::directory_entry& file) {
         std::error_code closed_meanwhile;
-        return std::filesystem::read_symlink(file, closed_meanwhile) == dir / "LOCK";
+        return std::filesystem::read_symlink(file, closed_meanwhile) == dir.path;
     };
     std::atomic<bool> is_acquired = false;
-    std::thread releaser([&] {  // lets the child exit once acquire() has opened the lock file
+    std::thread releaser([&] {  // lets the child exit once acquire() has opened the directory
         while (!is_acquired && std::ranges::none_of(std::filesystem::directory_iterator("/proc/self/fd"), is_lock_file))
             std::this_thread::yield();
         EXPECT_EQ(::write(exit_pipe[1], "x", 1), 1);
     });
-    auto lock = DirectoryLock::acquire(dir.path);
+    auto lock = DirectoryLock::acquire(Directory::open(dir.path).value());
     is_acquired = true;
     EXPECT_TRUE(lock) << lock.error().message;
     releaser.join();
@@ -264,27 +264,12 @@ TEST(DirectoryLock, WaitsForExitingProcess) {
 }
 
 // The directory may belong to another program, or it may be the empty mount point of an unmounted disk.
-TEST(DirectoryLock, LeavesDirectoryUnchangedUnlessKept) {
+TEST(DirectoryLock, LeavesDirectoryUnchanged) {
     TempDir dir;
-    const std::string path = dir / "LOCK";
-    EXPECT_TRUE(DirectoryLock::acquire(dir.path));
-    EXPECT_FALSE(std::filesystem::exists(path));
-    std::ofstream(path) << "77\n";
-    const auto written = std::filesystem::file_time_type::clock::now() - std::chrono::hours(3);
-    std::filesystem::last_write_time(path, written);
-    {
-        auto lock = DirectoryLock::acquire(dir.path);
-        ASSERT_TRUE(lock);
-        EXPECT_EQ(read_whole_file(path), std::to_string(::getpid()) + "\n")
-            << "the holder's PID must be written even without keep()";
-    }
-    EXPECT_EQ(read_whole_file(path), "77\n");
-    EXPECT_EQ(std::filesystem::last_write_time(path), written);
-    auto lock = DirectoryLock::acquire(dir.path);
-    ASSERT_TRUE(lock);
-    lock->keep();
-    DirectoryLock(std::move(*lock));
-    EXPECT_EQ(read_whole_file(path), std::to_string(::getpid()) + "\n");
+    EXPECT_EQ(DirectoryLock::find_holder(dir.path, ::getpid()), 0);
+    const auto lock = DirectoryLock::acquire(Directory::open(dir.path).value());
+    EXPECT_EQ(DirectoryLock::find_holder(dir.path, 0), ::getpid());
+    EXPECT_TRUE(std::filesystem::is_empty(dir.path));
 }
 
 TEST(PidFile, IsCreatedAndRemoved) {

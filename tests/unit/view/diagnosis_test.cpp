@@ -388,7 +388,7 @@ TEST(Diagnosis, HintNamesAffectedMember) {
                             status_from(3, "follower", {"retention_held cursor=slow", "certificate_expiring"})});
     ASSERT_EQ(summarize_causes(findings), "log_removed n2, retention_held n3, certificate_expiring n3");
     EXPECT_TRUE(
-        findings[0].hint.starts_with("if the directory was only moved, move it back; otherwise rebuild the "
+        findings[0].hint.starts_with("rebuild the "
                                      "member with raftctl member replace n2 --local"))
         << findings[0].hint;
     EXPECT_TRUE(findings[1].message.ends_with("(cursor=slow)")) << findings[1].message;

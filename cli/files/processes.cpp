@@ -1,0 +1,110 @@
+#include "cli/files/processes.h"
+
+#include <signal.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdlib>
+#include <fstream>
+
+#include "cli/framework/deadline.h"
+#include "conf/load.h"
+#include "io/asio/directory.h"
+
+namespace raftd::cli {
+namespace fs = std::filesystem;
+namespace {
+
+constexpr Duration kOrphanExitTimeout = seconds(3), kOrphanPollInterval = milliseconds(10);
+constexpr uintmax_t kLinksOfSingleThread = 3;  // /proc/PID/task has two links, and one more for each thread
+
+/// Returns the state letter from proc(5), such as R, S, T or Z, or '\0' if it is unknown.
+char process_state(pid_t pid) {
+    std::ifstream stat("/proc/" + std::to_string(pid) + "/stat");
+    std::string line;
+    std::getline(stat, line);
+    const size_t name_end = line.rfind(") ");
+    return name_end == std::string::npos || name_end + 2 >= line.size() ? '\0' : line[name_end + 2];
+}
+
+bool is_member_or_gateway(pid_t pid) {
+    const std::string name = process_name(pid);
+    return name == "raftd" || name == "raftgate";
+}
+
+/// Returns true if the settings file or the working directory of `pid` is below `dir`. The former is the path at the
+/// start, and the latter follows a move.
+bool is_process_below(pid_t pid, const fs::path& dir) {
+    std::error_code ec;
+    const std::string prefix = (dir / "").string();
+    return process_config_file(pid).starts_with(prefix) ||
+           fs::read_symlink("/proc/" + std::to_string(pid) + "/cwd", ec).string().starts_with(prefix);
+}
+
+/// Returns true if `pid` has begun to exit, and thereby lost its command line, but a thread may still hold its sockets.
+bool is_closing_files(pid_t pid) {
+    const fs::path proc_dir = "/proc/" + std::to_string(pid);
+    std::error_code ec;
+    (void)fs::read_symlink(proc_dir / "exe", ec);
+    if (ec != std::errc::no_such_file_or_directory) return false;
+    const uintmax_t links = fs::hard_link_count(proc_dir / "task", ec);
+    return !ec && (!has_exited(pid) || links > kLinksOfSingleThread);
+}
+
+}  // namespace
+
+std::vector<pid_t> list_processes() {
+    std::vector<pid_t> processes;
+    std::error_code ec;
+    for (const auto& entry : fs::directory_iterator("/proc", ec)) {
+        const std::string name = entry.path().filename();
+        pid_t pid = 0;
+        const auto [end, parse_ec] = std::from_chars(name.data(), name.data() + name.size(), pid);
+        if (parse_ec == std::errc{} && end == name.data() + name.size()) processes.push_back(pid);
+    }
+    return processes;
+}
+
+std::string process_name(pid_t pid) {
+    const auto name = conf::read_text_file("/proc/" + std::to_string(pid) + "/comm");
+    return name ? name->substr(0, name->find('\n')) : "process";
+}
+
+std::string process_config_file(pid_t pid) {
+    const fs::path proc_dir = "/proc/" + std::to_string(pid);
+    std::ifstream file(proc_dir / "cmdline", std::ios::binary);
+    std::string program, flag, config;
+    std::getline(file, program, '\0');
+    std::getline(file, flag, '\0');
+    std::getline(file, config, '\0');
+    std::error_code ec;
+    return file && flag == "--config" ? (fs::read_symlink(proc_dir / "cwd", ec) / config).string() : "";
+}
+
+bool has_exited(pid_t pid) { return (::kill(pid, 0) != 0 && errno == ESRCH) || process_state(pid) == 'Z'; }
+
+bool is_paused(pid_t pid) { return process_state(pid) == 'T'; }
+
+bool has_lost_directory(pid_t pid) {
+    const std::string config = is_member_or_gateway(pid) ? process_config_file(pid) : "";
+    if (config.empty()) return false;
+    const auto lacks = [pid](const std::string& dir) {
+        const auto descriptors = io::asio::find_descriptors(pid, dir);
+        return descriptors && descriptors->empty();
+    };
+    if (lacks(fs::path(config).parent_path().string())) return true;
+    const auto settings = conf::load_node_settings(config);
+    return settings && process_name(pid) == "raftd" && lacks(settings->data_dir);
+}
+
+void wait_for_orphans(const fs::path& dir) {
+    const Deadline deadline(kOrphanExitTimeout);
+    for (const pid_t pid : list_processes()) {
+        if (!is_member_or_gateway(pid)) continue;
+        const bool is_relevant = is_process_below(pid, dir);
+        while ((is_relevant && !is_paused(pid) && has_lost_directory(pid)) || is_closing_files(pid))
+            if (!deadline.wait_to_poll(kOrphanPollInterval)) return;
+    }
+}
+
+}  // namespace raftd::cli

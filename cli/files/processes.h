@@ -1,0 +1,31 @@
+// Inspects other processes through /proc, and waits for members and gateways that have lost their directory. Such a
+// process stops by itself (lib/io/asio/directory.h), but keeps its ports for a moment. All calls block.
+#pragma once
+
+#include <sys/types.h>
+
+#include <filesystem>
+#include <string>
+#include <vector>
+
+namespace raftd::cli {
+
+/// Returns the IDs of all processes that are visible in /proc.
+std::vector<pid_t> list_processes();
+/// Returns the name of the program that `pid` runs, or "process" if it is unknown.
+std::string process_name(pid_t pid);
+/// Returns the absolute path of FILE if the process `pid` was started as `PROGRAM --config FILE`. Returns an
+/// empty string if the process has other arguments, has exited or is not visible.
+std::string process_config_file(pid_t pid);
+/// Returns true if the process `pid` no longer exists or is a zombie.
+bool has_exited(pid_t pid);
+/// Returns true if the process `pid` is suspended by a signal such as SIGSTOP.
+bool is_paused(pid_t pid);
+
+/// Returns true if `pid` is a member or gateway whose directory was deleted, moved or replaced, or that has not opened
+/// its directory yet.
+bool has_lost_directory(pid_t pid);
+/// Waits a few seconds at most for the processes that were started in or below `dir` and have lost their directory.
+void wait_for_orphans(const std::filesystem::path& dir);
+
+}  // namespace raftd::cli
