@@ -149,12 +149,11 @@ struct FullPath {
         if (std::sscanf(name, "/proc/self/fd/%d%n", &dir, &length) == 1 && path_of(dir) != nullptr)
             name += length + (name[length] == '/' ? 1 : 0);
         const char* parent = name[0] == '/' ? nullptr : path_of(dir);
-        if (parent == nullptr)
-            std::snprintf(text, sizeof text, "%s", name);
-        else if (name[0] == 0 || std::strcmp(name, ".") == 0)
-            std::snprintf(text, sizeof text, "%s", parent);
-        else
-            std::snprintf(text, sizeof text, "%s/%s", parent, name);
+        const bool is_parent = parent != nullptr && (name[0] == 0 || std::strcmp(name, ".") == 0);
+        const char* separator = parent == nullptr || is_parent ? "" : "/";
+        const int bytes = std::snprintf(text, sizeof text, "%s%s%s", parent == nullptr ? "" : parent, separator,
+                                        is_parent ? "" : name);
+        if (bytes >= static_cast<int>(sizeof text)) text[0] = 0;  // too long to be watched
     }
     char text[2 * kPathMax];
 };
