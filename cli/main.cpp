@@ -5,6 +5,7 @@
 #include "cli/framework/flags.h"
 #include "io/asio/posix.h"
 #include "io/asio/process.h"
+#include "io/asio/resources.h"
 
 namespace raftd::cli {
 namespace {
@@ -156,13 +157,15 @@ int main(int argc, char** argv) {
     cli::init_process();
     io::asio::posix::return_sync_errors();
     cli::denied_hint_callback = cli::impersonation_hint;
+    static cli::Context context;  // for errors that end a command from outside
+    context.output = cli::detect_output_format({argv + 1, argv + argc});
+    const auto report = [](const Error& failure) { return static_cast<int>(cli::fail(context, failure)); };
+    io::asio::handle_resource_limits(report);
     try {
         const cli::ExitCode exit = cli::run_raftctl({argv + 1, argv + argc});
         if (exit == cli::ExitCode::interrupted) cli::reraise_interrupt();
         return static_cast<int>(exit);
     } catch (const std::exception& e) {  // for example, the working directory was deleted
-        cli::Context context;
-        context.output = cli::detect_output_format({argv + 1, argv + argc});
-        return static_cast<int>(cli::fail(context, error(Errc::failed, e.what())));
+        return report(io::asio::current_resource_error().value_or(error(Errc::failed, e.what())));
     }
 }

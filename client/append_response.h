@@ -1,6 +1,9 @@
 // Decodes append responses and classifies their codes, for Appender and SequencedAppender.
 #pragma once
 
+#include <string>
+#include <system_error>
+
 #include <cstring>
 
 #include "base/codec.h"
@@ -64,6 +67,7 @@ constexpr AppendCodeInfo classify_append_code(proto::AppendCode code) {
         case Code::retry: return {deferred, always};
         case Code::busy: return {deferred, always, Errc::unavailable, Refusal::busy};
         case Code::disk_full: return {deferred, always, Errc::unavailable, Refusal::disk_full};
+        case Code::disk_failed: return {deferred, always, Errc::unavailable, Refusal::disk_failed};
         case Code::refused: return {deferred, never};
         case Code::bad_batch: return {refused, if_sequenced, Errc::bad_input};
         case Code::too_large: return {refused, if_sequenced, Errc::bad_input, Refusal::too_large};
@@ -77,6 +81,12 @@ constexpr AppendCodeInfo classify_append_code(proto::AppendCode code) {
         case Code::unknown: break;
     }
     return {unknown, never};
+}
+
+/// Describes the cause of a response with the code `disk_failed`.
+inline std::string describe_disk_failure(const proto::AppendResponseItem& item) {
+    if (item.lsn_first == 0) return "a majority of the members cannot write to their disks";
+    return "the leader cannot write to its disk: " + std::generic_category().message(static_cast<int>(item.lsn_first));
 }
 
 }  // namespace raftd::client

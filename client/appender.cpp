@@ -14,13 +14,14 @@ using proto::AppendCode;
 /// The maximum body size of a combined batch. A larger batch would save little more.
 constexpr uint64_t kCombinedBytesMax = 64u << 10;
 
-const char* describe_deferral(AppendCode code, NodeId leader) {
-    switch (code) {
+std::string describe_deferral(const proto::AppendResponseItem& item, NodeId leader) {
+    switch (item.code) {
         case AppendCode::not_leader:
             return leader != NodeId{} ? "is not the leader" : "is not the leader and does not know which member is";
         case AppendCode::busy: return "is busy: too much data is waiting to be committed or archived";
         case AppendCode::disk_full:
             return "is rejecting appends: disk space is low on the leader or on a majority of the members";
+        case AppendCode::disk_failed: return "is rejecting appends: " + describe_disk_failure(item);
         case AppendCode::unknown: return "stepped down before the append was committed";
         default: return "is temporarily rejecting appends";
     }
@@ -280,7 +281,7 @@ void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item
             return refuse_permanently(pending, {item.stream, AppendCode::sequence_reused, 0, 0, 0}, now);
         case AttemptOutcome::deferred:
             if (item.code == AppendCode::refused && !is_sequenced) return refuse_permanently(pending, item, now);
-            return defer(pending, item.code, leader, now);
+            return defer(pending, item, leader, now);
         case AttemptOutcome::refused: return on_refusal(pending, item, now);
         case AttemptOutcome::unknown: break;
     }
@@ -292,7 +293,7 @@ void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item
     // The batch may be in a log, but its sequence number makes it safe to send again.
     pending.is_in_doubt = true;
     producer_.mark_in_doubt(pending.sequence());
-    defer(pending, AppendCode::unknown, leader, now);
+    defer(pending, {item.stream, AppendCode::unknown, 0, 0, 0}, leader, now);
 }
 
 void Appender::on_refusal(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
@@ -381,15 +382,17 @@ void Appender::stall(Pending& pending) {
 }
 
 /// Handles a temporary rejection. The batch and its successors are resent once no batch is in flight.
-void Appender::defer(Pending& pending, AppendCode code, NodeId leader, Instant now) {
+void Appender::defer(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now) {
+    const AppendCode code = item.code;
     bool is_first = !run_.drain;  // the rest of the run is rejected only because of the first batch
     stall(pending);
     if (!is_first) return;
     ConnectionPool::Link* link = pool_.find_ready(connection_.id);
-    deferral_ = {make_shared_error(Errc::unavailable, display_name(link) + " " + describe_deferral(code, leader)),
+    deferral_ = {make_shared_error(Errc::unavailable, display_name(link) + " " + describe_deferral(item, leader)),
                  classify_append_code(code).refusal};
     if (code != AppendCode::not_leader && code != AppendCode::unknown && code != AppendCode::refused)
-        return back_off(now, code == AppendCode::disk_full ? milliseconds(100) : Duration{});
+        return back_off(
+            now, code == AppendCode::disk_full || code == AppendCode::disk_failed ? milliseconds(100) : Duration{});
     drain().must_switch_connection = true;  // the member is not the leader, or has lost the leadership
     bool is_redirect = leader != NodeId{} && (link == nullptr || leader != link->id);
     pool_.suggest_leader(is_redirect ? leader : NodeId{});

@@ -181,7 +181,7 @@ private:
     void on_no_topic(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void refuse_permanently(Pending& pending, const proto::AppendResponseItem& item, Instant now);
-    void defer(Pending& pending, proto::AppendCode code, NodeId leader, Instant now);
+    void defer(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now);
     Drain& drain();
     void stall(Pending& pending);
     void rewind(Instant now);

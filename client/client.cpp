@@ -16,6 +16,7 @@ Reason reason_of_refusal(client::Refusal refusal) {
     switch (refusal) {
         case client::Refusal::busy: return Reason::busy;
         case client::Refusal::disk_full: return Reason::disk_full;
+        case client::Refusal::disk_failed: return Reason::disk_failed;
         case client::Refusal::too_large: return Reason::too_large;
         case client::Refusal::condition: return Reason::condition_failed;
         case client::Refusal::fenced: return Reason::fenced;

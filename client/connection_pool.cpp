@@ -24,7 +24,8 @@ bool is_stale(const pb::Status& status) {
     if (status.leader() == 0) return true;
     const auto stops_replication = [](const std::string& alarm) {
         const std::string_view name = split_alarm(alarm).name;
-        return name == alarm_name(AlarmKind::disk_full) || name == alarm_name(AlarmKind::disk_stalled);
+        return name == alarm_name(AlarmKind::disk_full) || name == alarm_name(AlarmKind::disk_failed) ||
+               name == alarm_name(AlarmKind::disk_stalled);
     };
     return status.leader() != status.node_id() &&
            (status.has_install() || std::ranges::any_of(status.alarms(), stops_replication));

@@ -18,6 +18,7 @@ std::string describe_response(const proto::AppendResponseItem& item, uint64_t pr
         case AppendCode::not_leader: return "no leader accepted the append";
         case AppendCode::busy: return "the leader is busy";
         case AppendCode::disk_full: return "disk space is low on the leader or on a majority of the members";
+        case AppendCode::disk_failed: return describe_disk_failure(item);
         case AppendCode::bad_batch: return "the member rejected the batch as malformed";
         case AppendCode::too_large: return "the batch exceeds the cluster's size limit";
         case AppendCode::denied: return "this client does not have the append permission";

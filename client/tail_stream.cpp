@@ -370,7 +370,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
             if (tail_options_.follow || tail_options_.max_lag_ms == 0) {
                 failover_.needs_leader = true;  // the leader has all committed entries
                 return retry(now, Errc::unavailable,
-                             name + " has been lagging for a long time: it may be low on disk space");
+                             name + " has been lagging for a long time: its disk may be full or have failed");
             }
             return retry(now, Errc::unavailable,
                          name + " cannot confirm that it is at most " + std::to_string(tail_options_.max_lag_ms) +

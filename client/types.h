@@ -84,6 +84,7 @@ enum class Refusal : uint8_t {
     other,
     busy,             // backpressure: too much data is waiting to be committed or archived
     disk_full,        // the leader or a majority of the members is low on disk space
+    disk_failed,      // the leader or a majority of the members cannot write for another reason
     too_large,        // the batch or a record exceeds the cluster's Limits
     condition,        // the expected LSN or position is not the next one
     fenced,           // another client has opened the named producer

@@ -33,11 +33,9 @@ Result<std::string> read_text_file(const std::string& path) {
     }
     if (std::error_code ec; !file.is_open() || file.bad() || std::filesystem::is_directory(path, ec)) {
         int err = errno == 0 ? EISDIR : errno;
-        const std::string message = fmt::format("cannot read {}: {}", path, std::strerror(err));
         if (err == EACCES)
-            return error(Errc::denied, Reason::permission_denied, message,
-                         "run the command as the file's owner or as root");
-        return error(err == ENOENT ? Errc::not_found : Errc::io, message);
+            return os_error(Errc::denied, "cannot read " + path, err, "run the command as the file's owner or as root");
+        return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot read " + path, err);
     }
     if (content.size() > kTextBytesMax)
         return error(Errc::bad_input, fmt::format("cannot read {}: the file is larger than 16 MiB", path));

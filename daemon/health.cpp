@@ -56,12 +56,13 @@ void HealthMonitor::update() {
     // A member that cannot read the entries to apply must not lead either, because a leader accepts no
     // producer batches until its producer table is complete.
     bool is_stuck = applier_.stuck_for() > stall_max;
-    bool may_lead = !disk_.is_stalled() && !is_stuck && !is_leaving && !(disk_.is_full() && has_successor());
+    const bool has_capacity = disk_.capacity() != 0;
+    bool may_lead = !disk_.is_stalled() && !is_stuck && !is_leaving && (has_capacity || !has_successor());
     // Without space for the next segment, neither votes nor entries can become durable. An explicit rejection
     // is more useful to the sender than a missing response.
     const bool may_ack = wal_.can_accept_entries() && !compaction_.needs_remaining_space();
-    raft::Health health{.can_vote = !wal_.is_disk_full(), .can_lead = may_lead, .can_ack = may_ack};
-    health.can_accept_appends = !disk_.is_full() && !disk_.is_removed();
+    raft::Health health{.can_vote = !wal_.is_write_blocked(), .can_lead = may_lead, .can_ack = may_ack};
+    health.can_accept_appends = has_capacity && !disk_.is_removed();
     set_hole_limits(health, wal_.holes());
     if (health == reported_) return;
     reported_ = health;

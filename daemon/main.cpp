@@ -13,6 +13,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/os_error.h"
 #include "base/printable.h"
 #include "conf/argument_parser.h"
 #include "conf/load.h"
@@ -29,6 +30,7 @@
 #include "io/asio/log_file.h"
 #include "io/asio/loop.h"
 #include "io/asio/process.h"
+#include "io/asio/resources.h"
 #include "io/asio/tls.h"
 #include "snapshot/state/leveldb_store.h"
 
@@ -48,7 +50,7 @@ struct CrashContext {
     io::asio::LogFile* log = nullptr;
     daemon::Node* node = nullptr;
     std::shared_ptr<const io::asio::Directory> member_dir;
-    std::string name;
+    std::string name = "NAME";
 } crash_context;
 
 int print_error(const std::string& message, const std::string& hint, ExitCode code) {
@@ -125,8 +127,8 @@ void notify_status(std::string_view status) {
 
 int report_failure(LogSink& log, std::string_view event, const Error& err) {
     ExitCode code = exit_code_of(err.code);
-    const std::string hint =
-        substitute_member_name(err.hint.empty() ? default_hint(code) : err.hint, crash_context.name);
+    std::string hint = err.hint.empty() ? member_remedy(err.error_number) : err.hint;
+    hint = substitute_member_name(hint.empty() ? default_hint(code) : hint, crash_context.name);
     LogLine(log, LogLevel::error, event)("message", err.message)("hint", hint)("exit", static_cast<int>(code));
     notify_status(err.message);
     return static_cast<int>(code);
@@ -148,22 +150,22 @@ void write_black_box(std::string_view message) {
 /// Logs the reason and exits without running destructors. May be called on the disk thread.
 [[noreturn]] void exit_on_fatal(ExitCode code, std::string_view reason, std::string_view given_hint) {
     const std::string hint =
-        given_hint.empty() ? substitute_member_name(default_hint(code), crash_context.name) : std::string(given_hint);
+        substitute_member_name(given_hint.empty() ? default_hint(code) : std::string(given_hint), crash_context.name);
     if (crash_context.log != nullptr)
         LogLine(*crash_context.log, LogLevel::error, "fatal")("message", reason)("hint", hint)("exit",
                                                                                                static_cast<int>(code));
     else
-        print_error(format_fatal(reason, given_hint), {}, code);
-    notify_status(format_fatal(reason, given_hint));
+        print_error(format_fatal(reason, given_hint.empty() ? given_hint : hint), {}, code);
+    notify_status(format_fatal(reason, given_hint.empty() ? given_hint : hint));
     ::_exit(static_cast<int>(code));
 }
 
 /// Exits as in a crash. A graceful shutdown would need the directory, and would keep the ports from its successor.
 void exit_without_directory(const Error& cause) {
     fatal(ExitCode::directory_in_use, cause.message,
-          substitute_member_name("if the data still exists, move it back or run raftctl start at its new location; if "
-                                 "only this member has lost its data, run: raftctl member replace NAME --local",
-                                 crash_context.name));
+          "if its disk was unmounted, mount it and run raftctl start NAME; if the data still exists, move it back or "
+          "run raftctl start at its new location; if only this member has lost its data, run: raftctl member replace "
+          "NAME --local");
 }
 
 io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::LoggingSettings& settings) {
@@ -425,6 +427,7 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     if (auto read = read_cluster_file(arguments, log, node_options); !read)
         return report_failure(log, "start_failed", read.error());
     node_options.accepts_joins = arguments.accepts_joins;
+    node_options.disk_check_interval = seconds(1);
     node_options.version = RAFTD_VERSION;
     node_options.store_factory = &store;
     node_options.pid = static_cast<uint64_t>(::getpid());
@@ -452,7 +455,7 @@ int run(const Arguments& arguments) {
     if (int err = log.open_or_use_stderr(); err != 0)
         return print_error(
             fmt::format("cannot open the log file {}: {}", arguments.log_file, std::generic_category().message(err)),
-            {}, ExitCode::usage);
+            std::string(errno_remedy(err)), ExitCode::usage);
     crash_context.log = &log;
     set_check_hook(write_black_box);
     set_fatal_hook(exit_on_fatal);
@@ -465,6 +468,10 @@ int run(const Arguments& arguments) {
 }  // namespace raftd
 
 int main(int argc, char** argv) {
+    raftd::io::asio::handle_resource_limits([](const raftd::Error& refused) -> int {
+        raftd::exit_on_fatal(raftd::ExitCode::no_resources, refused.message,
+                             refused.hint + ", then run raftctl start NAME");
+    });
     raftd::Arguments arguments;
     const auto should_run = raftd::parse_arguments(argc, argv, arguments);
     if (!should_run)

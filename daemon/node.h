@@ -33,6 +33,7 @@ struct NodeOptions {
     int64_t certificates_warning_s = 0;        // when the alarm about that expiry starts, in Unix time
     std::vector<std::string> reload_errors{};  // see Node::set_reload_errors()
     bool simulated = false;                    // enables extra checks and disables the admin socket
+    Duration disk_check_interval{};            // between tests of whether the disk has failed; 0 turns them off
     uint64_t first_segment_bytes = 2u << 20;
     snapshot::StoreFactory* store_factory = nullptr;  // if null, the state is kept only in memory
     StateLimits state_limits{};                       // must be identical on all members

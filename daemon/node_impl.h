@@ -35,10 +35,10 @@ struct Node::Impl {
     DivergenceDetector divergence{context, replica, compaction};
     CertificateMonitor certificates{context};
     HealthMonitor health{context, replica, *wal, disk, applier, peers, divergence, compaction};
-    PendingRequests pending{context, replica, *wal, applier.state(), clients};
+    PendingRequests pending{context, replica, disk, applier.state(), clients};
     ProducerService producers{context, replica, applier.state(), clients, pending};
     TopicService topics{context, replica, applier.state(), clients, pending};
-    AppendService appends{context, replica, *wal, compaction, peers, clients, producers, topics};
+    AppendService appends{context, replica, disk, compaction, peers, clients, producers, topics};
     TopicIndex topic_index{context, applier.state(), reader};
     TailService tails{context, replica, reader, topic_index, clients, applier.state()};
     FollowerLatencies follower_latencies;

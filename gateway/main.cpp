@@ -8,6 +8,7 @@
 #include <optional>
 
 #include "base/format.h"
+#include "base/os_error.h"
 #include "conf/argument_parser.h"
 #include "conf/gateway.h"
 #include "conf/listeners.h"
@@ -23,6 +24,7 @@
 #include "io/asio/log_file.h"
 #include "io/asio/loop.h"
 #include "io/asio/process.h"
+#include "io/asio/resources.h"
 #include "io/asio/tls.h"
 #include "view/errors.h"
 #include "view/gateways.h"
@@ -34,7 +36,8 @@ constexpr Duration kDrainTimeout = seconds(1);
 
 int report_fatal(const Error& cause) {
     std::fprintf(stderr, "raftgate: %s\n", cause.message.c_str());
-    if (!cause.hint.empty()) std::fprintf(stderr, "hint: %s\n", cause.hint.c_str());
+    const std::string hint = cause.hint.empty() ? std::string(errno_remedy(cause.error_number)) : cause.hint;
+    if (!hint.empty()) std::fprintf(stderr, "hint: %s\n", hint.c_str());
     return static_cast<int>(view::to_exit_code(cause.code));
 }
 
@@ -479,8 +482,7 @@ int run(const Arguments& arguments, const Directories& directories) {
     const io::asio::LogFileOptions log_options = gateway_log_options(arguments, directories);
     io::asio::LogFile log(log_options);
     if (const int error_number = log.open_or_use_stderr(); error_number != 0)
-        return report_fatal(error(Errc::io, fmt::format("cannot open {}: {}", log_options.path,
-                                                        std::generic_category().message(error_number))));
+        return report_fatal(os_error(Errc::io, "cannot open " + log_options.path, error_number));
     std::optional<io::asio::DirectoryWatch> watch;
     if (!directories.empty()) {
         if (auto locked = io::asio::lock_for_gateway(*directories.front()); !locked)
@@ -526,6 +528,7 @@ int run(const Arguments& arguments, const Directories& directories) {
 
 int main(int count, char** args) {
     using namespace raftd;
+    io::asio::handle_resource_limits(gateway::report_fatal);
     auto arguments = gateway::parse_arguments(count, args);
     if (!arguments) return gateway::report_fatal(arguments.error());
     if (arguments->is_done || arguments->is_disabled) return 0;

@@ -5,6 +5,7 @@
 #include <map>
 
 #include "base/format.h"
+#include "base/os_error.h"
 #include "base/uuid.h"
 #include "view/backup.h"
 #include "view/limits.h"
@@ -185,6 +186,15 @@ const AlarmInfo* find_member_alarm(const MemberView& member, Kind predicate) {
     return nullptr;
 }
 
+/// Returns the errno value that is the detail of the member's alarm `info`, in parentheses, or else an empty string.
+std::string describe_cause(const MemberView& member, const AlarmInfo& info) {
+    for (const std::string& alarm : member.status->alarms())
+        if (const int error_number = parse_errno(split_alarm(alarm).detail);
+            error_number != 0 && find_alarm(alarm) == &info)
+            return fmt::format(" ({})", std::strerror(error_number));
+    return {};
+}
+
 /// Returns the state of the cluster without regard to limits.
 ClusterState compute_state(const ClusterView& view) {
     if (view.count_up() == 0) return ClusterState::unknown;
@@ -340,7 +350,7 @@ std::string describe_write_failures(const ClusterView& view, std::string_view al
     for (const MemberView& member : view.members)
         if (const AlarmInfo* alarm = find_write_alarm(member);
             alarm != nullptr && (alarm_filter.empty() || alarm_name(alarm->kind) == alarm_filter))
-            names[alarm->write_failure].push_back(member.name);
+            names[alarm->write_failure].push_back(member.name + describe_cause(member, *alarm));
     std::string text;
     for (const auto& [what, list] : names)
         text += fmt::format("{}{} {}", text.empty() ? "" : "; ", what, fmt::join(list, ", "));
@@ -373,7 +383,7 @@ std::string format_summary_details(const ClusterView& view) {
     for (const MemberView& member : view.members)
         if (const AlarmInfo* alarm =
                 find_member_alarm(member, [](const AlarmInfo& entry) { return entry.degrades_cluster; }))
-            problems += "; " + member.name + " " + alarm->description;
+            problems += "; " + member.name + " " + alarm->description + describe_cause(member, *alarm);
     for (const GatewayView* gateway : failed_gateways(view))
         problems += fmt::format("; {} is down", gateway->subject());
     if (view.kafka && std::ranges::any_of(view.kafka->problems, &KafkaProblem::degrades_cluster))

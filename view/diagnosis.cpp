@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/os_error.h"
 #include "base/uuid.h"
 #include "view/advice.h"
 #include "view/backup.h"
@@ -16,7 +17,7 @@ std::string format_millis(uint64_t ms) { return format_duration(milliseconds(sta
 
 bool prevents_voting(const std::string& alarm) {
     const AlarmInfo* info = find_alarm(alarm);
-    return info != nullptr && (info->kind == AlarmKind::disk_stalled || info->kind == AlarmKind::log_removed);
+    return info != nullptr && info->write_failure != nullptr && info->kind != AlarmKind::disk_full;
 }
 
 class Diagnoser {
@@ -380,10 +381,30 @@ private:
             return add({cause, subject, subject + " " + info->description + detail,
                         format_alarm_hint(*info, subject, view_.members.size() == 1)});
         if (info->kind == AlarmKind::disk_full) detail = " (" + format_bytes(member.status->disk_free_bytes()) + ")";
-        add({cause, member.name, member.name + " " + info->description + detail,
-             info->kind == AlarmKind::quorum_lost ? find_quorum_lost_hint(view_)
-                                                  : format_alarm_hint(*info, member.name, view_.members.size() == 1),
-             blocks});
+        std::string hint = errno_hint(member.name, parse_errno(parts.detail));
+        if (hint.empty()) hint = format_alarm_hint(*info, member.name, view_.members.size() == 1);
+        if (info->kind == AlarmKind::quorum_lost) hint = find_quorum_lost_hint(view_);
+        add({cause, member.name, member.name + " " + info->description + detail, hint, blocks});
+    }
+
+    /// Returns the steps that repair the member `name` after the errno value `error_number`, or an empty string.
+    std::string errno_hint(const std::string& name, int error_number) const {
+        const std::string remedy(errno_remedy(error_number));
+        if (remedy.empty()) return {};
+        if (has_containers()) return remedy + ", then restart the container of " + name;
+        // A replacement needs a quorum of the other members. Without one, this disk may have the only copy of a record.
+        const VoterCount others = view_.count_voters([&](const MemberView& other) {
+            const AlarmInfo* alarm = find_write_alarm(other);
+            return other.name != name && is_reachable(other) &&
+                   (alarm == nullptr || alarm->kind == AlarmKind::disk_full);
+        });
+        if (others.has_quorum()) return substitute_member_name(member_remedy(error_number), name);
+        const std::string repair = substitute_member_name(member_remedy(error_number, ""), name);
+        if (!is_disk_failure(error_number)) return repair;
+        if (view_.members.size() > 1) return repair + "keep it, and run raftctl why again";
+        const auto process = processes_.find(name);
+        return fmt::format("{}copy its log to another disk with raftctl snapshot restore {} NEW_DIR", repair,
+                           process != processes_.end() ? process->second.data_dir : "DATA_DIR");
     }
 
     /// Returns the value of the `member=` field in `alarm`, or an empty string if there is no such field.
@@ -436,17 +457,31 @@ private:
             return down;
         }
         if (process.is_running) return diagnose_running_member(member, process);
+        if (process.disk_errno != 0) return diagnose_failed_disk(name, process);
         // If the member stopped because its data was moved, only its own message says where the data is.
-        if (!process.has_data && !process.exit_reason.is_fatal) {
-            const Finding lost{"member_down", name,
-                               fmt::format("{} has lost its data: {} is empty", name, process.data_dir),
-                               "raftctl member replace " + name + " --local"};
-            return view_.count_voters_up().has_quorum() ? lost : with_start_hint(lost);
-        }
+        if (!process.has_data && !process.exit_reason.is_fatal) return diagnose_missing_data(name, process);
         if (!process.exit_reason.message.empty())
             return {"member_exited", name, fmt::format("{} exited unexpectedly: {}", name, process.exit_reason.message),
                     process.exit_reason.hint.empty() ? "raftctl logs " + name : process.exit_reason.hint};
         return {"member_down", name, name + " is not running", "raftctl start " + name};
+    }
+
+    Finding diagnose_failed_disk(const std::string& name, const LocalProcessInfo& process) const {
+        return {std::string(alarm_name(AlarmKind::disk_failed)), name,
+                fmt::format("{} is not running and cannot write to {} ({})", name, process.data_dir,
+                            format_errno(process.disk_errno)),
+                errno_hint(name, process.disk_errno)};
+    }
+
+    /// A disk that is not mounted looks like an empty directory, so the finding covers both cases.
+    Finding diagnose_missing_data(const std::string& name, const LocalProcessInfo& process) const {
+        const Finding lost{"member_down", name,
+                           fmt::format("{} cannot find its data in {}: the data is lost, or its disk is not mounted",
+                                       name, process.data_dir),
+                           fmt::format("if its disk is not mounted, mount it and run raftctl start {0}; otherwise: "
+                                       "raftctl member replace {0} --local",
+                                       name)};
+        return view_.count_voters_up().has_quorum() ? lost : with_start_hint(lost);
     }
 
     void check_lag() {

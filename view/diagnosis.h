@@ -37,6 +37,7 @@ struct LocalProcessInfo {
     bool has_data = true;  // `data_dir` is not empty
     /// `raftctl run` configures the member from its environment, so `start`, `restart` and `recover` do not apply.
     bool is_container = false;
+    int disk_errno = 0;  // the errno value if the disk of `data_dir` has failed; tested only if the member is stopped
 };
 
 /// The cause of a finding that is not an alarm, but that `raftctl status --check -q` also prints.

@@ -40,6 +40,7 @@ constexpr PublishedReason kPublishedReasons[] = {
     {Reason::leader_stopping, "stopping"},
     {Reason::leadership_transfer, "transfer"},
     {Reason::disk_full, "disk_full"},
+    {Reason::disk_failed, "disk_failed"},
     {Reason::disk_stalled, "disk_stalled"},
     {Reason::log_removed, "log_removed"},
 };

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/checksum.h"
 #include "base/format.h"
+#include "base/os_error.h"
 #include "wal/create.h"
 
 namespace raftd::wal {
@@ -267,8 +268,8 @@ Result<void> RepairJob::finish(io::Files& files) {
     if (io::FileResult result = files.sync(new_file_); result.error != 0)
         return fail_in_doubt(temp_path(), "sync", result.error);
     if (io::FileResult result = files.rename(temp_path(), path()); result.error != 0)
-        return result.error == ENOSPC || result.error == EDQUOT ? io_error(temp_path(), "rename", result.error)
-                                                                : fail_in_doubt(temp_path(), "rename", result.error);
+        return is_out_of_space(result.error) ? io_error(temp_path(), "rename", result.error)
+                                             : fail_in_doubt(temp_path(), "rename", result.error);
     if (io::FileResult result = files.sync_dir(dir); result.error != 0) return fail_in_doubt(dir, "sync", result.error);
     return {};
 }

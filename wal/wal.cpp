@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/os_error.h"
 #include "wal/create.h"
 #include "wal/recovery.h"
 
@@ -145,8 +146,8 @@ uint64_t Wal::segment_free_bytes() const {
 // to elect a leader. The segments of a young log are smaller than the leader's window of entries in flight, so
 // the incoming entries must also fit, and leave a quarter of the last segment for votes.
 bool Wal::can_accept_entries(uint64_t incoming_bytes) const {
-    if (is_disk_full_) return false;
-    if (!is_preallocation_failing_ && world_.disk.free_bytes() >= options_.disk_free_reserve / 2) return true;
+    if (is_write_blocked_) return false;
+    if (!is_preallocation_failing() && world_.disk.free_bytes() >= options_.disk_free_reserve / 2) return true;
     const uint64_t queued_bytes = pending_.bytes() + (group_.runs.empty() ? 0 : group_.header.group_bytes);
     if (spare_.state == SpareSegment::State::ready) {
         if (spare_.bytes >= options_.segment_bytes) return true;
@@ -217,15 +218,17 @@ void Wal::submit_write(Op op, io::FileId file, uint64_t offset) {
 void Wal::on_write_done(io::Completed& completion) {
     disk_write_.is_in_flight = false;
     if (completion.error != 0 && disk_write_.op != Op::roll_footer) {
-        // The disk is probably full. Retry with identical bytes: even unacknowledged data must not be
-        // replaced, since part of it may have reached the disk.
-        if (!is_disk_full_) LogLine(world_.log, LogLevel::warn, "wal_write_refused")("errno", completion.error);
-        is_disk_full_ = true;
-        last_errno_ = completion.error;
+        // Retry with identical bytes: even unacknowledged data must not be replaced, since part of it may have
+        // reached the disk.
+        if (completion.error != write_errno_)
+            LogLine(world_.log, LogLevel::warn, "wal_write_refused")("error", format_errno(completion.error));
+        is_write_blocked_ = true;
+        write_errno_ = completion.error;
         disk_write_.retry_at = world_.clock.now() + kRetryDelay;
         return;
     }
-    is_disk_full_ = false;
+    is_write_blocked_ = false;
+    write_errno_ = 0;
     ++counters_.syncs;
     for (const Slice& part : disk_write_.parts) counters_.bytes_written += part.size();
     disk_write_.parts.clear();

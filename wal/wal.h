@@ -146,16 +146,18 @@ public:
     WriteId last_submitted() const { return std::max(durable_, group_.last_write_id); }
     /// Returns true if writes are stalled because a disk operation failed, usually for lack of space. The log
     /// keeps retrying (H19).
-    bool is_disk_full() const { return is_disk_full_; }
+    bool is_write_blocked() const { return is_write_blocked_; }
     /// Returns true if the next segment cannot be created, for example for lack of space, inodes or quota.
-    bool is_preallocation_failing() const { return is_preallocation_failing_; }
-    /// Returns false if writes are stalled (see is_disk_full()) or the remaining space must be saved for
+    bool is_preallocation_failing() const { return preallocation_errno_ != 0; }
+    /// Returns the errno value with which a write or the creation of a segment is failing, or 0.
+    int failure_errno() const { return write_errno_ != 0 ? write_errno_ : preallocation_errno_; }
+    /// Returns false if writes are stalled (see is_write_blocked()) or the remaining space must be saved for
     /// votes. The caller must then not append new entries. `incoming_bytes` is the size of the entries that
     /// the caller is about to pass to write().
     bool can_accept_entries(uint64_t incoming_bytes = 0) const;
     /// Returns true if a write or the creation of a segment is failing with ENOENT, which means that the
     /// log's directory was deleted while the log was open. Later writes are lost when the process exits.
-    bool is_removed() const { return (is_disk_full_ || is_preallocation_failing_) && last_errno_ == ENOENT; }
+    bool is_removed() const { return failure_errno() == ENOENT; }
     /// Returns the path of the segment that contains entry `index`, or an empty string if there is none.
     std::string path_of_entry(Index index) const;
     /// Returns the size of all segment files, including the preallocated file and those kept for recycling.
@@ -287,8 +289,8 @@ private:
     bool has_closing_marker_;      // the last group needs no later group to prove it was synced
     bool is_closing_ = false;
     Instant closing_marker_at_ = kNever;
-    bool is_disk_full_ = false, is_preallocation_failing_ = false;
-    int last_errno_ = 0;  // from the last failed write or segment creation
+    bool is_write_blocked_ = false;
+    int write_errno_ = 0, preallocation_errno_ = 0;  // from the last write, and the last creation of a segment
 
     // --- segments
     static constexpr uint64_t kSegmentBytesMin = 8 * kBlockBytes;

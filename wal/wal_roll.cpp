@@ -4,6 +4,7 @@
 
 #include "base/checksum.h"
 #include "base/log.h"
+#include "base/os_error.h"
 #include "wal/create.h"
 #include "wal/recovery.h"
 #include "wal/wal.h"
@@ -39,7 +40,7 @@ void Wal::continue_roll() {
         return discard_spare();
     }
     preallocate_spare();
-    if (spare_.state == SpareSegment::State::none) is_disk_full_ = true;
+    if (spare_.state == SpareSegment::State::none) is_write_blocked_ = true;
     if (spare_.state == SpareSegment::State::creating) world_.disk.expedite();  // writes are now waiting for the spare
 }
 
@@ -121,7 +122,7 @@ void Wal::finish_roll() {
 /// the free space, so that the reserve lasts until an operator frees space.
 void Wal::preallocate_spare() {
     if (spare_.state != SpareSegment::State::none) return;
-    if (spare_retry_at_ != kNever && (is_preallocation_failing_ || !roll_)) return;
+    if (spare_retry_at_ != kNever && (is_preallocation_failing() || !roll_)) return;
     const uint64_t free_bytes = world_.disk.free_bytes();
     if (free_bytes < options_.disk_free_reserve && !roll_) {
         spare_retry_at_ = world_.clock.now() + kSpareRetryDelay;
@@ -154,19 +155,20 @@ void Wal::on_spare_created(io::Completed& completion) {
     const uint64_t recycled_id = std::exchange(spare_.recycled_id, 0);
     if (completion.error != 0) {
         if (recycled_id != 0) dropping_id_ = recycled_id;  // if the file still exists, remove it before newer files
-        LogLine(world_.log, LogLevel::warn, "wal_segment_refused")("errno", completion.error)("bytes", spare_.bytes);
+        if (completion.error != preallocation_errno_)
+            LogLine(world_.log, LogLevel::warn, "wal_segment_refused")("error", format_errno(completion.error))(
+                "bytes", spare_.bytes);
         spare_ = {};
         spare_retry_at_ = world_.clock.now() + kSpareRetryDelay;
-        last_errno_ = completion.error;
-        is_preallocation_failing_ = true;
-        if (roll_) is_disk_full_ = true;
+        preallocation_errno_ = completion.error;
+        if (roll_) is_write_blocked_ = true;
         if (recycled_id != 0) drop_next_file();
         return;
     }
     spare_.file = completion.file;
     spare_.state = SpareSegment::State::ready;
-    is_preallocation_failing_ = false;
-    if (roll_ && roll_->stage == Roll::Stage::spare) is_disk_full_ = false;
+    preallocation_errno_ = 0;
+    if (roll_ && roll_->stage == Roll::Stage::spare) is_write_blocked_ = false;
     if (recycled_id != 0) drop_next_file();
     advance();
 }

@@ -6,9 +6,11 @@
 #include <filesystem>
 #include <set>
 
+#include "base/os_error.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/retention_rules.h"
+#include "cli/files/files.h"
 #include "cli/framework/flags.h"
 #include "cli/local/address_check.h"
 #include "cli/local/exit_reason.h"
@@ -63,6 +65,9 @@ std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster
         state.data_dir = member.data_dir;
         state.has_data = is_possibly_present(member.data_dir + "/identity.toml");
         if (!state.is_running) state.exit_reason = find_exit_reason(read_log_tail(member, kWhyLogLines));
+        // A member cannot log why it exited if its log file is on the disk that failed.
+        const int write_errno = state.is_running ? 0 : probe_write_errno(member.data_dir);
+        if (is_disk_failure(write_errno)) state.disk_errno = write_errno;
         const MemberView* observed = view.find(member.spec.name);
         if (state.is_running && (observed == nullptr || !observed->status))
             state.client_address = query_own_address(member, cluster);

@@ -9,8 +9,10 @@
 #include <cstring>
 
 #include "base/format.h"
+#include "base/os_error.h"
 #include "cli/files/directories.h"
 #include "cli/framework/command.h"
+#include "conf/load.h"
 #include "io/asio/posix.h"
 #include "snapshot/file_names.h"
 #include "wal/format.h"
@@ -30,10 +32,10 @@ fs::path absolute_parent(const fs::path& path) {
 
 Error file_access_error(const char* verb, const fs::path& path, int err) {
     const bool denied = err == EACCES || err == EPERM;
-    return error(denied ? Errc::denied : Errc::io, reason_of_errno(err),
-                 fmt::format("cannot {} {}: {}", verb, path.string(),
-                             err == ELOOP ? "it is a symbolic link" : std::strerror(err)),
-                 denied && impersonation_hint().empty() ? "run the command as a user with write permission" : "");
+    const std::string action = fmt::format("cannot {} {}", verb, path.string());
+    if (err == ELOOP) return error(Errc::io, action + ": it is a symbolic link");
+    return os_error(denied ? Errc::denied : Errc::io, action, err,
+                    denied && impersonation_hint().empty() ? "run the command as a user with write permission" : "");
 }
 
 /// Returns false if this process is root, and a user can make `link` lead to `target` although another user owns it.
@@ -106,6 +108,33 @@ std::vector<std::string> OwnerFiles::list(std::string_view dir, int& error) {
     return PosixFiles::list(dir, error);
 }
 
+int probe_write_errno(const fs::path& dir) {
+    const ScopedImpersonation as_owner(dir);
+    // access() succeeds on a file system that has shut down after an error, so create a file without a name.
+    const int fd = ::open(dir.c_str(), O_TMPFILE | O_WRONLY | O_CLOEXEC, 0600);
+    if (fd < 0) return errno == EOPNOTSUPP ? 0 : errno;
+    ::close(fd);
+    return 0;
+}
+
+bool is_vacant_dir(const fs::path& dir) {
+    const ScopedImpersonation as_owner(dir);
+    std::error_code ec;
+    for (fs::directory_iterator entry(dir, ec), end; !ec && entry != end; entry.increment(ec))
+        if (!snapshot::is_system_entry_name(entry->path().filename().string())) return false;
+    return !ec || ec == std::errc::no_such_file_or_directory;
+}
+
+fs::path follow_links(const fs::path& path) {
+    std::error_code ec;
+    fs::path current = fs::absolute(path, ec);
+    for (int links = 0; links < kOutputSymlinksMax && fs::is_symlink(current, ec); ++links)
+        current = current.parent_path() / fs::read_symlink(current, ec);
+    const fs::path resolved = fs::weakly_canonical(current, ec);
+    if (ec) return current;
+    return resolved.has_filename() ? resolved : resolved.parent_path();
+}
+
 Result<void> check_writable_dir(const fs::path& dir, uint64_t bytes) {
     const ScopedImpersonation as_owner(dir);
     if (::eaccess(dir.c_str(), W_OK | X_OK) != 0) {
@@ -113,6 +142,7 @@ Result<void> check_writable_dir(const fs::path& dir, uint64_t bytes) {
         return error(Errc::not_found, fmt::format("directory {} does not exist", dir.string()),
                      "mkdir -p " + shell_quote(dir.string()));
     }
+    if (const int err = probe_write_errno(dir); is_disk_failure(err)) return file_access_error("write to", dir, err);
     std::error_code ec;
     const auto available = fs::space(dir, ec).available;
     if (ec || available >= bytes) return {};
@@ -239,12 +269,20 @@ void remove_tree(const fs::path& path) {
     fs::remove_all(path, ignored);
 }
 
+std::string member_data_dir(const fs::path& member_dir) {
+    const auto settings = conf::load_node_settings((member_dir / "raftd.toml").string());
+    return settings ? settings->data_dir : (member_dir / "data").string();
+}
+
 std::string resolve_data_dir(const std::string& path) {
     std::string dir = path;
     while (dir.size() > 1 && dir.ends_with('/')) dir.pop_back();
     std::error_code ec;
     const bool is_member_dir = !fs::exists(dir + "/identity.toml", ec) && fs::exists(dir + "/raftd.toml", ec);
-    return is_member_dir && fs::is_directory(dir + "/data", ec) ? dir + "/data" : dir;
+    if (!is_member_dir) return dir;
+    const std::string data_dir = member_data_dir(dir);
+    if (fs::equivalent(data_dir, dir + "/data", ec)) return dir + "/data";  // keeps a relative path short
+    return fs::is_directory(data_dir, ec) && can_redirect_to(dir, data_dir) ? data_dir : dir;
 }
 
 Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir) {

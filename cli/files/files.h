@@ -89,9 +89,18 @@ void remove_file(const std::filesystem::path& path);
 /// Removes `path` recursively and ignores errors.
 void remove_tree(const std::filesystem::path& path);
 
-/// Returns the data directory that `path` refers to. If `path` is a member's directory (it contains
-/// raftd.toml and data/, but no identity.toml), returns `path`/data. Otherwise, returns `path` without
-/// trailing slashes.
+/// Returns 0 if a file can be created in `dir`, and otherwise the errno value. Leaves nothing behind.
+int probe_write_errno(const std::filesystem::path& dir);
+/// Returns true if `dir` is missing or has only the entries of a newly formatted disk, such as lost+found.
+bool is_vacant_dir(const std::filesystem::path& dir);
+/// Returns the absolute path to which `path` leads, even if it is a symbolic link whose target does not exist.
+std::filesystem::path follow_links(const std::filesystem::path& path);
+
+/// Returns the data directory that raftd.toml in `member_dir` names, or `member_dir`/data if that file is unreadable.
+std::string member_data_dir(const std::filesystem::path& member_dir);
+/// Returns the data directory that a user means by `path`. If `path` is a member's directory (it has raftd.toml, but no
+/// identity.toml), returns that member's data directory if it exists. Otherwise, returns `path` without trailing
+/// slashes.
 std::string resolve_data_dir(const std::string& path);
 /// Takes the exclusive lock on `data_dir` that a running daemon holds. Needs no write access. Errors: conflict if
 /// another process has the lock; not_found; denied; io.

@@ -15,6 +15,7 @@
 #include <sstream>
 
 #include "base/format.h"
+#include "base/os_error.h"
 #include "cli/framework/flags.h"
 
 namespace raftd::cli {
@@ -131,6 +132,7 @@ void record_endpoint_result(const std::string& endpoint, std::string result) {
 /// Returns the hint for an error whose source has given none, or an empty string.
 static std::string default_hint(const Context& context, const Error& error) {
     if (error.reason == Reason::permission_denied) return denied_hint_callback();
+    if (const std::string_view remedy = errno_remedy(error.error_number); !remedy.empty()) return std::string(remedy);
     if (error.reason == Reason::beyond_end)
         return "raftctl status shows the last LSN, and raftctl topic list the last positions";
     if (error.code == Errc::damaged) return "use an intact copy, such as another backup or another member's data";

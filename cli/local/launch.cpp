@@ -32,7 +32,7 @@ Error launch_errno_error(const std::string& action) { return os_error(Errc::io, 
 /// user controls raftd.toml and needs access to the daemon's files.
 Error exec_error(const std::string& daemon, const LocalMember& member, const std::optional<User>& user, int err) {
     const std::string message = "cannot run " + daemon;
-    if (!user) return os_error(Errc::io, message, err);
+    if (!user || err == EAGAIN || err == ENOMEM) return os_error(Errc::io, message, err);
     return os_error(Errc::io, fmt::format("{} as {}, who owns {}", message, user->name, member.dir), err,
                     user->can_reach_root ? fmt::format("install the program where {} can execute it", user->name)
                                          : fmt::format("{} cannot access {}: move the directory or chown it to root",

@@ -21,7 +21,7 @@ constexpr std::string_view kRecordVariables[] = {"RAFTD_LSN", "RAFTD_TIMESTAMP_M
                                                  "RAFTD_KEY", "RAFTD_KEY_BASE64",   "RAFTD_HEADERS", "RAFTD_TOMBSTONE"};
 
 Error shell_command_error(const std::string& label, int error_number) {
-    return error(Errc::failed, fmt::format("cannot run the command for {}: {}", label, std::strerror(error_number)));
+    return os_error(Errc::failed, fmt::format("cannot run the command for {}", label), error_number);
 }
 
 /// Returns the environment of this process with the variables that describe `record`.

@@ -17,12 +17,12 @@ constexpr uint32_t kInPlaceBytesMin = 64u << 10;
 
 }  // namespace
 
-AppendService::AppendService(Context& context, Replica& replica, wal::Wal& wal, const Compaction& compaction,
+AppendService::AppendService(Context& context, Replica& replica, const DiskMonitor& disk, const Compaction& compaction,
                              Peers& peers, Clients& clients, ProducerService& producers, TopicService& topics)
     : LogListener(context),
       context_(context),
       replica_(replica),
-      wal_(wal),
+      disk_(disk),
       compaction_(compaction),
       peers_(peers),
       clients_(clients),
@@ -97,15 +97,25 @@ bool AppendService::is_queue_full(const ClientConn& conn, uint64_t more_bytes) c
     return context_.admitted_bytes + more_bytes > settings.limits.append_queue_bytes_max + reserved;
 }
 
-bool AppendService::is_out_of_space() const {
+bool AppendService::is_out_of_capacity() const {
     // Admitted but uncommitted bytes may not be on disk yet, so they count against the free space. A full
     // disk could not even persist a vote.
-    return std::min(append_capacity(context_, wal_), quorum_capacity_) <= context_.admitted_bytes;
+    return std::min(disk_.capacity(), quorum_capacity_) <= context_.admitted_bytes;
+}
+
+/// Returns true if failed disks, and not full ones, are why there is no capacity.
+bool AppendService::has_failed_disk() const {
+    if (disk_.capacity() <= context_.admitted_bytes) return disk_.failure() != 0;
+    const auto is_working = [this](NodeId id) -> uint64_t {
+        const auto& trailer = peers_.trailer(id);
+        return !trailer || (trailer->flags & proto::kTrailerDiskFailed) == 0;
+    };
+    return raft::quorum_value(replica_.config_history().active().membership, is_working) == 0;
 }
 
 std::optional<AppendCode> AppendService::check_capacity(const ClientConn& conn, uint64_t body_bytes) const {
     if (is_queue_full(conn, body_bytes)) return AppendCode::busy;
-    if (is_out_of_space()) return AppendCode::disk_full;
+    if (is_out_of_capacity()) return has_failed_disk() ? AppendCode::disk_failed : AppendCode::disk_full;
     if (std::min(compaction_.write_budget(), quorum_write_budget_) <= context_.admitted_bytes) return AppendCode::busy;
     return std::nullopt;
 }
@@ -114,9 +124,11 @@ std::string_view AppendService::refusal_reason() const {
     const raft::Core& core = replica_.core();
     if (core.role() != raft::Role::leader) return {};
     if (context_.stopping) return "stopping";
-    if (wal_.is_removed()) return "log_removed";
+    if (disk_.is_removed()) return "log_removed";
+    if (disk_.failure() != 0) return "disk_failed";
     if (!core.accepts_proposals()) return core.status().transfer_to != NodeId{} ? "transfer" : "disk_stalled";
-    return is_out_of_space() ? "disk_full" : std::string_view();
+    if (!is_out_of_capacity()) return {};
+    return has_failed_disk() ? "disk_failed" : "disk_full";
 }
 
 /// Checks for a duplicate, for capacity, for the topic and for the expected LSN or position (H12), in that order, and
@@ -277,7 +289,8 @@ void AppendService::refuse(ClientConn& conn, uint32_t stream, AppendCode code, b
     // sequenced batch is refused, the client has to renumber the batches that follow.
     bool is_permanent = code == AppendCode::bad_batch || code == AppendCode::too_large;
     if (!is_permanent || sequenced) conn.pipeline_broken = true;
-    queue_response(conn, {stream, code, 0, 0, 0});
+    const int error_number = code == AppendCode::disk_failed ? disk_.failure() : 0;
+    queue_response(conn, {stream, code, static_cast<uint64_t>(error_number), 0, 0});
 }
 
 void AppendService::queue_response(ClientConn& conn, const proto::AppendResponseItem& item, Position position) {

@@ -18,6 +18,7 @@
 #include "daemon/clients/deferred_refusals.h"
 #include "daemon/clients/producer_service.h"
 #include "daemon/clients/topic_service.h"
+#include "daemon/log/disk_monitor.h"
 #include "daemon/log/replica.h"
 #include "daemon/peers/peers.h"
 #include "daemon/storage/compaction.h"
@@ -27,8 +28,8 @@ namespace raftd::daemon {
 /// Proposes clients' batches on the leader and reports the outcome of each batch.
 class AppendService final : public LogListener {
 public:
-    AppendService(Context& context, Replica& replica, wal::Wal& wal, const Compaction& compaction, Peers& peers,
-                  Clients& clients, ProducerService& producers, TopicService& topics);
+    AppendService(Context& context, Replica& replica, const DiskMonitor& disk, const Compaction& compaction,
+                  Peers& peers, Clients& clients, ProducerService& producers, TopicService& topics);
 
     /// Handles an append frame. Returns false if the frame is malformed, in which case the caller closes the
     /// connection.
@@ -78,7 +79,8 @@ private:
     std::optional<proto::AppendCode> check_leadership(const ClientConn& conn, const proto::AppendRequest& append);
     proto::AppendCode unknown_if_pending(proto::AppendCode code, const EntryHeader& draft);
     bool is_queue_full(const ClientConn& conn, uint64_t more_bytes) const;
-    bool is_out_of_space() const;
+    bool is_out_of_capacity() const;
+    bool has_failed_disk() const;
     std::optional<proto::AppendCode> check_capacity(const ClientConn& conn, uint64_t body_bytes) const;
     void admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body);
     bool deduplicate(ClientConn& conn, const io::Frame& frame, const EntryHeader& draft);
@@ -96,7 +98,7 @@ private:
 
     Context& context_;
     Replica& replica_;
-    wal::Wal& wal_;
+    const DiskMonitor& disk_;
     const Compaction& compaction_;
     Peers& peers_;
     Clients& clients_;

@@ -52,6 +52,7 @@ Error error_of(raft::ChangeRefusal refusal) {
 /// Describes the most serious problem in a member's trailer flags. Returns nullptr if there is none.
 const char* describe_problem(uint32_t flags) {
     if ((flags & proto::kTrailerDirRemoved) != 0) return "cannot write because its log was removed";
+    if ((flags & proto::kTrailerDiskFailed) != 0) return "cannot write to its disk";
     if ((flags & proto::kTrailerDiskStalled) != 0) return "has a disk that is not completing writes";
     if ((flags & proto::kTrailerCorrupt) != 0) return "is repairing a corrupt log";
     if ((flags & proto::kTrailerStopping) != 0) return "is shutting down";

@@ -33,11 +33,7 @@ std::optional<Error> PendingRequests::check_capacity(const Requester& from, cons
     const uint64_t bytes_max =
         properties.may_be_large ? context_.options.settings.raft.batch_bytes_max : kSmallChangeBytes;
     if (bytes > bytes_max) return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", bytes_max));
-    if (!properties.is_essential && append_capacity(context_, wal_) == 0)
-        return error(Errc::unavailable, Reason::disk_full,
-                     context_.dir.identity.name + (context_.world.disk.has_free_inodes()
-                                                       ? " is low on disk space"
-                                                       : " cannot create files: no free inodes"));
+    if (!properties.is_essential && disk_.capacity() == 0) return disk_.refusal();
     const bool large = bytes > kSmallChangeBytes && bytes_ != 0 && bytes_ + bytes > kChangeBytesMax;
     if (large || !has_capacity({0, changes_.size(), kChangesMax}, clients_.find(from.conn)->can_administer()))
         return error(Errc::unavailable, "busy: too many requests are in progress");

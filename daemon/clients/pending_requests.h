@@ -10,6 +10,7 @@
 
 #include "daemon/clients/responses.h"
 #include "daemon/log/applier.h"
+#include "daemon/log/disk_monitor.h"
 #include "daemon/log/replica.h"
 
 namespace raftd::daemon {
@@ -20,8 +21,8 @@ ChangeId precondition_of(const pb::Request& request);
 /// Tracks control requests that are waiting for their log entry to be applied or for a linearizable read.
 class PendingRequests final : public Component, public LogListener {
 public:
-    PendingRequests(Context& context, Replica& replica, const wal::Wal& wal, const State& state, Clients& clients)
-        : Component(context), LogListener(context), replica_(replica), wal_(wal), state_(state), clients_(clients) {}
+    PendingRequests(Context& context, Replica& replica, const DiskMonitor& disk, const State& state, Clients& clients)
+        : Component(context), LogListener(context), replica_(replica), disk_(disk), state_(state), clients_(clients) {}
 
     /// Proposes `command` and returns the header of its entry. Once the entry is applied, `callback` is
     /// called and must send the response. If leadership is lost first, the client gets Errc::unknown instead.
@@ -76,7 +77,7 @@ private:
     std::optional<Error> check_capacity(const Requester& from, const pb::Command& command) const;
 
     Replica& replica_;
-    const wal::Wal& wal_;
+    const DiskMonitor& disk_;
     const State& state_;
     Clients& clients_;
     std::deque<PendingChange> changes_;  // sorted by index

@@ -344,6 +344,7 @@ void Applier::on_write_done(StoreJob& job) {
     if (job.error) {
         write_retry_at_ = context_.now + kWriteRetryDelay * (1 << std::min(store_failures_, kWriteRetryDoublings));
         ++store_failures_;
+        store_errno_ = job.error->error_number;
         context_.log(LogLevel::warn, "state_store_failed")("message", job.error->message)("failures", store_failures_)(
             "hint", "no data was lost, because the state can be rebuilt from the log; the write will be retried");
     } else {

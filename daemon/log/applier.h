@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "base/os_error.h"
 #include "daemon/log/log_reader.h"
 #include "daemon/state/state.h"
 #include "snapshot/state_file.h"
@@ -88,7 +89,7 @@ public:
     bool turn(Index upto);
     Instant deadline() const override;
     void add_alarms(std::vector<std::string>& alarms) const override {
-        if (store_failures_ != 0) alarms.push_back(format_alarm(AlarmKind::state_store));
+        if (store_failures_ != 0) alarms.push_back(format_alarm(AlarmKind::state_store, format_errno(store_errno_)));
     }
 
     /// Replaces the state with that of an installed snapshot, which must not be behind the current state.
@@ -171,6 +172,7 @@ private:
     bool job_in_flight_ = false;
     bool stopping_ = false;
     uint32_t store_failures_ = 0;      // consecutive failed writes of the store
+    int store_errno_ = 0;              // from the last of those writes
     uint32_t save_failures_ = 0;       // consecutive failed writes of a state file
     Instant write_retry_at_ = kNever;  // set after a failure, or if there was no store at startup
     Index skipped_save_{};             // see skip_save_at()

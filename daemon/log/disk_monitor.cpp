@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/os_error.h"
 #include "proto/peer.h"
 
 namespace raftd::daemon {
@@ -11,6 +12,17 @@ namespace {
 constexpr Duration kSlowLogInterval = seconds(10);
 
 int64_t ms_of(Duration time) { return time.ns / 1'000'000; }
+
+/// Opens a file for writing. That causes no I/O, but fails once the file system has shut down or become read-only,
+/// which an idle member would otherwise not notice.
+struct DiskCheckJob {
+    std::string path;
+    int error_number = 0;
+
+    void run(io::Files& files) noexcept {
+        error_number = io::ScopedFile(files, path, io::OpenMode::read_write).error();
+    }
+};
 
 }  // namespace
 
@@ -54,17 +66,58 @@ void DiskMonitor::on_durable(WriteId upto) {
 }
 
 void DiskMonitor::check_stall() {
-    const bool stalled = wal_.is_disk_full() || oldest_unsynced_age() > context_.options.settings.raft.election_timeout;
+    const bool stalled =
+        wal_.is_write_blocked() || oldest_unsynced_age() > context_.options.settings.raft.election_timeout;
     if (stalled == stalled_) return;
     stalled_ = stalled;
     if (stalled) {
         stalled_since_ = context_.now;
         longest_stall_ = oldest_unsynced_age();
-        context_.log(LogLevel::warn, "disk_stalled")("ms", ms_of(longest_stall_))("full", wal_.is_disk_full());
+        context_.log(LogLevel::warn, "disk_stalled")("ms", ms_of(longest_stall_))(
+            "full", is_out_of_space(wal_.failure_errno()));
         return;
     }
     const Duration duration = std::max(longest_stall_, context_.now - stalled_since_);
-    context_.log(LogLevel::info, "disk_recovered")("ms", ms_of(duration))("full", wal_.is_disk_full());
+    context_.log(LogLevel::info, "disk_recovered")("ms", ms_of(duration));
+}
+
+void DiskMonitor::end_turn() {
+    const Duration interval = context_.options.disk_check_interval;
+    if (interval == Duration{} || context_.stopping || context_.now < check_at_) return;
+    check_at_ = kNever;
+    auto job = std::make_unique<DiskCheckJob>(DiskCheckJob{context_.dir.path + "/boots"});
+    context_.world.worker.submit(io::WorkQueue::state, std::move(job), [this, interval](const auto& done) {
+        check_at_ = context_.now + interval;
+        check_errno_ = is_disk_failure(done->error_number) ? done->error_number : 0;
+    });
+}
+
+uint64_t DiskMonitor::capacity() const {
+    if (wal_.is_write_blocked() || wal_.failure_errno() != 0 || check_errno_ != 0) return 0;
+    const uint64_t free = free_bytes();
+    return free - std::min(free, context_.options.settings.log.disk_free_min);
+}
+
+int DiskMonitor::failure() const {
+    const int error_number = wal_.failure_errno();
+    return error_number == 0 || is_out_of_space(error_number) ? check_errno_ : error_number;
+}
+
+/// Returns the detail of the alarm disk_full.
+std::string_view DiskMonitor::full_detail() const {
+    if (wal_.failure_errno() == EDQUOT) return kOverQuota;
+    return context_.world.disk.has_free_inodes() ? "" : kNoInodes;
+}
+
+Error DiskMonitor::refusal() const {
+    const std::string& name = context_.dir.identity.name;
+    if (failure() != 0)
+        return error(Errc::unavailable, Reason::disk_failed,
+                     name + " cannot write to its disk: " + std::strerror(failure()));
+    const char* problem = " is low on disk space";
+    if (full_detail() == kNoInodes) problem = " cannot create files: no free inodes";
+    if (full_detail() == kOverQuota) problem = " has exceeded its disk quota";
+    return error(Errc::unavailable, Reason::disk_full, name + problem);
 }
 
 Duration DiskMonitor::oldest_unsynced_age() const {
@@ -75,6 +128,7 @@ Duration DiskMonitor::oldest_unsynced_age() const {
 uint32_t DiskMonitor::unfit_flags() const {
     uint32_t flags = 0;
     if (is_full()) flags |= proto::kTrailerDiskFull;
+    if (failure() != 0) flags |= proto::kTrailerDiskFailed;
     if (is_stalled()) flags |= proto::kTrailerDiskStalled;
     if (!wal_.holes().empty()) flags |= proto::kTrailerCorrupt;
     if (is_removed()) flags |= proto::kTrailerDirRemoved;
@@ -85,8 +139,10 @@ uint32_t DiskMonitor::unfit_flags() const {
 void DiskMonitor::add_alarms(std::vector<std::string>& alarms) const {
     if (is_removed())
         alarms.push_back(format_alarm(AlarmKind::log_removed));
+    else if (failure() != 0)
+        alarms.push_back(format_alarm(AlarmKind::disk_failed, format_errno(failure())));
     else if (is_full())
-        alarms.emplace_back(format_alarm(AlarmKind::disk_full, context_.world.disk.has_free_inodes() ? "" : kNoInodes));
+        alarms.push_back(format_alarm(AlarmKind::disk_full, full_detail()));
     if (stalled_) alarms.push_back(format_alarm(AlarmKind::disk_stalled));
 }
 

@@ -1,4 +1,4 @@
-// Monitors this member's disk for slow writes, stalls (H20) and lack of space (H19). Loop thread only.
+// Monitors this member's disk for slow writes, stalls (H20), lack of space (H19) and errors. Loop thread only.
 #pragma once
 
 #include <deque>
@@ -9,15 +9,7 @@
 
 namespace raftd::daemon {
 
-/// Returns how many more bytes clients may append: the free space above disk_free_min, or 0 if the log cannot
-/// preallocate its next segment. In that case most of the current segment remains available for appends that
-/// were already admitted and for requests that free space.
-inline uint64_t append_capacity(const Context& context, const wal::Wal& wal) {
-    const uint64_t free = context.world.disk.free_bytes(), minimum = context.options.settings.log.disk_free_min;
-    return free > minimum && !wal.is_preallocation_failing() && !wal.is_disk_full() ? free - minimum : 0;
-}
-
-/// Measures the latency of log writes, and reports a slow, stalled or full disk through logs and alarms.
+/// Measures the latency of log writes, and reports a slow, stalled, full or failed disk through logs and alarms.
 class DiskMonitor final : public Component {
 public:
     DiskMonitor(Context& context, const wal::Wal& wal) : Component(context), wal_(wal) {}
@@ -29,14 +21,22 @@ public:
     /// Updates is_stalled() and logs any change. Call this once per turn, and schedule a turn for when the
     /// oldest unsynced write reaches the election timeout.
     void check_stall();
+    /// Tests the disk in the background, once per NodeOptions::disk_check_interval.
+    void end_turn() override;
 
     /// Returns true if, at the last check_stall(), a write had been pending for longer than the election
-    /// timeout or was failing for lack of space.
+    /// timeout or was failing.
     bool is_stalled() const { return stalled_; }
-    /// Returns how many more bytes clients may append.
-    uint64_t capacity() const { return append_capacity(context_, wal_); }
+    /// Returns how many more bytes clients may append: the free space above disk_free_min, or 0 if the disk is
+    /// returning errors. If only the next segment cannot be created, most of the current segment remains available
+    /// for appends that were already admitted and for requests that free space.
+    uint64_t capacity() const;
+    /// Returns the errno value with which the disk refuses writes, or 0 if it accepts them or only lacks space.
+    int failure() const;
     /// Returns true if there is too little free space to accept client appends.
-    bool is_full() const { return capacity() == 0; }
+    bool is_full() const { return capacity() == 0 && failure() == 0; }
+    /// Returns the error for a request that is refused because capacity() is 0.
+    Error refusal() const;
     /// Returns true if the log's files were removed while this member was running.
     bool is_removed() const { return wal_.is_removed(); }
     /// Returns the flags of proto::kTrailerCannotLead that currently apply to this member.
@@ -58,6 +58,7 @@ private:
         Instant submitted_at, started_at;
     };
     void mark_started();
+    std::string_view full_detail() const;
 
     const wal::Wal& wal_;
     std::deque<Write> writes_;  // submitted but not yet durable
@@ -68,6 +69,8 @@ private:
     Duration longest_stall_{};  // the highest write latency during the current stall
     Instant slow_logged_at_{};
     uint64_t slow_suppressed_ = 0;
+    Instant check_at_{};   // kNever during a check
+    int check_errno_ = 0;  // the disk failure that the last check found
 };
 
 }  // namespace raftd::daemon

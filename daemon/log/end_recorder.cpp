@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/os_error.h"
 #include "wal/create.h"
 #include "wal/scan.h"
 
@@ -42,7 +43,7 @@ void EndRecorder::end_turn() {
 
 bool EndRecorder::flush() {
     if (is_writing_) return false;
-    if (!is_outdated() || (is_flushing_ && has_failed_)) return true;
+    if (!is_outdated() || (is_flushing_ && failure_)) return true;
     is_flushing_ = true;
     write();
     return false;
@@ -58,14 +59,14 @@ void EndRecorder::write() {
             is_writing_ = false;
             if (job->result)
                 recorded_ = *job->boots.durable_end;
-            else if (!has_failed_)
+            else if (!failure_)
                 context_.log(LogLevel::warn, "durable_end_failed")("message", job->result.error().message);
-            has_failed_ = !job->result;
+            failure_ = job->result ? std::nullopt : std::optional(job->result.error().error_number);
         });
 }
 
 void EndRecorder::add_alarms(std::vector<std::string>& alarms) const {
-    if (has_failed_ && is_outdated()) alarms.push_back(format_alarm(AlarmKind::durable_end));
+    if (failure_ && is_outdated()) alarms.push_back(format_alarm(AlarmKind::durable_end, format_errno(*failure_)));
 }
 
 }  // namespace raftd::daemon

@@ -36,7 +36,7 @@ private:
     DurableEnd recorded_;
     Instant due_at_ = kNever;
     bool is_writing_ = false;
-    bool has_failed_ = false;  // true if the last attempt failed
+    std::optional<int> failure_;  // the errno value if the last attempt failed
     bool is_flushing_ = false;
 };
 

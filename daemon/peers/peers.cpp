@@ -27,8 +27,8 @@ constexpr size_t kBulkAcceptedMax = 16;
 struct BootsJob {
     std::string path;
     snapshot::BootState boots;
-    int error = 0;
-    void run(io::Files& files) noexcept { error = snapshot::write_boots(files, path, boots) ? 0 : EIO; }
+    Result<void> result{};
+    void run(io::Files& files) noexcept { result = snapshot::write_boots(files, path, boots); }
 };
 
 }  // namespace
@@ -494,18 +494,19 @@ void Peers::write_boots() {
     boots_in_flight_ = true;
     context_.world.worker.submit(
         io::WorkQueue::state, std::move(job),
-        [this, version = boots_version_](const auto& done) { on_boots_written(version, done->error); });
+        [this, version = boots_version_](const auto& done) { on_boots_written(version, done->result); });
 }
 
-void Peers::on_boots_written(uint64_t version, int error) {
+void Peers::on_boots_written(uint64_t version, const Result<void>& result) {
     boots_in_flight_ = false;
-    if (error == 0) boots_on_disk_ = std::max(boots_on_disk_, version);
+    if (!result) context_.log(LogLevel::warn, "boots_failed")("message", result.error().message);
+    if (result) boots_on_disk_ = std::max(boots_on_disk_, version);
     // After an error, the next handshake retries the write.
-    if (error == 0 && boots_on_disk_ < boots_version_) write_boots();
+    if (result && boots_on_disk_ < boots_version_) write_boots();
     for (Peer& peer : peers_) {
         auto found = conns_.find(peer.conn);
         if (found == conns_.end() || found->second.ready || found->second.boots_needed == 0) continue;
-        if (error != 0)
+        if (!result)
             drop(peer.conn);
         else if (found->second.boots_needed <= boots_on_disk_)
             finish_handshake(found->second);

@@ -51,7 +51,7 @@ public:
     std::optional<Incoming> take_delayed();
     /// Finishes the handshakes that were waiting for `version` of the `boots` file to be written. Closes
     /// their connections instead if `error` is nonzero.
-    void on_boots_written(uint64_t version, int error);
+    void on_boots_written(uint64_t version, const Result<void>& result);
 
     /// Adopts the active configuration from the Context. Dials new members, and forgets removed members once
     /// they disconnect.

@@ -4,6 +4,7 @@
 #include <functional>
 
 #include "base/check.h"
+#include "base/os_error.h"
 #include "daemon/storage/compaction_job.h"
 
 namespace raftd::daemon {
@@ -78,7 +79,7 @@ void Compaction::end_turn() {
 }
 
 void Compaction::add_alarms(std::vector<std::string>& alarms) const {
-    if (!last_error_.empty()) alarms.push_back(format_alarm(AlarmKind::snapshot));
+    if (!last_error_.empty()) alarms.push_back(format_alarm(AlarmKind::snapshot, format_errno(last_errno_)));
     if (is_far_behind()) alarms.push_back(format_alarm(AlarmKind::archiving_behind));
 }
 
@@ -187,7 +188,7 @@ void Compaction::on_kept_file_unavailable(const std::string& reason) {
     if (missing_.empty()) return;
     if (queued_.empty() || !is_idle()) {
         // A new leader needs a moment to write the file again.
-        if (++unavailable_count_ >= kUnavailableReportedAfter) report_error(reason);
+        if (++unavailable_count_ >= kUnavailableReportedAfter) report_error(error(Errc::unavailable, reason));
         return;
     }
     for (; !queued_.empty(); select_next_target()) discard_state(*target_);
@@ -221,7 +222,7 @@ void Compaction::record_digest(Index at, const snapshot::StateFileInfo& state) {
 void Compaction::poll_saved_state() {
     std::optional<SavedState> saved = applier_.take_saved_state();
     if (!saved) return;
-    if (!saved->file) return report_error(saved->file.error().message);  // the applier retries
+    if (!saved->file) return report_error(saved->file.error());  // the applier retries
     context_.log(LogLevel::debug, "state_saved")("index", raw(saved->point.at.index))("bytes", saved->file->bytes);
     record_digest(saved->point.at.index, *saved->file);
     if (is_outdated(*saved)) {
@@ -328,7 +329,8 @@ void Compaction::on_read_done(Index first, const wal::ReadResult& result) {
     CHECK(work_.activity == Activity::reading);
     work_ = {};
     if (result.code != wal::ReadCode::ok)
-        return retry_later(result.message.empty() ? "the log is temporarily unreadable" : result.message);
+        return retry_later(
+            error(Errc::io, result.message.empty() ? "the log is temporarily unreadable" : result.message));
     CHECK_EQ(result.first, first);
     if (would_skip(first)) {
         context_.log(LogLevel::info, "archives_skipped")("from", raw(archived_upto().index) + 1)("upto",
@@ -529,7 +531,7 @@ void Compaction::on_job_done(Job& job) {
 
 void Compaction::on_archive_done(Job& job) {
     progress_.archives.insert(progress_.archives.end(), job.new_archives.begin(), job.new_archives.end());
-    if (job.error) return retry_later(job.error->message);  // discards the builder and its partial archive
+    if (job.error) return retry_later(*job.error);  // discards the builder and its partial archive
     progress_.builder = std::move(job.builder);
     uint64_t bytes = 0;
     for (const Slice& slice : job.entries) bytes += slice.size();
@@ -552,7 +554,7 @@ void Compaction::on_commit_done(Job& job, Activity activity) {
         if (job.unreadable) on_kept_file_corrupt(*job.unreadable);
         if (job.unreadable && job.is_adoption) on_file_restored(job.unreadable->name());  // so that it is fetched again
         if (is_prune) prune_retry_at_ = context_.now + kCompactRetryDelay;
-        return retry_later(job.error->message);
+        return retry_later(*job.error);
     }
     current_ = std::move(job.published);
     for (const snapshot::ArchiveInfo& file : job.unlisted) unlisted_[file.name()] = file;
@@ -616,18 +618,19 @@ void Compaction::resize() {
     });
 }
 
-void Compaction::retry_later(const std::string& reason) {
+void Compaction::retry_later(const Error& cause) {
     progress_.builder.reset();
     retry_at_ = context_.now + kCompactRetryDelay * (1 << std::min(failures_, kCompactRetryDoublings));
     ++failures_;
     limit_queued_states(1);  // the retry may need the disk space
     sweep_due_ = true;
-    report_error(reason);
+    report_error(cause);
 }
 
-void Compaction::report_error(const std::string& reason) {
-    last_error_ = reason;
-    context_.log(LogLevel::warn, "snapshot_failed")("message", reason)("failures", failures_)(
+void Compaction::report_error(const Error& cause) {
+    last_error_ = cause.message;
+    last_errno_ = cause.error_number;
+    context_.log(LogLevel::warn, "snapshot_failed")("message", cause.message)("failures", failures_)(
         "hint", "no data was lost; the log is kept and the snapshot will be retried");
 }
 

@@ -221,8 +221,8 @@ private:
     void update_kept_files();
     bool is_listed_later(const snapshot::ArchiveInfo& file) const;
     bool is_blocked() const { return !missing_.empty() && position().index == target_->point.at.index; }
-    void retry_later(const std::string& reason);
-    void report_error(const std::string& reason);
+    void retry_later(const Error& cause);
+    void report_error(const Error& cause);
     snapshot::SnapshotManifest build_manifest() const;
     bool can_prune() const;
     void prune_archives();
@@ -291,6 +291,7 @@ private:
     // Failures
     uint32_t failures_ = 0;
     std::string last_error_;
+    int last_errno_ = 0;  // the cause of last_error_, or 0 if no system call failed
     Instant retry_at_{}, prune_retry_at_{};
     uint64_t next_revision_ = 0;  // lowest revision that no failed attempt has used
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/os_error.h"
 #include "daemon/storage/keeper_jobs.h"
 #include "proto/control.pb.h"
 
@@ -340,7 +341,7 @@ void Keeper::on_survey_done(const SurveyJob& job) {
         const Result<snapshot::LiveCounts>& counts = job.results[i];
         if (!counts) {
             if (counts.error().code != Errc::io) compaction_.on_kept_file_corrupt(file);
-            fail(Task::survey, counts.error().message);
+            fail(Task::survey, counts.error());
             continue;
         }
         plan_.unsurveyed.erase(file.first());
@@ -495,9 +496,10 @@ void Keeper::on_read_done(const wal::ReadResult& result) {
     if (has_space && result.code == wal::ReadCode::corrupt && source != nullptr)
         return skip_if_dead(*source, result.message);
     if (!has_space)
-        fail(copy_->task, "not enough disk space");
+        fail(copy_->task, no_space_error());
     else if (result.code != wal::ReadCode::discarded)  // a snapshot has just replaced the file, so simply start over
-        fail(copy_->task, result.message.empty() ? "the log is temporarily unreadable" : result.message);
+        fail(copy_->task,
+             error(Errc::io, result.message.empty() ? "the log is temporarily unreadable" : result.message));
     else
         next_check_at_ = context_.now + kKeepRetryDelay;
     abandon_copy();
@@ -508,7 +510,7 @@ void Keeper::on_read_done(const wal::ReadResult& result) {
 void Keeper::skip_if_dead(const ArchiveInfo& source, const std::string& reason) {
     submit_survey({source}, [this, reason](const SurveyJob& job) {
         if (const Result<snapshot::LiveCounts>& counts = job.results.front(); !counts || counts->live != 0) {
-            fail(copy_->task, reason);
+            fail(copy_->task, error(Errc::damaged, reason));
             return abandon_copy();
         }
         copy_->entries = {};
@@ -527,7 +529,7 @@ void Keeper::on_copy_done(std::unique_ptr<CopyJob> job) {
     is_waiting_ = false;
     copy_ = std::move(job);
     copy_->entries = {};
-    if (copy_->error) fail(copy_->task, copy_->error->message);
+    if (copy_->error) fail(copy_->task, *copy_->error);
     if (copy_->error || !can_decide() || copy_->term != replica_.core().term()) return abandon_copy();
     if (!copy_->is_finished) return read_next();
     plan_.failures.erase(copy_->task);
@@ -580,15 +582,18 @@ bool Keeper::can_try(Task task) const {
     return failure == plan_.failures.end() || context_.now >= failure->second.retry_at;
 }
 
-void Keeper::fail(Task task, std::string_view reason) {
+void Keeper::fail(Task task, const Error& cause) {
     Failure& failure = plan_.failures[task];
+    failure.error_number = cause.error_number;
     failure.retry_at = context_.now + kKeepRetryDelay * (1 << std::min(failure.count++, kKeepRetryDoublings));
-    context_.log(LogLevel::warn, "keeping_failed")("message", reason)("failures", failure.count)(
+    context_.log(LogLevel::warn, "keeping_failed")("message", cause.message)("failures", failure.count)(
         "hint", "no data was lost; the sources are kept and the copy will be retried");
 }
 
 void Keeper::add_alarms(std::vector<std::string>& alarms) const {
-    if (!plan_.failures.empty()) alarms.push_back(format_alarm(AlarmKind::keeping_failed));
+    if (plan_.failures.empty()) return;
+    alarms.push_back(
+        format_alarm(AlarmKind::keeping_failed, format_errno(plan_.failures.begin()->second.error_number)));
 }
 
 }  // namespace raftd::daemon

@@ -49,6 +49,7 @@ private:
     struct Failure {
         uint32_t count = 0;
         Instant retry_at{};
+        int error_number = 0;  // the errno value of the last attempt, or 0 if no system call failed
     };
     /// The progress of expiry for the rules with one age limit.
     struct Expiry {
@@ -152,7 +153,8 @@ private:
     void propose_copy(const CopyJob& job);
     void abandon_copy();
     void propose(const pb::Command& command);
-    void fail(Task task, std::string_view reason);
+    void fail(Task task, const Error& cause);
+    static Error no_space_error() { return os_error(Errc::io, "not enough disk space for a copy", ENOSPC); }
 
     // Compaction by key (daemon/storage/key_compaction.cpp)
     void restart_compaction();

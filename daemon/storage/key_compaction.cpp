@@ -190,8 +190,7 @@ void Keeper::on_pass_step(std::unique_ptr<PassJob> job) {
         can_decide() && plan_.term == replica_.core().term() && pass_->as_of >= keeping().record().compaction_outdated;
     const bool lacks_space = copy_ && !has_reserve();
     if (is_current && !is_done && is_done.error().code != Errc::io) compaction_.on_kept_file_corrupt(*pass_->file);
-    if (is_current && (!is_done || lacks_space))
-        fail(Task::compact, is_done ? "not enough disk space" : is_done.error().message);
+    if (is_current && (!is_done || lacks_space)) fail(Task::compact, is_done ? no_space_error() : is_done.error());
     if (!is_current || !is_done || lacks_space) {
         pass_.reset();
         return abandon_copy();

@@ -97,6 +97,7 @@ HttpError to_append_error(const AppendReceipt& result, const Scope& scope) {
             http_error.status = 507;
             http_error.error.reason = Reason::disk_full;
             break;
+        case Refusal::disk_failed: http_error.error.reason = Reason::disk_failed; break;
         case Refusal::too_large:
             http_error.status = 413;
             http_error.error.reason = Reason::too_large;

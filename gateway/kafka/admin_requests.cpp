@@ -366,6 +366,7 @@ Failure admin_failure(const Error& cause) {
         case Reason::topic_exists: return {ErrorCode::topic_already_exists, message};
         case Reason::no_topic: return {ErrorCode::unknown_topic_or_partition, message};
         case Reason::topic_limit: return {ErrorCode::policy_violation, message};
+        case Reason::disk_failed:
         case Reason::disk_full: return {ErrorCode::kafka_storage_error, message};
         default: return {ErrorCode::request_timed_out, message};
     }

@@ -11,6 +11,9 @@
 
 namespace raftd::gateway::kafka {
 
+/// Returns true if a request was refused because a disk is full or has failed.
+constexpr bool is_disk_refusal(Reason reason) { return reason == Reason::disk_full || reason == Reason::disk_failed; }
+
 /// References to components that outlive the listener.
 struct Backend {
     io::Clock& clock;
@@ -56,8 +59,8 @@ public:
         if (const auto response = call_ != nullptr ? call_->take_response() : std::nullopt)
             return response->error ? QueryResult(*response->error) : QueryResult(response->message);
         const bool has_cause = call_ != nullptr && call_->last_error();
-        // A full disk lasts long, and retries would occupy the quota that the caller's consumers need.
-        if (has_cause && call_->last_error()->reason == Reason::disk_full) return *call_->last_error();
+        // A full or failed disk lasts long, and retries would occupy the quota that the caller's consumers need.
+        if (has_cause && is_disk_refusal(call_->last_error()->reason)) return *call_->last_error();
         if (now < deadline_) return std::nullopt;
         return error(Errc::unavailable, has_cause ? call_->last_error()->message : "no leader responded in time");
     }

@@ -32,7 +32,7 @@ constexpr uint64_t kIdempotentBatchBytes = 1024;
 
 Failure query_failure(const Error& cause) {
     if (cause.code == Errc::denied) return {ErrorCode::topic_authorization_failed, cause.message};
-    if (cause.reason == Reason::disk_full) return {ErrorCode::kafka_storage_error, cause.message};
+    if (is_disk_refusal(cause.reason)) return {ErrorCode::kafka_storage_error, cause.message};
     return {ErrorCode::not_enough_replicas, cause.message};
 }
 
@@ -40,7 +40,8 @@ Failure query_failure(const Error& cause) {
 Failure append_failure(const client::AppendReceipt& result) {
     const std::string& message = result.error->message;
     if (result.outcome == Outcome::unknown) return {ErrorCode::request_timed_out, message};
-    if (result.refusal == client::Refusal::disk_full) return {ErrorCode::kafka_storage_error, message};
+    if (result.refusal == client::Refusal::disk_full || result.refusal == client::Refusal::disk_failed)
+        return {ErrorCode::kafka_storage_error, message};
     if (result.refusal == client::Refusal::too_large) return {ErrorCode::message_too_large, message};
     if (result.refusal == client::Refusal::no_topic) return {ErrorCode::unknown_topic_or_partition, message};
     return query_failure(*result.error);

@@ -48,6 +48,7 @@ enum class Reason : uint32_t {
     disk_full = 47,            // too few members have free disk space
     disk_stalled = 48,         // the leader's disk does not complete writes
     log_removed = 49,          // the leader's data directory was removed
+    disk_failed = 50,          // too few members can write, for a reason other than a lack of space
 
     // Membership changes
     change_in_progress = 60,  // another membership change is not complete

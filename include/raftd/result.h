@@ -52,6 +52,7 @@ struct Error {
     std::string hint;     // a command or step that changes the outcome; may be empty
     Reason reason = Reason::none;
     std::shared_ptr<const FileProblem> file{};  // set if the error concerns the content of a file
+    int error_number = 0;                       // the errno value if a system call of this process failed
 };
 
 /// Holds either a value of type T or an Error. Converts to true if it holds a value. `*` and `->` access the value

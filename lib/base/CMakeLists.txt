@@ -8,6 +8,7 @@ raftd_add_library(raftd_base PCH raftd_std_pch
         entry.cpp
         features.cpp
         log.cpp
+        os_error.cpp
         pattern.cpp
         principal.cpp
         record_metadata.cpp

@@ -14,6 +14,7 @@ namespace raftd {
 /// A condition that a member reports to the operator.
 enum class AlarmKind : uint8_t {
     disk_full,
+    disk_failed,
     disk_stalled,
     log_removed,
     corrupt,
@@ -43,11 +44,14 @@ enum class AlarmKind : uint8_t {
 
 /// The detail of a disk_full alarm if the file system has no free inodes. This value is published.
 inline constexpr std::string_view kNoInodes = "no_inodes";
+/// The detail of a disk_full alarm if a disk quota is exhausted. This value is published.
+inline constexpr std::string_view kOverQuota = "quota";
 
 /// Returns the published name of `kind`.
 constexpr std::string_view alarm_name(AlarmKind kind) {
     switch (kind) {
         case AlarmKind::disk_full: return "disk_full";
+        case AlarmKind::disk_failed: return "disk_failed";
         case AlarmKind::disk_stalled: return "disk_stalled";
         case AlarmKind::log_removed: return "log_removed";
         case AlarmKind::corrupt: return "corrupt";

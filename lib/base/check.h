@@ -17,6 +17,7 @@ namespace raftd {
 /// The exit codes of raftd. Keep them consistent with the docs and `raftctl help exit-codes`.
 enum class ExitCode : int {
     ok = 0,
+    no_resources = 1,       // the system refused a thread, a descriptor or memory
     usage = 2,              // invalid configuration
     sync_failed = 20,       // a sync failed, or a disk operation failed during startup
     damaged = 21,           // corruption that this member cannot repair

@@ -9,9 +9,9 @@
 
 namespace raftd {
 
-/// Returns an error with a new code, message and hint that keeps the reason and the file of `cause`.
+/// Returns an error with a new code, message and hint that keeps the other fields of `cause`.
 inline Error wrap_error(const Error& cause, Errc code, std::string message, std::string hint = {}) {
-    return {code, std::move(message), std::move(hint), cause.reason, cause.file};
+    return {code, std::move(message), std::move(hint), cause.reason, cause.file, cause.error_number};
 }
 
 /// Returns the reason that corresponds to the errno value `error_number`, or Reason::none.
@@ -22,7 +22,8 @@ constexpr Reason reason_of_errno(int error_number) {
 /// Returns an error for a failed system call. Appends the description of the errno value `error_number` to
 /// `message`.
 inline Error os_error(Errc code, const std::string& message, int error_number, std::string hint = {}) {
-    return error(code, reason_of_errno(error_number), message + ": " + std::strerror(error_number), std::move(hint));
+    const std::string text = message + ": " + std::strerror(error_number);
+    return {code, text, std::move(hint), reason_of_errno(error_number), nullptr, error_number};
 }
 
 /// Returns an error whose message describes `problem` and whose `file` field holds it.

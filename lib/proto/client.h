@@ -37,6 +37,7 @@ enum class AppendCode : uint32_t {
     repeated_forgotten = 15,  // duplicate of a committed batch whose LSNs are no longer known
     denied = 16,              // the client may not append to this topic or use this producer
     no_topic = 17,            // no topic has the batch's topic ID
+    disk_failed = 18,  // a disk refuses writes; lsn_first is the leader's errno value, or 0 if the disk is another's
 };
 
 /// The maximum number of in-flight appends per producer. The cluster remembers this many results per producer

@@ -40,9 +40,11 @@ inline constexpr uint32_t kTrailerEndArchive = 256;
 inline constexpr uint32_t kTrailerErasing = 512;
 /// Trailer flag: the sender has applied the entry `chain_index`, and its snapshot has the kept files of that state.
 inline constexpr uint32_t kTrailerHasKeptFiles = 1024;
+/// Trailer flag: the sender cannot write, for a reason other than a lack of space.
+inline constexpr uint32_t kTrailerDiskFailed = 2048;
 /// The flags that make the sender ineligible for leadership.
-inline constexpr uint32_t kTrailerCannotLead =
-    kTrailerDiskFull | kTrailerDiskStalled | kTrailerCorrupt | kTrailerStopping | kTrailerDirRemoved;
+inline constexpr uint32_t kTrailerCannotLead = kTrailerDiskFull | kTrailerDiskFailed | kTrailerDiskStalled |
+                                               kTrailerCorrupt | kTrailerStopping | kTrailerDirRemoved;
 
 /// The wire form of raft::msg::AppendEntries. The encoded entries follow.
 struct AppendEntries {

@@ -7,7 +7,7 @@ namespace {
 
 constexpr size_t kRecentBatchesMax = 64;  // older batches count as written back by the OS
 
-Error no_space_error() { return error(Errc::io, "state: no space left on device"); }
+Error no_space_error() { return os_error(Errc::io, "state", ENOSPC); }
 
 void apply_batch(const snapshot::StoreBatch& batch, std::map<std::string, std::string>& keys) {
     for (const auto& [key, value] : batch.keys) {

@@ -50,7 +50,12 @@ std::string describe_status(const leveldb::Status& status, const StorePath& path
 Error to_error(const leveldb::Status& status, const StorePath& path) {
     // A file missing from an existing database also counts as corruption.
     bool is_corrupt = status.IsCorruption() || status.IsNotFound() || status.IsInvalidArgument();
-    return error(is_corrupt ? Errc::damaged : Errc::io, describe_status(status, path));
+    Error result = error(is_corrupt ? Errc::damaged : Errc::io, describe_status(status, path));
+    // LevelDB keeps only the description of an errno value.
+    for (int error_number = 1; status.IsIOError() && error_number <= EHWPOISON; ++error_number)
+        if (status.ToString().ends_with(std::string(": ") + std::strerror(error_number)))
+            result.error_number = error_number;
+    return result;
 }
 
 uint64_t hash_key_value(std::string_view key, std::string_view value) {

@@ -40,7 +40,7 @@ def check_units():
         assert exposure.returncode == 0, exposure.stdout
     page = (TREE / "docs/reference/operations.md").read_text()
     table = re.search(r"^\| `raftd` \|.*?\n\n", page, re.M | re.S).group(0)
-    codes = set(re.findall(r"^\| (\d+) ", table, re.M)) - {"0", "134"}
+    codes = set(re.findall(r"^\| (\d+) ", table, re.M)) - {"0", "1", "134"}
     prevented = re.search(r"^RestartPreventExitStatus=(.*)$", UNIT.read_text(), re.M).group(1)
     assert set(prevented.split()) == codes, f"RestartPreventExitStatus is {prevented}, expected {codes}"
 

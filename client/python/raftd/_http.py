@@ -25,7 +25,7 @@ _STREAM_IDLE_S = 40  # A stream has a heartbeat every 15 s.
 _SILENCE_S = 1.0  # After this time without a byte, a gateway has as long again to respond to a health check.
 _MONITORED_BYTES_MAX = 64 << 10  # On a slow link, a larger body looks like silence and also delays the health check.
 PAUSE_MIN_S, PAUSE_MAX_S = 0.05, 1.0
-TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "unknown_outcome")
+TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "disk_failed", "unknown_outcome")
 _LOOKUP_S, _FRESH_LOOKUP_S = 2.0, 0.1  # wait for a name without, and with, a last known address
 
 

@@ -23,6 +23,7 @@ raftd_add_library(raftd_asio
         posix.cpp
         process.cpp
         resolver.cpp
+        resources.cpp
         send_queue.cpp
         server_connection.cpp
         sockets.cpp

@@ -14,6 +14,7 @@
 #include <system_error>
 
 #include "base/check.h"
+#include "base/os_error.h"
 
 namespace raftd::io::asio::posix {
 namespace {
@@ -122,7 +123,8 @@ bool returns_sync_errors = false;
 int on_sync_failed(std::string_view operation, std::string_view path, int error) {
     if (returns_sync_errors) return error;
     fatal(ExitCode::sync_failed,
-          std::string(operation) + " failed for " + std::string(path) + ": " + std::generic_category().message(error));
+          std::string(operation) + " failed for " + std::string(path) + ": " + std::generic_category().message(error),
+          member_remedy(error));
 }
 }  // namespace
 

@@ -10,6 +10,7 @@
 #include <algorithm>
 #include <cerrno>
 #include <chrono>
+#include <system_error>
 
 #include "base/check.h"
 #include "io/asio/posix.h"
@@ -76,10 +77,14 @@ std::thread start_thread(const char* name, std::function<void()> body) {
     ::pthread_sigmask(SIG_SETMASK, &all, &old_mask);
     const auto restore = [](sigset_t* mask) { ::pthread_sigmask(SIG_SETMASK, mask, nullptr); };
     const std::unique_ptr<sigset_t, decltype(restore)> guard(&old_mask, restore);  // std::thread may throw
-    return std::thread([name, body = std::move(body)] {
-        ::pthread_setname_np(::pthread_self(), name);
-        body();
-    });
+    try {
+        return std::thread([name, body = std::move(body)] {
+            ::pthread_setname_np(::pthread_self(), name);
+            body();
+        });
+    } catch (const std::system_error& failure) {
+        throw std::system_error(failure.code(), std::string("cannot start the thread ") + name);
+    }
 }
 
 DiskThread::DiskThread(CompletionQueue& completions, ThreadStats& stats) : completions_(completions), stats_(stats) {

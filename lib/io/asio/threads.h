@@ -80,7 +80,8 @@ private:
 };
 
 int64_t monotonic_ns();
-/// Starts a thread called `name` with all signals blocked.
+/// Starts a thread called `name` with all signals blocked. Throws std::system_error if the system refuses; see
+/// lib/io/asio/resources.h.
 std::thread start_thread(const char* name, std::function<void()> body);
 
 }  // namespace raftd::io::asio

@@ -95,6 +95,26 @@ TEST_F(FollowerDiskTest, ReportsInodeExhaustion) {
     EXPECT_EQ(harness.node().dump().find("alarm=disk_full"), std::string::npos);
 }
 
+// The remedy for a full disk is to delete records, which must not be suggested for any other error.
+TEST_F(FollowerDiskTest, ReportsTheCauseOfFailedWrites) {
+    harness.start();
+    for (const auto& [error_number, alarm] : {std::pair{EROFS, "disk_failed EROFS: Read-only file system"},
+                                              {EFBIG, "disk_failed EFBIG: File too large"},
+                                              {EDQUOT, "disk_full quota"},
+                                              {ENOSPC, "disk_full"}}) {
+        harness.run_for(seconds(2));
+        EXPECT_EQ(harness.node().dump().find("alarm=disk_"), std::string::npos);
+        harness.storage.fault_hook = [failure = error_number](uint64_t, const sim::DiskCall& call) {
+            return sim::DiskFault{call.op == sim::DiskOp::write ? failure : 0};
+        };
+        ASSERT_EQ(send_until_full(), 0);
+        const std::string dump = harness.node().dump();
+        EXPECT_NE(dump.find("alarm=" + std::string(alarm) + "\n"), std::string::npos) << dump;
+        EXPECT_EQ(dump.find("alarm=disk_f"), dump.rfind("alarm=disk_f")) << dump;
+        harness.storage.fault_hook = nullptr;
+    }
+}
+
 TEST_F(FollowerDiskTest, VotesWithFullDisk) {
     harness.start();
     harness.run_for(milliseconds(100));

@@ -200,7 +200,7 @@ TEST_F(WalRepair, DoesNotStartWithoutSpaceBeyondReserve) {
     ASSERT_TRUE(result);
     EXPECT_NE(result->error_message.find("not enough disk space"), std::string::npos) << result->error_message;
     EXPECT_EQ(touched, 0u);
-    EXPECT_FALSE(rig.wal->is_disk_full());
+    EXPECT_FALSE(rig.wal->is_write_blocked());
     rig.storage.set_capacity(UINT64_MAX);
     ASSERT_TRUE(repair_all(rig));
     expect_intact_after_restart(rig);
@@ -263,7 +263,7 @@ TEST_F(WalRepair, WaitingForSpareDoesNotBlockWrites) {
     EXPECT_TRUE(rig.run_until_durable(rig.append(2), seconds(2)));
     EXPECT_TRUE(
         rig.run_until_durable(rig.write(rig.model.log().size(), 0, {Term{rig.term() + 1}, NodeId{2}}), seconds(2)));
-    EXPECT_FALSE(rig.wal->is_disk_full());
+    EXPECT_FALSE(rig.wal->is_write_blocked());
     EXPECT_TRUE(rig.wal->is_repairing());
     full = false;
     rig.run_until_idle();

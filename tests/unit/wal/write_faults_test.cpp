@@ -33,7 +33,7 @@ TEST(WalWriteFaults, RetriesFailedGroupAtSameOffset) {
         const WriteId first = rig.append(5, 3000);
         rig.append(2);
         EXPECT_FALSE(rig.run_until_durable(first, seconds(2)));
-        EXPECT_TRUE(rig.wal->is_disk_full());
+        EXPECT_TRUE(rig.wal->is_write_blocked());
         EXPECT_TRUE(rig.wal->oldest_unsynced());
         EXPECT_FALSE(rig.wal->is_closed());
         const size_t tries = rig.storage.recorded_calls().size();
@@ -54,7 +54,7 @@ TEST(WalWriteFaults, RetriesFailedGroupAtSameOffset) {
         EXPECT_FALSE(rig.run_until_durable(second, seconds(1)));
         full = false;
         EXPECT_TRUE(rig.run_until_durable(third));
-        EXPECT_FALSE(rig.wal->is_disk_full());
+        EXPECT_FALSE(rig.wal->is_write_blocked());
         rig.check_content();
     }
 }
@@ -70,10 +70,10 @@ TEST(WalWriteFaults, WaitsForSpaceForNextSegmentAndResumes) {
     WriteId id;
     while (rig.run_until_durable(id = rig.append(5, 3000), seconds(3))) ASSERT_LT(rig.wal->counters().rolls, 3u);
     EXPECT_EQ(rig.wal->counters().rolls, 1u);
-    EXPECT_TRUE(rig.wal->is_disk_full());
+    EXPECT_TRUE(rig.wal->is_write_blocked());
     full = false;
     EXPECT_TRUE(rig.run_until_durable(id));
-    EXPECT_FALSE(rig.wal->is_disk_full());
+    EXPECT_FALSE(rig.wal->is_write_blocked());
     EXPECT_EQ(rig.wal->counters().rolls, 2u);
     rig.check_content();
 }
