@@ -102,6 +102,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         membership/membership.cpp
         membership/membership_text.cpp
         membership/new_member.cpp
+        membership/placement.cpp
         membership/readdress.cpp
         records/exec_consumer.cpp
         records/input_files.cpp

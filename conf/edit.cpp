@@ -81,7 +81,7 @@ public:
 
     void set_string(const StringSetting& setting) {
         const std::string value = toml_quote(setting.value);
-        if (const toml::table* section = root_[setting.section].as_table())
+        if (const toml::table* section = setting.section.empty() ? &root_ : root_[setting.section].as_table())
             set(*section, setting.key, value);
         else
             appended_ += fmt::format("\n[{}]\n{} = {}\n", setting.section, setting.key, value);

@@ -14,7 +14,7 @@ namespace raftd::conf {
 /// cannot be edited.
 Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec& spec);
 
-/// A string-valued setting in raftd.toml: `key = "value"` under `[section]`.
+/// A string-valued setting in raftd.toml: `key = "value"` under `[section]`, or at the top if `section` is empty.
 struct StringSetting {
     std::string section, key, value;
 };

@@ -20,6 +20,7 @@ namespace raftd::cli {
 /// The data from which a new cluster is restored: a snapshot, a member's log, or both.
 struct RestoreSource {
     snapshot::DataDir dir;  // This is the stopped member's directory. For a backup, only `genesis` and `base` are set.
+    std::string member_dir, cluster_dir;  // These have the stopped member's raftd.toml and cluster.toml, if any.
     /// The archives and the state at their end. Unset if the source has only a log.
     std::optional<snapshot::BackupReader> backup;
     std::optional<bool> backup_has_tls;                // This is unset unless the backup records the use of TLS.

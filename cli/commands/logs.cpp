@@ -31,7 +31,7 @@ struct MemberLogLine {
 class MemberLogReader {
 public:
     MemberLogReader(const LocalMember& member, const std::optional<SystemdUnit>& unit)
-        : name_(member.spec.name), file_(unit ? unit->log_file : member.log_file()) {
+        : name_(member.spec.name), file_(unit ? unit->log_file : current_log_file(member)) {
         if (file_.empty()) journal_.emplace(*unit);
     }
 

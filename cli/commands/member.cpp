@@ -204,13 +204,11 @@ Result<ExitCode> member_replace(const Context& context, const MemberAddOptions& 
         const pb::MemberInfo* old = find_by_name(list, options.name);
         if (old == nullptr) return no_such_member_error(list, options.name);
         const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
-        if (!options.local && options.peer.empty()) {
-            if (listed != nullptr && !listed->data.empty()) {
-                member.data = member.name;
-            } else {
-                member.peer = old->peer();
-                member.client = old->client();
-            }
+        if (options.peer.empty() && listed != nullptr && !listed->data.empty()) {
+            member.data = listed->data;
+        } else if (options.peer.empty() && !options.local) {
+            member.peer = old->peer();
+            member.client = old->client();
         }
         TRY_VOID(check_listener_flags(cluster, member, member));
         if (options.priority < 0) member.priority = static_cast<uint8_t>(old->priority());

@@ -86,7 +86,7 @@ Error same_cluster_id_error(const RestoreSource& source, const std::string& conf
 }
 
 Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
-    return conf::load_node_settings((fs::path(source.dir.path).parent_path() / "raftd.toml").string());
+    return conf::load_node_settings(source.member_dir + "/raftd.toml");
 }
 
 /// Returns whether the original cluster used TLS, or std::nullopt if that cannot be determined.
@@ -156,8 +156,7 @@ Result<void> check_restore_target(const RestoreSource& source, const RestoredClu
 
 Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreOptions& options) {
     RestoredCluster cluster;
-    const fs::path old = fs::path(source.dir.path).parent_path().parent_path();
-    const fs::path dir = options.dir.empty() ? old.string() + "-recovered" : options.dir;
+    const fs::path dir = options.dir.empty() ? source.cluster_dir + "-recovered" : options.dir;
     cluster.dir = normalize_restore_path(dir);
     if (options.config.empty()) {
         TRY(spec, make_local_spec(source, options, cluster.dir));
@@ -272,9 +271,23 @@ Result<RestoreSource> open_stdin_source(const RestoreOptions& options, StdinCopy
     return open_backup_source(copy, StdinCopy::kName);
 }
 
+/// Finds the directories of the member and the cluster, which need not contain the data directory. `argument` is the
+/// absolute path that the user gave.
+void locate_member(const Context& context, const std::string& argument, RestoreSource& source) {
+    std::error_code ec;
+    source.member_dir = fs::path(source.dir.path).parent_path().string();
+    if (const auto cluster = load_cluster_file(context))
+        for (const LocalMember& local : scan_member_dirs(*cluster))
+            if (fs::equivalent(local.data_dir, source.dir.path, ec)) source.member_dir = local.dir;
+    if (fs::exists(argument + "/raftd.toml", ec)) source.member_dir = argument;
+    const auto settings = load_member_settings(source);
+    const std::string cluster_file = settings ? settings->cluster : "../cluster.toml";
+    source.cluster_dir = parent_dir(conf::resolve_relative_to_file(source.member_dir + "/raftd.toml", cluster_file));
+}
+
 /// Opens a backup or a member's data directory. For a data directory, also acquires `lock`, which prevents
 /// the member from starting. For a backup directory, acquires `backup_lock`, which prevents a save.
-Result<RestoreSource> open_restore_source(const RestoreOptions& options, io::Files& files,
+Result<RestoreSource> open_restore_source(const Context& context, const RestoreOptions& options, io::Files& files,
                                           std::optional<io::asio::DirectoryLock>& lock,
                                           std::optional<BackupDirLock>& backup_lock) {
     if (options.from.empty() || (options.dir.empty() && !options.recover))
@@ -301,7 +314,9 @@ Result<RestoreSource> open_restore_source(const RestoreOptions& options, io::Fil
         lock_data_dir(path.string(),
                       "the member is running, so the cluster may not need recovery; check with raftctl status"));
     lock.emplace(std::move(acquired));
-    return open_member_source(files, path.string());
+    TRY(source, open_member_source(files, path.string()));
+    locate_member(context, normalize_restore_path(options.from), source);
+    return source;
 }
 
 /// Fails if the original cluster still has a leader and a quorum. Restoring would then fork the log, and the
@@ -310,13 +325,12 @@ Result<void> check_cluster_is_lost(const Context& context, const RestoreSource& 
     LocatedCluster cluster;
     cluster.spec.emplace().id = member.dir.identity.cluster_id;
     for (const auto& [id, info] : member.config.infos) cluster.endpoints.push_back(info.client);
-    const fs::path member_dir = fs::path(member.dir.path).parent_path(),
-                   file = member_dir.parent_path() / "cluster.toml";
-    if (auto spec = conf::load_cluster_spec(file.string()); spec && spec->id == member.dir.identity.cluster_id)
+    if (auto spec = conf::load_cluster_spec(member.cluster_dir + "/cluster.toml");
+        spec && spec->id == member.dir.identity.cluster_id)
         for (const conf::MemberSpec& listed : spec->members) cluster.endpoints.push_back(listed.client);
     // Without credentials, members that require TLS do not respond, and this check cannot detect a live
     // cluster.
-    (void)load_credentials(context, member_dir.parent_path().string());
+    (void)load_credentials(context, member.cluster_dir);
     const ClusterView view = observe(cluster, std::min(context.timeout, kLostClusterQueryTimeout));
     if (view.leader == nullptr || !view.count_voters(&MemberView::is_connected).has_quorum()) return {};
     return error(Errc::conflict, "the original cluster is still available: " + format_summary(view),
@@ -594,7 +608,7 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     const auto open_source = [&] {
         if (bucket != nullptr) return open_bucket_source(*bucket, upto);
         if (options.is_from_stdin()) return open_stdin_source(options, stdin_copy);
-        return open_restore_source(options, files, lock, backup_lock);
+        return open_restore_source(context, options, files, lock, backup_lock);
     };
     TRY(source, open_source());
     if (lock) TRY_VOID(check_cluster_is_lost(context, source));

@@ -32,7 +32,7 @@ uint64_t random_number() {
 Result<void> check_cluster_id_unused(const std::string& cluster_file, const conf::ClusterSpec& spec) {
     for (const conf::MemberSpec& member : spec.members) {
         if (member.data.empty()) continue;
-        const fs::path data = fs::absolute(cluster_file).parent_path() / member.data / "data";
+        const fs::path data = member_data_dir(fs::absolute(cluster_file).parent_path() / member.data);
         auto identity = conf::read_text_file((data / "identity.toml").string());
         if (!identity || identity->find(to_hex(spec.id)) == std::string::npos) continue;
         return error(
@@ -73,23 +73,54 @@ Result<void> DirectoryBuilder::write_file(const fs::path& dir, const std::string
     return replace_file(dir / name, content);
 }
 
+std::string cluster_file_setting(const fs::path& cluster_file, const fs::path& member_dir) {
+    const fs::path file = fs::absolute(cluster_file).lexically_normal();
+    const fs::path relative = file.lexically_relative(fs::absolute(member_dir).lexically_normal());
+    // In a directory that is reached through a symbolic link, `..` leads somewhere else.
+    std::error_code ec;
+    const bool is_reachable = fs::equivalent((member_dir / relative).parent_path(), file.parent_path(), ec);
+    return (is_reachable ? relative : file).string();
+}
+
+Result<void> check_can_place(const fs::path& dir, const fs::path& path) {
+    std::error_code ec;
+    const fs::path target = follow_links(path);
+    if (can_redirect_to(dir, fs::exists(target, ec) ? target : target.parent_path())) return {};
+    return error(Errc::denied,
+                 fmt::format("{} leads to {}, which belongs to another user; nothing was changed", dir.string(),
+                             target.string()),
+                 "if the path is correct, create that directory and give both directories the same owner");
+}
+
 Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, const conf::MemberSpec& member,
                                const snapshot::Genesis& manifest, Incarnation incarnation) {
-    const fs::path member_dir = dir / member.data, final_dir = member_dir / "data";
-    TRY_VOID(builder.create_dir(member_dir));
-    conf::NodeSettings settings;
-    settings.cluster = "../cluster.toml";
-    settings.name = member.name;
-    settings.data_dir = "data";
+    const fs::path member_dir = dir / member.data, file = member_dir / "raftd.toml";
     std::error_code ec;
-    if (!fs::exists(member_dir / "raftd.toml", ec))  // keep existing settings
-        TRY_VOID(builder.write_file(member_dir, "raftd.toml", conf::render_node_toml(settings)));
+    if (fs::is_symlink(member_dir, ec)) TRY_VOID(check_can_place(dir, member_dir));
+    TRY_VOID(builder.create_dir(fs::is_symlink(member_dir, ec) ? follow_links(member_dir) : member_dir));
+    if (!fs::exists(file, ec)) {  // keep existing settings
+        conf::NodeSettings defaults;
+        defaults.cluster = cluster_file_setting(dir / "cluster.toml", member_dir);
+        defaults.name = member.name;
+        defaults.data_dir = "data";
+        TRY_VOID(builder.write_file(member_dir, "raftd.toml", conf::render_node_toml(defaults)));
+    }
+    TRY(settings, conf::load_node_settings(file.string()));
+    TRY_VOID(check_can_place(member_dir, settings.data_dir));
+    const fs::path final_dir =
+        fs::is_symlink(settings.data_dir, ec) ? follow_links(settings.data_dir) : fs::path(settings.data_dir);
+    if (!fs::exists(final_dir.parent_path(), ec))
+        return error(Errc::not_found,
+                     fmt::format("cannot create {}: its parent directory does not exist", final_dir.string()),
+                     "mount the disk, or correct data_dir in " + file.string());
     // Build under a temporary name, so that an interrupted call leaves nothing that looks like a member. An
     // existing empty directory is used in place because it may be a mount point.
     const bool exists = fs::exists(final_dir, ec);
-    const fs::path data = exists ? final_dir : member_dir / "data.unfinished";
+    const fs::path data = exists ? final_dir : fs::path(staging_dir_path(final_dir.string()));
     if (!exists) remove_tree(data);
     if (!exists) builder.track_tree(data);
+    if (exists && is_vacant_dir(data))
+        for (const char* name : {"snapshot", "wal", "boots", "identity.toml"}) builder.track_tree(data / name);
     snapshot::Identity identity{manifest.cluster_id, manifest.cluster_name, member.id, member.name, incarnation};
     TRY_VOID(snapshot::create_data_dir(builder.files(), data.string(), manifest, identity));
     wal::Options options;

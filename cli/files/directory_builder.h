@@ -51,10 +51,18 @@ private:
 /// Ignores a directory whose identity.toml cannot be read.
 Result<void> check_cluster_id_unused(const std::string& cluster_file, const conf::ClusterSpec& spec);
 
-/// Creates the member's directory, `dir`/`member.data`, with raftd.toml and a data/ subdirectory that holds
+/// Returns the value of `cluster` for the raftd.toml in the existing directory `member_dir`.
+std::string cluster_file_setting(const std::filesystem::path& cluster_file, const std::filesystem::path& member_dir);
+
+/// Fails with denied if root would create files in another user's place by following a link or a setting in `dir` to
+/// `path`, which need not exist. See can_redirect_to().
+Result<void> check_can_place(const std::filesystem::path& dir, const std::filesystem::path& path);
+
+/// Creates the member's directory, `dir`/`member.data`, with raftd.toml and a data directory that holds
 /// the member's identity, the genesis `manifest` (the cluster's initial configuration) and an empty log.
-/// Keeps an existing raftd.toml. The new files are removed again unless the caller commits `builder`. Errors:
-/// conflict if data/ exists and is not empty; io; any error of replace_file().
+/// Keeps an existing raftd.toml and follows its `data_dir`. The new files are removed again unless the caller commits
+/// `builder`. Errors: conflict if the data directory is not empty; not_found if its parent is missing; bad_input if
+/// raftd.toml is invalid; denied; io.
 Result<void> create_member_dir(DirectoryBuilder& builder, const std::filesystem::path& dir,
                                const conf::MemberSpec& member, const snapshot::Genesis& manifest,
                                Incarnation incarnation);

@@ -72,7 +72,7 @@ void Bundle::add(std::string name, std::string text) {
 void Bundle::add_log(const LocalMember& process, const std::string& name) {
     constexpr size_t kJournalLines = 5000;
     const auto unit = find_unit(process);
-    const std::string log_file = unit && *unit ? (*unit)->log_file : process.log_file();
+    const std::string log_file = unit && *unit ? (*unit)->log_file : current_log_file(process);
     if (log_file.empty()) {
         std::string journal;
         for (const std::string& line : read_log_tail(process, kJournalLines)) journal += line + "\n";

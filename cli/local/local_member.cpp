@@ -12,6 +12,7 @@
 #include <sstream>
 
 #include "base/format.h"
+#include "cli/files/files.h"
 #include "cli/files/owner.h"
 #include "conf/load.h"
 #include "conf/units.h"
@@ -71,11 +72,6 @@ pid_t find_process(const LocalMember& member) {
     return is_program ? holder : 0;
 }
 
-std::string configured_data_dir(const LocalMember& member) {
-    auto settings = conf::load_node_settings(member.config_file());
-    return settings ? settings->data_dir : member.dir + "/data";
-}
-
 /// Rejects a path to another user's directory. Following it would let a member's owner trick root into
 /// stopping, starting or removing another cluster.
 Error foreign_owner_error(const std::string& file, const std::string& dir) {
@@ -126,7 +122,7 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster, co
                          "run this command on the machine that hosts " + spec.peer);
         }
         if (!can_redirect_to(cluster.dir, member.dir)) return foreign_owner_error(cluster.file, member.dir);
-        member.data_dir = configured_data_dir(member);
+        member.data_dir = member_data_dir(member.dir);
         if (fs::exists(member.data_dir, ec) && !can_redirect_to(member.dir, member.data_dir))
             return foreign_owner_error(member.config_file(), member.data_dir);
         members.push_back(std::move(member));
@@ -143,7 +139,7 @@ Result<std::string> resolve_data_path(const Context& context, const std::string&
         return fs::exists(path, ec) || ec;
     };
     const fs::path path = argument;
-    const bool has_data = exists(path / "identity.toml") || exists(path / "data");
+    const bool has_data = exists(path / "identity.toml") || exists(member_data_dir(path));
     if (argument.empty() || path.is_absolute() || (has_data && context.cluster.empty())) return argument;
     const auto cluster = load_cluster_file(context);
     if (!cluster && !context.cluster.empty() && !exists(path)) return cluster.error();
@@ -168,7 +164,7 @@ std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster) {
     for (const std::string& dir : dirs) {
         LocalMember member{{}, conf::resolve_relative_to_file(cluster.file, dir), {}};
         if (!can_redirect_to(cluster.dir, member.dir)) continue;
-        member.data_dir = configured_data_dir(member);
+        member.data_dir = member_data_dir(member.dir);
         if (!can_redirect_to(member.dir, member.data_dir)) continue;
         std::ifstream file = open_regular_file(member.data_dir + "/identity.toml");
         std::string text(size_t{kIdentityBytesMax}, '\0');
@@ -242,6 +238,15 @@ Result<void> check_process_matches(const LocalMember& member, pid_t pid) {
                     member.data_dir, config),
         fmt::format("raftctl --cluster {} status; a copied cluster directory still refers to the original's data",
                     shell_quote(fs::path(config).parent_path().parent_path().string())));
+}
+
+std::string current_log_file(const LocalMember& member) {
+    const fs::path proc_dir = "/proc/" + std::to_string(running_pid(member));
+    std::ifstream file(proc_dir / "cmdline", std::ios::binary);
+    std::error_code ec;
+    for (std::string previous, argument; std::getline(file, argument, '\0'); previous = argument)
+        if (previous == "--log-file") return (fs::read_symlink(proc_dir / "cwd", ec) / argument).string();
+    return member.log_file();
 }
 
 Result<std::string> find_program(const std::string& name) {

@@ -59,6 +59,8 @@ pid_t running_pid(const LocalMember& member);
 /// Fails with conflict if the process `pid` was started with another member's raftd.toml. This happens when a
 /// cluster directory is copied and its settings or symlinks still point to the original data.
 Result<void> check_process_matches(const LocalMember& member, pid_t pid);
+/// Returns the file that the running member was given with --log-file, and otherwise the default log file.
+std::string current_log_file(const LocalMember& member);
 
 /// Returns the path of the executable `name`, searching the directory of raftctl and then PATH. Errors:
 /// not_found.

@@ -230,7 +230,7 @@ Result<std::vector<std::string>> JournalReader::read(size_t count) {
 
 std::vector<std::string> read_log_tail(const LocalMember& member, size_t count) {
     const auto unit = find_unit(member);
-    if (!unit || !*unit) return read_last_lines(member.log_file(), count);
+    if (!unit || !*unit) return read_last_lines(current_log_file(member), count);
     if (!(*unit)->log_file.empty()) return read_last_lines((*unit)->log_file, count);
     auto lines = JournalReader(**unit).read(count);
     return lines ? *lines : std::vector<std::string>();
@@ -238,7 +238,7 @@ std::vector<std::string> read_log_tail(const LocalMember& member, size_t count) 
 
 std::string log_location(const LocalMember& member) {
     const auto unit = find_unit(member);
-    if (!unit || !*unit) return member.log_file();
+    if (!unit || !*unit) return current_log_file(member);
     return (*unit)->log_file.empty() ? "the journal of " + (*unit)->name : (*unit)->log_file;
 }
 

@@ -10,6 +10,7 @@
 #include "cli/framework/deadline.h"
 #include "cli/local/launch.h"
 #include "cli/local/stop_members.h"
+#include "cli/membership/placement.h"
 #include "cli/tls/tls_files.h"
 #include "conf/listeners.h"
 #include "conf/units.h"
@@ -231,16 +232,9 @@ Result<void> create_local_member(const Context& context, const LocatedCluster& c
     if (!local) {
         TRY_VOID(check_can_sign(cluster));
         TRY_VOID(stop_if_data_lost(context, cluster, member.name));
-        std::error_code ec;
-        // Never overwrite a former member's data. A directory without data is reused.
-        const std::string requested_dir = member.data;
-        for (int suffix = 2; fs::exists(fs::path(cluster.dir) / member.data / "data", ec); ++suffix)
-            member.data = requested_dir + "-" + std::to_string(suffix);
-        if (member.data != requested_dir)
-            print_note(context, fmt::format("the directory {} contains the data of a former member; {} uses {} instead",
-                                            requested_dir, member.name, member.data));
         TRY(genesis, query_genesis(context, cluster));
         DirectoryBuilder builder;
+        TRY_VOID(place_member(context, cluster, list, member, builder));
         TRY_VOID(create_joining_member_dir(cluster.dir, member, genesis, builder));
         TRY_VOID(set_up_tls_if_enabled(cluster, cluster.dir, member, builder));
         builder.commit();
@@ -275,7 +269,7 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
     TRY_VOID(check_no_other_cluster_file(cluster, genesis.cluster_id, dir, member.name));
     DirectoryBuilder builder;
     TRY_VOID(builder.create_dir(dir));
-    if (auto identity_text = conf::read_text_file((dir / remote.data / "data" / "identity.toml").string())) {
+    if (auto identity_text = conf::read_text_file(member_data_dir(dir / remote.data) + "/identity.toml")) {
         const auto identity = snapshot::parse_identity(*identity_text);  // written by an earlier run
         const char* problem = nullptr;
         const pb::MemberInfo* current = identity ? find_by_id(list, identity->id) : nullptr;

@@ -20,8 +20,8 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
 Result<void> check_can_sign(const LocatedCluster& cluster);
 
 /// Creates the directory of a new local member if necessary, issues its certificate if the cluster uses TLS,
-/// and starts its daemon. `member.data` must be set, and gets a numeric suffix if that directory holds a
-/// former member's data. Errors: conflict, io and the errors of query_leader().
+/// and starts its daemon. `member.data` must be set, and changes if that directory is in use; see
+/// place_member(). Errors: conflict, io and the errors of query_leader().
 Result<void> create_local_member(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
                                  conf::MemberSpec& member);
 

@@ -278,8 +278,7 @@ CertificateHolder member_holder(const fs::path& member_dir, const conf::ClusterS
                                 const conf::MemberSpec& member) {
     CertificateHolder holder{member_dir / kTlsDir, {spec.id, member.id}, member.name};
     // cluster.toml lists a replacement member's ID only after it has caught up, so prefer identity.toml.
-    const auto settings = conf::load_node_settings((member_dir / "raftd.toml").string());
-    const fs::path data = settings ? fs::path(settings->data_dir) : member_dir / "data";
+    const fs::path data = member_data_dir(member_dir);
     const auto identity = snapshot::parse_identity(read_text_or_empty(data / "identity.toml"));
     // Another user may control identity.toml and must not be able to claim a different member's ID.
     const bool is_id_free = identity && std::ranges::none_of(spec.members, [&](const conf::MemberSpec& other) {
