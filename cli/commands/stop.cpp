@@ -7,7 +7,7 @@
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/owner.h"
-#include "cli/files/ports.h"
+#include "cli/files/processes.h"
 #include "cli/framework/flags.h"
 #include "conf/load.h"
 #include "snapshot/datadir/identity.h"

@@ -2,7 +2,7 @@
 # If a program marks cases with @long_tier, those cases become the separate test e2e.NAME.long.
 
 # All cases of these programs belong to the long tier.
-set(long_programs bounded catch_up chaos churn confluent_kafka dashboard disk_fault full_disk ipv6 kafka
+set(long_programs bounded catch_up chaos churn confluent_kafka dashboard disk_fault failed_disk full_disk ipv6 kafka
     kafka_clients kafka_frameworks kafka_limits kafka_net kafka_requests kv mixed net power_loss proxy python_topics
     running s3_follow s3_kill timeline tokens topic_counters)
 
@@ -51,8 +51,8 @@ raftd_e2e_programs(cli append_tail arguments completion config confirm debug dra
     start status stop_restart timeline transcript why)
 raftd_e2e_programs(records checkpoint consumer data exactly_once keys kv lag locations partitions patterns
     retention tail time topic_retention topics)
-raftd_e2e_programs(membership apply churn feature member member_change member_limits member_mistakes readdress
-    recover)
+raftd_e2e_programs(membership apply churn feature member member_change member_layout member_limits
+    member_mistakes readdress recover)
 raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck kept_files moved_directories
     repair restore s3 s3_follow snapshot state verify)
 raftd_e2e_programs(daemon bounded graceful_stop hostnames ipv6 limit_alarms limits metrics reload service)
@@ -61,5 +61,5 @@ raftd_e2e_programs(kafka confluent_kafka group_command kafka_clients kafka_frame
 raftd_e2e_programs(security external_ca malformed_input names ownership sharing tenants tls tls_files)
 raftd_e2e_programs(gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
     python_combining python_retention python_sharing python_topics examples openapi tokens)
-raftd_e2e_programs(faults chaos disk_fault failover fault_command full_disk hung_disk kafka kafka_net kill mixed net
-    pause power_loss s3_kill topic_counters)
+raftd_e2e_programs(faults chaos disk_fault failed_disk failover fault_command full_disk hung_disk kafka kafka_net kill
+    mixed net os_limits pause power_loss s3_kill topic_counters)

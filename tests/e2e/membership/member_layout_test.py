@@ -1,0 +1,103 @@
+"""Runs commands on members whose directories and settings differ from those that `raftctl init` creates. Without these
+tests, a replacement could end up on the wrong disk or with the default settings."""
+
+import shutil
+import subprocess
+import tomllib
+import unittest
+
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+
+
+def edit(file, old, new):
+    text = file.read_text()
+    assert old in text, f"{file} lacks {old}"
+    file.write_text(text.replace(old, new))
+
+
+def settings(directory):
+    return tomllib.loads((directory / "raftd.toml").read_text())
+
+
+def move_data(cluster, name):
+    """Moves the member's data out of the cluster's directory, sets data_dir, and returns the new place."""
+    (cluster.work / "disk").mkdir()
+    data = (cluster.dir / name / "data").rename(cluster.work / "disk" / "raft")
+    edit(cluster.dir / name / "raftd.toml", 'data_dir = "data"', f'data_dir = "{data}"')
+    return data
+
+
+class MemberLayout(unittest.TestCase):
+    def replace(self, cluster):
+        cluster.run("member", "replace", "n3", "--yes", "--timeout", "30s")
+        cluster.run("wait", "healthy")
+        self.assertEqual(cluster.records("n3"), [(1, "one")])
+
+    def start(self, cluster):
+        cluster.run("start")
+        cluster.run("append", "one")
+
+    def test_replacement_uses_an_emptied_data_dir_elsewhere(self):
+        with Cluster(3, start=False, gateways=0) as cluster:
+            data = move_data(cluster, "n3")
+            self.start(cluster)
+            cluster.kill("n3")
+            shutil.rmtree(data)
+            (data / "lost+found").mkdir(parents=True)
+            self.replace(cluster)
+            self.assertTrue((data / "identity.toml").exists())
+            self.assertEqual([*cluster.dir.glob("n3-*"), *cluster.dir.glob("n3/data*")], [])
+
+    @long_tier
+    def test_successor_of_a_running_member_inherits_its_settings_and_its_disk(self):
+        with Cluster(3, start=False, gateways=3, flags=["--tls"]) as cluster:
+            data = move_data(cluster, "n3")
+            cluster.configure("n3", "snapshot", compression=7)
+            cluster.configure("n3", "listen", peer=f"127.0.0.1:{BASE_PORT + 2}")
+            (cluster.dir / "n3/secrets").mkdir()
+            (cluster.dir / "n3/secrets/signing").write_text("s" * 64)
+            (cluster.dir / "n3/gateway.toml").write_text('format = 1\nsigning_secret_file = "secrets/signing"\n')
+            self.start(cluster)
+            for name in "n3-2", "n3-3":
+                self.replace(cluster)
+                new = settings(cluster.dir / name)
+                self.assertEqual(new["snapshot"]["compression"], 7)
+                self.assertTrue(new["data_dir"].startswith(f"{data}-2"), new["data_dir"])
+                for file in "gateway.toml", "secrets/signing":
+                    self.assertEqual((cluster.dir / name / file).read_text(), (cluster.dir / "n3" / file).read_text())
+            self.assertTrue((data / "identity.toml").exists())
+
+    @long_tier
+    def test_replacement_follows_cluster_toml_and_dangling_links(self):
+        with Cluster(3, start=False, gateways=0) as cluster:
+            member = (cluster.dir / "n3").rename(cluster.dir / "third")
+            edit(cluster.dir / "cluster.toml", 'data = "n3"', 'data = "third"')
+            (member / "data").symlink_to((member / "data").rename(cluster.work / "linked"))
+            self.start(cluster)
+            cluster.run("stop", "n3")
+            shutil.rmtree(cluster.work / "linked")
+            self.replace(cluster)
+            self.assertTrue((cluster.work / "linked/identity.toml").exists())
+            self.assertFalse((cluster.dir / "n3").exists())
+
+    def test_offline_commands_and_logs_find_files_elsewhere(self):
+        with Cluster(1, start=False, gateways=0) as cluster:
+            data = move_data(cluster, "n1")
+            cluster.configure("n1", "snapshot", compression=7)
+            with subprocess.Popen(["raftd", "--config", "n1/raftd.toml", "--log-file", "../other.log"], cwd=cluster.dir,
+                                  env=ENVIRONMENT) as daemon:
+                try:
+                    until(cluster.leader, "a leader")
+                    self.assertIn("became_leader", cluster.run("logs", "n1").stdout)
+                finally:
+                    daemon.terminate()
+                    daemon.wait(TIMEOUT)
+            cluster.run("fsck", cluster.dir / "n1")
+            for source in data, "n1":
+                cluster.run("recover", "--force-new-cluster", source, "--yes")
+                self.assertEqual(settings(cluster.work / "demo-recovered/n1")["snapshot"]["compression"], 7)
+                shutil.rmtree(cluster.work / "demo-recovered")
+
+
+if __name__ == "__main__":
+    main()
