@@ -67,6 +67,15 @@ void apply_options(const AppendOptions& options, client::EncodedBatch& batch) {
         batch.expected_lsn = as_lsn(expected);
 }
 
+client::EncodedBatch encode_append(const Batch& records, const AppendOptions& options) {
+    client::EncodedBatch batch = client::Internals::encode(records);
+    apply_options(options, batch);
+    if (options.topic.is_log() && client::Internals::has_topic_record(records))
+        batch.problem =
+            "a record belongs to a topic, but the append has none; set AppendOptions::topic, or clear Record::topic";
+    return batch;
+}
+
 /// Returns the decimal number in `text`, or 0 if `text` is not a number.
 uint64_t parse_producer_id(std::string_view text) {
     uint64_t id = 0;
@@ -155,6 +164,7 @@ void Batch::add_record(const Record& record) {
     for (const RecordHeader& header : record.headers) put_header(headers, header);
     const RecordMetadata metadata{.is_null = record.is_tombstone, .key = record.key, .headers = headers};
     client::Internals::add_record(*this, record.data, metadata.encode_if_needed());
+    has_topic_record_ |= !record.topic.empty();
     has_invalid_tombstone_ |= record.is_tombstone && !record.data.empty();
 }
 
@@ -176,8 +186,7 @@ client::EncodedBatch client::Internals::encode(const Batch& batch) {
 
 AppendResult Client::append(const Batch& records, const AppendOptions& options) {
     const auto scope = impl_->use_check.enter();
-    client::EncodedBatch batch = client::Internals::encode(records);
-    apply_options(options, batch);
+    client::EncodedBatch batch = encode_append(records, options);
     std::optional<AppendReceipt> result;
     uint64_t ticket = 0;
     auto collect = [&] {
@@ -200,8 +209,7 @@ AppendResult Client::append(const Batch& records, const AppendOptions& options) 
 
 std::optional<Ticket> Client::submit(const Batch& records, const AppendOptions& options) {
     const auto scope = impl_->use_check.enter();
-    client::EncodedBatch batch = client::Internals::encode(records);
-    apply_options(options, batch);
+    client::EncodedBatch batch = encode_append(records, options);
     return unless_zero(Ticket{impl_->session.submit(std::move(batch))});
 }
 

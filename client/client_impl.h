@@ -42,6 +42,8 @@ struct Internals {
     static const Tail::Impl& of(const Tail& tail) { return *tail.impl_; }
     /// Adds a record with an encoded metadata item, which may be empty, to `batch`.
     static void add_record(Batch& batch, std::string_view data, std::string_view item);
+    /// Returns true if `batch` has a Record that names a topic.
+    static bool has_topic_record(const Batch& batch) { return batch.has_topic_record_; }
     /// Returns `batch` in wire format.
     static EncodedBatch encode(const Batch& batch);
     /// Starts a tail without validating `request`.

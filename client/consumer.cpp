@@ -72,6 +72,7 @@ private:
         const Result<Cursor> cursor = impl_.read_cursor(scope_, name_);
         if (cursor) {
             accepted_loss_ = saved_loss_ = cursor->accepted_loss;
+            as_of_ = cursor->as_of;
             next_ = saved_ = cursor->position;
             return {};
         }
@@ -84,8 +85,13 @@ private:
     }
 
     Result<void> process_records() {
-        Tail tail = client_.tail(client::in_scope(next_, scope_),
-                                 {.follow = options_.follow, .topic = scope_, .accepted_loss = accepted_loss_});
+        if (scope_.is_pattern() && as_of_ == Index{}) {  // A deletion may already have overtaken the new cursor.
+            TRY(cursor, impl_.read_cursor(scope_, name_));
+            as_of_ = cursor.as_of;
+        }
+        Tail tail = client_.tail(
+            client::in_scope(next_, scope_),
+            {.follow = options_.follow, .topic = scope_, .accepted_loss = accepted_loss_, .as_of = as_of_});
         uint64_t unsaved = 0;  // records since the last attempt to save
         while (!tail.has_ended() && !should_stop()) {
             const Result<std::optional<Record>> record = tail.next(kStopPollInterval);
@@ -123,7 +129,7 @@ private:
 
     Result<void> advance_cursor() {
         while (saved_ != next_ || saved_loss_ != accepted_loss_) {
-            const Result<void> result = impl_.advance_cursor(scope_, name_, {next_, accepted_loss_}, saved_);
+            const Result<void> result = impl_.advance_cursor(scope_, name_, {next_, accepted_loss_, as_of_}, saved_);
             if (result) {
                 saved_loss_ = accepted_loss_;
                 saved_ = next_;
@@ -208,6 +214,7 @@ private:
     std::set<Position> unconfirmed_;  // the targets of later saves whose outcome is unknown
     /// For a pattern: the loss that the consumer accepts, that the cursor has stored, and that the tail last reported.
     Lsn accepted_loss_{}, saved_loss_{}, reported_loss_{};
+    Index as_of_{};  // for a pattern: Cursor::as_of when the consumer started
     Instant saved_at_{};
     bool has_handler_failed_ = false;
     bool has_save_failed_ = false;

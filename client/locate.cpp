@@ -42,7 +42,7 @@ Result<Start> find_start(Client& client, const Location& location, const Scope& 
     while (!locator.poll() && !impl.is_canceled())
         impl.pump_until(kCancelPollInterval, [&] { return locator.poll().has_value(); });
     TRY(position, locator.poll().value_or(error(Errc::unavailable, "the request was canceled")));
-    return Start{position, locator.accepted_loss()};
+    return Start{position, locator.accepted_loss(), locator.as_of()};
 }
 
 Result<FoundRecord> find_record(Client& client, const Scope& scope, Position position) {

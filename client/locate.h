@@ -24,6 +24,7 @@ RetentionInfo decode_retention(const pb::RetentionInfo& source);
 struct Start {
     Position position{};
     Lsn accepted_loss{};  // see TailOptions::accepted_loss
+    Index as_of{};        // see TailOptions::as_of
 };
 
 /// Implements Client::locate().

@@ -43,6 +43,7 @@ const std::optional<Result<Position>>& Locator::poll() {
         result_ = number_.value_or(std::max(extent_.end, tail.next_position()));
     }
     accepted_loss_ = tail.accepted_loss();
+    if (!number_) as_of_ = tail.as_of();
     return result_;
 }
 

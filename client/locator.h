@@ -30,6 +30,8 @@ public:
     const std::optional<Result<Position>>& poll();
     /// For a pattern, returns the TailRequest::accepted_loss that a reader needs in order to start at the result.
     Lsn accepted_loss() const { return accepted_loss_; }
+    /// For a pattern, returns the TailRequest::as_of of the read that has found the result, or 0 for a number.
+    Index as_of() const { return as_of_; }
 
 private:
     Session& session_;
@@ -38,6 +40,7 @@ private:
     const std::optional<Position> number_;
     const bool is_topic_start_;
     Lsn accepted_loss_{};
+    Index as_of_{};
     std::optional<TailId> tail_;  // empty if the location needs no read
     std::optional<Result<Position>> result_;
 };

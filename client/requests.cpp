@@ -30,7 +30,8 @@ Cursor decode_cursor(const pb::CursorInfo& source) {
             source.has_lag_ms() ? std::optional(source.lag_ms()) : std::nullopt,
             source.is_trimmed(),
             source.topic_name(),
-            Lsn{source.accepted_loss()}};
+            Lsn{source.accepted_loss()},
+            Index{source.as_of()}};
 }
 
 std::optional<std::chrono::milliseconds> decode_age(uint64_t age_ms) {
@@ -65,7 +66,8 @@ std::vector<TopicInfo> decode_topics(const pb::Topics& source) {
         topics.push_back({TopicId{topic.id()}, topic.name(), Position{topic.next_position()}, topic.is_new(),
                           topic.has_rule() ? std::optional(decode_rule(topic.rule())) : std::nullopt, topic.bytes(),
                           topic.appended_bytes(), client::unless_zero(topic.last_write_ms()),
-                          decode_settings(topic.settings()), decode_policy(topic.policy()), topic.has_gaps()});
+                          decode_settings(topic.settings()), decode_policy(topic.policy()), topic.has_gaps(),
+                          Lsn{topic.end_lsn()}});
     return topics;
 }
 
@@ -116,6 +118,7 @@ pb::CursorChange make_cursor_change(pb::CursorChange::Op op, const Scope& scope,
     if (!scope.is_pattern()) return change;
     change.set_pattern(scope.name());
     change.set_accepted_loss(raw(next.accepted_loss));
+    change.set_as_of(raw(next.as_of));
     return change;
 }
 
@@ -262,12 +265,15 @@ Result<void> Client::set_cursor(std::string_view name, Location next, const Curs
         return error(Errc::bad_input, "must_not_exist cannot be combined with expected");
     if (options.hold && !options.topic.is_log())
         return error(Errc::bad_input, "the cursor of a topic or a pattern cannot have a hold");
+    if (!options.topic.is_pattern() && (options.accepted_loss != Lsn{} || options.as_of != Index{}))
+        return error(Errc::bad_input, "accepted_loss and as_of apply only to a pattern");
     if (options.hold_bytes_max && (!options.hold || *options.hold_bytes_max == 0))
         return error(Errc::bad_input, "hold_bytes_max must be positive and requires hold");
     // If the topic is replaced between these two calls, the leader rejects the change.
     TRY(scope, resolve_scope(*this, options.topic));
     TRY(start, client::find_start(*this, next, options.topic));
     start.accepted_loss = std::max(start.accepted_loss, options.accepted_loss);
+    start.as_of = std::max(start.as_of, options.as_of);
     pb::CursorChange change = make_cursor_change(pb::CursorChange::SET, scope, name, start);
     change.set_hold(options.hold);
     change.set_hold_bytes_max(options.hold_bytes_max.value_or(0));

@@ -14,6 +14,8 @@ Result<void> check_tail_arguments(const Location& from, const TailOptions& optio
     if (options.topic.is_topic()) TRY_VOID(check_topic_name(options.topic.name()));
     if (options.max_staleness && (options.follow || options.max_staleness->count() <= 0))
         return error(Errc::bad_input, "max_staleness must be positive and cannot be combined with follow");
+    if (!options.topic.is_pattern() && (options.accepted_loss != Lsn{} || options.as_of != Index{}))
+        return error(Errc::bad_input, "accepted_loss and as_of apply only to a pattern");
     if (options.member == "") return error(Errc::bad_input, "member must not be an empty string");
     return {};
 }
@@ -56,7 +58,8 @@ Tail Client::tail(const TailOptions& options) {
 }
 
 Tail Client::tail(Location from, const TailOptions& options) {
-    client::TailRequest request{.from = from, .scope = options.topic, .accepted_loss = options.accepted_loss};
+    client::TailRequest request{
+        .from = from, .scope = options.topic, .accepted_loss = options.accepted_loss, .as_of = options.as_of};
     if (options.to) {
         request.to = options.to->number();
         request.to_ms = options.to->time_ms().value_or(UINT64_MAX);
@@ -192,6 +195,12 @@ Lsn Tail::accepted_loss() const {
     const client::TailStream& stream = *impl_->stream;
     const bool has_new_loss = impl_->has_reported_failure && impl_->failure->reason == Reason::trimmed;
     return has_new_loss && stream.scope().is_pattern() ? as_lsn(stream.nearest_position()) : stream.accepted_loss();
+}
+
+Index Tail::as_of() const {
+    if (impl_->stream == nullptr) return {};
+    const auto scope = impl_->owner->use_check.enter();
+    return impl_->stream->as_of();
 }
 
 std::optional<Position> Tail::trimmed_before() const {

@@ -224,6 +224,7 @@ void TailStream::on_pattern_data(Slice payload, Instant now) {
     if (as_position(data.next) > received_.topic_position) note_progress(now);
     received_.topic_position = as_position(data.next);
     tail_options_.accepted_loss = data.accepted_loss;
+    tail_options_.as_of = data.as_of;
     if ((data.flags & proto::kTailClipped) != 0) trimmed_before_ = as_position(data.accepted_loss);
     pool_.record_commit(raw(data.last));
     enqueue(std::move(frame), as_position(data.last), data.flags, now);

@@ -192,6 +192,7 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
     if (topic_.id != kNoTopic) selection.put(topic_.id);
     if (scope().is_pattern()) {
         selection.put(accepted_loss());
+        selection.put(as_of());
         selection.put_bytes(as_bytes(scope().name()));
     }
     for (const TopicProgress& topic : topics()) selection.put(proto::TopicStart{topic.id, topic.next});
@@ -242,7 +243,8 @@ void TailStream::fail_trimmed(Position first) {
     if (scope().is_pattern())
         return finish(error(Errc::not_found, Reason::trimmed,
                             "the requested records may be incomplete: topics that match " + scope().name() +
-                                " have lost records before LSN " + std::to_string(raw(first))));
+                                " have lost records before LSN " + std::to_string(raw(first)) +
+                                " through a trim or a deletion"));
     finish(error(Errc::not_found, Reason::trimmed,
                  std::string("the requested records were trimmed; the oldest available ") +
                      (reads_set() ? "position" : scope().unit()) + " is " + std::to_string(raw(first))));

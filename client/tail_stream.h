@@ -74,6 +74,8 @@ public:
     /// to another topic, and a tail that resumes there needs accepted_loss().
     Position next_position() const { return next_; }
     Lsn accepted_loss() const { return tail_options_.accepted_loss; }
+    /// For a pattern, returns the TailRequest::as_of for a tail that resumes this one, or 0 before the first frame.
+    Index as_of() const { return tail_options_.as_of; }
     /// Returns the position of the last committed record, as of the last frame.
     Position last_position() const { return last_; }
     /// Returns the oldest available position if earlier records were trimmed and a start other than a number may have

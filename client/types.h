@@ -211,6 +211,7 @@ struct TailRequest {
     /// In the tail of a pattern, the loss of records before this LSN is not an error. A tail that does not start at an
     /// LSN accepts all losses that precede its start.
     Lsn accepted_loss{};
+    Index as_of{};  // see TailOptions::as_of
     /// If not empty, the tail reads these topics up to their current ends in one pass, and ends as soon as one of them
     /// fails. There may be up to proto::kTopicSetSizeMax topics, in order of ID. The fields that select records and the
     /// consistency must have their defaults.

@@ -54,6 +54,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         state/archive_bounds.cpp
         state/command.cpp
         state/config_history.cpp
+        state/deleted_topics.cpp
         state/evicted_producers.cpp
         state/gateway_registry.cpp
         state/producer_table.cpp

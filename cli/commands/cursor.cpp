@@ -176,7 +176,8 @@ Result<void> store_cursor(Client& client, const CursorFlags& options, const Scop
                          .hold_bytes_max = cursor.hold_bytes_max,
                          .must_not_exist = options.expected() == Position{},
                          .topic = scope,
-                         .accepted_loss = cursor.accepted_loss};
+                         .accepted_loss = cursor.accepted_loss,
+                         .as_of = cursor.as_of};
     if (options.expected() > Position{}) change.expected = client::in_scope(*options.expected(), scope);
     return client.set_cursor(cursor.name, client::in_scope(cursor.position, scope), change);
 }
@@ -211,14 +212,14 @@ void warn_of_trimmed_time(const Context& context, Client& client, const Scope& s
     if (before != Position{}) print_note(context, "warning: " + trimmed_before_message(scope, before));
 }
 
-/// Returns the loss that the cursor of a pattern accepts once it is set to `location`. A move forward to an LSN keeps
+/// Returns the losses that the cursor of a pattern accepts once it is set to `location`. A move forward to an LSN keeps
 /// the loss that was accepted before, so that skipping one record does not make the consumer fail.
-Result<Lsn> find_accepted_loss(Client& client, const Scope& scope, const Location& location,
-                               const Result<Cursor>& previous) {
-    if (!scope.is_pattern()) return Lsn{};
-    if (location.number()) return previous && previous->position <= location.number() ? previous->accepted_loss : Lsn{};
-    TRY(start, client::find_start(client, location, scope));
-    return start.accepted_loss;
+Result<client::Start> find_accepted_losses(Client& client, const Scope& scope, const Location& location,
+                                           const Result<Cursor>& previous) {
+    if (!scope.is_pattern()) return client::Start{};
+    if (!location.number()) return client::find_start(client, location, scope);
+    const bool moves_forward = previous && previous->position <= location.number();
+    return client::Start{.accepted_loss = moves_forward ? previous->accepted_loss : Lsn{}};
 }
 
 /// Warns if the consumer of a pattern would fail at the cursor `name`.
@@ -243,9 +244,10 @@ Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) 
     const auto previous = client.cursor(cursor.name, *scope);
     if (!previous && previous.error().code == Errc::conflict)
         return fail_with_cluster(context, connection, previous.error());
-    const auto accepted_loss = find_accepted_loss(client, *scope, location, previous);
-    if (!accepted_loss) return fail_with_cluster(context, connection, accepted_loss.error());
-    cursor.accepted_loss = *accepted_loss;
+    const auto accepted = find_accepted_losses(client, *scope, location, previous);
+    if (!accepted) return fail_with_cluster(context, connection, accepted.error());
+    cursor.accepted_loss = accepted->accepted_loss;
+    cursor.as_of = accepted->as_of;
     if (options.confirm.dry_run) report_skipped(context, options, previous, cursor);
     if (auto exit = confirm(with_resolved_location(context, options.next, *position), connection, options.confirm, loss,
                             cursor_to_brief_json(cursor)))

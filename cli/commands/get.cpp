@@ -68,7 +68,7 @@ Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
     const Location from = client::in_scope(client::start_of_single_read(location), *scope);
     TailOptions tail_options{.member = client::unless_zero(options.node), .topic = *scope};
     if (from.number()) tail_options.to = from;
-    tail_options.accepted_loss = Lsn{UINT64_MAX};  // the loss of other records does not matter
+    if (scope->is_pattern()) tail_options.accepted_loss = Lsn{UINT64_MAX};  // the loss of other records does not matter
     if (options.stale) tail_options.max_staleness = to_max_staleness(max_lag);
     Tail tail = connection.client.tail(from, tail_options);
     while (!tail.has_ended()) {

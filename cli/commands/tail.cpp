@@ -234,6 +234,7 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
         TRY(cursor, find_cursor(client, range.scope, options.cursor));
         range.from = cursor.position;
         range.options.accepted_loss = cursor.accepted_loss;
+        range.options.as_of = cursor.as_of;
     }
     return range;
 }

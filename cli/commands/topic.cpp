@@ -4,6 +4,7 @@
 
 #include "base/format.h"
 #include "base/kafka_numbers.h"
+#include "base/pattern.h"
 #include "cli/cluster/retention_rules.h"
 #include "cli/records/trim_preview.h"
 #include "client/partitions.h"
@@ -297,24 +298,49 @@ std::string format_topic_subject(const std::vector<std::string>& names) {
     return names.size() == 1 ? "topic " + names[0] : format_count(names.size(), "topic");
 }
 
+/// Returns the visible cursors of patterns that have not read all records of `topics`.
+Result<std::vector<Cursor>> find_overtaken_patterns(Client& client, const std::vector<TopicInfo>& topics) {
+    TRY(cursors, client.cursors());
+    std::erase_if(cursors, [&](const Cursor& cursor) {
+        const Result<Pattern> pattern = Pattern::parse(cursor.topic);
+        if (!cursor.scope().is_pattern() || !pattern) return true;
+        return std::ranges::none_of(topics, [&](const TopicInfo& topic) {
+            return as_lsn(cursor.position) < topic.end_lsn && pattern->covers(topic.name);
+        });
+    });
+    return cursors;
+}
+
 /// Describes the deletion of the topics for a confirmation. Fails if one of them does not exist.
-Result<std::string> preview_topic_deletion(Client& client, const std::vector<std::string>& names) {
+Result<TrimEffect> preview_topic_deletion(Client& client, const std::vector<std::string>& names) {
+    TrimEffect effect;
     uint64_t cursor_count = 0;
-    bool are_cursors_known = true;  // an `admin` grant allows the deletion, but not a list of cursors
+    std::vector<TopicInfo> topics;
     std::vector<std::string> kept;
     for (const std::string& name : names) {
         TRY(topic, client.topic(name));
+        topics.push_back(topic);
         if (topic.policy) kept.push_back(name);
         const auto cursors = client.cursors(name);
         if (!cursors && cursors.error().code != Errc::denied) return cursors.error();
-        are_cursors_known &= cursors.has_value();
-        if (cursors) cursor_count += cursors->size();
+        effect.are_cursors_known &= cursors.has_value();  // an `admin` grant allows the deletion, but not this list
+        if (!cursors) continue;
+        cursor_count += cursors->size();
+        for (const Cursor& cursor : *cursors)
+            if (cursor.lag_records != 0) effect.overtaken.push_back(cursor);
     }
+    const auto patterns = find_overtaken_patterns(client, topics);
+    if (!patterns && patterns.error().code != Errc::denied) return patterns.error();
+    if (patterns) effect.overtaken.insert(effect.overtaken.begin(), patterns->begin(), patterns->end());
     std::string with_cursors = cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor");
-    if (!are_cursors_known) with_cursors = " and any cursors";
-    return fmt::format(
-        "delete {}{} (the records stay in the log until they are trimmed){}", format_topic_subject(names), with_cursors,
-        kept.empty() ? "" : ", and lose the older records that rules or settings keep for " + format_short_list(kept));
+    if (!effect.are_cursors_known) with_cursors = " and any cursors";
+    effect.loss = fmt::format("delete {}{} (the records stay in the log until they are trimmed)",
+                              format_topic_subject(names), with_cursors);
+    if (!kept.empty())
+        effect.loss += ", and lose the older records that rules or settings keep for " + format_short_list(kept);
+    if (!effect.overtaken.empty())
+        effect.loss += ", and take unread records from " + format_overtaken_cursors(effect.overtaken);
+    return effect;
 }
 
 /// Returns the partitions of `name`. If partition 0 has been deleted, returns all that remain, regardless of gaps.
@@ -368,8 +394,8 @@ Result<ExitCode> topic_delete(const Context& context, const TopicOptions& option
     const auto selected = select_deleted_topics(context, connection.client, given, options.all_partitions);
     if (!selected) return fail_with_cluster(context, connection, selected.error());
     const std::vector<std::string>& names = *selected;
-    const auto loss = preview_topic_deletion(connection.client, names);
-    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
+    const auto effect = preview_topic_deletion(connection.client, names);
+    if (auto exit = confirm_trim(context, connection, options.confirm, effect)) return *exit;
     const auto topics = delete_and_list_topics(context, connection.client, names);
     if (!topics) return fail_with_cluster(context, connection, topics.error());
     if (context.output != Output::text)

@@ -30,6 +30,8 @@ bool decode_state_entry(StoredState& state, std::string_view key, std::string_vi
         return state.keeping.decode_entry(key, value);
     } else if (key.starts_with(snapshot::kCursorPatternPrefix)) {
         return value.size() > sizeof(Lsn);
+    } else if (key == snapshot::kDeletedTopicsKey || key.starts_with(snapshot::kCursorLossPrefix)) {
+        return value.size() >= sizeof(Index) + sizeof(Lsn);
     } else if (auto used = snapshot::parse_state_key(key, snapshot::kUsedIdKeys)) {
         state.used_ids.push_back(*used);
     } else if (auto index = snapshot::parse_state_key(key, snapshot::kConfigKeys)) {

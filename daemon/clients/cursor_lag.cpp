@@ -29,10 +29,11 @@ bool CursorLag::is_trimmed(const CursorId& id, const Cursor& cursor) const {
         return cursor.position < floor.position ||
                (sample != nullptr && sample->at == cursor.position && sample->record_lsn < std::max(floor.lsn, Lsn{1}));
     }
+    if (cursor.has_loss()) return true;
     const Lsn next = as_lsn(cursor.position);
-    if (cursor.pattern.empty() || next >= state_.first_lsn()) return next < state_.first_lsn();
-    const auto loss = losses_.find(cursor.pattern);
-    return loss != losses_.end() && loss->second.end > std::max(next, cursor.accepted_loss);
+    if (cursor.read().pattern.empty() || next >= state_.first_lsn()) return next < state_.first_lsn();
+    const auto loss = losses_.find(cursor.read().pattern);
+    return loss != losses_.end() && cursor.would_lose(loss->second.end);
 }
 
 uint64_t CursorLag::lag_of(TopicId topic, const Cursor& cursor) const {
@@ -49,8 +50,10 @@ void CursorLag::describe(const CursorId& id, const Cursor& cursor, pb::CursorInf
     info.set_updated_ms(cursor.updated_ms);
     info.set_hold_expired(state_.retention().is_hold_exceeded(cursor, state_.archives()));
     info.set_topic(raw(id.topic));
-    info.set_topic_name(id.topic == kNoTopic ? cursor.pattern : std::string(state_.topics().name_of(id.topic)));
-    info.set_accepted_loss(raw(cursor.accepted_loss));
+    info.set_topic_name(id.topic == kNoTopic ? cursor.read().pattern : std::string(state_.topics().name_of(id.topic)));
+    info.set_accepted_loss(raw(cursor.read().accepted_loss));
+    if (!cursor.read().pattern.empty())
+        info.set_as_of(raw(cursor.has_loss() ? cursor.read().loss.deleted_at - 1 : state_.applied()));
     info.set_lag_records(lag_of(id.topic, cursor));
     if (info.lag_records() == 0) return info.set_lag_ms(0);
     const Sample* sample = find_sample(id, cursor.position);
@@ -82,7 +85,8 @@ bool CursorLag::needs_sample(TopicId topic, const Cursor& cursor) const {
 
 void CursorLag::refresh(const CursorId& id, const Cursor& cursor) {
     if (std::exchange(lookup_turn_, context_.counters.turns) != context_.counters.turns) lookups_in_turn_ = 0;
-    if (!cursor.pattern.empty() && as_lsn(cursor.position) < state_.first_lsn()) refresh_loss(cursor.pattern);
+    if (!cursor.read().pattern.empty() && as_lsn(cursor.position) < state_.first_lsn())
+        refresh_loss(cursor.read().pattern);
     if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax || !needs_sample(id.topic, cursor)) return;
     const RetentionState& retention = state_.retention();
     if (samples_.size() > 2 * state_.limits().retention.cursors_max) samples_.clear();

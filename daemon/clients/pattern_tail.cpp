@@ -2,7 +2,9 @@
 // the filter in daemon/clients/topic_tail.cpp, and sends the live records of the existing topics that match.
 //
 // The tail fails if it would pass a lost record that the client has not accepted. From the log's trim point on, it
-// sees every dead record. Before that point, files may omit dead records, so it relies on the topics' floors.
+// sees every dead record. Before that point, files may omit dead records, so it relies on the topics' floors. The
+// records of a matching topic are also lost if the topic is deleted after the read has begun, possibly on another
+// member, and before the tail has sent them.
 #include "base/features.h"
 #include "daemon/clients/tail_service.h"
 
@@ -30,6 +32,8 @@ void TailService::seek_pattern(Tail& tail) {
     using proto::TailFrom;
     TopicTail& read = *tail.topic;
     const Position next = as_position(state_.point().lsn_next);
+    if (tail.pattern->as_of == Index{}) tail.pattern->as_of = state_.applied();
+    tail.pattern->deletions_checked = tail.pattern->as_of;
     read.position = Position{tail.from == TailFrom::lsn ? tail.value : 1};
     if (tail.from == TailFrom::end) read.position = next;
     if (tail.from == TailFrom::lsn && read.position >= next && !tail.follow)
@@ -76,12 +80,24 @@ Lsn TailService::find_loss_end(PatternTail& read, uint64_t& budget) const {
     return read.extent.loss_end;
 }
 
+/// Returns true unless a deletion has overtaken the tail, in which case the tail ends.
+bool TailService::check_deletions(Tail& tail) {
+    PatternTail& read = *tail.pattern;
+    const Lsn next = std::max(as_lsn(tail.topic->position), read.accepted_loss);
+    const Lsn loss_end = state_.retention().deleted_topics().find_loss_end(
+        read.pattern, {next, as_lsn(tail.topic->stop), read.deletions_checked});
+    read.deletions_checked = std::max(read.deletions_checked, state_.applied());
+    if (loss_end != Lsn{}) end(tail, proto::TailCode::trimmed, as_position(loss_end));
+    return loss_end == Lsn{};
+}
+
 /// Returns true if the tail may skip the entries that files omit after its position. Otherwise ends the tail.
 bool TailService::check_losses(Tail& tail, uint64_t& budget) {
     PatternTail& read = *tail.pattern;
     const Lsn next = as_lsn(tail.topic->position);
     if (tail.topic->position >= tail.topic->stop) return true;
     if (tail.topic->is_start_open) read.accepted_loss = std::max(read.accepted_loss, find_loss_end(read, budget));
+    if (!check_deletions(tail)) return false;
     if (has_later_files() || (next < reader_.base().lsn_next && lacks_needed_files()))
         end(tail, proto::TailCode::lagging);
     else if (next < first_lsn() && find_loss_end(read, budget) > std::max(next, read.accepted_loss))
@@ -169,7 +185,7 @@ void TailService::send_pattern(Tail& tail, const TopicFrame& frame) {
     fixed.put(proto::PatternData{
         static_cast<uint32_t>(sizeof(proto::PatternData) + extra_bytes),
         (read.was_caught_up ? proto::kTailCaughtUp : 0) | (is_clipped ? proto::kTailClipped : 0), frame.batches.size(),
-        has_start ? as_lsn(read.reported) : Lsn{}, state_.point().lsn_next - 1, read.accepted_loss});
+        has_start ? as_lsn(read.reported) : Lsn{}, state_.point().lsn_next - 1, read.accepted_loss, read.as_of});
     fixed.put_bytes(frame.descriptions.view());
     fixed.put_bytes(names.view());
     send_batches(tail, fixed.view(), frame);

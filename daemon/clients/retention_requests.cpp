@@ -134,10 +134,15 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
             return error(Errc::denied, "cursor " + cursor.name + " has a hold, so only an admin may change it");
         case Rejection::other_pattern:
             return proto::other_pattern_error(cursor.name,
-                                              state_.retention().find_cursor(kNoTopic, cursor.name)->pattern);
+                                              state_.retention().find_cursor(kNoTopic, cursor.name)->read().pattern);
         case Rejection::trimmed:
             return error(Errc::not_found, Reason::trimmed,
                          fmt::format("the requested LSN was trimmed; the oldest available LSN is {}", first));
+        case Rejection::unread_deleted:
+            return error(Errc::not_found, Reason::trimmed,
+                         fmt::format("cursor {} has not read the records of a deleted topic before LSN {}", cursor.name,
+                                     state_.retention().find_cursor(kNoTopic, cursor.name)->read().loss.end),
+                         "to accept the loss, set the cursor instead of advancing it");
         case Rejection::beyond_end:
             return beyond_end_error(cursor.scope(),
                                     end_of(cursor.scope(), state_.point().lsn_next, state_.topics()) - 1);
@@ -327,8 +332,8 @@ Result<void> RetentionRequests::check_cursor_pattern(const pb::CursorChange& par
     }
     const Cursor* cursor = state_.retention().find_cursor(TopicId{params.topic()}, params.name());
     Result<void> result;
-    if (cursor != nullptr && cursor->pattern != pattern)
-        result = proto::other_pattern_error(params.name(), cursor->pattern);
+    if (cursor != nullptr && cursor->read().pattern != pattern)
+        result = proto::other_pattern_error(params.name(), cursor->read().pattern);
     if (result || has_applied_all_changes(id_of_cursor(params))) return result;
     return error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet");
 }
@@ -470,10 +475,11 @@ void RetentionRequests::send_commit_result(const Requester& to, const pb::Commit
 /// Returns true if the requester may use the cursor's name and read its records.
 bool RetentionRequests::is_visible(const Requester& to, const CursorId& id, const Cursor& cursor) const {
     const Permissions& permissions = to.permissions();
-    return !permissions.is_limited() || (has_permission(permissions, Permission::cursor, id.name) &&
-                                         has_permission(permissions, Permission::read,
-                                                        id.topic != kNoTopic ? state_.topics().name_of(id.topic)
-                                                                             : std::string_view(cursor.pattern)));
+    return !permissions.is_limited() ||
+           (has_permission(permissions, Permission::cursor, id.name) &&
+            has_permission(
+                permissions, Permission::read,
+                id.topic != kNoTopic ? state_.topics().name_of(id.topic) : std::string_view(cursor.read().pattern)));
 }
 
 /// Returns the cursor, or nullptr if it does not exist or is not visible to the requester.

@@ -112,7 +112,7 @@ bool TailService::read_selection(ByteView request, uint32_t flags, Tail& tail) {
     if (!proto::read_fixed(request, open)) return false;
     const std::string_view text = as_text(request.first(open.request.open.size).subspan(sizeof open));
     const Result<Pattern> pattern = Pattern::parse(text);
-    if (pattern && text.ends_with('*')) tail.pattern = PatternTail{*pattern, open.accepted_loss};
+    if (pattern && text.ends_with('*')) tail.pattern = PatternTail{*pattern, open.accepted_loss, open.as_of};
     return true;
 }
 

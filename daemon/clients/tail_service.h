@@ -76,6 +76,8 @@ private:
     struct PatternTail {
         Pattern pattern;
         Lsn accepted_loss{};
+        Index as_of{};              // Deletions up to this entry are not losses.
+        Index deletions_checked{};  // No deletion up to this entry has overtaken the tail.
         PatternExtent extent{};
         std::pair<Index, Lsn> extent_as_of{};  // `extent` is valid for this floors_changed() and first_lsn().
         Lsn start_min{1};                      // All earlier records precede the requested time.
@@ -223,6 +225,7 @@ private:
     bool serve_pattern(Tail& tail, uint64_t& budget);
     Index floors_changed() const;
     Lsn find_loss_end(PatternTail& read, uint64_t& budget) const;
+    bool check_deletions(Tail& tail);
     bool check_losses(Tail& tail, uint64_t& budget);
     void skip_to_extent(Tail& tail, uint64_t& budget);
     void advance_pattern(Tail& tail, const LogPoint& point);

@@ -37,6 +37,7 @@ pb::TopicInfo& add_topic_info(pb::Response& response, const State& state, TopicI
         info.mutable_policy()->set_tombstone_ms(policy.tombstone_ms);
         info.mutable_policy()->set_compaction_lag_ms(policy.lag_ms);
     }
+    info.set_end_lsn(raw(topic.details.end_lsn));
     info.set_has_gaps(topic.details.has_gaps != 0);
     info.set_bytes(estimate_live_bytes(topic, state.first_lsn()));
     info.set_appended_bytes(topic.details.bytes);

@@ -12,7 +12,10 @@ namespace {
 
 using Rejection = RetentionResult::Rejection;
 
-constexpr uint64_t kNodeBytes = 80;  // estimated size of a map node with a short string
+constexpr uint64_t kNodeBytes = 80;                               // estimated size of a map node with a short string
+constexpr uint64_t kPatternReadBytes = sizeof(PatternRead) + 32;  // with the shared pointer's counts
+// Costs in the unit of ApplyResult::work.
+constexpr uint64_t kPatternCursorWork = 6, kMatchesPerWork = 4;
 
 RetentionResult rejected(Rejection rejection) {
     RetentionResult effects;
@@ -37,7 +40,31 @@ CheckpointRecord record_of(const Checkpoint& checkpoint) {
             checkpoint.touched_bytes, checkpoint.touched_ms, checkpoint.sha256};
 }
 
+/// Returns what the cursor of a pattern stores once `change` has moved it from `previous` to `next`, in a log that ends
+/// before `end`. Returns nullptr if the change is an advance that passes lost records, although its sender has not
+/// checked for deletions.
+std::shared_ptr<const PatternRead> change_read(const PatternRead& previous, const pb::CursorChange& change, Lsn next,
+                                               Lsn end) {
+    const bool is_set = change.op() == pb::CursorChange::SET;
+    PatternRead read{change.pattern(), std::min(Lsn{change.accepted_loss()}, end)};
+    if (!is_set) read.accepted_loss = std::max(read.accepted_loss, previous.accepted_loss);
+    const bool starts_afresh =
+        is_set && (Index{change.as_of()} >= previous.loss.deleted_at || read.pattern != previous.pattern);
+    if (!starts_afresh && previous.loss.end > read.accepted_loss) {
+        if (previous.loss.end > next)
+            read.loss = previous.loss;
+        else if (!is_set && change.as_of() == 0)
+            return nullptr;
+    }
+    return std::make_shared<const PatternRead>(std::move(read));
+}
+
 }  // namespace
+
+const PatternRead& Cursor::read() const {
+    static const PatternRead kNone{};
+    return pattern_read ? *pattern_read : kNone;
+}
 
 Position end_of(const Scope& scope, Lsn lsn_next, const TopicTable& topics) {
     if (!scope.is_topic()) return as_position(lsn_next);
@@ -209,6 +236,7 @@ void RetentionState::put_cursor(TopicId topic, std::string_view name, Cursor cur
     const auto [stored, is_new] = cursors_[topic].try_emplace(std::string(name));
     if (!is_new) count_removal(topic, name, stored->second);
     ++cursor_count_;
+    pattern_cursor_count_ += !cursor.read().pattern.empty();
     offset_count_ += is_committed_offset(topic, name);
     name_bytes_ += name.size();
     metadata_bytes_ += cursor.metadata.size();
@@ -218,6 +246,7 @@ void RetentionState::put_cursor(TopicId topic, std::string_view name, Cursor cur
 
 void RetentionState::count_removal(TopicId topic, std::string_view name, const Cursor& cursor) {
     --cursor_count_;
+    pattern_cursor_count_ -= !cursor.read().pattern.empty();
     offset_count_ -= is_committed_offset(topic, name);
     name_bytes_ -= name.size();
     metadata_bytes_ -= cursor.metadata.size();
@@ -233,6 +262,33 @@ void RetentionState::remove_cursor(TopicId topic, const std::string& name, Chang
 void RetentionState::remove_cursors_of(TopicId topic) {
     for (const auto& [name, cursor] : cursors(topic)) count_removal(topic, name, cursor);
     cursors_.erase(topic);
+}
+
+uint64_t RetentionState::record_deletions(std::vector<DeletedTopic> topics) {
+    std::ranges::sort(topics, {}, &DeletedTopic::name);
+    for (const DeletedTopic& topic : topics) deleted_topics_.add(topic);
+    if (topics.empty() || pattern_cursor_count_ == 0) return 0;
+    // Each distinct pattern visits only the names that start with its literal, and a name has at most 256 prefixes.
+    std::map<std::string, Lsn> ends;
+    uint64_t matches = 0;
+    const auto find_end = [&](const Pattern& pattern) {
+        Lsn end{};
+        auto topic = std::ranges::lower_bound(topics, pattern.literal(), std::less<>(), &DeletedTopic::name);
+        for (; topic != topics.end() && topic->name.starts_with(pattern.literal()); ++topic, ++matches)
+            if (pattern.covers(topic->name)) end = std::max(end, topic->end);
+        return end;
+    };
+    for (auto& [name, cursor] : cursors_.at(kNoTopic)) {
+        if (!cursor.pattern_read) continue;
+        const auto [known, is_new] = ends.try_emplace(cursor.read().pattern);
+        if (is_new) known->second = find_end(Pattern::parse(cursor.read().pattern).value());
+        if (!cursor.would_lose(known->second)) continue;
+        PatternRead read = cursor.read();
+        if (!cursor.has_loss()) read.loss.deleted_at = topics.front().deleted_at;
+        read.loss.end = std::max(read.loss.end, known->second);
+        cursor.pattern_read = std::make_shared<const PatternRead>(std::move(read));
+    }
+    return (cursors().size() + ends.size()) * kPatternCursorWork + matches / kMatchesPerWork;
 }
 
 /// The state does not know which positions of a topic were trimmed, so a topic's cursor may be set to any of them.
@@ -257,7 +313,7 @@ Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, c
     if (!pattern.empty() &&
         (scope.is_topic() || change.hold() || !Scope(pattern).is_pattern() || !Pattern::parse(pattern)))
         return Rejection::malformed;
-    if (!is_set && existing != nullptr && existing->pattern != pattern) return Rejection::other_pattern;
+    if (!is_set && existing != nullptr && existing->read().pattern != pattern) return Rejection::other_pattern;
     const Position first = scope.is_topic() || !pattern.empty() ? Position{1} : as_position(first_lsn_);
     // Ignore an outdated advance, which comes from a slower consumer or is a delayed request.
     if (!is_set && existing != nullptr && position < first && position <= existing->position) return Rejection::none;
@@ -271,13 +327,14 @@ Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, c
     if (!is_set && existing != nullptr)
         cursor = {.position = std::max(existing->position, position),
                   .hold = existing->hold,
-                  .hold_bytes_max = existing->hold_bytes_max,
-                  .accepted_loss = existing->accepted_loss};
+                  .hold_bytes_max = existing->hold_bytes_max};
     cursor.updated_ms = header.timestamp_ms;
     cursor.changed_by = id;
-    cursor.pattern = pattern;
-    if (!pattern.empty())
-        cursor.accepted_loss = std::max(cursor.accepted_loss, Lsn{std::min(change.accepted_loss(), raw(end))});
+    if (!pattern.empty()) {
+        cursor.pattern_read = change_read(existing != nullptr ? existing->read() : PatternRead{}, change,
+                                          as_lsn(cursor.position), as_lsn(end));
+        if (!cursor.pattern_read) return Rejection::unread_deleted;
+    }
     put_cursor(scope.id(), name, std::move(cursor));
     return Rejection::none;
 }
@@ -403,19 +460,20 @@ void RetentionState::drop_checkpoint(uint64_t id, std::vector<uint64_t>& dropped
 }
 
 uint64_t RetentionState::memory_bytes() const {
-    uint64_t pattern_bytes = 0;
-    for (const auto& [name, cursor] : cursors()) pattern_bytes += cursor.pattern.size();
+    uint64_t pattern_bytes = pattern_cursor_count_ * kPatternReadBytes;
+    for (const auto& [name, cursor] : cursors()) pattern_bytes += cursor.read().pattern.size();
     return cursor_count_ * (sizeof(Cursor) + kNodeBytes) + cursors_.size() * kNodeBytes + name_bytes_ + pattern_bytes +
-           metadata_bytes_ + checkpoints_.size() * (sizeof(Checkpoint) + kNodeBytes);
+           metadata_bytes_ + checkpoints_.size() * (sizeof(Checkpoint) + kNodeBytes) + deleted_topics_.memory_bytes();
 }
 
 uint64_t RetentionState::memory_bytes_max(const RetentionLimits& limits) {
     // A cursor of a topic may need a node for that topic, and only the other cursors can have a pattern.
-    constexpr uint64_t kCursor =
-        sizeof(Cursor) + kNodeBytes + kCursorNameBytesMax + std::max<uint64_t>(kNodeBytes, kTopicNameBytesMax);
+    constexpr uint64_t kCursor = sizeof(Cursor) + kNodeBytes + kCursorNameBytesMax +
+                                 std::max<uint64_t>(kNodeBytes, kPatternReadBytes + kTopicNameBytesMax);
     constexpr uint64_t kOffset = sizeof(Cursor) + 2 * kNodeBytes + kCursorNameBytesMax;
     return limits.cursors_max * kCursor + limits.offsets_max * kOffset + limits.metadata_bytes_max +
-           (limits.checkpoints_max + limits.uploads_max) * (sizeof(Checkpoint) + kNodeBytes) + (64u << 10);
+           (limits.checkpoints_max + limits.uploads_max) * (sizeof(Checkpoint) + kNodeBytes) +
+           DeletedTopics::memory_bytes_max() + (64u << 10);
 }
 
 // Serialization. The store's contents are untrusted: invalid values are treated as corruption, and the state
@@ -426,6 +484,8 @@ void RetentionState::encode_into(StoreBatch& content) const {
         {raw(first_lsn_), policy_.bytes, policy_.age_ms, policy_.records, policy_changed_by_, cursor_removed_by_});
     for (const auto& [id, checkpoint] : checkpoints_)
         content.keys[state_key(kCheckpointKeys, id)] = encode_checkpoint_record(record_of(checkpoint));
+    if (std::string deleted = deleted_topics_.encode(); !deleted.empty())
+        content.keys[std::string(kDeletedTopicsKey)] = std::move(deleted);
 }
 
 std::string RetentionState::encode_cursors(StoreBatch& content, std::string_view from, uint64_t count) const {
@@ -436,9 +496,12 @@ std::string RetentionState::encode_cursors(StoreBatch& content, std::string_view
             const auto& [name, cursor] = *at;
             if (count-- == 0) return cursor_key(name, topic);
             content.keys[cursor_key(name, topic)] = encode_cursor_record(record_of(cursor), cursor.metadata);
-            if (cursor.pattern.empty()) continue;
-            const std::string_view loss = as_text(std::as_bytes(std::span(&cursor.accepted_loss, 1)));
-            content.keys[std::string(kCursorPatternPrefix) + name] = std::string(loss) + cursor.pattern;
+            if (cursor.read().pattern.empty()) continue;
+            const std::string_view loss = as_text(std::as_bytes(std::span(&cursor.read().accepted_loss, 1)));
+            content.keys[std::string(kCursorPatternPrefix) + name] = std::string(loss) + cursor.read().pattern;
+            if (cursor.has_loss())
+                content.keys[std::string(kCursorLossPrefix) + name] =
+                    as_text(std::as_bytes(std::span(&cursor.read().loss, 1)));
         }
     }
     return {};
@@ -446,7 +509,7 @@ std::string RetentionState::encode_cursors(StoreBatch& content, std::string_view
 
 bool RetentionState::owns_key(std::string_view key) {
     return key == kRetentionKey || parse_cursor_key(key) || key.starts_with(kCursorPatternPrefix) ||
-           parse_state_key(key, kCheckpointKeys);
+           key == kDeletedTopicsKey || key.starts_with(kCursorLossPrefix) || parse_state_key(key, kCheckpointKeys);
 }
 
 /// Relies on the key of a cursor sorting before the key of its pattern.
@@ -454,9 +517,22 @@ bool RetentionState::decode_pattern(std::string_view name, std::string_view valu
     if (find_cursor(kNoTopic, name) == nullptr) return false;
     Cursor& cursor = cursors_.at(kNoTopic).find(name)->second;
     ByteReader reader(as_bytes(value));
-    cursor.accepted_loss = reader.get<Lsn>();
-    cursor.pattern = as_text(reader.remaining());
-    return !cursor.hold && Scope(cursor.pattern).is_pattern() && Pattern::parse(cursor.pattern);
+    const Lsn accepted_loss = reader.get<Lsn>();
+    cursor.pattern_read =
+        std::make_shared<const PatternRead>(PatternRead{std::string(as_text(reader.remaining())), accepted_loss});
+    ++pattern_cursor_count_;
+    return !cursor.hold && Scope(cursor.read().pattern).is_pattern() && Pattern::parse(cursor.read().pattern);
+}
+
+/// Relies on the key of a cursor's pattern sorting before the key of its loss.
+bool RetentionState::decode_loss(std::string_view name, std::string_view value) {
+    if (find_cursor(kNoTopic, name) == nullptr) return false;
+    Cursor& cursor = cursors_.at(kNoTopic).find(name)->second;
+    ByteReader reader(as_bytes(value));
+    PatternRead read = cursor.read();
+    read.loss = reader.get<DeletionLoss>();
+    cursor.pattern_read = std::make_shared<const PatternRead>(std::move(read));
+    return reader.is_at_end() && !cursor.read().pattern.empty() && cursor.would_lose(cursor.read().loss.end);
 }
 
 bool RetentionState::decode_entry(std::string_view key, std::string_view value) {
@@ -470,6 +546,8 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
         return true;
     }
     if (key.starts_with(kCursorPatternPrefix)) return decode_pattern(key.substr(kCursorPatternPrefix.size()), value);
+    if (key.starts_with(kCursorLossPrefix)) return decode_loss(key.substr(kCursorLossPrefix.size()), value);
+    if (key == kDeletedTopicsKey) return deleted_topics_.decode(value);
     if (auto parsed = parse_cursor_key(key)) {
         auto record = decode_cursor_record(value);
         const auto [name, topic] = *parsed;
@@ -482,7 +560,6 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
                     record->updated_ms,
                     record->changed_by,
                     record->negative_offset,
-                    {},
                     {},
                     std::string(cursor_metadata_of(value))});
         return topic == kNoTopic || record->hold == 0;
@@ -500,6 +577,7 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
 
 bool RetentionState::is_consistent(const LogPoint& applied, uint64_t bytes_total, const TopicTable& topics) const {
     if (first_lsn_ == Lsn{} || first_lsn_ > applied.lsn_next) return false;
+    if (deleted_topics_.last_index() > applied.index) return false;
     if (cursor_count_ - offset_count() > limits_.cursors_max || offset_count() > limits_.offsets_max ||
         metadata_bytes_ > limits_.metadata_bytes_max || uploads_ > limits_.uploads_max ||
         checkpoints_.size() - uploads_ > limits_.checkpoints_max)

@@ -2,13 +2,16 @@
 // also daemon/storage/auto_trimmer.h.
 #pragma once
 
+#include <algorithm>
 #include <map>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/features.h"
 #include "daemon/state/archive_bounds.h"
+#include "daemon/state/deleted_topics.h"
 #include "snapshot/state/topic_table.h"
 
 namespace raftd::pb {
@@ -67,6 +70,20 @@ struct RetentionLimits {
     bool operator==(const RetentionLimits&) const = default;
 };
 
+/// The unread records that the cursor of a pattern has lost because their topics were deleted. All zeros if none.
+struct DeletionLoss {
+    Index deleted_at{};  // the first of those deletions
+    Lsn end{};           // the LSN after the last lost record
+    bool operator==(const DeletionLoss&) const = default;
+};
+
+/// What the cursor of a pattern stores in addition to its position.
+struct PatternRead {
+    std::string pattern;
+    Lsn accepted_loss{};  // the reader accepts that records before this LSN are lost
+    DeletionLoss loss{};
+};
+
 /// A consumer's stored position in the log or in a topic.
 struct Cursor {
     Position position{};          // the next record to read
@@ -75,10 +92,15 @@ struct Cursor {
     uint64_t updated_ms = 0;      // the log time of the last update
     ChangeId changed_by{};        // the request that made the last update
     int64_t negative_offset = 0;  // if nonzero, a consumer group committed this value instead of a position
-    /// If not empty, the cursor belongs to a reader of this pattern. `position` is then an LSN that may be trimmed.
-    std::string pattern{};
-    Lsn accepted_loss{};     // the reader of `pattern` accepts that records before this LSN are lost
+    /// Set only for the cursor of a pattern, so that the many committed offsets stay small. `position` is then an LSN
+    /// that may be trimmed. Invariant: the loss is all zeros unless would_lose() is true for its end.
+    std::shared_ptr<const PatternRead> pattern_read{};
     std::string metadata{};  // what a consumer group committed with the position
+    /// Returns the contents of `pattern_read`, which are empty for a cursor without a pattern.
+    const PatternRead& read() const;
+    /// Returns true if the reader of the pattern has neither passed the LSNs before `end` nor accepted their loss.
+    bool would_lose(Lsn end) const { return end > std::max(as_lsn(position), read().accepted_loss); }
+    bool has_loss() const { return read().loss != DeletionLoss{}; }
     /// Returns the first LSN that the hold protects. Requires `hold`, which only a cursor of the entire log can have.
     Lsn held_from() const { return as_lsn(position); }
     bool operator==(const Cursor&) const = default;
@@ -124,6 +146,7 @@ struct RetentionResult {
         held,              // a consumer group cannot change a cursor that has a hold
         other_pattern,     // the cursor to advance belongs to another pattern, or to the entire log
         trimmed,           // below the first LSN
+        unread_deleted,    // the advance would pass a DeletionLoss that the consumer cannot have noticed
         beyond_end,        // past the end of the log
         stale_checkpoint,  // an existing checkpoint covers at least the same LSN
         chunk_gap,         // the chunk starts beyond the bytes received so far
@@ -148,6 +171,10 @@ public:
                           const LogPoint& end, const snapshot::TopicTable& topics);
     /// Removes the cursors of a deleted topic.
     void remove_cursors_of(TopicId topic);
+    /// Records the topics with records that one entry has deleted, and the losses of the cursors of patterns. Returns
+    /// the cost in the unit of ApplyResult::work.
+    uint64_t record_deletions(std::vector<DeletedTopic> topics);
+    const DeletedTopics& deleted_topics() const { return deleted_topics_; }
 
     /// Returns the oldest readable LSN. Reads of lower LSNs fail with TRIMMED.
     Lsn first_lsn() const { return first_lsn_; }
@@ -226,6 +253,7 @@ private:
     RetentionResult::Rejection apply_commit(const EntryHeader& header, ChangeId id, const pb::CommitOffsets& commit,
                                             const snapshot::TopicTable& topics);
     bool decode_pattern(std::string_view name, std::string_view value);
+    bool decode_loss(std::string_view name, std::string_view value);
     RetentionResult::Rejection check_room(uint64_t cursors, uint64_t offsets, uint64_t cursors_max) const;
     void put_cursor(TopicId topic, std::string_view name, Cursor cursor);
     void count_removal(TopicId topic, std::string_view name, const Cursor& cursor);
@@ -242,6 +270,8 @@ private:
     ChangeId policy_changed_by_, cursor_removed_by_;
     std::map<TopicId, CursorMap> cursors_;
     std::map<uint64_t, Checkpoint> checkpoints_;
+    DeletedTopics deleted_topics_;
+    uint64_t pattern_cursor_count_ = 0;
     uint64_t uploads_ = 0, cursor_count_ = 0, offset_count_ = 0, name_bytes_ = 0, metadata_bytes_ = 0;
 };
 

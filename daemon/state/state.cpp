@@ -394,6 +394,12 @@ void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& par
         for (TopicId id : ids) died.extend(keeping_.on_deletion(header, *topics_.describe(id), first_lsn()));
         keeping_.update_activity(Index{header.index}, first_index());
     }
+    std::vector<DeletedTopic> with_records;
+    for (TopicId id : ids)
+        if (const NamedTopic topic = *topics_.describe(id); topic.details.end_lsn != Lsn{})
+            with_records.push_back(
+                {std::string(topic.name), topic.details.begin_lsn, topic.details.end_lsn, Index{header.index}});
+    effects.work += retention_.record_deletions(std::move(with_records));
     effects.work += topics_.remove(effects.deleted_topics);
     for (TopicId id : ids) retention_.remove_cursors_of(id);
 }

@@ -113,7 +113,8 @@ public:
     }
 
     /// Adds a copy of `record` to the end of the batch. Of a Record, this copies `data`, `key`, `headers` and
-    /// `is_tombstone`. The last three count toward the size limit of the batch.
+    /// `is_tombstone`. The last three count toward the size limit of the batch. If the Record has a `topic`, the batch
+    /// is refused unless AppendOptions::topic says where to append it.
     template <RecordData T>
     void add(const T& record) {
         if constexpr (std::same_as<T, Record>)
@@ -130,7 +131,7 @@ public:
         lengths_.clear();
         payload_.clear();
         metadata_.clear();
-        has_invalid_tombstone_ = false;
+        has_invalid_tombstone_ = has_topic_record_ = false;
     }
 
 private:
@@ -147,6 +148,7 @@ private:
     std::string payload_;
     std::string metadata_;  // empty if no record has metadata; otherwise each record's item, preceded by its length
     bool has_invalid_tombstone_ = false;
+    bool has_topic_record_ = false;  // a Record with a `topic` was added
 };
 
 /// Settings for Client::append() and Client::submit().
@@ -219,6 +221,10 @@ struct TailOptions {
     Scope topic = {};
     /// For a pattern, the loss of records before this LSN is not an error. See Tail::accepted_loss().
     Lsn accepted_loss{};
+    /// For a pattern, the Tail::as_of() or Cursor::as_of of the read that this tail continues. The tail fails with
+    /// Reason::trimmed if a matching topic is deleted after that read began, or by default after this tail began, and
+    /// the topic has records that the tail has not received.
+    Index as_of{};
 };
 
 /// A stream of records in LSN order, without gaps or duplicates, that survives reconnects and leader changes. Only
@@ -298,6 +304,8 @@ public:
     /// For a pattern, returns the TailOptions::accepted_loss with which a new tail can continue at next_position().
     /// After next() has failed with Reason::trimmed, the result includes that loss. Does not block.
     [[nodiscard]] Lsn accepted_loss() const;
+    /// For a pattern, returns the TailOptions::as_of with which a new tail can continue. Does not block.
+    [[nodiscard]] Index as_of() const;
     /// Returns the oldest available position in the log or topic if From::first(), From::last() or From::time()
     /// started there and earlier records were trimmed. The tail may then lack records of the requested range. For a
     /// pattern, returns an LSN before which records may be missing. The result is final once next() has returned a
@@ -352,6 +360,9 @@ struct CursorOptions {
     Scope topic = {};
     /// For a pattern, the cursor's consumer accepts the loss of records before this LSN. See Tail::accepted_loss().
     Lsn accepted_loss{};
+    /// For a pattern, the cursor's consumer disregards the topics that were deleted before the read with this
+    /// Tail::as_of() began.
+    Index as_of{};
 };
 
 /// The limits beyond which the cluster trims the log automatically. A limit that is not set does not apply.
@@ -496,7 +507,8 @@ public:
     /// Creates the cursor `name` of `topic` or of the entire log, or moves it forward to locate(`next`). Never moves
     /// the cursor back and does not change its hold. Fails with `not_found` if `next` is beyond the end, or if it was
     /// trimmed and there is no topic. If `expected` is set, fails with `conflict` and Reason::cursor_moved unless the
-    /// cursor is at that number.
+    /// cursor is at that number. The cursor of a pattern does not advance past records that it had not read when their
+    /// topic was deleted: the call fails with Reason::trimmed, and only set_cursor() passes them.
     [[nodiscard]] Result<void> advance_cursor(std::string_view name, Location next,
                                               std::optional<Location> expected = {}, const Scope& topic = {});
     /// Deletes the cursor `name` of `topic`, or of the entire log if there is no topic, and releases its hold. Fails
@@ -513,7 +525,8 @@ public:
     /// only dots. Fails with `conflict` and Reason::topic_limit if the cluster cannot hold that many topics.
     [[nodiscard]] Result<std::vector<TopicInfo>> create_topics(const std::vector<std::string>& names);
     /// Atomically deletes up to 1,024 topics and their cursors, and ends their tails. The records stay in the log until
-    /// they are trimmed. Fails with `not_found` and deletes nothing if one of the topics does not exist.
+    /// they are trimmed. Readers and cursors of patterns that have not read them fail with Reason::trimmed.
+    /// Fails with `not_found` and deletes nothing if one of the topics does not exist.
     [[nodiscard]] Result<void> delete_topics(const std::vector<std::string>& names);
 
     /// Removes the records of the entire log that precede locate(`before`), stopping at the first cursor that has a

@@ -101,6 +101,7 @@ struct TopicInfo {
     Settings settings = {};
     std::optional<Policy> policy = {};  // empty if only the log's policy applies
     bool has_gaps = false;              // the topic is or was compacted, so some positions may have no record
+    Lsn end_lsn{};                      // all records of the topic have lower LSNs; 0 if it has never had a record
 
     /// Returns a scope that selects this topic, and never a newer one with the same name.
     [[nodiscard]] Scope scope() const { return {name, id}; }
@@ -125,6 +126,7 @@ struct Cursor {
     std::string topic = {};  // a topic name or a pattern; empty for a cursor of the entire log
     /// For the cursor of a pattern, its consumer accepts the loss of records before this LSN.
     Lsn accepted_loss{};
+    Index as_of{};  // for the cursor of a pattern, the TailOptions::as_of for a tail that starts at `position`
 
     /// Returns the scope in which `position` counts.
     [[nodiscard]] Scope scope() const { return topic.empty() ? Scope() : Scope(topic); }

@@ -137,6 +137,7 @@ struct TopicTailOpen {
 struct PatternTailOpen {
     TailOpenWithOptions request;
     Lsn accepted_loss;  // the loss of records before this LSN is not an error
+    Index as_of{};      // deletions up to this entry are not losses; 0 for the member's applied index
 };
 /// One topic in the request for a tail with kTailTopicSet.
 struct TopicStart {
@@ -197,6 +198,7 @@ struct PatternData {
     Lsn next;           // all requested records before this LSN were sent; 0 until the requested time is reached
     Lsn last;           // the log's last LSN
     Lsn accepted_loss;  // the value to present when resuming at `next`
+    Index as_of{};      // likewise
 };
 /// Carries batches of a set of topics. The struct is followed, within `size`, by one PatternBatch per entry and then by
 /// one u64 per entry, which is the last position of the entry's topic. Everything after the struct consumes credit.

@@ -50,6 +50,7 @@ void PatternReader::fire(uint32_t, uint64_t) {
 /// Each read runs in a new process.
 void PatternReader::begin() {
     deadline_ = kernel_.now() + random_below(random_, kPatternReadMax);
+    has_resumed_ = false;
     has_cursor_ = full_read_member_ == 0 && random_.chance(0.4);
     if (full_read_member_ != 0) {
         client_.restart({cluster_.client_address(full_read_member_)});
@@ -93,6 +94,9 @@ void PatternReader::on_cursor_loaded(const pb::Response& response) {
                      cursor_name_, cursor.lsn(), cursor.accepted_loss());
         options.from = Lsn{cursor.lsn()};
         options.accepted_loss = Lsn{cursor.accepted_loss()};
+        options.as_of = Index{cursor.as_of()};
+        has_resumed_ = true;
+        if (!cursor_since_) cursor_since_ = oracle_.commit_mark().index;
         coverage_.hit(CoveragePoint::pattern_resumed);
     }
     open(options);
@@ -101,6 +105,7 @@ void PatternReader::on_cursor_loaded(const pb::Response& response) {
 void PatternReader::open(client::TailRequest options) {
     options_ = std::move(options);
     opened_at_ = oracle_.commit_mark();
+    tail_since_.reset();
     opened_ms_ = oracle_.committed_time_ms();
     visible_ = options_.linearizable ? opened_at_ : CommitMark{};
     next_ = options_.from == From::end() ? Lsn{} : as_lsn(options_.from.number().value_or(Position{1}));
@@ -110,6 +115,7 @@ void PatternReader::open(client::TailRequest options) {
 
 void PatternReader::poll() {
     client::TailStream& tail = client_.session().tail(tail_);
+    if (!tail_since_ && tail.as_of() != Index{}) tail_since_ = oracle_.commit_mark().index;
     std::array<client::StreamRecord, 64> records;
     while (const size_t count = tail.next(records))
         for (size_t i = 0; i < count; ++i) check_record(tail, records[i]);
@@ -157,7 +163,7 @@ void PatternReader::pass(const client::TailStream& tail, Lsn end) {
         const auto [id, position] = oracle_.topics().locate(next_);
         if (id == kNoTopic) continue;
         const TopicChecker::Topic& topic = oracle_.topics().at(id);
-        if (!matches(topic.name) || topic.deleted_at != Index{}) continue;
+        if (!matches(topic.name) || may_omit_deleted(topic)) continue;
         if (topic.times_ms[position - Position{1}] < options_.from.time_ms().value_or(0)) continue;
         const bool is_live = model_.is_live(next_, model_.committed());
         if (is_live ? table_.skip(model_.compaction(), next_, oracle_.committed_time_ms())
@@ -170,6 +176,14 @@ void PatternReader::pass(const client::TailStream& tail, Lsn end) {
     }
 }
 
+/// Returns true if the record at next_ does not concern the tail, because its `topic` was deleted early enough.
+bool PatternReader::may_omit_deleted(const TopicChecker::Topic& topic) const {
+    if (topic.deleted_at == Index{}) return false;
+    if (tail_since_ && topic.deleted_at > *tail_since_) return false;
+    // A delayed request may have moved the cursor as far as stored_upto_ at the time of the deletion.
+    return !has_resumed_ || topic.deleted_at <= *cursor_since_ || next_ < stored_upto_;
+}
+
 void PatternReader::check_end(const client::TailStream& tail) {
     const std::optional<Error>& failure = tail.failure();
     if (!failure) {
@@ -178,9 +192,10 @@ void PatternReader::check_end(const client::TailStream& tail) {
         // A member knows only that a topic's lost records precede the topic's end.
         const auto may_have_lost = [&](const auto& item) {
             const auto& [id, topic] = item;
-            return matches(topic.name) && topic.exists_at(visible_.index) &&
-                   model_.first_position(id, model_.committed()) > Position{1} &&
-                   topic.lsns.back() >= std::max(next_, options_.accepted_loss);
+            if (!matches(topic.name) || topic.lsns.empty() || !topic.exists_at(visible_.index)) return false;
+            const bool is_trimmed = model_.first_position(id, model_.committed()) > Position{1};
+            const bool is_deleted = topic.deleted_at > tail.as_of();
+            return (is_trimmed || is_deleted) && topic.lsns.back() >= std::max(next_, options_.accepted_loss);
         };
         require(std::ranges::any_of(oracle_.topics().all(), may_have_lost), "wrongly failed: " + failure->message);
         coverage_.hit(CoveragePoint::pattern_trimmed);
@@ -199,6 +214,7 @@ void PatternReader::store_cursor(const client::TailStream& tail) {
     change.set_lsn(raw(next_));
     change.set_accepted_loss(raw(is_trimmed ? as_lsn(tail.nearest_position()) : options_.accepted_loss));
     stored_.emplace(change.lsn(), change.accepted_loss());
+    stored_upto_ = std::max({stored_upto_, next_, Lsn{change.accepted_loss()}});
     client_.session().close_tail(tail_);
     client_.send(request);
     phase_ = Phase::store_cursor;

@@ -8,7 +8,8 @@
 namespace raftd::sim {
 
 /// Runs one tail of a pattern at a time. Throws Violation if a tail leaves log order, returns a dead record, fails
-/// without a loss, or passes a record although the record's topic exists and the tail has not accepted its loss.
+/// without a loss, or passes a record whose loss the tail has not accepted, unless the record's topic was deleted
+/// before the tail began and before its cursor existed.
 class PatternReader : public SimActor {
 public:
     /// Starts reading from random positions and members. Requires a cluster with a RetentionChecker. If
@@ -30,6 +31,7 @@ private:
     void poll();
     void check_record(const client::TailStream& tail, const client::StreamRecord& record);
     void pass(const client::TailStream& tail, Lsn end);
+    bool may_omit_deleted(const TopicChecker::Topic& topic) const;
     void check_end(const client::TailStream& tail);
     void store_cursor(const client::TailStream& tail);
     bool matches(const std::string& name) const;
@@ -43,6 +45,10 @@ private:
     const bool expects_corruption_;
     const std::string cursor_name_, cursor_pattern_;
     std::set<std::pair<uint64_t, uint64_t>> stored_;  // the LSNs and accepted losses that were sent for the cursor
+    Lsn stored_upto_{};                               // the highest number in `stored_`
+    /// Entries by which the cursor is known to have existed, and the tail to have begun.
+    std::optional<Index> cursor_since_, tail_since_;
+    bool has_resumed_ = false;  // the tail started at the stored cursor
     uint32_t full_read_member_ = 0;
     Phase phase_ = Phase::idle;
     Instant deadline_{};

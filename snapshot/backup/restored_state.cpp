@@ -50,6 +50,8 @@ Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uin
         if (is_key_kind(key, kProducerKeys) || is_key_kind(key, kResultKeys) || is_key_kind(key, kPositionKeys) ||
             is_key_kind(key, kEvictedProducerKeys) || parse_cursor_key(key) || key.starts_with(kCursorPatternPrefix))
             return true;
+        // The deletions matter only to cursors and to the readers of the old cluster.
+        if (key == kDeletedTopicsKey || key.starts_with(kCursorLossPrefix)) return true;
         if (auto first = parse_state_key(key, kArchiveMarkKeys)) {
             if (*first > raw(at.index)) return true;
             if (auto kept = decode_archive_mark(value))

@@ -39,6 +39,7 @@ inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u',
                       kArchiveMarkKeys = 'm', kCheckpointKeys = 'k', kEvictedProducerKeys = 'g', kPositionKeys = 'b',
                       kTopicKeys = 'o', kTopicCursorKeys = 'q', kTopicDetailKeys = 'r', kKeptFileKeys = 'y';
 inline constexpr std::string_view kRetentionKey = "t", kRulesKey = "v", kCursorPatternPrefix = "x/";
+inline constexpr std::string_view kDeletedTopicsKey = "z", kCursorLossPrefix = "z/";
 inline constexpr std::string_view kGatewaysKey = "w";  // holds a pb::GatewayState
 
 /// Returns the store key of the cursor `name` of `topic`, or of the entire log for kNoTopic.

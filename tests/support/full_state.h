@@ -38,7 +38,9 @@ public:
                 {"archive boundaries", &FullState::propose_boundaries},
                 {"single topics", &FullState::propose_single_topics},
                 {"topic lists", &FullState::propose_topic_lists},
-                {"evictions", &FullState::propose_evictions}};
+                {"evictions", &FullState::propose_evictions},
+                {"pattern cursors", &FullState::propose_pattern_cursors},
+                {"overtaking deletions", &FullState::propose_overtaking_deletions}};
     }
 
     FullState() {
@@ -246,6 +248,20 @@ private:
                 victims.push_back(producers_.back().id);
             emit_(log_.open_producer({}, victims));
         }
+    }
+    /// Every prefix that the topics share is a pattern, and all other patterns are distinct.
+    void propose_pattern_cursors() {
+        for (uint64_t i = 0; i < kHolds; ++i) {
+            pb::Request request;
+            pb::CursorChange& change = *request.mutable_change_cursor();
+            change.set_name(name_of(i, kCursorNameBytesMax));
+            change.set_pattern((i < kTopicNameBytesMax ? std::string(i, 'x') : name_of(i, 200)) + "*");
+            change.set_lsn(1);
+            emit_(log_.add_request(request));
+        }
+    }
+    void propose_overtaking_deletions() {
+        for (int i = 0; i < 5; ++i) delete_topics(kTopicsPerCommandMax);
     }
 
     struct Writer {

@@ -322,6 +322,14 @@ TEST_F(PublicConsumer, FollowingConsumerWaitsForItsTopic) {
     EXPECT_EQ(api->consume("c", handler, {.follow = false, .topic = "u"}).error().reason, Reason::no_topic);
 }
 
+TEST_F(PublicConsumer, OptionsAndFieldsWithoutEffectAreRefused) {
+    const Record record{.data = "a", .topic = "t"};
+    EXPECT_EQ(api->append(record).error.value().code, Errc::bad_input);
+    EXPECT_TRUE(api->append(record, {.topic = "copy"}));
+    EXPECT_EQ(api->tail({.accepted_loss = Lsn{1}}).next().error().code, Errc::bad_input);
+    EXPECT_EQ(api->set_cursor("c", Lsn{1}, {.accepted_loss = Lsn{1}}).error().code, Errc::bad_input);
+}
+
 TEST_F(PublicConsumer, FollowingConsumerDoesNotWaitForADeletedTopic) {
     const Scope deleted = api->create_topics({"t"}).value().front().scope();
     ASSERT_TRUE(api->delete_topics({"t"}));

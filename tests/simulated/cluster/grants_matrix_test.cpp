@@ -320,7 +320,7 @@ struct GrantsMatrix : testing::Test, GrantsWorld {
         });
         for (const auto& [topic, cursors] : now.retention().all_cursors())
             for (const auto& [name, cursor] : cursors) {
-                const std::string_view scope = topic == kNoTopic ? cursor.pattern : now.topics().name_of(topic);
+                const std::string_view scope = topic == kNoTopic ? cursor.read().pattern : now.topics().name_of(topic);
                 if (scope.starts_with("shop") && name.find("shop.") != std::string::npos) continue;
                 text += fmt::format("cursor {} {} {} {}\n", name, scope, cursor.position, cursor.updated_ms);
             }

@@ -99,6 +99,43 @@ struct RuleState : testing::Test {
     }
 };
 
+// A loss that is missing lets a consumer skip records, and one that is never removed stops the consumer forever.
+TEST_F(RuleState, CursorKeepsTheLossOfADeletedTopicUntilItIsReadOrAccepted) {
+    for (const char* name : {"t1", "t2", "t3"}) append(name);
+    const auto change = [&](const std::string& name, const std::string& fields) {
+        apply(fmt::format("change_cursor {{ name: '{}' pattern: 't*' {} }}", name, fields));
+        const daemon::Cursor& cursor = *state.retention().find_cursor(kNoTopic, name);
+        return fmt::format("{} {}", cursor.position, cursor.read().loss.end);
+    };
+    for (const char* name : {"reads", "accepts", "resets"}) change(name, "lsn: 12");
+    change("ahead", "lsn: 21");
+    apply(fmt::format("delete_topics {{ topics {{ id: {} }} }}", topic("t2").record.id));
+    EXPECT_EQ(change("ahead", "op: ADVANCE lsn: 22"), "22 0");
+    EXPECT_EQ(change("new", "lsn: 1"), "1 0");
+    EXPECT_EQ(change("reads", "op: ADVANCE lsn: 20 as_of: 1"), "20 21");
+    EXPECT_EQ(change("reads", "op: ADVANCE lsn: 21"), "20 21");
+    EXPECT_EQ(change("reads", "op: ADVANCE lsn: 21 as_of: 1"), "21 0");
+    EXPECT_EQ(change("accepts", "op: ADVANCE lsn: 12 accepted_loss: 21"), "12 0");
+    EXPECT_EQ(change("resets", "lsn: 13 as_of: 1"), "13 21");
+    EXPECT_EQ(change("resets", fmt::format("lsn: 1 as_of: {}", state.applied())), "1 0");
+}
+
+TEST(DeletedTopics, ForgottenDeletionsMatchEveryPattern) {
+    daemon::DeletedTopics original, deleted;
+    for (uint64_t n = 1; n <= daemon::DeletedTopics::kCountMax + 2; ++n)
+        original.add({"a", Lsn{n}, Lsn{n + 1}, Index{n}});
+    EXPECT_EQ(original.memory_bytes(), daemon::DeletedTopics::memory_bytes_max());
+    EXPECT_FALSE(daemon::DeletedTopics().decode(original.encode() + "x"));
+    ASSERT_TRUE(deleted.decode(original.encode()));
+    const auto find = [&](const char* pattern, uint64_t next, uint64_t as_of) {
+        return raw(deleted.find_loss_end(*Pattern::parse(pattern), {Lsn{next}, Lsn{10}, Index{as_of}}));
+    };
+    EXPECT_EQ(find("b*", 2, 1), 3u);
+    EXPECT_EQ(find("b*", 3, 1), 0u);
+    EXPECT_EQ(find("b*", 2, 2), 0u);
+    EXPECT_EQ(find("a*", 2, 2), 10u);
+}
+
 struct SettingsState : RuleState {
     bool change(const std::string& name, const std::string& settings) {
         return apply(fmt::format("change_settings {{ topic: {} settings {{ {} }} }}", topic(name).record.id, settings));

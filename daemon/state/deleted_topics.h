@@ -1,0 +1,57 @@
+// The latest deletions of topics that had records. A reader of a pattern omits deleted topics, so only this part of the
+// replicated state can tell it that a deletion has overtaken it (docs/decisions/0053-deletions-under-patterns.md).
+// Performs no I/O. Loop thread only. Read next: daemon/clients/pattern_tail.cpp.
+#pragma once
+
+#include <deque>
+#include <string>
+#include <string_view>
+
+#include "base/pattern.h"
+#include "base/topic.h"
+
+namespace raftd::daemon {
+
+/// A topic that had records when it was deleted.
+struct DeletedTopic {
+    std::string name;
+    Lsn begin{}, end{};  // all of its records are within [begin, end)
+    Index deleted_at{};
+};
+
+/// Keeps the last kCountMax deletions, and a summary of all earlier ones.
+class DeletedTopics {
+public:
+    static constexpr size_t kCountMax = 2048;  // two of the largest commands
+
+    /// The LSNs in [next, stop) that a reader has yet to receive, and the last entry whose deletions it disregards.
+    struct Reader {
+        Lsn next{}, stop{};
+        Index as_of{};
+    };
+
+    /// Records a deletion, which must not precede the ones that were recorded before.
+    void add(DeletedTopic topic);
+    /// Returns the LSN after the last record that `reader` of `pattern` has lost through deletions, or 0 if it has lost
+    /// none. The summary counts as a matching topic. Takes time for each deletion after Reader::as_of.
+    Lsn find_loss_end(const Pattern& pattern, const Reader& reader) const;
+
+    /// Returns the entry of the latest deletion, or 0 if there is none.
+    Index last_index() const { return topics_.empty() ? Index{} : topics_.back().deleted_at; }
+
+    uint64_t memory_bytes() const { return topics_.size() * kTopicBytes; }  // an upper bound
+    static uint64_t memory_bytes_max() { return kCountMax * kTopicBytes; }
+
+    /// Returns the value for the state store, which is empty if no deletion was recorded.
+    std::string encode() const;
+    /// Loads the result of encode() into an empty object. Returns false if `value` is invalid.
+    bool decode(std::string_view value);
+
+private:
+    static constexpr uint64_t kTopicBytes = sizeof(DeletedTopic) + kTopicNameBytesMax + 17;
+
+    DeletedTopic summary_;             // spans the deletions that no longer fit, and has no name
+    std::deque<DeletedTopic> topics_;  // Invariant: in order of deletion, and none precedes `summary_`.
+};
+
+}  // namespace raftd::daemon
