@@ -3,8 +3,10 @@
 Any number of processes can run concurrently. An order is never both shipped and canceled, and changes to different
 orders never conflict. A projection reads the events of all orders in the order in which they happened.
 
-A cluster has at most 100,000 topics, so delete the topics of old orders, or store several orders in each topic. If the
-log has a retention policy, keep the events with: raftctl retention set --topic 'order/*' --forever
+A cluster has at most 100,000 topics, so store several orders in each topic, or delete the topics of finished orders.
+Delete a topic only after every consumer of order/* has read it: `raftctl topic delete --dry-run` names the cursors that
+have not, and their consumers would fail with `trimmed`. A projection that is built later lacks the deleted orders. If
+the log has a retention policy, keep the events with: raftctl retention set --topic 'order/*' --forever
 
 usage: python3 event_sourcing.py URL ORDER EVENT     EVENT is placed, paid, shipped or canceled
        python3 event_sourcing.py URL                 lists the orders to ship, in the order in which they were paid
@@ -50,7 +52,7 @@ def change_order(log, order, event):
 def list_orders_to_ship(log):
     """Builds a projection from the events of all orders."""
     waiting = {}  # by topic, in order of insertion
-    for record in log.tail(topic="order/*"):  # raises Refused if events were trimmed
+    for record in log.tail(topic="order/*"):  # raises Refused if events were trimmed, or are deleted before they arrive
         if record.data == b"paid":
             waiting[record.topic] = record.topic.removeprefix("order/")
         else:

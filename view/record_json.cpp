@@ -1,9 +1,11 @@
 // Parses a record in JSON. The input may come from any HTTP client, so the parser handles events instead of building a
 // document, which can take many times the memory of its text.
 #include <nlohmann/json.hpp>
+#include <set>
 
 #include "base/format.h"
 #include "base/record_metadata.h"
+#include "base/topic.h"
 #include "view/records.h"
 
 namespace raftd::view {
@@ -17,18 +19,20 @@ public:
         if (is_tombstone_ && !data_.value_or("").empty()) return error(Errc::bad_input, "a tombstone cannot have data");
         if (!is_tombstone_ && !data_)
             return error(Errc::bad_input, R"(the record needs "data", "data_base64" or "tombstone":true)");
+        if (topic_) TRY_VOID(check_topic_name(*topic_));
         const RecordMetadata metadata{.is_null = is_tombstone_, .key = key_, .headers = headers_};
-        return InputRecord{std::move(data_).value_or(""), metadata.encode_if_needed()};
+        return InputRecord{std::move(data_).value_or(""), metadata.encode_if_needed(), std::move(topic_).value_or("")};
     }
 
     bool key(std::string& name) {
         field_ = std::move(name);
-        return true;
+        // The parser stops at the value of an unknown field, so the set stays small.
+        return place_ != Place::record || record_fields_.insert(field_).second || stop_at_repetition();
     }
     bool string(std::string& text) {
         std::optional<std::string>* const target = find_bytes();
         if (target == nullptr) return ignore();
-        if (*target) return stop(fmt::format("field {} repeats an earlier field", quote_json(field_)));
+        if (*target) return stop_at_repetition();
         *target = field_.ends_with(kBase64Suffix) ? decode_base64(text) : std::move(text);
         return *target || stop(fmt::format("field {} is not valid Base64", quote_json(field_)));
     }
@@ -38,7 +42,10 @@ public:
         return true;
     }
     bool null() { return find_bytes() != nullptr || ignore(); }
-    bool number_unsigned(uint64_t) { return ignore(); }
+    bool number_unsigned(uint64_t value) {
+        if (place_ != Place::record || field_ != "schema") return ignore();
+        return value == 1 || stop(fmt::format("schema {} is not supported", value));
+    }
     bool number_integer(int64_t) { return reject(); }
     bool number_float(double, const std::string&) { return reject(); }
     bool binary(nlohmann::json::binary_t&) { return reject(); }
@@ -74,6 +81,7 @@ private:
 
     /// Returns the variable for the current field if that field holds bytes, and otherwise nullptr.
     std::optional<std::string>* find_bytes() {
+        if (place_ == Place::record && field_ == "topic") return &topic_;
         std::string_view name = field_;
         if (name.ends_with(kBase64Suffix)) name.remove_suffix(kBase64Suffix.size());
         if (place_ == Place::record && name == "data") return &data_;
@@ -83,7 +91,7 @@ private:
     }
     /// Accepts the current field only if the cluster assigns it.
     bool ignore() {
-        for (const std::string_view assigned : {"schema", "lsn", "timestamp_ms", "topic", "position"})
+        for (const std::string_view assigned : {"lsn", "timestamp_ms", "position"})
             if (place_ == Place::record && field_ == assigned) return true;
         return reject();
     }
@@ -97,6 +105,7 @@ private:
             return stop(R"(field "headers" must be an array such as [{"name":"a","value":"b"}])");
         return stop(fmt::format("field {} is unknown or has the wrong type", quote_json(field_.substr(0, 64))));
     }
+    bool stop_at_repetition() { return stop(fmt::format("field {} repeats an earlier field", quote_json(field_))); }
     bool stop(std::string problem) {
         problem_ = std::move(problem);
         return false;
@@ -104,12 +113,26 @@ private:
 
     Place place_ = Place::outside;
     std::string field_, headers_, problem_;
-    std::optional<std::string> data_, key_, name_, value_;
+    std::optional<std::string> data_, key_, topic_, name_, value_;
+    std::set<std::string> record_fields_;
     bool is_tombstone_ = false;
 };
 
 }  // namespace
 
 Result<InputRecord> parse_record_json(std::string_view line) { return RecordParser().parse(line); }
+
+Result<std::string> LineRouter::route(const std::string& named) {
+    const std::string& topic = options_.ignores_topics || named.empty() ? options_.topic : named;
+    if (!options_.topic.empty() && topic != options_.topic)
+        return error(Errc::bad_input, fmt::format("the record belongs to topic {}, not to {}", topic, options_.topic),
+                     fmt::format("add {} to copy the records into {}, or name no topic to keep their own",
+                                 options_.ignore_option, options_.topic));
+    if (!first_) first_ = topic;
+    if (options_.requires_one_topic && topic != *first_)
+        return error(Errc::bad_input, "the records of an atomic or conditional append must all have the same topic",
+                     "append the records of each topic separately");
+    return topic;
+}
 
 }  // namespace raftd::view

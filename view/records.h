@@ -66,12 +66,34 @@ private:
 /// A record to be appended.
 struct InputRecord {
     std::string data;
-    std::string metadata;  // the result of RecordMetadata::encode_if_needed()
+    std::string metadata;    // the result of RecordMetadata::encode_if_needed()
+    std::string topic = {};  // a valid name, or empty if the record names no topic
 };
-/// Parses a JSON object in the format of format_record_json(). Ignores the fields that the cluster assigns, such as
-/// `lsn`. Fails with Errc::bad_input if the object is malformed, has an unknown field, was truncated for
-/// output, or does not have either data or `"tombstone":true`. Needs at most a few times the memory of `line`.
+/// Parses a JSON object in the format of format_record_json(). Ignores only the fields that the cluster assigns:
+/// `lsn`, `position` and `timestamp_ms`. Fails with Errc::bad_input if the object is malformed, has an unknown or
+/// repeated field, was truncated for output, or does not have either data or `"tombstone":true`. Needs at most a few
+/// times the memory of `line`.
 Result<InputRecord> parse_record_json(std::string_view line);
+
+/// Decides to which topic each JSON line of one append goes. An empty name stands for no topic.
+class LineRouter {
+public:
+    struct Options {
+        std::string topic = {};           // the topic that the append itself names
+        bool ignores_topics = false;      // all lines go to `topic`, whichever topic they name
+        bool requires_one_topic = false;  // the append is atomic or conditional
+        std::string_view ignore_option;   // how the user sets `ignores_topics`, for hints
+    };
+    explicit LineRouter(Options options) : options_(std::move(options)) {}
+
+    /// Returns the topic for the next line, whose InputRecord::topic is `named`. Fails with Errc::bad_input if that
+    /// contradicts Options::topic, or if it differs from the first line's topic although only one is allowed.
+    Result<std::string> route(const std::string& named);
+
+private:
+    Options options_;
+    std::optional<std::string> first_;  // the topic of the first line
+};
 
 /// Appends `data` to `into` with the given framing. If `escape` is true, writes control bytes as \xNN so that
 /// the output is safe for a terminal.

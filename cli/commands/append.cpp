@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <map>
 
 #include "base/format.h"
 #include "cli/cluster/connect.h"
@@ -23,6 +24,7 @@ namespace {
 struct InputFormat {
     Framing framing = Framing::lines;
     bool is_json = false;
+    bool operator==(const InputFormat&) const = default;
 };
 
 struct AppendFlags {
@@ -39,6 +41,7 @@ struct AppendFlags {
     Lsn expect_lsn{};                  // --expect-lsn: required LSN of the first record
     std::string topic;                 // --topic
     TopicId topic_id = kNoTopic;       // --topic-id
+    bool ignore_topics = false;        // --ignore-topics
     Position expect_position{};        // --expect-position: required position of the first record
     std::string resolve;               // --resolve PRODUCER:SEQUENCE
     MetadataFlags metadata;
@@ -48,6 +51,7 @@ struct AppendFlags {
         if (expect_position != Position{}) return expect_position;
         return client::unless_zero(expect_lsn);
     }
+    bool operator==(const AppendFlags&) const = default;
 };
 
 constexpr size_t kInputBufferBytes = 256u << 10;
@@ -85,7 +89,8 @@ public:
           admin_(connection.admin),
           limits_(admin_.cluster().limits),
           splitter_(options.format.framing, input_record_bytes_max(options, limits_)),
-          decoder_(options.metadata),
+          decoder_(options.metadata,
+                   {options.topic, options.ignore_topics, options.expected().has_value(), "--ignore-topics"}),
           batcher_(connection, {options.batch, options.linger, {.expected = options.expected()}}),
           input_bytes_(bytes) {
         scope_ = named_scope(options.topic);
@@ -98,7 +103,7 @@ public:
         else if (found.error().reason != Reason::no_topic || options_.expect_position > Position{1} ||
                  options_.topic_id != kNoTopic)
             return fail_with_cluster(context_, connection_, found.error(), "nothing was appended: ");
-        if (scope_.id() != kNoTopic) batcher_.set_topic(scope_);
+        if (scope_.id() != kNoTopic) topic_ids_[scope_.name()] = scope_.id();
         if (!options_.producer.empty()) {
             if (auto exit = open_producer()) return *exit;
         }
@@ -129,14 +134,30 @@ private:
 
     bool is_topic_missing() const { return scope_.is_topic() && scope_.id() == kNoTopic; }
 
-    /// Creates the topic, or sets `failure_`. This happens only once there is a record to append.
-    void create_topic() {
-        const auto topics = client_.create_topics({options_.topic});
-        if (!topics && !is_interrupted()) failure_ = topics.error();
-        if (!topics) return;
-        scope_ = topics->front().scope();
-        batcher_.set_topic(scope_);
-        if (topics->front().is_new) print_note(context_, "created topic " + scope_.name());
+    /// Returns the ID that the topic `name` had when the command first used it, or kNoTopic for an empty name.
+    Result<TopicId> find_topic_id(std::string_view name) {
+        if (name.empty()) return kNoTopic;
+        if (const auto known = topic_ids_.find(name); known != topic_ids_.end()) return known->second;
+        TRY(topic, client_.topic(name));
+        topic_ids_[topic.name] = topic.id;
+        return topic.id;
+    }
+
+    /// Sends the following records to the topic `name`, or sets `failure_`. Creates a missing topic, so this happens
+    /// only once there is a record to append.
+    void switch_topic(const std::string& name) {
+        flush_batch();
+        if (should_stop()) return;
+        if (!name.empty() && !topic_ids_.contains(name)) {
+            const auto topics = client_.create_topics({name});
+            if (!topics && !is_interrupted()) failure_ = topics.error();
+            if (!topics) return;
+            topic_ids_[name] = topics->front().id;
+            if (topics->front().is_new) print_note(context_, "created topic " + name);
+        }
+        const Scope topic = name.empty() ? Scope() : Scope(name, topic_ids_.at(name));
+        if (scope_.is_topic()) scope_ = topic;
+        batcher_.set_topic(topic);
     }
 
     /// Opens the named producer and reports how much it has appended. Returns an exit code on failure.
@@ -172,7 +193,7 @@ private:
             batches = std::move(*remembered);
         }
         if (has_met_condition(info.records, batches)) batcher_.clear_condition();
-        skipper_ = ResumeSkipper(info.records, std::move(batches), scope_.id());
+        skipper_ = ResumeSkipper(info.records, std::move(batches));
         print_note(context_,
                    fmt::format("resuming {} at input {} {}", options_.producer, input_unit(), info.records + 1));
         return std::nullopt;
@@ -353,22 +374,41 @@ private:
         for (ByteView input : records) {
             const Result<DecodedRecord> decoded = decode(input);
             if (!decoded) {
-                on_input_error(error(Errc::bad_input, decoded.error().reason,
-                                     fmt::format("{} {}: {}", input_unit(), input_records_, decoded.error().message)));
+                on_invalid_record(decoded.error());
                 break;
             }
             const DecodedRecord& record = *decoded;
             if (skipper_.remaining() > 0) {
-                if (auto matched = skipper_.skip(record.data, record.metadata); !matched)
-                    return on_input_mismatch(matched.error());
+                skip_record(record);
+                if (failure_) return;
                 continue;
             }
             if (batcher_.is_full_for(record)) flush_batch();
-            if (is_topic_missing() && !should_stop()) create_topic();
+            if (record.topic != batcher_.topic().name()) switch_topic(std::string(record.topic));
             if (should_stop()) return;
             batcher_.add(record);
         }
         if (!batcher_.can_linger()) flush_batch();
+    }
+
+    /// Compares `record` with what the producer has appended, and sets `failure_` if they differ.
+    void skip_record(const DecodedRecord& record) {
+        const Result<TopicId> topic = find_topic_id(record.topic);
+        if (!topic)
+            failure_ = topic.error();
+        else if (const auto matched = skipper_.skip(record.data, record.metadata, *topic); !matched)
+            on_input_mismatch(matched.error());
+    }
+
+    /// Stops at the latest input record. A conditional append also discards the records that it has not sent, because
+    /// a second attempt could not meet the same condition after them.
+    void on_invalid_record(const Error& cause) {
+        const Error failure = error(Errc::bad_input, cause.reason,
+                                    fmt::format("{} {}: {}", input_unit(), input_records_, cause.message), cause.hint);
+        if (options_.expected() && !failure_)
+            failure_ = failure;
+        else
+            on_input_error(failure);
     }
 
     /// Fails the command because --resume was given a different input. No record has been appended yet.
@@ -505,7 +545,8 @@ private:
     uint64_t input_bytes_, bytes_read_ = 0, input_records_ = 0;
     Instant last_progress_at_ = admin_.now(), next_warning_at_ = last_progress_at_ + seconds(1);
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;
-    Scope scope_;  // has no ID until the topic exists
+    Scope scope_;  // of --topic; has no ID until the topic exists
+    std::map<std::string, TopicId, std::less<>> topic_ids_;
     Position first_position_{}, last_position_{};
     ResumeSkipper skipper_;
     InDoubtRange in_doubt_;
@@ -523,7 +564,12 @@ Result<void> check_append_input(const AppendFlags& options) {
     }
     if (!options.records.empty() && !options.files.empty())
         return error(Errc::bad_input, "cannot combine record arguments with --file", "specify one or the other");
+    if (options.ignore_topics && !options.format.is_json)
+        return error(Errc::bad_input, "--ignore-topics requires --format jsonl");
     const MetadataFlags& metadata = options.metadata;
+    const bool has_arguments = metadata.tombstone || (!options.records.empty() && !options.use_stdin);
+    if (has_arguments && options.format.framing != Framing::lines)
+        return error(Errc::bad_input, "this --format applies only to standard input and to --file", "omit --format");
     if (metadata.tombstone && (!options.records.empty() || !options.files.empty()))
         return error(Errc::bad_input, "a tombstone cannot have data", "omit --tombstone, or the records");
     if (options.format.is_json && metadata != MetadataFlags{})
@@ -534,6 +580,11 @@ Result<void> check_append_input(const AppendFlags& options) {
 
 Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     TRY_VOID(check_append_input(given));
+    AppendFlags only_resolve;
+    only_resolve.resolve = given.resolve;
+    if (!given.resolve.empty() && given != only_resolve)
+        return error(Errc::bad_input, "--resolve appends nothing, so it takes no records and no other flags of append",
+                     "raftctl append --resolve " + shell_quote(given.resolve));
     AppendFlags options = given;
     if (options.use_stdin) options.records.clear();
     options.metadata.is_json = options.format.is_json;
@@ -568,6 +619,8 @@ void add_format_flags(Command& command, AppendFlags& options) {
     command.add_choice("--format", options.format, formats,
                        "lines (default), nul, raw (all input is one record), length (big-endian u32 length prefix), "
                        "jsonl (one object per line, as tail -o jsonl prints it)");
+    command.add_flag("--ignore-topics", options.ignore_topics,
+                     "with --format jsonl, disregard the topic that each line names, to copy records elsewhere");
     MetadataFlags& metadata = options.metadata;
     const Flag key = command.add_string("--key KEY", metadata.key, "give each record this key");
     command.add_string("--key-separator SEP", metadata.key_separator, "the part of each record before SEP is its key")

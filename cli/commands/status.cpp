@@ -107,7 +107,7 @@ ExitCode print_status(const Context& context, const LocatedCluster& cluster, con
         print_json(to_json(view));
         return status_exit_code(view, options.check);
     }
-    if (options.check && context.quiet && !options.watch) {  // for cron jobs: print only problems
+    if (options.check && context.quiet) {  // for cron jobs: print only problems
         const Errc code = cluster_error_code(view);
         if (code != Errc::ok)
             return fail(context, error(code, error_reason(view), format_summary(view), next_step_hint(view, cluster)));
@@ -143,9 +143,12 @@ void add_status(Command& raftctl) {
                                                .examples = "raftctl status\n"
                                                            "raftctl status --check && echo all members are up"});
     StatusOptions& options = command.set_handler(run_status);
-    command.add_flag("--watch", options.watch, "repeat every second; on a terminal, show the live view of `top`");
-    command.add_flag("--check", options.check,
-                     "exit with code 10 if the cluster is degraded; with -q, print only problems");
+    const Flag watch =
+        command.add_flag("--watch", options.watch, "repeat every second; on a terminal, show the live view of `top`");
+    command
+        .add_flag("--check", options.check,
+                  "exit with code 10 if the cluster is degraded; with -q, print only problems")
+        .excludes(watch);
 }
 
 }  // namespace raftd::cli

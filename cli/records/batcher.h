@@ -22,6 +22,7 @@ public:
 
     /// Sends all later batches to `topic`. They are refused if that topic is deleted.
     void set_topic(const Scope& topic) { options_.append.topic = topic; }
+    const Scope& topic() const { return options_.append.topic; }
     /// Removes the expected LSN or position.
     void clear_condition() { options_.append.expected.reset(); }
     /// Returns true if `record` does not fit in the current batch, in which case the caller must flush()

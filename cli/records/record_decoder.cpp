@@ -4,7 +4,8 @@
 
 namespace raftd::cli {
 
-RecordDecoder::RecordDecoder(const MetadataFlags& flags) : flags_(flags) {
+RecordDecoder::RecordDecoder(const MetadataFlags& flags, view::LineRouter::Options topics)
+    : flags_(flags), router_(topics), topic_(topics.topic) {
     for (const std::string_view header : flags.headers) {
         const size_t equals = header.find('=');
         put_header(headers_, {header.substr(0, equals),
@@ -18,6 +19,8 @@ RecordDecoder::RecordDecoder(const MetadataFlags& flags) : flags_(flags) {
 Result<DecodedRecord> RecordDecoder::decode(ByteView input) {
     if (flags_.is_json) {
         TRY(parsed, view::parse_record_json(as_text(input)));
+        TRY(topic, router_.route(parsed.topic));
+        topic_ = std::move(topic);
         record_ = std::move(parsed);
         input = as_bytes(record_.data);
     } else if (!flags_.key_separator.empty()) {
@@ -27,7 +30,7 @@ Result<DecodedRecord> RecordDecoder::decode(ByteView input) {
         RecordMetadata{.key = as_text(input.first(key_end)), .headers = headers_}.encode(record_.metadata);
         input = input.subspan(key_end + flags_.key_separator.size());
     }
-    return DecodedRecord{input, as_bytes(record_.metadata)};
+    return DecodedRecord{input, as_bytes(record_.metadata), topic_};
 }
 
 }  // namespace raftd::cli

@@ -24,19 +24,22 @@ struct MetadataFlags {
 /// A record to append. `metadata` is the result of RecordMetadata::encode_if_needed().
 struct DecodedRecord {
     ByteView data, metadata = {};
+    std::string_view topic = {};  // where the record goes; empty for no topic
 };
 
 class RecordDecoder {
 public:
     /// `flags` must outlive the decoder.
-    explicit RecordDecoder(const MetadataFlags& flags);
+    RecordDecoder(const MetadataFlags& flags, view::LineRouter::Options topics);
 
     /// Returns views into `input` or into the decoder, which are valid until the next call. Fails with `bad_input` if
-    /// the key separator is missing or the JSON is invalid.
+    /// the key separator is missing, the JSON is invalid, or the record names a topic that is not allowed.
     Result<DecodedRecord> decode(ByteView input);
 
 private:
     const MetadataFlags& flags_;
+    view::LineRouter router_;
+    std::string topic_;    // of the latest record
     std::string headers_;  // encoded
     view::InputRecord record_;
 };

@@ -6,8 +6,8 @@
 
 namespace raftd::cli {
 
-ResumeSkipper::ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches, TopicId topic)
-    : records_(records), compared_(records), batches_(std::move(batches)), topic_(topic) {
+ResumeSkipper::ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches)
+    : records_(records), compared_(records), batches_(std::move(batches)) {
     for (const client::BatchInfo& batch : batches_) compared_ -= std::min<uint64_t>(compared_, batch.count);
 }
 
@@ -16,8 +16,10 @@ std::string ResumeSkipper::describe_shortfall(const std::string& producer) const
                        records_);
 }
 
-Result<void> ResumeSkipper::skip(ByteView record, ByteView metadata) {
+Result<void> ResumeSkipper::skip(ByteView record, ByteView metadata, TopicId topic) {
     if (++skipped_ <= compared_ || batches_.empty()) return {};
+    if (partial_batch_.empty()) topic_ = topic;
+    has_mixed_topics_ |= topic != topic_;
     partial_batch_.push_back({std::string(as_text(record)), std::string(as_text(metadata))});
     const client::BatchInfo& expected = batches_.back();
     if (partial_batch_.size() < expected.count) return {};
@@ -28,10 +30,11 @@ Result<void> ResumeSkipper::skip(ByteView record, ByteView metadata) {
     }
     client::EncodedBatch batch = client::EncodedBatch::encode(values, items);
     batch.topic_id = topic_;
-    if (batch.body_checksum() != expected.body_checksum) {
+    if (has_mixed_topics_ || batch.body_checksum() != expected.body_checksum) {
         // The checksum covers the topic's ID, so it does not show which of the two differs.
-        const char* or_topic =
-            topic_ != kNoTopic || expected.first_position != Position{} ? ", or the topic is not the same" : "";
+        const char* or_topic = has_mixed_topics_ || topic_ != kNoTopic || expected.first_position != Position{}
+                                   ? ", or the topic is not the same"
+                                   : "";
         if (expected.count == 1)
             return error(Errc::bad_input,
                          fmt::format("record {} of the input differs from the record previously appended at LSN {}{}",

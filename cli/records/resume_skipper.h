@@ -15,8 +15,8 @@ class ResumeSkipper {
 public:
     ResumeSkipper() = default;
     /// `records` is the number of records that the producer has appended. `batches` are its most recent
-    /// batches, newest first. They must have been appended to `topic`, or to no topic for kNoTopic.
-    ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches, TopicId topic = kNoTopic);
+    /// batches, newest first.
+    ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches);
 
     uint64_t skipped() const { return skipped_; }
     /// Returns the number of input records that still have to be skipped.
@@ -24,16 +24,17 @@ public:
     /// Returns the end of the error message for an input that is too short, such as "3 records, but job has
     /// already appended 10".
     std::string describe_shortfall(const std::string& producer) const;
-    /// Skips the next input record. Requires remaining() > 0. Returns a `bad_input` error if the record
-    /// completes a batch whose checksum differs from that of the appended batch.
-    Result<void> skip(ByteView record, ByteView metadata = {});
+    /// Skips the next input record, which belongs to `topic`. Requires remaining() > 0. Returns a `bad_input` error if
+    /// the record completes a batch that differs from the appended batch.
+    Result<void> skip(ByteView record, ByteView metadata = {}, TopicId topic = kNoTopic);
 
 private:
     uint64_t records_ = 0, skipped_ = 0;
     uint64_t compared_ = 0;                         // the number of records before the next batch to verify
     std::vector<client::BatchInfo> batches_;        // the batches still to verify, newest first
     std::vector<view::InputRecord> partial_batch_;  // the records seen so far of the next batch
-    TopicId topic_ = kNoTopic;
+    TopicId topic_ = kNoTopic;                      // of the first record in `partial_batch_`
+    bool has_mixed_topics_ = false;                 // another record in `partial_batch_` has a different topic
 };
 
 }  // namespace raftd::cli

@@ -49,6 +49,7 @@ const std::map<std::string_view, std::string_view> kHeaderDescriptions{
      "With a compacted topic and without `follow`, the last position of the range that the response covers."},
     {"Raftd-Last-Lsn", "With a pattern and without `follow`, the last LSN of the range that the response covers."},
     {"Raftd-Accepted-Loss", "With a pattern, the value for `accepted_loss` when the read is continued."},
+    {"Raftd-As-Of", "With a pattern, the value for `as_of` when the read is continued."},
     {"Raftd-Trimmed-Before",
      "The oldest available LSN or position. Present only if the read starts there and earlier records were trimmed. "
      "With a pattern, the LSN before which records are missing."},

@@ -159,6 +159,7 @@ const ObjectSchema kCursorSchema{
      {"position", kInteger, "", "The position of the next record to read in `topic`.", kOptional},
      {"lsn", kInteger, "1", "The LSN of the next record to read; null for the cursor of a topic.", kNullable},
      {"accepted_loss", kInteger, "", "For a pattern, the LSN before which records may be missing.", kOptional},
+     {"as_of", kInteger, "", "For a pattern, the value to pass when reading from `lsn` and advancing.", kOptional},
      {"hold", kBoolean, "false", "True if the cursor prevents its unread records from being trimmed."},
      {"hold_max_bytes", kInteger, "null", "The size limit of the hold, if it has one.", kNullable},
      {"hold_expired", kBoolean, "false", "True if the hold exceeds its limit and no longer applies."},
@@ -454,7 +455,7 @@ const std::vector<OperationSchema> kOperationSchemas{
 {"schema":1,"lsn":2,"timestamp_ms":1795168800250,"data_base64":"/wD+"}
 )",
        {kClusterHeader, "Raftd-Count", "Raftd-Topic-Id", "Raftd-Trimmed-Before", "Raftd-Last-Lsn",
-        "Raftd-Last-Position", "Raftd-Accepted-Loss"}},
+        "Raftd-Last-Position", "Raftd-Accepted-Loss", "Raftd-As-Of"}},
       {200,
        kEventStreamType,
        "With `Accept: text/event-stream`, each event without a name is one record.",

@@ -32,6 +32,9 @@ const Parameter kReadTopic{"topic", ParamType::topic,
 const Parameter kCursorTopic{"topic", ParamType::pattern, "the topic or the pattern to which the cursor belongs"};
 const Parameter kAcceptedLoss{"accepted_loss", ParamType::lsn_or_zero,
                               "with a [pattern](#patterns), accept that records before this LSN were trimmed"};
+const Parameter kAsOf{"as_of", ParamType::number_or_zero,
+                      "with a [pattern](#patterns), the value from the cursor or the previous page; detects topics "
+                      "that were deleted since"};
 const Parameter kRulePattern{"pattern", ParamType::pattern,
                              "a topic's name, which also covers its partitions, or a prefix followed by `*`", true};
 
@@ -54,6 +57,8 @@ const std::vector<Route> kRoutes{
       {"topic", ParamType::topic,
        "append to this [topic](#topics); creates it unless `topic_id` is given or `expect_position` is above 1"},
       kTopicId,
+      {"ignore_topics", ParamType::flag,
+       "with `format=jsonl`, disregard the `topic` of each line, to copy records elsewhere"},
       {"expect_position", ParamType::number,
        "append only if the first record would be assigned this position in the topic"},
       {"atomic", ParamType::flag, "commit all records or none; respond with 413 if they do not fit in one batch"},
@@ -85,7 +90,8 @@ const std::vector<Route> kRoutes{
        "read only this [topic](#topics), and use its positions in place of LSNs; or read the topics that match a "
        "[pattern](#patterns)"},
       kTopicId,
-      kAcceptedLoss},
+      kAcceptedLoss,
+      kAsOf},
      "'URL/v1/records?from=first&count=3'"},
     {"GET",
      "/v1/records/LSN",
@@ -127,7 +133,8 @@ const std::vector<Route> kRoutes{
      "/v1/topics/NAME",
      Operation::delete_topic,
      Permission::admin,
-     "Deletes a topic and its cursors, and aborts its readers. Its records remain in the log until they are trimmed.",
+     "Deletes a topic and its cursors, and aborts its readers. Its records remain in the log until they are trimmed. "
+     "Readers and cursors of [patterns](#patterns) that have not read them fail as after a trim.",
      {kTopicId},
      "-X DELETE URL/v1/topics/orders"},
     {"POST",
@@ -200,6 +207,7 @@ const std::vector<Route> kRoutes{
       {"position", ParamType::location, "with one topic, replaces `lsn`; may be a trimmed position"},
       {"expect_position", ParamType::number_or_zero, "with one topic, replaces `expect_lsn`"},
       kAcceptedLoss,
+      kAsOf,
       kPrecondition},
      "-X PUT 'URL/v1/cursors/reader?lsn=1'"},
     {"DELETE",
@@ -549,6 +557,8 @@ std::optional<HttpError> check_key_parameters(const ParsedRequest& parsed) {
         if (parsed.has(name) && parsed.has("format"))
             return bad_request(fmt::format("cannot combine `{}` and `format`", name),
                                "with format=jsonl, each line has its own key and headers");
+    if (parsed.flag("ignore_topics") && parsed.text("format") != "jsonl")
+        return bad_request("`ignore_topics` requires format=jsonl");
     if (parsed.flag("tombstone") && !parsed.has("record_key")) return bad_request("`tombstone` requires `record_key`");
     if (parsed.route->operation != Operation::set_rule) return std::nullopt;
     if (parsed.text("tombstone_age") == "forever") return bad_request("`tombstone_age` cannot be `forever`");
@@ -569,8 +579,11 @@ std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
     for (const char* name : {"topic_id", "position", "expect_position", "last"})
         if (parsed.has(name) && scope.is_pattern())
             return bad_request(fmt::format("cannot use `{}` with a pattern", name));
-    if (parsed.has("accepted_loss") && !scope.is_pattern())
-        return bad_request("`accepted_loss` requires a pattern as `topic`");
+    for (const char* name : {"accepted_loss", "as_of"})
+        if (parsed.has(name) && !scope.is_pattern())
+            return bad_request(fmt::format("`{}` requires a pattern as `topic`", name));
+    if (parsed.text("hold") == "false" && parsed.has("hold_max"))
+        return bad_request("`hold_max` sets a hold, so it cannot be combined with hold=false");
     if (scope.is_pattern() && (parsed.flag("hold") || parsed.has("hold_max")))
         return bad_request("the cursor of a pattern cannot have a hold", "set the hold on a cursor without `topic`");
     for (const char* name : {"topic_id", "position", "expect_position"})

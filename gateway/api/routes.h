@@ -132,6 +132,11 @@ struct ParsedRequest {
     uint64_t number(std::string_view name) const;
     /// Returns the scope that the parameters `topic` and `topic_id` select.
     Scope scope() const { return has("topic") ? Scope(text("topic"), TopicId{number("topic_id")}) : Scope(); }
+    /// Returns true if the request is an append whose lines choose their own topics.
+    bool has_topics_in_body() const {
+        return route->operation == Operation::append && text("format") == "jsonl" && !has("topic") &&
+               !flag("ignore_topics");
+    }
     /// Returns true if a boolean query parameter is present and true.
     bool flag(std::string_view name) const { return text(name) == "true"; }
 };

@@ -1,7 +1,8 @@
 // POST /v1/records. A body becomes one batch or a series of batches. A batch is sent before the body has
 // ended only if the batch is full or the body has no declared length. The committed records are always a
 // prefix of the body. Once any record may be committed, an error has a status that clients and proxies do not
-// retry. All batches of a request go to the same topic ID, which is looked up before they are queued.
+// retry. Consecutive batches for one topic go to the same topic ID, which is looked up before they are queued. If JSON
+// lines name several topics, the batches of the next topic wait until those of the previous one are committed.
 #include <deque>
 
 #include "base/format.h"
@@ -117,11 +118,13 @@ HttpError to_append_error(const AppendReceipt& result, const Scope& scope) {
     return http_error;
 }
 
-/// Returns true if a batch with the ID of a deleted topic may have been refused only because of that ID. For example,
-/// the ID is part of the checksum that identifies a retry. The leader checks a condition only if the topic exists.
-bool may_depend_on_topic_id(const AppendReceipt& refused) {
-    const Errc code = refused.error->code;
-    return (code == Errc::not_found || code == Errc::conflict) && refused.refusal != Refusal::condition;
+/// Returns true if a batch with the ID of a deleted topic may have had `result` only because of that ID. The ID is part
+/// of the checksum that identifies a retry, and the leader recognizes a retry before it checks that the topic exists.
+/// It commits a new batch or checks a condition only if the topic exists.
+bool may_depend_on_topic_id(const AppendReceipt& result) {
+    if (result.outcome == Outcome::committed) return result.is_duplicate;
+    const Errc code = result.error->code;
+    return (code == Errc::not_found || code == Errc::conflict) && result.refusal != Refusal::condition;
 }
 
 class AppendHandler final : public RequestHandler {
@@ -130,6 +133,7 @@ public:
                   std::string caller)
         : RequestHandler(context, id),
           caller_(std::move(caller)),
+          principal_(parsed.caller),
           framing_(parse_framing(parsed)),
           is_single_record_(!parsed.has("format")),
           is_json_(parsed.text("format") == "jsonl"),
@@ -141,6 +145,8 @@ public:
           expected_position_{parsed.number("expect_position")},
           key_(parsed.text("key")),
           is_atomic_(parsed.flag("atomic") || parsed.has("producer")),
+          router_(
+              {parsed.text("topic"), parsed.flag("ignore_topics"), is_atomic_ || is_conditional_, "`ignore_topics`"}),
           start_deadline_(context.clock.now() + context.timeout),
           progress_at_(context.clock.now()) {
         const int producer_params =
@@ -197,7 +203,7 @@ public:
         collect_outcomes(now);
         if (failure_ && in_flight_.empty()) retry_or_fail(now);
         // The lookup waits for the first batch, so that an invalid or empty request creates no topic.
-        if (!error_ && !unsubmitted_.empty()) error_ = topic_.resolve(now, expected_position_ <= Position{1});
+        if (!error_ && !unsubmitted_.empty()) resolve_topic(now);
         if (error_) unsubmitted_.clear();
         if (!error_ && !failure_) {
             if (topic_.is_resolved()) submit_batches();
@@ -215,12 +221,17 @@ public:
     }
     uint64_t buffered_bytes() const override {
         uint64_t bytes = builder_.memory_bytes();
-        for (const client::EncodedBatch& batch : unsubmitted_) bytes += batch.frame.size();
+        for (const Sealed& sealed : unsubmitted_)
+            bytes += sizeof sealed + sealed.topic.size() + sealed.batch.frame.size();
         for (const Submitted& submitted : in_flight_) bytes += submitted.bytes;
         return bytes + (splitter_ ? splitter_->buffer_bytes() : 0);
     }
 
 private:
+    struct Sealed {
+        std::string topic;
+        client::EncodedBatch batch;
+    };
     struct Submitted {
         uint64_t ticket;
         size_t bytes;
@@ -238,6 +249,13 @@ private:
         for (; !in_flight_.empty(); in_flight_.pop_front()) {
             const auto result = context_.append_queue.take_result(in_flight_.front().ticket);
             if (!result) return;
+            // The caller may have repeated a batch that was committed to an earlier topic with the same name.
+            const bool is_doubtful = batch_id_ && topic_.is_unconfirmed() && may_depend_on_topic_id(*result);
+            if (result->outcome == Outcome::committed && is_doubtful) {
+                topic_.invalidate();
+                unsubmitted_.push_front({topic_.name(), std::move(in_flight_.front().batch)});
+                continue;
+            }
             if (result->outcome == Outcome::committed && !failure_) {
                 record_commit(*result);
                 progress_at_ = now;
@@ -260,13 +278,14 @@ private:
         // A batch without a topic was not kept, so a faulty member must not cause it to be submitted again.
         const bool is_deleted = (failure.first.refusal == Refusal::no_topic && topic_.id() != kNoTopic) ||
                                 (failure.first.refusal == Refusal::condition && topic_.is_unauthorized());
-        const bool has_no_effect = record_count_ == 0 && receipt_.unknown.empty();
+        const bool has_no_effect = record_count_ == count_before_topic_ && receipt_.unknown.empty();
         const bool may_be_stale = has_no_effect && topic_.is_unconfirmed() && may_depend_on_topic_id(failure.first);
         const bool can_retry = is_deleted || may_be_stale ? topic_.invalidate() && has_no_effect &&
                                                                 (may_be_stale || expected_position_ <= Position{1})
                                                           : series_ && failure.is_busy && failure.is_temporary;
         if (can_retry && !error_ && now < progress_at_ + kBusyTimeout) {
-            unsubmitted_.insert(unsubmitted_.begin(), failure.batches.begin(), failure.batches.end());
+            for (auto batch = failure.batches.rbegin(); batch != failure.batches.rend(); ++batch)
+                unsubmitted_.push_front({topic_.name(), *batch});
             if (series_) series_ = std::make_shared<client::BatchSeries>();
         } else if (is_deleted) {
             error_ = topic_.deleted_error();
@@ -275,13 +294,24 @@ private:
         }
     }
 
+    /// Looks up the topic of the next batch, unless batches of another topic are still in flight.
+    void resolve_topic(Instant now) {
+        if (unsubmitted_.front().topic != topic_.name()) {
+            if (!in_flight_.empty()) return;
+            topic_.select(unsubmitted_.front().topic);
+            count_before_topic_ = record_count_;
+        }
+        error_ = topic_.resolve(now, expected_position_ <= Position{1});
+    }
+
     void submit_batches() {
         if (!series_ && !unsubmitted_.empty() && (!is_body_complete_ || unsubmitted_.size() > 1))
             series_ = std::make_shared<client::BatchSeries>();
         while (!unsubmitted_.empty() && in_flight_.size() < kRequestBatchesMax) {
             // The other batches wait for the condition, because they go through a different session.
             if (is_conditional_ && record_count_ == 0 && !in_flight_.empty()) return;
-            client::EncodedBatch batch = std::move(unsubmitted_.front());
+            if (unsubmitted_.front().topic != topic_.name()) return;
+            client::EncodedBatch batch = std::move(unsubmitted_.front().batch);
             unsubmitted_.pop_front();
             batch.series = series_;
             batch.topic_id = topic_.id();
@@ -365,10 +395,25 @@ private:
         else if (record->data.size() > record_bytes_max_)
             error_ = record_too_large_error(record->data.size());
         else
-            add_record(as_bytes(record->data), record->metadata);
+            route_line(record->topic);
+        if (!error_) add_record(as_bytes(record->data), record->metadata);
         if (!error_) return;
         error_->error.message = fmt::format("line {}: {}", line_count_, error_->error.message);
         error_->number_fields.emplace_back("record", line_count_);
+    }
+
+    /// Makes the current batch one for the topic of a line that names the topic `named`, or sets `error_`.
+    void route_line(const std::string& named) {
+        const Result<std::string> topic = router_.route(named);
+        if (!topic) {
+            error_ = to_http_error(topic.error());
+        } else if (!has_permission(principal_->permissions, Permission::append, *topic)) {
+            error_ = to_http_error(
+                permission_error(*principal_, Permission::append, "use a credential with this permission", *topic));
+        } else if (*topic != builder_topic_) {
+            seal_batch();
+            builder_topic_ = *topic;
+        }
     }
 
     /// Adds a record with its metadata `item` to the current batch, or to a new one if that is full.
@@ -398,10 +443,10 @@ private:
 
     void seal_batch() {
         if (builder_.empty() || error_) return;
-        unsubmitted_.push_back(builder_.build());
+        unsubmitted_.push_back({builder_topic_, builder_.build()});
         if (!std::exchange(has_sealed_, true)) {
-            unsubmitted_.back().expected_lsn = expected_lsn_;
-            unsubmitted_.back().expected_position = expected_position_;
+            unsubmitted_.back().batch.expected_lsn = expected_lsn_;
+            unsubmitted_.back().batch.expected_position = expected_position_;
         }
         builder_ = {};
         if (!body_bytes_ || is_body_complete_) builder_.payload.shrink_to_fit();  // no more data may arrive for long
@@ -428,7 +473,7 @@ private:
             .add("count", record_count_)
             .add("term", view::null_if_empty(raw(term_)))
             .add("timestamp_ms", view::null_if_empty(timestamp_ms_));
-        if (!topic_.name().empty())
+        if (!topic_.name().empty() && count_before_topic_ == 0)
             json.add("topic", topic_.name())
                 .add("topic_id", view::null_if_empty(topic_.id()))
                 .add("first_position", view::null_if_empty(first_position_))
@@ -468,7 +513,7 @@ private:
         if (record_count_ > 0) {
             http_error.error.message += fmt::format("; the first {} records were committed", record_count_);
             if (last_lsn_ != Lsn{}) http_error.number_fields.emplace_back("last_lsn", raw(last_lsn_));
-            if (last_position_ != Position{})
+            if (last_position_ != Position{} && count_before_topic_ == 0)
                 http_error.number_fields.emplace_back("last_position", raw(last_position_));
         }
         if (record_count_ > 0 && receipt_.unknown.empty()) {
@@ -483,6 +528,7 @@ private:
     }
 
     const std::string caller_;
+    const std::shared_ptr<const Principal> principal_;
     const Framing framing_;
     const bool is_single_record_;  // the body is one record
     const bool is_json_, is_tombstone_;
@@ -493,15 +539,17 @@ private:
     const Position expected_position_;  // of the first record in its topic; 0 for any
     const bool is_conditional_ = expected_lsn_ != Lsn{} || expected_position_ != Position{};
     const std::string key_;
-    const bool is_atomic_;          // the body must not be split into several batches
+    const bool is_atomic_;  // the body must not be split into several batches
+    view::LineRouter router_;
     const Instant start_deadline_;  // for learning the cluster's limits
     Instant progress_at_;           // the start of the request or its latest commit
     uint64_t record_bytes_max_ = 0, batch_bytes_max_ = 0;
     std::optional<view::RecordSplitter> splitter_;
     std::optional<SequencedAppender::BatchId> batch_id_;
     BatchBuilder builder_;
+    std::string builder_topic_ = topic_.name();
     uint64_t line_count_ = 0;  // the JSON lines that have been parsed
-    std::deque<client::EncodedBatch> unsubmitted_;
+    std::deque<Sealed> unsubmitted_;
     std::deque<Submitted> in_flight_;
     std::shared_ptr<client::BatchSeries> series_;  // null if the request is a single batch
     std::optional<Failure> failure_;
@@ -513,7 +561,8 @@ private:
     Lsn first_lsn_{}, last_lsn_{};
     Position first_position_{}, last_position_{};
     uint64_t record_count_ = 0, batch_count_ = 0, timestamp_ms_ = 0;
-    uint32_t lsn_ranges_ = 0;  // the number of contiguous LSN ranges
+    uint64_t count_before_topic_ = 0;  // the records that were committed before `topic_` was selected
+    uint32_t lsn_ranges_ = 0;          // the number of contiguous LSN ranges
     Term term_{};
     bool is_duplicate_ = false;
 };

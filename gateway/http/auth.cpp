@@ -92,7 +92,9 @@ Result<void> check_caller(const ParsedRequest& parsed, const Principal& caller, 
     };
     if (!caller.permissions.is_limited()) return check(needed, {});
     switch (parsed.route->operation) {
+        // The handler checks the topic of each line.
         case Operation::append:
+            return parsed.has_topics_in_body() ? check(needed, Subject::some()) : check(needed, topic);
         case Operation::read_records:
         case Operation::get_record:
         case Operation::trim: return check(needed, topic);

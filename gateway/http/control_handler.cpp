@@ -31,7 +31,9 @@ view::Json to_json(const pb::CursorInfo& cursor) {
     else
         json.add("lsn", cursor.lsn());
     if (cursor.topic() == 0 && !cursor.topic_name().empty())
-        json.add("topic", cursor.topic_name()).add("accepted_loss", cursor.accepted_loss());
+        json.add("topic", cursor.topic_name())
+            .add("accepted_loss", cursor.accepted_loss())
+            .add("as_of", cursor.as_of());
     return json.add("hold", cursor.hold())
         .add("hold_max_bytes", view::null_if_empty(cursor.hold_bytes_max()))
         .add("hold_expired", cursor.hold_expired())
@@ -106,8 +108,8 @@ uint64_t parse_id(const std::string& text) {
     return is_numeric ? std::stoull(text) : 0;
 }
 
-pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scope, Position position,
-                                  Lsn accepted_loss) {
+pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scope, Position position, Lsn accepted_loss,
+                                  Index as_of) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_name(parsed.path_param);
@@ -118,6 +120,7 @@ pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scop
     change.set_topic(raw(scope.id()));
     if (scope.is_pattern()) change.set_pattern(scope.name());
     change.set_accepted_loss(std::max(raw(accepted_loss), parsed.number("accepted_loss")));
+    change.set_as_of(std::max(raw(as_of), parsed.number("as_of")));
     change.set_lsn(raw(position));
     change.set_hold(parsed.flag("hold") || parsed.has("hold_max"));
     change.set_hold_bytes_max(conf::parse_bytes(parsed.text("hold_max")).value_or(0));
@@ -240,7 +243,10 @@ public:
             if (!acquire_quota()) return false;
             const std::optional<Result<Position>> position = locate();
             if (!position) return false;
-            if (*position && lookup_) accepted_loss_ = lookup_->accepted_loss();
+            if (*position && lookup_) {
+                accepted_loss_ = lookup_->accepted_loss();
+                as_of_ = lookup_->as_of();
+            }
             lookup_.reset();
             if (!*position && position->error().reason == Reason::no_topic) return handle_deleted_topic(now);
             if (!*position) return respond_error(position->error());
@@ -343,7 +349,7 @@ private:
             default:
                 if (request_.flag("advance") && (request_.flag("hold") || request_.has("hold_max")))
                     return bad_request("`advance` leaves the hold unchanged, so it cannot be combined with a hold");
-                return start_change(cursor_change_request(request_, topic_.scope(), position_, accepted_loss_));
+                return start_change(cursor_change_request(request_, topic_.scope(), position_, accepted_loss_, as_of_));
         }
         return std::nullopt;
     }
@@ -533,6 +539,10 @@ private:
                                  "a cursor with a hold can be advanced only by an admin or by a client whose "
                                  "name matches the cursor name");
         if (cause.reason == Reason::beyond_end) return respond_error(cursor_range_error(cause, {}));
+        if (cause.reason == Reason::trimmed && topic_.scope().is_pattern())
+            return respond_error({410, error(cause.code, cause.reason, cause.message,
+                                             "read with the cursor's `as_of`, and pass `as_of` when advancing; or "
+                                             "accept the loss by omitting `advance`")});
         if (cause.reason == Reason::trimmed && request_.route->operation == Operation::set_cursor) {
             out_of_range_ = cause;
             send(retention_request());  // The response contains the first LSN.
@@ -701,6 +711,7 @@ private:
     std::optional<LocationLookup> lookup_;  // for position_
     Position position_{};                   // the result of locate()
     Lsn accepted_loss_{};                   // for a pattern, the losses that precede position_
+    Index as_of_{};                         // for a pattern, of the read that has found position_
     std::optional<view::GroupListing> groups_;
     bool has_tried_name_ = false;
     bool is_detached_ = false;

@@ -52,10 +52,10 @@ HttpError unsupported_header_error(const std::string& name, const std::string& v
 }  // namespace
 
 std::optional<HttpError> check_headers(const io::HttpRequest& request, const ParsedRequest& parsed) {
-    if (parsed.route->method == "GET") return std::nullopt;
     const bool accepts_body = has_body(*parsed.route);
     if (!accepts_body && request.body_bytes.value_or(1) != 0)
         return bad_request("this request does not accept a body", "pass the parameters in the URL");
+    if (parsed.route->method == "GET") return std::nullopt;  // HTTP lets a server disregard Range and validators.
     for (const auto& [name, value] : request.headers) {
         for (const UnsupportedHeader& header : kUnsupportedHeaders)
             if (name == header.name && !value.empty() && to_lower(value) != header.harmless_value)

@@ -44,8 +44,9 @@ public:
         }
         return locator_->poll();
     }
-    /// For a pattern, returns the loss that a reader at the position accepts. Requires that poll() has succeeded.
+    /// For a pattern, these return the losses that a reader at the position accepts. Require that poll() has succeeded.
     Lsn accepted_loss() const { return locator_->accepted_loss(); }
+    Index as_of() const { return locator_->as_of(); }
 
 private:
     using Extent = client::Locator::Extent;

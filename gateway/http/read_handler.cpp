@@ -185,8 +185,11 @@ private:
 
     /// Adopts the losses that a pattern's `tail` has accepted, and sends the headers if its search takes long.
     void track_pattern(const client::TailStream& tail, bool is_empty, Instant now) {
-        if (std::exchange(query_.tail.accepted_loss, tail.accepted_loss()) != tail.accepted_loss())
+        if (query_.tail.accepted_loss != tail.accepted_loss() || query_.tail.as_of != tail.as_of()) {
+            query_.tail.accepted_loss = tail.accepted_loss();
+            query_.tail.as_of = tail.as_of();
             query_.set_source(cluster_, topic_.scope());
+        }
         // The headers wait as long as possible, because the search may still end with an error. An event stream starts
         // earlier, because its client resumes where the search has stopped.
         const bool is_searching = is_empty && !tail.has_ended() && tail.last_position() != Position{};
@@ -219,6 +222,7 @@ private:
             // Following makes a member that lags behind the previous member wait instead of ending early.
             options = {.from = next_, .follow = true, .scope = scope()};
             options.accepted_loss = query_.tail.accepted_loss;
+            options.as_of = query_.tail.as_of;
             if (has_gaps_ && last_ != kNoLast) options.to = last_;
             if (!has_gaps_ && query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
         }
@@ -438,8 +442,10 @@ private:
             response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(raw(topic_.id())));
         const Position first = tail_ ? context_.session.tail(*tail_).trimmed_before() : Position{};
         if (first != Position{}) response_head.headers.emplace_back("Raftd-Trimmed-Before", std::to_string(raw(first)));
-        if (scope().is_pattern())
+        if (scope().is_pattern()) {
             response_head.headers.emplace_back("Raftd-Accepted-Loss", std::to_string(raw(query_.tail.accepted_loss)));
+            response_head.headers.emplace_back("Raftd-As-Of", std::to_string(raw(query_.tail.as_of)));
+        }
         // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
         // If there are gaps, the count is known only if it is 0.
         has_sent_count_ = !query_.tail.follow && (!has_gaps_ || query_.count == 0);

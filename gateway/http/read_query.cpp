@@ -43,10 +43,17 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     if (is_event_stream && !format.empty() && format != "jsonl")
         parse_error = bad_request(fmt::format("cannot use format={} with an event stream", format),
                                   "remove `format` or the Accept header");
+    for (const char* name : {"data", "bytes"})
+        if (parsed.has(name) && record_format.kind == FormatKind::framed)
+            parse_error = bad_request(fmt::format("`{}` applies only to format=jsonl", name));
+    if (!is_event_stream && !request.header("last-event-id").empty())
+        parse_error = bad_request("Last-Event-ID applies only to an event stream",
+                                  "send `Accept: text/event-stream`, or pass the start as `from`");
     record_format.framing = view::find_framing(format).value_or(Framing::lines);
     record_format.encoding = view::find_encoding(parsed.text("data")).value_or(DataEncoding::automatic);
     tail.scope = parsed.scope();
     tail.accepted_loss = Lsn{parsed.number("accepted_loss")};
+    tail.as_of = Index{parsed.number("as_of")};
     tail.follow = is_event_stream || parsed.flag("follow");
     tail.linearizable = !parsed.flag("stale") && !tail.follow;
     if (parsed.has("max_lag")) {
@@ -114,7 +121,7 @@ void ReadQuery::set_source(const std::string& cluster, const Scope& scope) {
     record_format.scope = tail.scope = scope;
     if (record_format.kind != FormatKind::event_stream) return;
     record_format.id_prefix = scope.is_topic() ? fmt::format("{}.{}-", cluster, scope.id()) : cluster + "-";
-    if (scope.is_pattern()) record_format.id_prefix = fmt::format("{}.{}p-", cluster, tail.accepted_loss);
+    if (scope.is_pattern()) record_format.id_prefix = fmt::format("{}.{}p{}-", cluster, tail.accepted_loss, tail.as_of);
 }
 
 bool ReadQuery::resume(const std::string& id, const std::string& cluster) {
@@ -143,13 +150,18 @@ bool ReadQuery::resume(const std::string& id, const std::string& cluster) {
     return true;
 }
 
-/// `text` is the part of an event ID between the cluster and the position: ".TOPIC-", ".LOSSp-" or "-".
+/// `text` is the part of an event ID between the cluster and the position: ".TOPIC-", ".LOSSpINDEX-" or "-".
 bool ReadQuery::resume_topic(std::string_view text) {
     uint64_t number = 0;
     if (text.starts_with('.') && !consume_number(text = text.substr(1), number)) text = {};
-    if (tail.scope.is_pattern() && text == "p-") {
-        tail.accepted_loss = std::max(tail.accepted_loss, Lsn{number});
-        return true;
+    if (tail.scope.is_pattern() && text.starts_with('p')) {
+        text.remove_prefix(1);
+        uint64_t as_of = 0;
+        if (consume_number(text, as_of) && text == "-") {
+            tail.accepted_loss = std::max(tail.accepted_loss, Lsn{number});
+            tail.as_of = Index{as_of};
+            return true;
+        }
     }
     const Scope sent(TopicId{number});
     const bool has_other_id = tail.scope.id() != kNoTopic && tail.scope.id() != sent.id();

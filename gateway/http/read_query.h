@@ -17,11 +17,11 @@ struct ReadQuery {
     ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request, int64_t now_ms);
 
     /// Replaces the start and the bounds with those in `id`, the value of a Last-Event-ID header. Also sets
-    /// the ID of tail.scope or tail.accepted_loss if `id` contains one. Returns false and sets `parse_error` if the ID
+    /// the ID of tail.scope or a pattern's losses if `id` contains them. Returns false and sets `parse_error` if the ID
     /// is malformed or does not belong to `cluster`, which is a short cluster ID.
     bool resume(const std::string& id, const std::string& cluster);
     /// Selects the scope, with its ID if it is a topic. An event ID then starts with "CLUSTER.TOPIC-" or "CLUSTER-",
-    /// or with "CLUSTER.LOSSp-" for a pattern, where LOSS is tail.accepted_loss.
+    /// or with "CLUSTER.LOSSpINDEX-" for a pattern, where LOSS is tail.accepted_loss and INDEX is tail.as_of.
     void set_source(const std::string& cluster, const Scope& scope);
     /// Returns the part of an event ID after the position: "-COUNT-TIME" if a count or a time bounds the
     /// stream, and an empty string otherwise. A bound that does not apply is left empty. `count_left` is the

@@ -99,7 +99,7 @@ HttpError quota_error(std::string message, const std::string& settings);
 /// Returns the error for a cursor that the leader refused to set because its position is outside its scope: 410 if the
 /// position was trimmed, and 416 if it is beyond the end. `first` is the start of the log, if that is known.
 HttpError cursor_range_error(Error cause, std::optional<Position> first);
-/// Returns an error if a request other than GET has a header or a body that the gateway would otherwise
+/// Returns an error if a request has a body, or a request other than GET has a header, that the gateway would otherwise
 /// silently ignore, such as Idempotency-Key. Returns std::nullopt if the request is acceptable.
 std::optional<HttpError> check_headers(const io::HttpRequest& request, const ParsedRequest& parsed);
 

@@ -1,5 +1,6 @@
 #include "gateway/http/topic_selector.h"
 
+#include "base/check.h"
 #include "base/format.h"
 #include "gateway/http/request_handler.h"
 
@@ -26,9 +27,12 @@ TopicSelector::TopicSelector(client::TopicResolver& resolver, const ParsedReques
       may_use_cache_(parsed.route->operation != Operation::delete_topic && parsed.route->operation != Operation::trim) {
 }
 
-void TopicSelector::trust_required_id() {
-    trusts_required_id_ = true;
-    if (!limited_caller_) id_ = required_id_;
+void TopicSelector::select(std::string name) {
+    CHECK(required_id_ == kNoTopic && !lookup_);
+    name_ = std::move(name);
+    id_ = kNoTopic;
+    is_unconfirmed_ = false;
+    may_use_cache_ = true;
 }
 
 std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {

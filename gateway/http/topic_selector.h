@@ -1,8 +1,9 @@
 // Converts the topic that a request names to the ID with which the cluster is addressed.
 //
-// IDs come from the session's cache, so a request may start with the ID of a deleted topic. A failure that such an ID
-// could have caused is never reported: the handler calls invalidate(), looks the name up and repeats the request. The
-// response therefore does not depend on which gateway the caller has chosen. Single-threaded.
+// IDs come from the session's cache, so a request may start with the ID of a deleted topic. A result is reported only
+// if a member has checked that the ID exists, or if the ID cannot have caused the result. Otherwise, be it a failure or
+// a success, the handler calls invalidate(), looks the name up and repeats the request. The response therefore does not
+// depend on which gateway the caller has chosen. Single-threaded.
 #pragma once
 
 #include "client/topic_resolver.h"
@@ -27,9 +28,11 @@ public:
     /// acceptable.
     TopicId required_id() const { return required_id_; }
     void require_id(TopicId topic) { required_id_ = topic; }
-    /// Uses required_id(), if there is one, even if it does not belong to the name. For a limited caller, resolve()
-    /// still makes the comparison, and reports a mismatch through is_unauthorized().
-    void trust_required_id();
+    /// Makes resolve() select required_id() even if it does not belong to the name, and report that mismatch through
+    /// is_unauthorized().
+    void trust_required_id() { trusts_required_id_ = true; }
+    /// Replaces the topic of a request that requires no ID. The caller must have authorized `name`.
+    void select(std::string name);
     /// Returns true if id() is not that of the authorized name. The request must then have no effect, and its response
     /// must not depend on the topic with that ID.
     bool is_unauthorized() const { return is_unauthorized_; }
@@ -49,7 +52,7 @@ public:
 
 private:
     client::TopicResolver& resolver_;
-    const std::string name_;
+    std::string name_;
     const Duration timeout_;
     const bool is_append_, can_read_;
     const std::shared_ptr<const Principal> limited_caller_;  // null unless its grants must apply to the lookup

@@ -49,8 +49,8 @@ endfunction()
 
 raftd_e2e_programs(cli append_tail arguments completion config confirm debug draft follow help init output run running
     start status stop_restart timeline transcript why)
-raftd_e2e_programs(records checkpoint consumer data exactly_once keys kv lag locations partitions patterns
-    retention tail time topic_retention topics)
+raftd_e2e_programs(records checkpoint consumer data exactly_once ignored_input keys kv lag locations partitions
+    patterns retention tail time topic_retention topics)
 raftd_e2e_programs(membership apply churn feature member member_change member_layout member_limits
     member_mistakes readdress recover)
 raftd_e2e_programs(storage backup catch_up directories disk_format erasure fsck kept_files moved_directories

@@ -39,6 +39,8 @@ class Append:
             records = (NewRecord(to_bytes(records[0]) if records else b"", key, headers, is_tombstone),)
         if not records:
             raise ValueError("cannot append an empty batch: pass at least one record")
+        if topic is None and any(isinstance(item, Record) and item.topic for item in records):
+            raise ValueError("a Record belongs to a topic, but the append has none; pass topic=, or pass a NewRecord")
         self.options = condition_query(topic, expect_lsn, expect_position)
         if expect_lsn == 0:
             raise ValueError("expect_lsn is 0, but LSNs start at 1: pass 1 to append only to an empty log, "

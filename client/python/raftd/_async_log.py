@@ -46,7 +46,7 @@ def _combined(method: Callable[Concatenate[Log, _P], _T]
 
     @functools.wraps(method)
     async def run(self, *arguments, **options):
-        if self._starts or self._log._needs_lookup(options.get("topic")):  # Another request has to finish first.
+        if self._starts:  # Another request has to finish first.
             return await run_separately(self, *arguments, **options)
         producer, append = self._log._get_own_producer(), Append(*arguments, **options)
         append.waiter = asyncio.get_running_loop().create_future()

@@ -2,6 +2,7 @@
 behavior, which client/consumer.cpp shares."""
 
 import contextlib
+import dataclasses
 import inspect
 import math
 import time
@@ -60,7 +61,7 @@ class Consumer:
         last = self._find_last()
         info = self._retry(lambda: self._log.cursor_info(self._name, topic=self._topic))
         if is_pattern(self._topic):
-            self._topic = Pattern(self._topic, info.accepted_loss if info else 0)
+            self._topic = Pattern(self._topic, info.accepted_loss, info.as_of) if info else Pattern(self._topic)
         elif info and is_pattern(info.topic):
             raise Refused("conflict", f"cursor {self._name} belongs to the pattern {info.topic}", "pass it as topic=")
         self._stored = position_of(info, self._topic) if info else 0
@@ -68,6 +69,8 @@ class Consumer:
         while True:
             try:
                 self._retry(self._commit)
+                if is_pattern(self._topic) and not self._topic.as_of:
+                    self._load_as_of()
                 return (yield from self._read_from_next(last))
             except Refused as refusal:
                 if refusal.code != "trimmed":
@@ -76,9 +79,14 @@ class Consumer:
                     refusal.add_note("pass skip_trimmed=True to continue with the remaining records")
                     raise
                 if is_pattern(self._topic):  # Jumping ahead would skip the records of other topics.
-                    self._topic = Pattern(self._topic.name, refusal.details["accepted_loss"])
+                    self._topic = dataclasses.replace(self._topic, accepted_loss=refusal.details["accepted_loss"])
                 else:
                     self._next = self._find_first()
+
+    def _load_as_of(self):
+        """Reads the cursor that was just created, because a deletion may already have overtaken it."""
+        if info := self._retry(lambda: self._log.cursor_info(self._name, topic=self._topic.name)):
+            self._topic = dataclasses.replace(self._topic, as_of=info.as_of)
 
     def _find_new_start(self):
         """Returns where the consumer starts if its cursor does not exist."""

@@ -90,15 +90,20 @@ class Log(RetentionMethods):
             raise ValueError("expected the URL of a gateway, like http://127.0.0.1:7301")
         for url in urls:
             check_text("a URL", url)
-        if producer is not None:
-            check_text("producer", producer)
+        for name, value in (("producer", producer), ("token", token), ("cluster", cluster)):
+            if value is not None:
+                check_text(name, value)
         check_seconds("timeout", timeout)
         if isinstance(certificate, str | os.PathLike):
             raise TypeError('certificate must be a pair of paths, like ("app-tls/client.pem", "app-tls/client.key")')
+        if (ca is not None or certificate is not None) and any(not url.startswith("https:") for url in urls):
+            raise ValueError("ca and certificate apply only to encrypted connections; use https://")
         headers = dict(headers or {})
         if token:
             if any(not url.startswith("https:") for url in urls):
                 raise ValueError("refusing to send a token unencrypted; use https://")
+            if any(name.lower() == "authorization" for name in headers):
+                raise ValueError("a token cannot be combined with an Authorization header")
             headers["Authorization"] = f"Bearer {token.strip()}"  # A token from a file ends with a newline.
         self._targets = [parse_url(url, headers) for url in urls]
         self._tls = TlsContext(ca, certificate)
@@ -175,7 +180,7 @@ class Log(RetentionMethods):
 
         Args:
             *records: The records, or a single list or tuple of records. Text is encoded as UTF-8. A NewRecord or a
-                Record also has a key and headers.
+                Record also has a key and headers. A Record that belongs to a topic requires `topic`.
             key, headers: The key and headers of a single record.
             is_tombstone: If True, appends a tombstone for `key`. `records` must be empty.
             expect_lsn: If set, the append succeeds only if the first record gets this LSN.
@@ -191,15 +196,9 @@ class Log(RetentionMethods):
         """
         append = Append(*records, expect_lsn=expect_lsn, topic=topic, expect_position=expect_position, key=key,
                         headers=headers, is_tombstone=is_tombstone)
-        if self._needs_lookup(topic):
-            self._find_last(topic)
         producer, pid = self._get_own_producer(), os.getpid()
         queue = self._queues.get(pid) or self._queues.setdefault(pid, BlockingAppendQueue(producer, self._timeout))
         return queue.run(append)
-
-    def _needs_lookup(self, topic):
-        # The gateway does not compare the ID of a numbered append with the name, and IDs differ between clusters.
-        return isinstance(topic, Topic) and not self._topic_ids.has_seen(topic)
 
     def resolve(self, unknown: Unknown) -> Committed:
         """Returns Committed if the append that raised `unknown` was committed.
@@ -251,8 +250,9 @@ class Log(RetentionMethods):
         if is_pattern(topic):
             raise ValueError(f"resume() does not accept a pattern; {_RESUME_HINT}")
         # The cluster ignores the condition of a repeated batch. The expected position 2 only keeps the gateway from
-        # recreating a deleted topic.
+        # recreating a deleted topic. With a topic's ID, the comparison would succeed even after the topic's deletion.
         options = condition_query(topic, None, None if topic is None else 2)
+        topic_id = options.pop("topic_id", None)
         rest = iter(records)
         producer, state, batches = self._with_producer(take_over)
         count = sum(1 for _ in itertools.islice(rest, state["records"] - sum(batch["count"] for batch in batches)))
@@ -264,6 +264,8 @@ class Log(RetentionMethods):
             # Sending a committed sequence number again only compares the bytes.
             status, document, _ = producer.send(state, batch["sequence"], encode_records(part), options,
                                                 time.monotonic() + self._timeout)
+            if status == 200 and topic_id not in (None, document.get("topic_id")):
+                raise Refused("no_topic", f"topic {options['topic']} was deleted and its name was reused")
             if status == 200:
                 continue
             if document["error"]["code"] not in ("sequence_reused", "too_large"):
@@ -338,13 +340,13 @@ class Log(RetentionMethods):
                 exception is also a Refused with the code `unavailable`.
             ValueError: close() interrupted a tail with `follow=False`.
         """
+        if start is not ... and last is not None:
+            raise ValueError("start and last cannot be combined; pass only one of them")
         if start is ...:
             start = 1 if topic is not None and last is None else "first"
         check_location("start", start)
         if last is not None:
             check_number("last", last, minimum=0)
-            if start != "first":
-                raise ValueError("start and last cannot be combined; pass only one of them")
             if is_pattern(topic):
                 raise ValueError("last cannot be used with a pattern; start at a time instead")
         if to is not None:
@@ -430,7 +432,7 @@ class Log(RetentionMethods):
             warnings.warn(f"some records of the topics that match {pattern} were trimmed", RuntimeWarning)
         unreached = None if start.startswith("@") else newest + 1
         number = json.loads(found["data"])["lsn"] if found["data"] else unreached
-        return Pattern(pattern, int(headers["Raftd-Accepted-Loss"])), number, newest
+        return Pattern(pattern, int(headers["Raftd-Accepted-Loss"]), int(headers["Raftd-As-Of"])), number, newest
 
     def _wait_for_topic(self, name, end=math.inf):
         """Returns the Topic `name` as soon as it exists. Raises TimeoutError at the time `end`."""
@@ -573,6 +575,8 @@ class Log(RetentionMethods):
     def delete_topic(self, topic: str | Topic) -> None:
         """Deletes a topic and its cursors, and ends its readers. The records stay in the log until they are trimmed.
 
+        The tails and consumers of patterns that have not read all of the records fail with the code `trimmed`.
+
         Raises:
             Refused: The topic was not deleted. The code is `no_topic` if the topic does not exist.
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
@@ -668,7 +672,7 @@ class Log(RetentionMethods):
                 return None
             raise
         return Cursor(name, *map(found.get, ("lsn", "hold", "lag_records", "lag_seconds", "trimmed", "topic",
-                                             "position", "accepted_loss")))
+                                             "position", "accepted_loss", "as_of")))
 
     def set_cursor(self, name: str, at: int | str | None = None, advance: bool = False, hold: bool = False, *,
                    expect_lsn: int | None = None, topic: str | Topic | None = None,

@@ -11,10 +11,12 @@ _REMEMBERED_MAX = 100_000  # A cluster has at most this many topics at a time.
 
 @dataclasses.dataclass(frozen=True)
 class Pattern:
-    """A pattern whose reader accepts that records before the LSN `accepted_loss` were trimmed."""
+    """A pattern whose reader accepts that records before the LSN `accepted_loss` are lost, and disregards the topics
+    that were deleted up to the entry `as_of`."""
 
     name: str
     accepted_loss: int = 0
+    as_of: int = 0
 
 
 def topic_query(topic):
@@ -22,7 +24,7 @@ def topic_query(topic):
     if topic is None:
         return {}
     if isinstance(topic, Pattern):
-        return {"topic": topic.name, "accepted_loss": topic.accepted_loss}
+        return {"topic": topic.name, "accepted_loss": topic.accepted_loss, "as_of": topic.as_of}
     if isinstance(topic, Topic):
         return {"topic": topic.name, "topic_id": topic.id}
     if not isinstance(topic, str):
@@ -81,9 +83,6 @@ class TopicIds:
         self._ids[name] = topic_id
         if len(self._ids) > _REMEMBERED_MAX:
             self._ids.popitem(last=False)
-
-    def has_seen(self, topic):
-        return self._ids.get(topic.name) == topic.id
 
     def parse(self, document):
         """Returns the Topic that a response describes, and remembers its ID."""

@@ -179,10 +179,11 @@ class Cursor:
         has_hold: Whether the cursor keeps its unprocessed records from being trimmed.
         lag_records: The number of records at or after the cursor, or None if the gateway is too old to report it.
         lag_seconds: The age of the oldest unprocessed record, 0 if there is none, or None if the age is unknown.
-        is_trimmed: Whether the next record was trimmed, or None if the gateway is too old to report it.
+        is_trimmed: Whether unread records were trimmed or deleted, or None if the gateway is too old to report it.
         topic: The name of the cursor's topic, or its pattern, or None if the cursor belongs to the entire log.
         position: The position of the next record to process, or None unless the cursor belongs to a topic.
         accepted_loss: For the cursor of a pattern, the LSN before which its consumer accepts trimmed records.
+        as_of: For the cursor of a pattern, the value with which a read detects deletions that have overtaken it.
     """
 
     name: str
@@ -194,6 +195,7 @@ class Cursor:
     topic: str | None = None
     position: int | None = None
     accepted_loss: int | None = None
+    as_of: int | None = dataclasses.field(default=None, compare=False)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -358,6 +358,40 @@ class Topics(OneMember):
             threading.Thread(target=interrupt_read).start()
             self.assertRaisesRegex(TimeoutError, "from the handler", next, records)
 
+    def test_resume_does_not_trust_a_cached_topic(self):
+        """The deletion bypasses the gateway, which therefore still has the old ID."""
+        records, topic = ["a", "b", "c"], self.log().create_topic("import")
+        self.log(producer="importer").append(records, topic="import")
+        self.assertEqual(list(self.log(producer="importer").resume(records, topic=topic)), [])
+        self.cluster.run("topic", "delete", "import", "--yes")
+        self.cluster.run("topic", "create", "import")
+        for argument in ("import", topic):
+            self.assert_refused("different_input", self.log(producer="importer").resume, records, topic=argument)
+
+    def test_deletion_fails_a_consumer_of_a_pattern_that_has_not_read_the_topic(self):
+        log, seen = self.log(), []
+        consume = functools.partial(log.consume, "shipping", follow=False, topic="ship/*")
+        log.append("read", topic="ship/1")
+        consume(lambda record: log.delete_topic(record.topic))  # The cursor is behind, but the consumer is not.
+        log.append("lost", topic="ship/2")
+        end = log.append("kept", topic="ship/3").last_lsn + 1
+        log.delete_topic("ship/2")
+        self.assertTrue(log.cursor_info("shipping", topic="ship/*").is_trimmed)
+        self.assert_refused("trimmed", consume, seen.append)
+        self.assert_refused("trimmed", log.set_cursor, "shipping", end, advance=True, topic="ship/*")
+        consume(seen.append, skip_trimmed=True)
+        self.assertEqual([record.data for record in seen], [b"kept"])
+        self.assertFalse(log.cursor_info("shipping", topic="ship/*").is_trimmed)
+
+    def test_arguments_that_would_have_no_effect_are_refused(self):
+        log = self.log()
+        log.append("a", topic="origin")
+        for call in (lambda: log.append(log.get(1, topic="origin")), lambda: log.tail("first", last=1),
+                     lambda: raftd.Log(self.url, ca="ca.pem"), lambda: raftd.Log(self.url, token=""),
+                     lambda: raftd.Log(self.url, cluster=""),
+                     lambda: raftd.Log("https://127.0.0.1:1", token="t", headers={"authorization": "Basic x"})):
+            self.assertRaises(ValueError, call)
+
     def test_async_log(self):
         async def run():
             async with raftd.AsyncLog(self.url) as log:

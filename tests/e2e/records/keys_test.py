@@ -53,7 +53,7 @@ class Keys(unittest.TestCase):
         headers = '[{"name":"h","value":"1=2"},{"name":"none","value":null}]'
         self.assertEqual(self.run_("get", 1, "--with-headers").stdout, headers + "\tone")
         self.assertIn("tombstone", self.run_("get", 4).stderr)
-        self.append("--format", "jsonl", topic="copy", stdin=self.tail("-o", "jsonl"))
+        self.append("--format", "jsonl", "--ignore-topics", topic="copy", stdin=self.tail("-o", "jsonl"))
         command = 'echo "${RAFTD_KEY-unset},$RAFTD_KEY_BASE64,$RAFTD_TOMBSTONE,$RAFTD_HEADERS,$(cat)"'
         self.assertEqual(self.tail("--cursor", "c", "--exec", command, topic="copy").splitlines(),
                          [f"a\tb,YQli,,{headers},one", "c,Yw==,,,x::y", ",,,,", "c,Yw==,1,,", "unset,,,,plain",

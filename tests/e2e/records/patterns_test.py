@@ -4,7 +4,7 @@ import json
 import unittest
 
 from tests.e2e.records.topics_test import append, background, objects, run_hint, tail
-from tests.harness.cluster import TIMEOUT, Cluster, main, until
+from tests.harness.cluster import TIMEOUT, Cluster, long_tier, main, until
 
 ORDERS = ("--topic", "order/*")
 ECHO = ("--exec", "cat; echo")
@@ -81,6 +81,65 @@ class Patterns(unittest.TestCase):
             cluster.run("cursor", "delete", "c", *ORDERS)
             self.assertEqual([(c["name"], c["topic"], c["lsn"]) for c in objects(cluster, "cursor", "list", *ORDERS)],
                              [("d", "order/*", 2)])
+
+    def test_deletion_fails_only_the_cursors_that_it_overtakes(self):
+        with Cluster(1, gateways=0) as cluster:
+            add_orders(cluster)
+            for name, lsn in (("behind", 3), ("reset", 3), ("ahead", 5)):
+                cluster.run("cursor", "set", name, lsn, *ORDERS)
+            cluster.run("cursor", "set", "unrelated", 1, "--topic", "other*")
+            cluster.run("cursor", "set", "own", 1, "--topic", "order/2")
+            preview = json.loads(cluster.run("topic", "delete", "order/2", "--dry-run", "-o", "json").stdout)
+            self.assertIn("behind (LSN 3 of order/*)", self.fails(cluster, 2, "topic", "delete", "order/2").stderr)
+            self.assertEqual([c["name"] for c in preview["overtaken_cursors"]], ["behind", "reset", "own"])
+            cluster.run("topic", "delete", "order/2", "--yes")
+            append(cluster, "order/2", 7)
+            cluster.run("cursor", "set", "later", 1, *ORDERS)
+            cluster.run("snapshot", "save", cluster.work / "backup.tar")
+            cluster.run("snapshot", "verify", cluster.work / "backup.tar")
+            cluster.run("restart")
+            self.assertEqual([c["name"] for c in objects(cluster, "cursor", "list") if c["trimmed"]],
+                             ["behind", "reset"])
+            cluster.run("cursor", "set", "behind", 4, *ORDERS)  # Skipping one record accepts no other loss.
+            for flags in ((), ("-f",), ECHO, ("-f", *ECHO)):
+                failed = self.fails(cluster, 6, "tail", *ORDERS, "--cursor", "behind", *flags)
+                self.assertIn("--skip-trimmed", failed.stderr)
+            cluster.run("cursor", "set", "reset", "first", *ORDERS)
+            for name, flags, expected in (("behind", ["--skip-trimmed"], "67"), ("behind", [], ""), ("ahead", [], "67"),
+                                          ("reset", [], "1267"), ("later", [], "1267"), ("new", [], "1267")):
+                self.assertEqual(tail(cluster, "order/*", "--cursor", name, *ECHO, *flags), list(expected), name)
+            self.assertEqual([c for c in objects(cluster, "cursor", "list") if c["trimmed"]], [])
+
+    @long_tier
+    def test_cursor_remembers_more_deletions_than_the_cluster(self):
+        with Cluster(1, gateways=0) as cluster:
+            add_orders(cluster)
+            for name, lsn in (("behind", 3), ("ahead", 5)):
+                cluster.run("cursor", "set", name, lsn, *ORDERS)
+            cluster.run("topic", "delete", "order/2", "--yes")
+            for group in "abc":
+                names = [f"{group}/{number}" for number in range(700)]
+                cluster.run("topic", "create", *names)
+                cluster.run("append", "--format", "jsonl",
+                            stdin="".join(json.dumps({"topic": name, "data": ""}) + "\n" for name in names))
+                cluster.run("topic", "delete", *names, "--yes")
+            self.fails(cluster, 6, "tail", *ORDERS, "--cursor", "behind")
+            self.assertEqual(tail(cluster, "order/*", "--cursor", "ahead"), ["6"])
+
+    @long_tier
+    def test_deletion_fails_a_follower_that_is_behind(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "order/1", "first")
+            with background(cluster, "tail", "-f", *ORDERS) as follower:
+                self.assertEqual(follower.stdout.readline(), "first\n")
+                # The follower blocks on its output, and these records exceed its window.
+                cluster.run("append", "--topic", "order/1", stdin=("x" * 1_000_000 + "\n") * 24)
+                append(cluster, "order/2", "lost")
+                append(cluster, "order/1", "last")
+                cluster.run("topic", "delete", "order/2", "--yes")
+                last = next((line for line in follower.stdout if len(line) < 10), None)
+                self.assertIsNone(last)
+                self.assertEqual(follower.wait(TIMEOUT), 6)
 
     def test_follower_saves_progress_and_survives_its_member(self):
         with Cluster(3, gateways=0) as cluster:

@@ -5,7 +5,10 @@ entire log, a team could not use its own topics, or would get a misleading resul
 
 import json
 import re
+import ssl
 import unittest
+import urllib.error
+import urllib.request
 
 from client.python import raftd
 from tests.harness.authority import Clock
@@ -226,6 +229,27 @@ class Sharing(unittest.TestCase):
         deleted["app.a"].result(TIMEOUT)
         for name in ("secret", "missing"):
             assert_denied(deleted[name].result, TIMEOUT)
+
+    def test_each_json_line_and_each_cursor_in_a_prompt_is_authorized(self):
+        run = self.certificate("mail", grants_of("mail"))
+        token = self.cluster.run("token", "create", "mail", *grants_of("mail")).stdout.strip()
+
+        def post(*topics):
+            body = "".join(json.dumps({"topic": topic, "data": "x"}) + "\n" for topic in topics).encode()
+            request = urllib.request.Request(self.cluster.url().replace("http:", "https:") + "/v1/records?format=jsonl",
+                                             body, {"Authorization": "Bearer " + token})
+            try:
+                return urllib.request.urlopen(request, context=ssl.create_default_context(cafile=self.ca)).status
+            except urllib.error.HTTPError as refusal:
+                return refusal.code
+
+        self.assertEqual([post("mail.a", "mail.b"), post("mail.a", "secret"), post("mail.a", None)], [200, 403, 403])
+        self.assertEqual(run("tail --topic mail.a").stdout, "x\n")
+        self.cluster.run("cursor", "set", "secret", 1, "--topic", "mail.*")
+        run("cursor set mail-c 1 --topic mail.*")
+        preview = json.loads(run("topic delete mail.a --dry-run -o json").stdout)
+        self.assertEqual([cursor["name"] for cursor in preview["overtaken_cursors"]], ["mail-c"])
+        self.cluster.run("cursor", "delete", "secret")
 
 
 if __name__ == "__main__":

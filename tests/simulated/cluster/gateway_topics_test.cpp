@@ -466,7 +466,7 @@ TEST_F(SimGatewayPatterns, AnAcceptedLossCarriesOverButALaterOneFails) {
     EXPECT_EQ(outcome(gate.get("/v1/cursors/c?topic=p*")), "409 conflict");
 
     const FakeResponse& first = gate.wait(stream("topic=o/*&from=first&count=1"));
-    const std::string id = first.header("Raftd-Cluster") + ".5p-2";
+    const std::string id = first.header("Raftd-Cluster") + ".5p" + first.header("Raftd-As-Of") + "-2";
     EXPECT_NE(first.body.find("id: " + id + "-0-\n"), std::string::npos) << first.body;
     EXPECT_EQ(gate.wait(stream("topic=o/*&from=first&to=7", id)).value("data"), "c");
     EXPECT_EQ(gate.wait(stream("from=first", id)).status, 400);
@@ -474,6 +474,26 @@ TEST_F(SimGatewayPatterns, AnAcceptedLossCarriesOverButALaterOneFails) {
     gate.call("POST", "/v1/trim?topic=o/1&before=end");
     run_for(seconds(1));
     EXPECT_EQ(gate.wait(stream("topic=o/*&from=first", id)).value("accepted_loss"), "7");
+}
+
+// The gateway closes the tail of a stalled reader, so the next tail has to know when the read began.
+TEST_F(SimGatewayPatterns, ADeletionFailsOnlyTheReadersThatItOvertakes) {
+    gate.append("topic=o/1", std::string(300'000, 'l'));
+    gate.append("topic=o/3", "d");
+    const FakeResponse &page = read("count=1"), &events = gate.wait(stream("topic=o/*&count=1"));
+    const std::string as_of = "&as_of=" + page.header("Raftd-As-Of");
+    const std::string id = events.header("Raftd-Cluster") + ".0p" + events.header("Raftd-As-Of") + "-2";
+    FakeResponse& stalled = gate.send("GET", "/v1/records?topic=o/*&format=raw");
+    stalled.window = 1000;
+    run_for(seconds(3));
+    other.call("DELETE", "/v1/topics/o/3");
+    run_for(seconds(1));
+    stalled.window = UINT64_MAX;
+    EXPECT_TRUE(gate.wait(stalled).aborted);
+    EXPECT_EQ(gate.wait(stream("topic=o/*", id)).value("accepted_loss"), "10");
+    EXPECT_EQ(outcome(read("from=3" + as_of)), "410 trimmed");
+    for (const std::string& query : {"from=3&accepted_loss=10" + as_of, "from=3&to=7" + as_of, std::string("from=3")})
+        EXPECT_EQ(read(query).status, 200) << query;
 }
 
 // The shared tail of the entire log is open, and has the same format.
@@ -485,7 +505,7 @@ TEST_F(SimGatewayPatterns, FollowersGetOnlyMatchingRecordsAndProgress) {
     other.append("topic=p", "x");
     other.append("topic=o/3", "d");
     other.append("", "x");
-    run_until([&] { return all.body == "xdx" && last_id(events).ends_with("p-10"); }, seconds(5));
+    run_until([&] { return all.body == "xdx" && last_id(events).ends_with("-10"); }, seconds(5));
     EXPECT_EQ(matching.body, "abcd");
     EXPECT_EQ(events.value("lsn"), "9") << events.body;
     EXPECT_NE(events.body.find("event: progress\ndata: {\"schema\":1,\"next_lsn\":11}\nid: "), std::string::npos);
@@ -531,7 +551,8 @@ TEST_F(SimGatewayTopics, RecordsWithMetadataAreReadBackAndCanBeAppendedAgain) {
 )");
     EXPECT_EQ(gate.get("/v1/records/2?topic=t").header("Raftd-Tombstone"), "true");
     const std::string lines = gate.get("/v1/records?topic=t").body;
-    gate.wait(gate.send("POST", "/v1/records?topic=copy&format=jsonl", lines, {{"transfer-encoding", "chunked"}}, 7));
+    gate.wait(gate.send("POST", "/v1/records?topic=copy&format=jsonl&ignore_topics", lines,
+                        {{"transfer-encoding", "chunked"}}, 7));
     EXPECT_EQ(read_fields("copy"), read_fields("t"));
 
     const FakeResponse& producer = gate.call("POST", "/v1/producers");

@@ -90,12 +90,11 @@ one topic, pass its ID as `topic_id`. The ID is in the response to an append and
 read. Once that topic is deleted, an append fails with 404 `no_topic`, and any other request with 409 `no_topic`.
 
 - Event IDs contain the topic's ID, so a stream never resumes in a new topic.
-- All records of one request go to the same topic. If it is deleted during an upload, the status is 422.
+- All records of a request with `topic` go to the same topic. If it is deleted during an upload, the status is 422.
 - Without `topic_id`, `expect_position` refers to whichever topic has the name now. Pass both if the position comes from
   an earlier read.
 - Pass `topic_id` together with `sequence`. A retry then returns the original positions even if the topic was deleted,
-  whereas a retry by name would create a new topic and fail with `sequence_reused`. In such a request the ID alone
-  selects the topic.
+  whereas a retry by name would create a new topic and fail with `sequence_reused`.
 - If the outcome of a deletion without `topic_id` is unknown, the status is 424. Send the request in `resolve`, which
   returns 204, or 409 if the topic is already deleted.
 
@@ -136,10 +135,18 @@ $ curl --data-binary @- 'URL/v1/records?topic=users&format=jsonl' <<END
 END
 ```
 
-Each line has the fields that a read returns, so the output of a read is valid input. The fields that the cluster
-assigns, such as `lsn`, are ignored. Keys and headers count toward the size of a batch, and the headers of one record
-may take 64 KiB. The limit for a line is four thirds of `record_bytes_max` plus 96 KiB, so use `data_base64` for a large
-record whose text needs many escapes.
+Each line has the fields that a read returns, so the output of a read is valid input. Only `lsn`, `position` and
+`timestamp_ms` are ignored, because the cluster assigns them. Keys and headers count toward the size of a batch, and the
+headers of one record may take 64 KiB. The limit for a line is four thirds of `record_bytes_max` plus 96 KiB, so use
+`data_base64` for a large record whose text needs many escapes.
+
+A line with a `topic` is appended to that topic, which is created if necessary. The caller needs the permission for each
+topic. A line whose `topic` is absent or null goes to the request's `topic`, if any.
+
+- A line that contradicts the request's `topic` is refused. To copy records into another topic, add `ignore_topics`.
+- Each change of topic starts a new batch and waits for the previous one, so group the lines by topic. The response to a
+  body with several topics has no positions.
+- Several topics are refused with `atomic`, `sequence` or a condition.
 
 ## Compaction
 
@@ -186,8 +193,15 @@ the read has already sent records, it is aborted, and the read that continues it
 `accepted_loss` with the next page; event IDs already contain it. To skip a loss, repeat the read **from the same LSN**
 with the `accepted_loss` of the error, because other topics may still have records there.
 
-**Cursors.** The cursors of patterns and of the entire log share one set of names. Such a cursor stores `accepted_loss`
-with its LSN, and has no hold. While other records pass, an event stream sends at most one event per second that is
+**Deleted topics.** A matching topic that is deleted before a running read has sent its records is a loss too. To detect
+that between pages, pass `Raftd-As-Of` as `as_of` with the next page; event IDs already contain it. A read without
+`as_of` is a new read, which omits the topics that were deleted earlier.
+
+**Cursors.** The cursors of patterns and of the entire log share one set of names. Read from a cursor with its `lsn`,
+`accepted_loss` and `as_of`, and pass the last two when you advance it. If a deletion has overtaken the cursor, it is
+reported as `trimmed`, and an advance past the lost records without `as_of` fails with 410.
+
+Such a cursor has no hold. While other records pass, an event stream sends at most one event per second that is
 named `progress`. Its data is `{"schema":1,"next_lsn":N}`, and a consumer can advance its cursor to that LSN.
 
 ## Binary records
@@ -244,9 +258,11 @@ refer to other records and topics.
 
 A body sent with `format` is committed atomically if you pass `atomic` or `sequence`. It must then fit in one batch of
 `batch_bytes_max` bytes (4 MiB by default), in which **each record takes its length plus 4 bytes**. Without these
-parameters, a body that is larger or has no `Content-Length` is split into batches. The response then includes
-`batches`, as well as `interleaved` if other records were committed between the batches. If the gateway or cluster is
-busy, the upload slows down, but it fails only after five minutes without progress.
+parameters, a body is split into batches if it takes **more than 1 MiB** by that measure, or more than a lower
+`batch_bytes_max`. A body that has no `Content-Length` or names several topics is split at any size. Each batch is
+committed while the rest of the body arrives, so a broken upload can leave the first batches in the log. The response
+includes `batches`, as well as `interleaved` if other records were committed between the batches. If the gateway or
+cluster is busy, the upload slows down, but it fails only after five minutes without progress.
 
 The committed records are always a prefix of the body. If an append without a `sequence` fails, the status tells you how
 many records were committed:

@@ -127,12 +127,31 @@ TEST(RecordJson, ParsesWhatReadsPrint) {
 }
 
 TEST(RecordJson, RejectsInputThatWouldLoseInformation) {
-    for (const char* json :
-         {"", "[]", "1", R"({"data":"a"} {})", R"({"key":"k"})", R"({"data":null})", R"({"data":1})", R"({"data":{}})",
-          R"({"data":"a","data_base64":"YQ=="})", R"({"data_base64":"YQ"})", R"({"data_base64":"Y=Q="})",
-          R"({"data":"a","tombstone":true})", R"({"data":"a","size":9})", R"({"data":"a","key":"k","key_size":9})",
-          R"({"data":"","headers_omitted":true})", R"({"data":"","kye":"k"})",
-          R"({"data":"","headers":[{"value":"v"}]})", R"({"data":"","headers":["a"]})"})
+    for (const char* json : {"",
+                             "[]",
+                             "1",
+                             R"({"data":"a"} {})",
+                             R"({"key":"k"})",
+                             R"({"data":null})",
+                             R"({"data":1})",
+                             R"({"data":{}})",
+                             R"({"data":"a","data_base64":"YQ=="})",
+                             R"({"data_base64":"YQ"})",
+                             R"({"data_base64":"Y=Q="})",
+                             R"({"data":"a","tombstone":true})",
+                             R"({"data":"a","size":9})",
+                             R"({"data":"a","key":"k","key_size":9})",
+                             R"({"data":"","headers_omitted":true})",
+                             R"({"data":"","kye":"k"})",
+                             R"({"data":"","headers":[{"value":"v"}]})",
+                             R"({"data":"","headers":["a"]})",
+                             R"({"data":"","topic":1})",
+                             R"({"data":"","topic":""})",
+                             R"({"data":"","topic":"a*"})",
+                             R"({"data":"","topic_base64":"YQ=="})",
+                             R"({"data":"","schema":2})",
+                             R"({"data":"","tombstone":true,"tombstone":false})",
+                             R"({"data":"","key":"k","key":null})"})
         EXPECT_FALSE(parse_record_json(json)) << json;
 }
 
