@@ -2,6 +2,7 @@
 // invalid setting, so that one pass reports every problem with its position.
 #include <toml++/toml.h>
 #include <algorithm>
+#include <filesystem>
 #include <map>
 #include <set>
 #include <tuple>
@@ -371,10 +372,22 @@ std::vector<Block> list_blocks(const toml::table& root, const std::string& path)
     return blocks;
 }
 
+/// Returns true if `dir`, relative to the cluster.toml at `path`, is a member's directory that none of `valid` uses.
+bool is_unclaimed_directory(const std::string& dir, const std::vector<MemberSpec>& valid, const std::string& path) {
+    const std::string resolved = resolve_relative_to_file(path, dir);
+    std::error_code ec;
+    if (dir.empty() || !std::filesystem::exists(resolved + "/raftd.toml", ec)) return false;
+    return std::ranges::none_of(valid, [&](const MemberSpec& member) {
+        if (member.data.empty()) return false;
+        return std::filesystem::equivalent(resolve_relative_to_file(path, member.data), resolved, ec);
+    });
+}
+
 /// Returns true if the member of the invalid `block` is known to be in the cluster. `valid` has the other members.
-bool is_in_cluster(const Block& block, const std::vector<MemberSpec>& valid) {
-    if (std::ranges::count(valid, block.name, &MemberSpec::name) != 0) return false;
-    if (block.has_directory) return true;
+/// The block's name proves nothing, because it may be the mistake.
+bool is_in_cluster(const Block& block, const std::vector<MemberSpec>& valid, const std::string& path) {
+    for (const std::string& dir : {(*block.table)["data"].value_or(std::string()), block.name})
+        if (is_unclaimed_directory(dir, valid, path)) return true;
     const NodeId id{static_cast<uint64_t>(block.id)};
     if (block.id <= 0 || std::ranges::count(valid, id, &MemberSpec::id) != 0) return false;
     // The cluster assigns IDs in increasing order.
@@ -405,7 +418,7 @@ Blocks find_invalid_drafts(const toml::table& root, std::string_view text, const
     }
     Blocks drafts;
     for (auto& [block, problem] : invalid) {
-        if (is_in_cluster(block, valid)) continue;
+        if (is_in_cluster(block, valid, path)) continue;
         drafts.insert(block.table);
         problem.message += "; the block is ignored";
         problem.hint = fmt::format("correct or delete the block at line {}", block.table->source().begin.line);

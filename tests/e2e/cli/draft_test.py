@@ -62,6 +62,17 @@ class Drafts(unittest.TestCase):
         self.assertIn("no member can start", done.stderr)
         self.assertFalse(any(map(running, pids)))
 
+    def test_a_wrong_name_does_not_turn_a_member_into_a_draft(self):
+        (self.cluster.dir / "n2").mkdir()
+        settings = (self.cluster.dir / "n1/raftd.toml").read_text().replace('"n1"', '"n2"')
+        (self.cluster.dir / "n2/raftd.toml").write_text(settings)
+        second = f'[[member]]\nid = 2\n{PEER}'
+        third = f'[[member]]\nid = 3\nname = "n3"\npeer = "127.0.0.1:{BASE_PORT + 8}"\n'
+        for rest in ('name = "n1"\ndata = "n2"\n', 'name = "n22"\ndata = "n2"\nrolle = 1\n', 'name = "n1"\n' + third):
+            with self.subTest(rest):
+                self.file.write_text(self.good + second + rest)
+                self.assertNotIn("is ignored", self.cluster.run("status", check=2).stderr)
+
     @long_tier
     def test_stop_finds_a_directory_elsewhere_after_a_syntax_error(self):
         self.cluster.run("stop")
