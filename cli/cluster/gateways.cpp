@@ -98,7 +98,7 @@ bool is_bound_to(pid_t pid, const std::string& address) {
     if (!bound || !io::asio::parse_address(address, parsed)) return false;
     const auto candidates = io::asio::resolve_blocking(parsed, kGatewayCheckTimeout).addresses;
     return candidates.empty() || std::ranges::any_of(candidates, [&](const io::asio::SocketAddress& candidate) {
-               return io::asio::host_of(candidate) == io::asio::host_of(*bound);
+               return io::asio::host_of(io::asio::address_to_bind(candidate)) == io::asio::host_of(*bound);
            });
 }
 

@@ -218,7 +218,7 @@ private:
             unread_.contains("RAFTD_TLS_DIR") || (exposure != unread_.end() && exposure->second != "loopback");
         const bool is_loopback = conf::is_loopback(settings_.self.peer);
         bind_host_ = peer_.host;
-        if (is_exposed_ && (is_alone_ || !is_loopback)) bind_host_ = "0.0.0.0";  // includes IPv6
+        if (is_exposed_ && (is_alone_ || !is_loopback)) bind_host_ = "::";  // includes IPv4
         if (!is_exposed_ && is_alone_)
             settings_.warnings.push_back(fmt::format(
                 "listening only on loopback, which is unreachable from outside a container; {}", kExposureHint));
@@ -314,7 +314,8 @@ private:
         constexpr const char *kAdvertise = "RAFTD_KAFKA_ADVERTISE", *kExternal = "RAFTD_KAFKA_EXTERNAL";
         const std::optional<conf::HostPort> kafka = conf::parse_host_port(settings_.self.kafka);
         if (!kafka && unread_.contains(kAdvertise)) return variable_error(kAdvertise, "requires RAFTD_KAFKA");
-        if (kafka && is_alone_ && peer_.host == "127.0.0.1" && kafka->host == bind_host_)
+        const bool serves_loopback = kafka && (kafka->host == bind_host_ || conf::is_wildcard_host(kafka->host));
+        if (serves_loopback && is_alone_ && peer_.host == "127.0.0.1")
             unread_.try_emplace(kAdvertise, conf::format_host_port({"localhost", kafka->port}));
         if (unread_.contains(kAdvertise))
             toml.add(kAdvertise, "kafka.default.advertise", conf::ValueType::text, read(kAdvertise));

@@ -99,17 +99,21 @@ const in6_addr& ipv6_host(const SocketAddress& address) {
     return reinterpret_cast<const sockaddr_in6*>(address.get())->sin6_addr;
 }
 
-/// Converts `::` and IPv4-mapped addresses to IPv4, so that a caller or a listener has one form on any kind of socket.
-SocketAddress unmap(const SocketAddress& address) {
-    if (address.storage.ss_family != AF_INET6) return address;
+/// Returns the IPv4 address in the last four bytes of an IPv6 address, with the same port.
+SocketAddress embedded_ipv4(const SocketAddress& address) {
     const in6_addr& host = ipv6_host(address);
-    if (!IN6_IS_ADDR_V4MAPPED(&host) && !IN6_IS_ADDR_UNSPECIFIED(&host)) return address;
     SocketAddress result{.bytes = sizeof(sockaddr_in)};
     auto* ipv4 = reinterpret_cast<sockaddr_in*>(&result.storage);
     ipv4->sin_family = AF_INET;
     ipv4->sin_port = reinterpret_cast<const sockaddr_in6*>(address.get())->sin6_port;
     std::memcpy(&ipv4->sin_addr, host.s6_addr + 12, sizeof ipv4->sin_addr);
     return result;
+}
+
+/// Converts an IPv4-mapped address to IPv4, so that a caller or a listener has one form on any kind of socket.
+SocketAddress unmap(const SocketAddress& address) {
+    const bool is_mapped = address.storage.ss_family == AF_INET6 && IN6_IS_ADDR_V4MAPPED(&ipv6_host(address));
+    return is_mapped ? embedded_ipv4(address) : address;
 }
 
 int bind_exactly(const SocketAddress& address, int& error) {
@@ -223,17 +227,18 @@ int listen_on(const Address& address, int& error) {
 
 int start_listening(int socket) { return ::listen(socket, kBacklog) == 0 ? 0 : errno; }
 
-int bind_socket(const SocketAddress& address, int& error) {
-    const SocketAddress plain = unmap(address);
-    const auto* ipv4 = reinterpret_cast<const sockaddr_in*>(plain.get());
-    if (plain.storage.ss_family != AF_INET || ipv4->sin_addr.s_addr != INADDR_ANY) return bind_exactly(plain, error);
-    SocketAddress both_families{.bytes = sizeof(sockaddr_in6)};
-    both_families.storage.ss_family = AF_INET6;
-    set_port(both_families, ntohs(ipv4->sin_port));
-    const int socket = bind_exactly(both_families, error);
-    if (socket >= 0 || error == EADDRINUSE) return socket;
-    return bind_exactly(plain, error);  // the machine has no IPv6
+SocketAddress address_to_bind(const SocketAddress& address) {
+    if (address.storage.ss_family != AF_INET6 || !IN6_IS_ADDR_UNSPECIFIED(&ipv6_host(address))) return unmap(address);
+    SocketAddress any_port = address;
+    set_port(any_port, 0);
+    int error = 0;
+    const int probe = bind_exactly(any_port, error);
+    if (probe >= 0) ::close(probe);
+    const bool lacks_ipv6 = error == EAFNOSUPPORT || error == EADDRNOTAVAIL;
+    return lacks_ipv6 ? embedded_ipv4(address) : address;
 }
+
+int bind_socket(const SocketAddress& address, int& error) { return bind_exactly(address_to_bind(address), error); }
 
 int bind_to(const Address& address, int& error) {
     error = EADDRNOTAVAIL;

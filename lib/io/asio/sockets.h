@@ -42,14 +42,16 @@ bool is_loopback_alias(const Address& address, const SocketAddress& resolved);
 bool is_own_address(SocketAddress address);
 /// Formats an IP address without its port.
 std::string host_of(const SocketAddress& address);
-/// Formats an address. An IPv4-mapped address is formatted as IPv4, and both wildcard addresses as 0.0.0.0.
+/// Formats an address. An IPv4-mapped address is formatted as IPv4.
 std::string text_of(const SocketAddress& address);
 
 /// Returns a listening socket, or -1 with `error` set. A Unix socket gets mode 0600 and replaces a stale
 /// socket file.
 int listen_on(const Address& address, int& error);
-/// Returns a TCP socket that is bound to `address` and refuses connections, or -1 with `error` set. Both 0.0.0.0 and ::
-/// stand for all IPv4 and IPv6 addresses, or for all IPv4 addresses on a machine without IPv6.
+/// Returns the address that bind_socket() uses for `address`. On a machine without IPv6, :: becomes 0.0.0.0.
+SocketAddress address_to_bind(const SocketAddress& address);
+/// Returns a TCP socket that is bound to `address` and refuses connections, or -1 with `error` set. 0.0.0.0 stands for
+/// all IPv4 addresses, and :: for all addresses of both families.
 int bind_socket(const SocketAddress& address, int& error);
 /// Returns bind_socket() for the first usable address of the host.
 int bind_to(const Address& address, int& error);

@@ -70,11 +70,21 @@ class Families(run_test.RunTest):
         with Cluster(1, start=False) as cluster:
             cluster.configure("n1", "listen", exposure="unencrypted", client=f"[::]:{BASE_PORT + 100}")
             file = cluster.dir / "cluster.toml"
-            file.write_text(file.read_text().replace('http = "127.0.0.1', 'http = "0.0.0.0'))
+            file.write_text(file.read_text().replace('http = "127.0.0.1', 'http = "[::]'))
             cluster.run("start")
             cluster.run("append", "a")
             urllib.request.urlopen(f"http://127.0.0.1:{BASE_PORT + 200}/v1/records/1", timeout=TIMEOUT).close()
             self.assertEqual(cluster.run("status").stderr, "")
+
+    @in_namespace
+    def test_the_ipv4_wildcard_opens_no_ipv6_port(self):
+        with Cluster(1, start=False) as cluster:
+            cluster.configure("n1", "listen", exposure="unencrypted", client=f"0.0.0.0:{BASE_PORT + 100}")
+            cluster.run("start")
+            cluster.run("member", "set", "n1", "--http", f"0.0.0.0:{BASE_PORT + 201}")
+            for port in (BASE_PORT + 100, BASE_PORT + 201):
+                self.assert_listening("127.0.0.1", port)
+                self.assertRaises(ConnectionRefusedError, self.assert_listening, "::1", port)
 
     @requires_openssl
     @in_namespace

@@ -28,8 +28,8 @@ TEST(RunEnvironment, DefaultIsOneMemberOnLoopback) {
 
 TEST(RunEnvironment, ExposedClusterOfOneBindsAllAddressesAndAdvertisesLocalhost) {
     RunSettings settings = parse_variables({{"LISTEN_EXPOSURE", "unencrypted"}, {"KAFKA", "9092"}}).value();
-    EXPECT_EQ(settings.node.listen_client, "0.0.0.0:7201");
-    EXPECT_EQ(settings.self.kafka, "0.0.0.0:9092");
+    EXPECT_EQ(settings.node.listen_client, "[::]:7201");
+    EXPECT_EQ(settings.self.kafka, "[::]:9092");
     EXPECT_EQ(conf::format_host_port(settings.gateway.listener("default").advertised), "localhost:9092");
     EXPECT_TRUE(settings.warnings.empty());
 }
@@ -55,9 +55,9 @@ TEST(RunEnvironment, MemberTakesItsNameFromTheHost) {
                                             {"RECOVER", "a:" + to_hex(ClusterId{1, 2})}})
                                .value();
     EXPECT_EQ(settings.self.peer, "b.svc:7101");
-    EXPECT_EQ(settings.self.http, "0.0.0.0:7301");
+    EXPECT_EQ(settings.self.http, "[::]:7301");
     EXPECT_EQ(settings.initial_members.at(2).client, "other:8100");
-    EXPECT_EQ(settings.gateway.listener("external").listen, "0.0.0.0:9094");
+    EXPECT_EQ(settings.gateway.listener("external").listen, "[::]:9094");
     EXPECT_EQ(settings.gateway.listener("external").advertised.host, "y");
     EXPECT_EQ(settings.gateway.hosts, (std::vector<std::string>{"p", "q"}));
     EXPECT_EQ(settings.gateway.kafka_partitions, 3u);
