@@ -135,7 +135,8 @@ static std::string default_hint(const Context& context, const Error& error) {
     if (const std::string_view remedy = errno_remedy(error.error_number); !remedy.empty()) return std::string(remedy);
     if (error.reason == Reason::beyond_end)
         return "raftctl status shows the last LSN, and raftctl topic list the last positions";
-    if (error.code == Errc::damaged) return "use an intact copy, such as another backup or another member's data";
+    if (error.code == Errc::damaged)
+        return "raftctl verify --deep checks the running members, and raftctl snapshot verify FILE checks a backup";
     if (context.raftctl == nullptr || (error.reason != Reason::none && error.code != Errc::bad_input)) return {};
     const std::string help = context.raftctl->help_command();
     if (error.code == Errc::not_found) return "check the names and paths in the command; see " + help;
