@@ -50,7 +50,8 @@ public:
 
 private:
     uint64_t version_ = 0;  // of the replicated table
-                            /// The valid tokens. The time of a lookup can reveal only a part of a hash.
+
+    /// The valid tokens. The time of a lookup can reveal only a part of a hash.
     std::unordered_map<std::string, VerifiedToken> by_hash_;
     std::optional<std::unordered_set<uint64_t>> ids_;  // of `by_hash_`; absent until any tokens have been read
     TokenFreshness freshness_;

@@ -254,7 +254,7 @@ def main():
             with OwnSystem() as system:
                 step("installed")
                 system.run("dpkg", "-i", *(path for path in packages if "dbgsym" not in path.name))
-                version = system.run("raftd", "--version").stdout.split()[1]
+                version = system.run("raftd", "--version").stdout.split()[1].replace("-", "~")  # as in scripts/package
                 assert all(f"_{version}-1~deb" in path.name for path in packages), f"{version} in {packages}"
                 members = Members(system)
                 check_members(members)

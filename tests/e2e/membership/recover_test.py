@@ -188,7 +188,7 @@ class Recover(unittest.TestCase):
             cluster.run("append", "secret")
             cluster.run("snapshot", "save", "../backup.tar")
             cluster.run("stop")
-            # Repacking loses the TLS marker, which backups of older versions do not have either.
+            # Repacking loses the TLS marker.
             subprocess.run("mkdir files && tar xf backup.tar -C files && cd files && tar cf ../repacked.tar *",
                            shell=True, cwd=cluster.work, check=True)
             done = raftctl("snapshot", "restore", "repacked.tar", "unknown", cwd=cluster.work)

@@ -124,6 +124,20 @@ TEST_F(GatewayState, ContentsBelongToOneClusterAndSurviveTheStore) {
     EXPECT_EQ(state.gateways().contents(restored).groups_size(), 0);
 }
 
+TEST_F(GatewayState, NumberOfTokensIsBounded) {
+    const auto accepts = [&](const std::string& changes) {
+        apply("change_tokens { " + changes + " }");
+        return contents().tokens().version() == raw(state.applied());
+    };
+    std::string all;
+    for (uint64_t i = 0; i < proto::kTokensMax; ++i) all += fmt::format("put {{ name: '{}' }} ", i);
+    EXPECT_TRUE(accepts(all));
+    EXPECT_FALSE(accepts("put { name: 'extra' }"));
+    EXPECT_TRUE(accepts("put { name: '0' hash: 'new' }")) << "a replacement needs no further row";
+    EXPECT_TRUE(accepts("revoke: '1' put { name: 'extra' }"));
+    EXPECT_EQ(contents().tokens().tokens_size(), 10'000);
+}
+
 TEST_F(GatewayState, PermissionsOfAllTokensAreBounded) {
     const auto put = [&](const char* name, uint64_t bytes, const char* more = "") {
         apply(fmt::format("change_tokens {{ {} put {{ name: '{}' permissions: '{}' }} }}", more, name,
