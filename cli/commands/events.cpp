@@ -229,7 +229,9 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
     auto initial = reader.read();
     for (bool has_noted = false; !initial && options.follow && is_outage(initial.error()); has_noted = true) {
         TRY_VOID(check_status_allowed());
-        if (!has_noted) print_note(context, initial.error().message + "; waiting for one to start");
+        if (!has_noted)
+            print_note(context, fmt::format("{} at {}; waiting for one to start", initial.error().message,
+                                            fmt::join(cluster.endpoints, ", ")));
         if (!sleep_while_following(kEventsPollInterval))
             return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
         initial = reader.read();
