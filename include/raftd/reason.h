@@ -47,7 +47,7 @@ enum class Reason : uint32_t {
     leadership_transfer = 46,  // a leadership transfer is in progress
     disk_full = 47,            // too few members have free disk space
     disk_stalled = 48,         // the leader's disk does not complete writes
-    log_removed = 49,          // the leader's data directory was removed
+    log_removed = 49,          // the files of the leader's log were removed
     disk_failed = 50,          // too few members can write, for a reason other than a lack of space
 
     // Membership changes

@@ -31,7 +31,7 @@ inline constexpr uint32_t kTrailerStopping = 8;  // the sender is shutting down 
 inline constexpr uint32_t kTrailerChainMismatch = 16;
 inline constexpr uint32_t kTrailerArchiveLag = 32;    // archiving lags, so appends should be throttled
 inline constexpr uint32_t kTrailerPauseAppends = 64;  // appends should pause until archiving catches up
-inline constexpr uint32_t kTrailerDirRemoved = 128;   // the sender's data directory was removed
+inline constexpr uint32_t kTrailerDirRemoved = 128;   // the files of the sender's log were removed
 /// Trailer flag: the entries after `archive_end` use too much of the sender's log files, so the leader should
 /// end the archive.
 inline constexpr uint32_t kTrailerEndArchive = 256;

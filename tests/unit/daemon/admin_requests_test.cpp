@@ -150,7 +150,7 @@ TEST_F(AdminRequestsTest, ChangeThatNeedsImpairedMemberReportsCause) {
                                       {proto::kTrailerDiskStalled, "n2 has a disk that is not completing writes"},
                                       {proto::kTrailerCorrupt, "n2 is repairing a corrupt log"},
                                       {proto::kTrailerStopping, "n2 is shutting down"},
-                                      {proto::kTrailerDirRemoved, "n2 cannot write because its data directory"}}) {
+                                      {proto::kTrailerDirRemoved, "n2 cannot write because its log"}}) {
         harness.peer(2).trailer_flags = flag;
         harness.run_for(milliseconds(300));
         EXPECT_TRUE(is_error(harness.rpc(change_request({1, 2}, false)), Errc::conflict, cause));
