@@ -156,6 +156,14 @@ TailEnding Admin::ending(const Tail& tail) {
     return {state.stream->failure(), state.stream->nearest_position()};
 }
 
+Result<void> Admin::check_time(uint64_t time_ms) {
+    pb::Request request;
+    request.mutable_retention();
+    request.set_located_time_ms(time_ms);
+    TRY_VOID(impl_->call_retention(request));
+    return {};
+}
+
 Result<TrimEstimate> Admin::estimate_trim(Lsn before, uint64_t keep_bytes) {
     pb::Request request;
     request.mutable_retention()->set_before(raw(before));

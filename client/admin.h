@@ -148,6 +148,9 @@ public:
     /// Estimates how many bytes Client::trim(before) would free, and where the log would start if only `keep_bytes`
     /// were kept.
     Result<TrimEstimate> estimate_trim(Lsn before, uint64_t keep_bytes = 0);
+    /// Fails with `conflict` if the timestamps around the Unix time `time_ms` are too unreliable to delete records by
+    /// them, because the members' clocks have jumped or disagreed.
+    Result<void> check_time(uint64_t time_ms);
     /// Atomically changes only the limits that are set in `change`, and returns the resulting state.
     Result<RetentionInfo> change_retention(const RetentionChange& change);
 

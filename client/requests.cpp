@@ -381,6 +381,7 @@ Result<TrimResult> Client::trim(Location before, const Scope& topic) {
     TRY(scope, resolve_scope(*this, topic));
     TRY(position, locate(before, topic));
     pb::Request request;
+    if (before.time_ms()) request.set_located_time_ms(*before.time_ms());
     if (topic.is_topic()) {
         request.mutable_trim_topic()->set_topic(raw(scope.id()));
         request.mutable_trim_topic()->set_before(raw(position));

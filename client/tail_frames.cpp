@@ -110,7 +110,7 @@ void TailStream::on_data(Slice payload, Instant now) {
     const bool first = !received_.log_point;
     if (first || received_.skips_trimmed_entries)
         received_.log_point =
-            LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain, Lsn{data.prev_lsn_next}, 0};
+            LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain, Lsn{data.prev_lsn_next}, {}};
     if (first) {
         resolve_start(data);
         check_start(std::max({next_, first_, Position{data.prev_lsn_next}}), Position{data.commit_lsn});

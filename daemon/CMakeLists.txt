@@ -32,6 +32,7 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         clients/waiting_tails.cpp
         event_log.cpp
         health.cpp
+        log/age_clock.cpp
         log/applier.cpp
         log/black_box.cpp
         log/disk_monitor.cpp

@@ -45,6 +45,8 @@ struct Context {
     Term leader_term{};  // the term of `leader`
     Instant now{};
     Instant started_at{};
+    Instant wall_read_at = kDistantPast;  // see wall_time()
+    WallTime wall_reading{};
     bool stopping = false;
     Counters counters{};
     uint64_t read_count = 0;
@@ -55,13 +57,17 @@ struct Context {
     std::vector<Component*> components{};
     std::vector<LogListener*> listeners{};
 
-    /// Returns the timestamp for the next entry and advances the log clock. `newest_ms` is the timestamp of
-    /// the last entry in the log.
-    LogTime next_timestamp(uint64_t newest_ms) {
-        return log_clock.next_timestamp(now, world.clock.wall_ms(), newest_ms);
+    /// Returns the local wall clock at `now`. Reads the clock once per turn, because every append needs the value.
+    WallTime wall_time() {
+        if (wall_read_at == now) return wall_reading;
+        wall_read_at = now;
+        wall_reading = world.clock.wall();
+        // A stall within the turn must not look like a jump. Shorter delays are left in, so that a timestamp does not
+        // precede its request.
+        const Duration stall = world.clock.now() - now;
+        if (stall > milliseconds(100)) wall_reading = wall_time_at(unix_ms(wall_reading) - stall.ns / 1'000'000);
+        return wall_reading;
     }
-    /// Returns the timestamp that next_timestamp() would return, without advancing the log clock.
-    LogTime log_time(uint64_t newest_ms) const { return log_clock.peek(now, world.clock.wall_ms(), newest_ms); }
     /// Returns a new ID for a linearizable read. IDs are unique across restarts, as the Raft core requires,
     /// and do not collide with the IDs that tails use.
     ReadId next_read_id() { return ReadId{dir.boots.own.number << 40 | uint64_t{1} << 39 | ++read_count}; }

@@ -67,7 +67,7 @@ bool EventLog::is_event(std::string_view kind) {
 
 void EventLog::write(LogLevel level, std::string_view line) {
     if (is_event(line.substr(0, line.find(' ')))) {
-        events_.push_back({++last_number_, clock_.wall_ms(), truncate_line(line)});
+        events_.push_back({++last_number_, unix_ms(clock_.wall()), truncate_line(line)});
         if (events_.size() > kEventsMax) events_.pop_front();
     }
     if (log_.is_enabled(level)) log_.write(level, line);

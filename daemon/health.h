@@ -10,7 +10,7 @@
 namespace raftd::daemon {
 
 /// Decides from the state of the disk and the log whether this member may vote, lead and acknowledge entries,
-/// and reports changes to the Raft core. Also raises the clock and reload alarms.
+/// and reports changes to the Raft core. Also raises the reload alarms.
 class HealthMonitor final : public Component {
 public:
     HealthMonitor(Context& context, Replica& replica, const wal::Wal& wal, DiskMonitor& disk, const Applier& applier,
@@ -36,9 +36,7 @@ public:
 
 private:
     void update();
-    void check_clock_skew();
     bool has_successor() const;
-    Duration log_time_ahead() const;
 
     Replica& replica_;
     const wal::Wal& wal_;

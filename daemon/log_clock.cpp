@@ -2,7 +2,9 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <tuple>
 
+#include "base/check.h"
 #include "base/format.h"
 
 namespace raftd::daemon {
@@ -10,10 +12,10 @@ namespace {
 
 int64_t to_milliseconds(Duration duration) { return duration.ns / 1'000'000; }
 
-/// Clamps an untrusted clock reading so that differences between readings cannot overflow.
-int64_t clamp_wall_ms(uint64_t wall_ms) {
-    constexpr uint64_t kWallMsMax = uint64_t{1} << 52;
-    return static_cast<int64_t>(std::min(wall_ms, kWallMsMax));
+/// Returns `a` minus `b` in milliseconds. A timestamp in the log may have any value.
+int64_t signed_difference(LogTime a, LogTime b) {
+    const auto ms = static_cast<int64_t>(std::min<uint64_t>(std::max(a, b) - std::min(a, b), INT64_MAX));
+    return a < b ? -ms : ms;
 }
 
 }  // namespace
@@ -23,12 +25,12 @@ LogClock::LogClock(NodeId self, Duration skew_max, Duration reading_age_max)
 
 void LogClock::set_members(const Configuration& members) {
     members_ = members;
-    evaluated_at_.reset();
+    is_compared_ = false;
 }
 
-void LogClock::record_reading(NodeId from, uint64_t wall_ms, Instant now) {
-    Reading reading{from, clamp_wall_ms(wall_ms), now};
-    evaluated_at_.reset();
+void LogClock::record_reading(NodeId from, WallTime wall, Instant now) {
+    Reading reading{from, unix_ms(wall_time_at(unix_ms(wall))), now};
+    is_compared_ = false;
     for (Reading& existing : readings_)
         if (existing.from == from) {
             existing = reading;
@@ -40,73 +42,160 @@ void LogClock::record_reading(NodeId from, uint64_t wall_ms, Instant now) {
 /// Returns the voter's clock minus the local clock, or std::nullopt without a recent reading. The reading is
 /// extrapolated with the monotonic clock, so a jump of the local clock is detected before the next response
 /// arrives. The network delay is unknown and makes the voter's clock appear slightly behind.
-std::optional<int64_t> LogClock::offset_of(NodeId voter, Instant now, int64_t wall_ms) const {
+std::optional<int64_t> LogClock::offset_of(NodeId voter) const {
     if (voter == self_) return 0;
     for (const Reading& reading : readings_)
-        if (reading.from == voter && now - reading.at <= reading_age_max_)
-            return reading.wall_ms + to_milliseconds(now - reading.at) - wall_ms;
+        if (reading.from == voter && now_ - reading.at <= reading_age_max_)
+            return reading.wall_ms + to_milliseconds(now_ - reading.at) - unix_ms(wall_);
     return std::nullopt;
 }
 
-bool LogClock::has_recent_majority(const std::vector<Member>& voter_set, Instant now, int64_t wall_ms) const {
+bool LogClock::has_recent_majority(const std::vector<Member>& voter_set) const {
     size_t voters = 0, recent = 0;
     for (const Member& member : voter_set) {
         if (member.learner) continue;
         ++voters;
-        recent += offset_of(member.id, now, wall_ms).has_value();
+        recent += offset_of(member.id).has_value();
     }
     return recent * 2 > voters;
 }
 
-void LogClock::evaluate(Instant now, int64_t wall_ms) {
-    if (evaluated_at_ == std::pair{now, wall_ms}) return;
-    evaluated_at_ = {now, wall_ms};
+void LogClock::compare_clocks() {
+    is_compared_ = true;
     offsets_.assign(1, {self_, 0});  // included even as a non-voter, since it supplies the timestamps
     for (const auto* voter_set : {&members_.current, &members_.incoming})
         for (const Member& member : *voter_set) {
             if (member.learner || member.id == self_) continue;
             bool seen = std::ranges::count(offsets_, member.id, &ClockOffset::member) != 0;
-            auto ms = offset_of(member.id, now, wall_ms);
+            auto ms = offset_of(member.id);
             if (ms && !seen) offsets_.push_back({member.id, *ms});
         }
     auto [low, high] = std::ranges::minmax_element(offsets_, {}, &ClockOffset::ms);
-    if (high->ms - low->ms > to_milliseconds(skew_max_)) {
+    lowest_offset_ms_ = low->ms;
+    highest_offset_ms_ = high->ms;
+    has_majority_ =
+        has_recent_majority(members_.current) && (!members_.is_joint() || has_recent_majority(members_.incoming));
+    if (high->ms - low->ms > to_milliseconds(skew_max_))
         agreement_ = Agreement::skewed;
-        return;
-    }
-    bool majority = has_recent_majority(members_.current, now, wall_ms) &&
-                    (!members_.is_joint() || has_recent_majority(members_.incoming, now, wall_ms));
-    agreement_ = majority ? Agreement::agreed : Agreement::no_quorum;
+    else
+        agreement_ = has_majority_ ? Agreement::agreed : Agreement::no_quorum;
 }
 
-LogTime LogClock::next_timestamp(Instant now, int64_t wall_ms, uint64_t newest_ms) {
-    wall_ms = clamp_wall_ms(static_cast<uint64_t>(std::max<int64_t>(wall_ms, 0)));
-    evaluate(now, wall_ms);
-    if (newest_ms != newest_ms_) {  // another leader appended, or the log was truncated
-        anchor_ms_ = newest_ms;
-        anchor_at_ = now;
+void LogClock::advance(Instant now, WallTime wall, const LogPoint& end, Term led_term) {
+    const bool is_first_call = now_ == kDistantPast;
+    if (is_first_call || (end.id() != end_ && (led_term_ == Term{} || end.term != led_term_))) {
+        // Another leader has appended, or the log was truncated.
+        if (is_first_call || end.timestamp_ms != newest_) anchor_ = {end.timestamp_ms, now};
+        last_entry_at_ = now;
     }
-    if (agreement_ == Agreement::agreed) {
-        newest_ms_ = std::max(newest_ms, static_cast<uint64_t>(wall_ms));
-        anchor_ms_ = newest_ms_;
-        anchor_at_ = now;
-    } else {
-        uint64_t elapsed_ms = static_cast<uint64_t>(to_milliseconds(now - anchor_at_));
-        newest_ms_ = std::max(newest_ms, anchor_ms_ + elapsed_ms);
-    }
-    return LogTime{newest_ms_};
+    end_ = end.id();
+    newest_ = end.timestamp_ms;
+    if (is_compared_ && std::tie(now, wall, led_term) == std::tie(now_, wall_, led_term_)) return;
+    now_ = now;
+    wall_ = wall;
+    lowest_lead_ms_ = std::min(lowest_lead_ms_, lead_ms());
+    compare_clocks();
+    if (led_term != led_term_) begin_term(led_term);
+    if (phase_ != Phase::following) watch_clocks();
 }
 
-void LogClock::update_alarm(Instant now, int64_t wall_ms) {
-    evaluate(now, clamp_wall_ms(static_cast<uint64_t>(std::max<int64_t>(wall_ms, 0))));
-    if (agreement_ != Agreement::skewed) return clear_alarm();
-    if (!skewed_since_) skewed_since_ = now;
-    if (now - *skewed_since_ >= reading_age_max_) alarm_ = outlier();
-}
-
-void LogClock::clear_alarm() {
+void LogClock::begin_term(Term led_term) {
+    led_term_ = led_term;
     skewed_since_.reset();
     alarm_.reset();
+    opened_by_ = {};
+    after_note_ = {};
+    phase_ = Phase::following;
+    if (led_term == Term{}) return;
+    phase_ = can_continue_log() ? Phase::steady : Phase::note_due;
+    accepted_lead_ms_ = lead_ms();
+    calm_since_ = now_;
+    even_since_ = {time(), now_};
+}
+
+/// Returns true if a new leader may count the time since the last entry as elapsed. A jump that this member saw as a
+/// follower needs no note if log time has followed that jump already.
+bool LogClock::can_continue_log() const {
+    const LogTime own = log_time_if_in_sync(wall_);
+    const bool has_seen_jump = lead_ms() - lowest_lead_ms_ > kJumpMsMin;
+    const bool is_log_behind = signed_difference(own, anchor_.extrapolate(now_)) > kJumpMsMin;
+    const bool is_log_ahead = signed_difference(newest_, own) > to_milliseconds(skew_max_);
+    return clocks_agree() && !is_log_ahead && !(has_seen_jump && is_log_behind);
+}
+
+void LogClock::watch_clocks() {
+    if (agreement_ != Agreement::skewed) {
+        skewed_since_.reset();
+        alarm_.reset();
+    } else if (!skewed_since_) {
+        skewed_since_ = now_;
+    } else if (now_ - *skewed_since_ >= reading_age_max_) {
+        alarm_ = outlier();
+    }
+    const bool has_jumped = std::abs(lead_ms() - accepted_lead_ms_) > kJumpMsMin;
+    if (has_jumped) accepted_lead_ms_ = lead_ms();
+    if (has_jumped || !clocks_agree()) calm_since_ = now_;
+    // A delayed response looks like a slow clock, but never like a fast one.
+    const bool is_skew_certain = alarm_ || highest_offset_ms_ > to_milliseconds(skew_max_);
+    if (phase_ == Phase::steady && (has_jumped || is_skew_certain)) phase_ = Phase::note_due;
+    if (std::abs(signed_difference(time(), even_since_.extrapolate(now_))) > kJumpMsMin) even_since_ = {time(), now_};
+}
+
+LogTime LogClock::Anchor::extrapolate(Instant now) const {
+    return time + std::min(static_cast<uint64_t>(to_milliseconds(now - at)), kEndOfTime - time);
+}
+
+LogTime LogClock::time() const {
+    // Without a note, the clock has not jumped since it last agreed with the others.
+    const bool follows_clock = phase_ == Phase::steady || (phase_ != Phase::following && clocks_agree());
+    if (follows_clock) return std::max({newest_, after_note_, log_time_if_in_sync(wall_)});
+    const bool may_catch_up = phase_ != Phase::following && has_majority_;
+    const LogTime earliest = may_catch_up ? log_time_if_in_sync(earliest_clock()) : LogTime{};
+    return std::max({newest_, after_note_, anchor_.extrapolate(now_), earliest});
+}
+
+LogTime LogClock::stamp() {
+    if (is_note_due()) return newest_;
+    newest_ = time();
+    if (newest_ != anchor_.extrapolate(now_)) anchor_ = {newest_, now_};
+    last_entry_at_ = now_;
+    return newest_;
+}
+
+// The note does not carry the jumped time, so that a clock that is corrected before the next append leaves no trace in
+// the timestamps. All later entries get a later time, so that the earlier ones can expire.
+LogClock::Note LogClock::open(Index index) {
+    CHECK(is_note_due());
+    const WallTime steady = has_majority_ ? std::min(steady_clock(), earliest_clock()) : WallTime{};
+    const LogTime continued = std::min(anchor_.extrapolate(now_), log_time_if_in_sync(wall_));
+    newest_ = std::max({newest_, continued, log_time_if_in_sync(steady)});
+    after_note_ = newest_ + (newest_ != kEndOfTime ? 1 : 0);
+    const Note note{newest_, steady, static_cast<uint64_t>(to_milliseconds(now_ - last_entry_at_))};
+    phase_ = Phase::open;
+    opened_by_ = index;
+    opened_at_ = calm_since_ = last_entry_at_ = now_;
+    return note;
+}
+
+bool LogClock::can_settle() const { return phase_ == Phase::open && now_ - calm_since_ >= reading_age_max_; }
+
+LogTime LogClock::settle() {
+    CHECK(can_settle());
+    phase_ = Phase::steady;
+    accepted_lead_ms_ = lowest_lead_ms_ = lead_ms();
+    last_entry_at_ = now_;
+    return newest_;
+}
+
+int64_t LogClock::ahead_ms() const {
+    if (phase_ == Phase::following || !clocks_agree()) return 0;
+    return std::max<int64_t>(signed_difference(newest_, log_time_if_in_sync(wall_)), 0);
+}
+
+LogTime LogClock::measured_before(uint64_t age_ms) const {
+    if (phase_ == Phase::following) return {};
+    const LogTime current = std::min(time(), even_since_.extrapolate(now_));
+    return current > even_since_.time && current - even_since_.time > age_ms ? current - age_ms : LogTime{};
 }
 
 /// Returns the clock that is farthest from the median of the other clocks. For an even count, the median is

@@ -1,28 +1,22 @@
-// Generates the timestamps of log entries (H9). Producer expiry and retention depend on these timestamps, so
-// a single wrong clock must not affect them.
+// Generates the timestamps of log entries (H9), and notices when they stop following a steady clock.
 //
 // A leader uses its wall clock if it has recent readings from a majority of the voters (including itself, and
-// in both halves of a joint configuration) and all readings agree within `clock_skew_max`. Otherwise the
-// leader advances the last timestamp by the elapsed monotonic time. Timestamps never decrease. A median would
-// not be safe, because two of three clocks can be wrong together.
+// in both halves of a joint configuration) and all readings agree within `clock_skew_max`. Otherwise log time
+// advances with the monotonic clock, and catches up to the earliest clock of a majority. It never follows a later
+// clock, because two of three can be wrong together. Timestamps never decrease.
 //
-// Performs no I/O: the caller passes in the time. Loop thread only. See also daemon/log/replica.h.
+// Performs no I/O: the caller passes in the time. Loop thread only. See also daemon/log/age_clock.h.
 #pragma once
 
 #include <optional>
 #include <string>
-#include <utility>
 #include <vector>
 
+#include "base/entry.h"
 #include "raftd/configuration.h"
 #include "raftd/instant.h"
 
 namespace raftd::daemon {
-
-/// An entry timestamp in milliseconds since the Unix epoch. A distinct type ensures that entries get their
-/// timestamps only from LogClock.
-enum class LogTime : uint64_t {};
-constexpr uint64_t raw(LogTime time) { return static_cast<uint64_t>(time); }
 
 /// Identifies the member whose clock deviates most from the other clocks, and by how much.
 struct ClockSkew {
@@ -34,6 +28,15 @@ struct ClockSkew {
 /// Generates nondecreasing entry timestamps, and detects clock skew between the voters.
 class LogClock {
 public:
+    /// Smaller steps of a clock are ignored until their sum exceeds this limit.
+    static constexpr int64_t kJumpMsMin = 1000;
+    /// The entry that opens a period in snapshot::ClockHistory. See pb::ClockNote::Open.
+    struct Note {
+        LogTime time{};
+        WallTime steady{};
+        uint64_t idle_ms = 0;
+    };
+
     /// Creates a clock that tolerates differences of up to `skew_max`. Readings older than `reading_age_max`
     /// are ignored. Skew must also last that long to raise an alarm, because a delayed response looks like a
     /// slow clock.
@@ -43,29 +46,48 @@ public:
     void set_members(const Configuration& members);
     /// Records the wall clock reading in a response received from `from` at `now`. Call this in every role,
     /// so that a new leader already has readings from the vote responses.
-    void record_reading(NodeId from, uint64_t wall_ms, Instant now);
+    void record_reading(NodeId from, WallTime wall, Instant now);
 
-    /// Returns the timestamp for the leader's next entry, which is at least `newest_ms`, the timestamp of the
-    /// last entry in the log. `now` is the monotonic time, and `wall_ms` is the local wall clock at `now`.
-    LogTime next_timestamp(Instant now, int64_t wall_ms, uint64_t newest_ms);
+    /// Sets the time to which all of the following functions refer. `wall` is the local clock at `now`, `end` is the
+    /// end of the log, and `led_term` is 0 unless this member leads. Call this in every role and in every turn.
+    void advance(Instant now, WallTime wall, const LogPoint& end, Term led_term);
 
-    /// Returns what next_timestamp() would return, without changing any state.
-    LogTime peek(Instant now, int64_t wall_ms, uint64_t newest_ms) const {
-        LogClock copy = *this;
-        return copy.next_timestamp(now, wall_ms, newest_ms);
-    }
+    /// Returns the current log time, which is at least the timestamp of the last entry.
+    LogTime time() const;
+    /// Returns the timestamp for the leader's next entry. While is_note_due(), log time stands still.
+    LogTime stamp();
+    /// Returns true if the log needs a note before any entry may carry a later time.
+    bool is_note_due() const { return phase_ == Phase::note_due; }
+    /// Makes a note due. Requires is_steady().
+    void request_note() { phase_ = Phase::note_due; }
+    /// Returns the note that is due, which the caller must append as the entry `index`.
+    Note open(Index index);
+    /// Returns the index that was passed to open() in this term, or 0.
+    Index opened_by() const { return opened_by_; }
+    /// Returns true if open() was called, and the clocks have then agreed for a while without a jump.
+    bool can_settle() const;
+    /// Accepts the present clocks, and returns the timestamp for the entry that says so. Requires can_settle().
+    LogTime settle();
+    /// Returns true if log time has advanced evenly since before the call of open().
+    bool was_even_since_note() const { return even_since_.at <= opened_at_; }
 
-    /// Compares the clocks and raises or clears the skew alarm. Call this once per turn on the leader, so
-    /// that the alarm stays current without appends.
-    void update_alarm(Instant now, int64_t wall_ms);
-    /// Clears the skew alarm. Call this when the member is not the leader.
-    void clear_alarm();
-    /// Returns the deviating clock if skew has lasted for at least `reading_age_max`, otherwise std::nullopt.
-    const std::optional<ClockSkew>& alarm() const { return alarm_; }
-    /// Returns true if, at the last next_timestamp() or update_alarm(), there were recent clock readings from
-    /// a majority of the voters and all recent readings agreed. Nothing may be expired by age while this is
-    /// false.
+    /// Returns true if this member leads, the clocks agree, and no period that it knows of is open.
+    bool is_steady() const { return phase_ == Phase::steady && clocks_agree(); }
+    /// Returns true if there are recent readings from a majority of the voters and all recent readings agree.
     bool clocks_agree() const { return agreement_ == Agreement::agreed; }
+    /// Returns the deviating clock if this member leads and skew has lasted for `reading_age_max`.
+    const std::optional<ClockSkew>& alarm() const { return alarm_; }
+    /// Returns how far the last entry is ahead of the clocks, or 0 unless this member leads and the clocks agree.
+    int64_t ahead_ms() const;
+    /// Returns the log time of `age_ms` ago if this leader's log time has advanced evenly since then, and otherwise 0.
+    LogTime measured_before(uint64_t age_ms) const;
+
+    WallTime own_clock() const { return wall_; }
+    /// Returns the earliest clock among this member and the voters in contact.
+    WallTime earliest_clock() const { return wall_time_at(unix_ms(wall_) + lowest_offset_ms_); }
+    /// Returns the local clock without its forward jumps since startup or since settle().
+    WallTime steady_clock() const { return wall_time_at(unix_ms(wall_) - (lead_ms() - lowest_lead_ms_)); }
+    uint64_t skew_max_ms() const { return static_cast<uint64_t>(skew_max_.ns / 1'000'000); }
 
 private:
     enum class Agreement : uint8_t {
@@ -73,6 +95,7 @@ private:
         no_quorum,  // no recent readings from a majority
         skewed,     // two readings differ by more than skew_max_
     };
+    enum class Phase : uint8_t { following, steady, note_due, open };
     struct Reading {
         NodeId from;
         int64_t wall_ms;
@@ -82,26 +105,50 @@ private:
         NodeId member;
         int64_t ms;  // the member's clock minus the local clock
     };
+    /// A log time and when it applied. Extrapolating from one anchor avoids a rounding error with each timestamp.
+    struct Anchor {
+        LogTime time{};
+        Instant at{};
+        LogTime extrapolate(Instant now) const;
+    };
 
-    void evaluate(Instant now, int64_t wall_ms);
-    std::optional<int64_t> offset_of(NodeId voter, Instant now, int64_t wall_ms) const;
-    bool has_recent_majority(const std::vector<Member>& voter_set, Instant now, int64_t wall_ms) const;
+    void compare_clocks();
+    std::optional<int64_t> offset_of(NodeId voter) const;
+    bool has_recent_majority(const std::vector<Member>& voter_set) const;
     ClockSkew outlier() const;
+    /// Returns the local wall clock minus the monotonic clock, which changes only if the wall clock jumps.
+    int64_t lead_ms() const { return unix_ms(wall_) - now_.ns / 1'000'000; }
+    void begin_term(Term led_term);
+    bool can_continue_log() const;
+    void watch_clocks();
 
     NodeId self_;
     Duration skew_max_, reading_age_max_;
     Configuration members_;
     std::vector<Reading> readings_;     // the latest reading from each member
-    std::vector<ClockOffset> offsets_;  // computed by evaluate()
+    std::vector<ClockOffset> offsets_;  // this and the next four are computed by compare_clocks()
+    int64_t lowest_offset_ms_ = 0, highest_offset_ms_ = 0;
     Agreement agreement_ = Agreement::no_quorum;
-    // The arguments of the last evaluate(), so that all entries of a turn share one evaluation.
-    std::optional<std::pair<Instant, int64_t>> evaluated_at_;
+    bool has_majority_ = false;
+    bool is_compared_ = false;  // the entries of a turn share one comparison
     std::optional<Instant> skewed_since_;
     std::optional<ClockSkew> alarm_;
-    // The anchor is the log time when the clocks last agreed or another leader's entry arrived. Measuring
-    // elapsed time from the anchor avoids accumulating a rounding error with each timestamp.
-    uint64_t anchor_ms_ = 0, newest_ms_ = 0;
-    Instant anchor_at_{};
+
+    Instant now_ = kDistantPast;
+    WallTime wall_{};
+    Term led_term_{};
+    Phase phase_ = Phase::following;
+    EntryId end_{};
+    LogTime newest_{};         // the timestamp of the last entry
+    Instant last_entry_at_{};  // the last entry that advanced log time, or could have, was written no later
+    Anchor anchor_;            // the last time that came from a clock or from another leader
+    Anchor even_since_;        // this leader's log time has advanced with the monotonic clock from here on
+    int64_t lowest_lead_ms_ = INT64_MAX;
+    int64_t accepted_lead_ms_ = 0;  // lead_ms() of the clock that log time follows, or is about to follow
+    Instant calm_since_{};          // the clocks have agreed and have not jumped since then
+    Index opened_by_{};
+    Instant opened_at_{};
+    LogTime after_note_{};  // the earliest timestamp for the entries after the note
 };
 
 /// Formats `skew` for logs and status output, for example `member=n2 difference=+31536000s`.

@@ -43,7 +43,7 @@ void Node::Impl::deliver(Peers::Incoming& incoming) {
 /// Processes the clock, health and checksums in a response. Returns false if the sender's log has diverged.
 bool Node::Impl::process_trailer(NodeId from, const PeerMessage& message) {
     const proto::Trailer& trailer = *message.trailer;
-    context.log_clock.record_reading(from, trailer.wall_ms, context.now);
+    context.log_clock.record_reading(from, WallTime{trailer.wall_ms}, context.now);
     bool may_lead = (trailer.flags & proto::kTrailerCannotLead) == 0;
     auto [it, added] = peer_may_lead.emplace(from, true);
     if (it->second != may_lead) {

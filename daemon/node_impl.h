@@ -10,6 +10,7 @@
 #include "daemon/pump.h"
 #include "daemon/shutdown.h"
 #include "daemon/startup.h"
+#include "daemon/storage/auto_trimmer.h"
 #include "daemon/storage/eraser.h"
 #include "daemon/storage/file_server.h"
 
@@ -27,6 +28,7 @@ struct Node::Impl {
     LogReader reader;
     DiskMonitor disk{context, *wal};
     Applier applier;
+    AgeClock ages{context, replica, applier.state()};
     EndRecorder end_recorder{context, *wal, applier.state()};
     Peers peers{context};
     Clients clients{context};
@@ -36,7 +38,7 @@ struct Node::Impl {
     CertificateMonitor certificates{context};
     HealthMonitor health{context, replica, *wal, disk, applier, peers, divergence, compaction};
     PendingRequests pending{context, replica, disk, applier.state(), clients};
-    ProducerService producers{context, replica, applier.state(), clients, pending};
+    ProducerService producers{context, replica, applier.state(), ages, clients, pending};
     TopicService topics{context, replica, applier.state(), clients, pending};
     AppendService appends{context, replica, disk, compaction, peers, clients, producers, topics};
     TopicIndex topic_index{context, applier.state(), reader};
@@ -51,16 +53,16 @@ struct Node::Impl {
     Scrubber scrubber{context, *wal, reader, compaction, repair};
     VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, scrubber};
     FeatureRequests feature_requests{context, replica, applier.state(), peers, clients, pending};
-    AutoTrimmer auto_trimmer{context, replica, applier.state(), peers, compaction};
-    Keeper keeper{context, replica, applier.state(), peers, reader, compaction, auto_trimmer};
+    AutoTrimmer auto_trimmer{context, replica, applier.state(), ages, peers, compaction};
+    Keeper keeper{context, replica, applier.state(), peers, reader, compaction, ages};
     Eraser eraser{context, replica, applier.state(), *wal, compaction, installer, repair, keeper};
     CursorLag cursor_lag{context, replica, applier.state(), reader, topic_index};
-    RetentionRequests retention_requests{context, replica, applier.state(), clients, pending, cursor_lag, keeper};
+    RetentionRequests retention_requests{context, replica, applier.state(), clients, pending, cursor_lag, keeper, ages};
     SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, compaction};
-    BackupRequests backup_requests{context, replica, clients, applier.state(), compaction, reader};
+    BackupRequests backup_requests{context, replica, clients, applier.state(), ages, compaction, reader};
     FaultRequests fault_requests{context, replica, peers, clients};
     GatewayService gateways{context, replica, applier.state(), peers, clients, pending};
-    LimitMonitor limits{context, replica, applier.state(), clients};
+    LimitMonitor limits{context, replica, applier.state(), ages, clients};
     StatusRequests status_requests{context,    replica,    *wal,
                                    peers,      clients,    reader,
                                    applier,    compaction, installer,

@@ -284,7 +284,9 @@ void Pump::on_append_entries(NodeId from, PeerMessage message) {
 bool Pump::propose_for_core(const raft::Output::ProposalRequest& request) {
     const raft::Core& core = replica_.core();
     if (core.role() != raft::Role::leader || core.term() != request.term) return false;
-    LogTime time = context_.next_timestamp(replica_.buffer().end().timestamp_ms);
+    // A note about the clocks cannot precede this entry, which then keeps the timestamp of the last one.
+    replica_.read_clock(context_);
+    const LogTime time = context_.log_clock.stamp();
     if (request.kind == EntryKind::membership) {
         replica_.propose_membership(context_.now, request.membership, time);
         return true;

@@ -243,7 +243,7 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     const bool is_event_stream = accepts_event_stream(request, parsed.route);
     const bool is_resumed = !request.header("last-event-id").empty();
     if (is_event_stream && parsed.route->operation == Operation::read_records && !is_resumed) {
-        const int64_t now_ms = clock_.wall_ms();
+        const int64_t now_ms = unix_ms(clock_.wall());
         http_.set_retry_id(id, ReadQuery(parsed, request, now_ms).retry_id(now_ms));
     }
     if (is_cors_allowed && request.method == "OPTIONS") return http_.respond(id, {204, preflight_headers(request)}, {});

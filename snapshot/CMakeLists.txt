@@ -19,6 +19,7 @@ raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
         kept_file.cpp
         key_compactor.cpp
         snapshot_dir.cpp
+        state/clock_history.cpp
         state/leveldb_store.cpp
         state/state_format.cpp
         state/store.cpp

@@ -68,7 +68,7 @@ EntryHeader make_gap(const LogPoint& after) {
     gap.term = raw(after.term);
     gap.index = raw(after.index);
     gap.lsn_first = raw(after.lsn_next);
-    gap.timestamp_ms = after.timestamp_ms;
+    gap.timestamp_ms = raw(after.timestamp_ms);
     gap.chain = after.chain;
     return gap;
 }

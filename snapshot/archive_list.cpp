@@ -13,7 +13,7 @@ void append_point(std::string& text, const LogPoint& point) {
     text.append("\",\"index\":").append(std::to_string(raw(point.index)));
     text.append(",\"lsn_next\":").append(std::to_string(raw(point.lsn_next)));
     text.append(",\"term\":").append(std::to_string(raw(point.term)));
-    text.append(",\"timestamp_ms\":").append(std::to_string(point.timestamp_ms)).append("}");
+    text.append(",\"timestamp_ms\":").append(std::to_string(raw(point.timestamp_ms))).append("}");
 }
 
 /// Consumes tokens from a string. After the first mismatch, ok() returns false and no more input is consumed.
@@ -59,7 +59,7 @@ public:
         expect(",\"term\":");
         point.term = Term{read_number()};
         expect(",\"timestamp_ms\":");
-        point.timestamp_ms = read_number();
+        point.timestamp_ms = LogTime{read_number()};
         expect("}");
         return point;
     }

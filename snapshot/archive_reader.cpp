@@ -290,7 +290,7 @@ bool ArchiveReader::is_before_start(const LogPoint& end, const ArchiveReadReques
     switch (request.by) {
         case ArchiveReadRequest::By::index: return raw(end.index) < request.value;
         case ArchiveReadRequest::By::lsn: return raw(end.lsn_next) <= request.value;
-        case ArchiveReadRequest::By::time_ms: return end.timestamp_ms < request.value;
+        case ArchiveReadRequest::By::time_ms: return end.timestamp_ms < LogTime{request.value};
     }
     UNREACHABLE();
 }

@@ -30,7 +30,7 @@ Genesis genesis_from_json(const Json& json) {
     if (json.contains("min_members")) genesis.min_members = number_from_json<uint32_t>(json.at("min_members"));
     if (json.contains("max_members")) genesis.max_members = number_from_json<uint32_t>(json.at("max_members"));
     if (!genesis.is_restored()) return genesis;
-    genesis.timestamp_ms = number_from_json<uint64_t>(json.at("timestamp_ms"));
+    genesis.timestamp_ms = LogTime{number_from_json<uint64_t>(json.at("timestamp_ms"))};
     genesis.content_hash = content_hash_from_json(json, "content");
     return genesis;
 }
@@ -65,7 +65,7 @@ std::string encode_genesis(const Genesis& genesis) {
     if (genesis.min_members != 0) json["min_members"] = genesis.min_members;
     if (genesis.max_members != 0) json["max_members"] = genesis.max_members;
     if (genesis.is_restored()) {
-        json["timestamp_ms"] = genesis.timestamp_ms;
+        json["timestamp_ms"] = raw(genesis.timestamp_ms);
         json["content"] = to_hex(genesis.content_hash);
     }
     return json.dump(-1, ' ', true, Json::error_handler_t::replace) + "\n";
@@ -108,7 +108,7 @@ LogPoint genesis_point(const Genesis& genesis) {
 LogPoint initial_log_base(const Genesis& genesis) {
     const LogPoint point = genesis_point(genesis);
     if (!genesis.is_restored()) return point;
-    return {.index = {}, .term = {}, .chain = point.chain, .lsn_next = Lsn{1}, .timestamp_ms = 0};
+    return {.index = {}, .term = {}, .chain = point.chain, .lsn_next = Lsn{1}, .timestamp_ms = {}};
 }
 
 Configuration genesis_membership(const Genesis& genesis) {

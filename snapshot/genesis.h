@@ -40,7 +40,7 @@ struct Genesis {
     uint32_t min_members = 0, max_members = 0;
     /// For a restored cluster only: the timestamp of the entry at `at`, and the SHA-256 of the initial
     /// archives and state (see snapshot/backup/restore.h).
-    uint64_t timestamp_ms = 0;
+    LogTime timestamp_ms{};
     ContentHash content_hash{};
     bool is_restored() const { return at.index != Index{}; }
 };

@@ -73,7 +73,7 @@ Result<void> KeyCompactor::select_frames(ArchiveReader& reader, bool is_mapping)
 bool KeyCompactor::wants_to_map(const ArchiveInfo& file) {
     return !stopped_at_ && std::ranges::any_of(topics_, [&](const auto& item) {
         const CompactedTopic& topic = item.second;
-        return topic.is_mapped && topic.clean < file.end.lsn_next && topic.recent_ms == 0;
+        return topic.is_mapped && topic.clean < file.end.lsn_next && topic.recent_ms == LogTime{};
     });
 }
 
@@ -95,9 +95,9 @@ void KeyCompactor::map_batch(const EntryHeader& header, ByteView body) {
     CompactedTopic& topic = found->second;
     const Lsn first{header.lsn_first};
     if (!topic.is_mapped || first + header.record_count <= topic.clean || first >= topic.recent_lsn) return;
-    if (header.timestamp_ms > topic.time_max_ms) {
+    if (LogTime{header.timestamp_ms} >= topic.recent_from) {
         topic.recent_lsn = first;
-        topic.recent_ms = header.timestamp_ms;
+        topic.recent_ms = LogTime{header.timestamp_ms};
     } else if (keys_.is_full()) {
         stopped_at_ = first;
     } else {
@@ -134,7 +134,7 @@ std::vector<BatchRecord> KeyCompactor::select_records(const EntryHeader& header,
     while (const std::optional<BatchRecord> record = batch.next()) {
         const Lsn lsn{header.lsn_first + record->offset};
         const std::optional<RecordMetadata> metadata = RecordMetadata::decode(record->metadata);
-        const bool is_removable = metadata && metadata->key && header.timestamp_ms <= topic.time_max_ms &&
+        const bool is_removable = metadata && metadata->key && LogTime{header.timestamp_ms} < topic.recent_from &&
                                   header.position + record->offset != topic.last;
         const bool is_removed = is_removable && ((metadata->is_null && lsn < topic.sweep_before) ||
                                                  keys_.find(header.topic, *metadata->key) > lsn);

@@ -40,14 +40,14 @@ private:
 
 /// A topic that takes part in a pass.
 struct CompactedTopic {
-    Lsn clean{};             // no record before this LSN is superseded by another record before it
-    Lsn sweep_before{};      // the tombstones before this LSN may be removed
-    uint64_t time_max_ms{};  // later records neither supersede a record nor are removed
-    Position last{};         // the record at this position is never removed
-    bool is_mapped = true;   // false if the pass only removes the topic's tombstones
+    Lsn clean{};            // no record before this LSN is superseded by another record before it
+    Lsn sweep_before{};     // the tombstones before this LSN may be removed
+    LogTime recent_from{};  // records from this time on neither supersede a record nor are removed
+    Position last{};        // the record at this position is never removed
+    bool is_mapped = true;  // false if the pass only removes the topic's tombstones
     // The first batch that was too recent to be mapped, if any:
     Lsn recent_lsn{UINT64_MAX};
-    uint64_t recent_ms = 0;
+    LogTime recent_ms{};
 };
 
 /// Performs one pass. Each step reads a few frames of a file. After an error, the pass must be abandoned.

@@ -25,13 +25,13 @@ Json encode_json(const LogPoint& point) {
             {"term", raw(point.term)},
             {"chain", to_hex(point.chain)},
             {"lsn_next", raw(point.lsn_next)},
-            {"timestamp_ms", point.timestamp_ms}};
+            {"timestamp_ms", raw(point.timestamp_ms)}};
 }
 
 LogPoint point_from_json(const Json& json) {
     return {Index{number_from_json<uint64_t>(json.at("index"))}, Term{number_from_json<uint64_t>(json.at("term"))},
             hash_from_json(json, "chain"), Lsn{number_from_json<uint64_t>(json.at("lsn_next"))},
-            number_from_json<uint64_t>(json.at("timestamp_ms"))};
+            LogTime{number_from_json<uint64_t>(json.at("timestamp_ms"))}};
 }
 
 Json encode_json(const std::vector<Member>& members) {

@@ -51,13 +51,19 @@ constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::durable_end,
      "cannot record the last synced position of its log, so a restart might not detect lost entries",
      "raftctl logs NAME shows the error; check the `boots` file in its data directory", nullptr, true},
-    {AlarmKind::clock_skew, "has a clock that is out of sync with the other members",
-     "synchronize the clock on that machine: timedatectl set-ntp true"},
+    {AlarmKind::clock_skew, "has a clock that is out of sync with the other members, so retention by age is paused",
+     "synchronize the clock on that machine: timedatectl set-ntp true; to free space meanwhile, choose an LSN and "
+     "preview with raftctl trim --before LSN --dry-run"},
     {AlarmKind::log_time_ahead,
-     "has log timestamps that are ahead of its clock: all new records get the same timestamp until the clock "
-     "catches up",
-     "if the clock is wrong, run timedatectl set-ntp true; otherwise wait (age-based retention is paused "
-     "until the clock catches up)"},
+     "has log timestamps that are ahead of its clock: until the clock catches up, all new records get the same "
+     "timestamp, and retention by age is paused for the records with such timestamps",
+     "if the clock is wrong, run timedatectl set-ntp true; to free space meanwhile, choose an LSN and preview with "
+     "raftctl trim --before LSN --dry-run"},
+    {AlarmKind::retention_delayed,
+     "delays retention by age: the clocks have jumped or disagreed, so older records stay until they have certainly "
+     "reached their age limit",
+     "check the time with timedatectl; retention resumes by itself; to free space meanwhile, choose an LSN and preview "
+     "with raftctl trim --before LSN --dry-run"},
     {AlarmKind::chain_mismatch, "received entries that conflict with its own log",
      "raftctl verify shows which member diverged and at which entry; do not delete any data", nullptr, true},
     {AlarmKind::state_mismatch, "has replicated state that differs from another member's",

@@ -17,7 +17,7 @@ const SeekPoint* find_seek_point(const SparseIndex& seek_points, const ReadReque
     switch (request.by) {
         case ReadRequest::By::index: return seek_point_for_index(seek_points, Index{request.value});
         case ReadRequest::By::lsn: return seek_point_for_lsn(seek_points, Lsn{request.value});
-        case ReadRequest::By::time_ms: return seek_point_for_time(seek_points, request.value);
+        case ReadRequest::By::time_ms: return seek_point_for_time(seek_points, LogTime{request.value});
     }
     UNREACHABLE();
 }

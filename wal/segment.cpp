@@ -95,7 +95,7 @@ const SeekPoint* seek_point_for_lsn(const std::vector<SeekPoint>& seek_points, L
                             [&](const SeekPoint& seek_point) { return seek_point.before.lsn_next <= lsn; });
 }
 
-const SeekPoint* seek_point_for_time(const std::vector<SeekPoint>& seek_points, uint64_t time_ms) {
+const SeekPoint* seek_point_for_time(const std::vector<SeekPoint>& seek_points, LogTime time_ms) {
     return find_last_before(seek_points,
                             [&](const SeekPoint& seek_point) { return seek_point.before.timestamp_ms < time_ms; });
 }

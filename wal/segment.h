@@ -73,7 +73,7 @@ const SeekPoint* seek_point_for_index(const std::vector<SeekPoint>& seek_points,
 const SeekPoint* seek_point_for_lsn(const std::vector<SeekPoint>& seek_points, Lsn lsn);
 /// Returns the last seek point that is preceded only by entries older than `time_ms`, or nullptr if there is
 /// none.
-const SeekPoint* seek_point_for_time(const std::vector<SeekPoint>& seek_points, uint64_t time_ms);
+const SeekPoint* seek_point_for_time(const std::vector<SeekPoint>& seek_points, LogTime time_ms);
 
 /// Returns the position before the first entry of the log. After a truncation, this can be lower than the
 /// base of the first segment. `segments` must not be empty.

@@ -20,7 +20,7 @@ bool read_starts_in(const Segment& segment, const ReadRequest& request) {
     switch (request.by) {
         case ReadRequest::By::index: return segment.contains(Index{request.value});
         case ReadRequest::By::lsn: return raw(segment.logical_end.lsn_next) > request.value;
-        case ReadRequest::By::time_ms: return segment.logical_end.timestamp_ms >= request.value;
+        case ReadRequest::By::time_ms: return segment.logical_end.timestamp_ms >= LogTime{request.value};
     }
     UNREACHABLE();
 }

@@ -161,7 +161,8 @@ std::optional<std::string> decompress_entries(const BackupObject& object, std::s
         check_body(*first, cursor.body()) != EntryError::none)
         return std::nullopt;
     const std::optional<LogPoint> end = continue_log(point_after(*first), as_bytes(entries).subspan(cursor.offset()));
-    if (!end || end->index != object.last || end->lsn_next != object.lsn_next || end->timestamp_ms != object.time_ms)
+    if (!end || end->index != object.last || end->lsn_next != object.lsn_next ||
+        raw(end->timestamp_ms) != object.time_ms)
         return std::nullopt;
     return entries;
 }
@@ -287,7 +288,7 @@ Result<SavedSnapshot> BucketCatalog::read_snapshot(const BackupObject& object) {
     TRY(genesis_text, read_parts(files[saved.genesis_name]));
     TRY(genesis, snapshot::parse_genesis(genesis_text));
     const bool has_valid_end = object.last != object.after ||
-                               (object.lsn_next == saved.at.lsn_next && object.time_ms == saved.at.timestamp_ms);
+                               (object.lsn_next == saved.at.lsn_next && object.time_ms == raw(saved.at.timestamp_ms));
     if (snapshot::genesis_hash(genesis) != object.history || saved.at.index != object.after || !has_valid_end ||
         !files.contains(saved.state.name))
         return lost_error(object);

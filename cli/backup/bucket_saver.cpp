@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "cli/backup/backup_dir.h"
 #include "snapshot/file_names.h"
+#include "snapshot/state/clock_history.h"
 
 namespace raftd::cli {
 namespace {
@@ -99,7 +100,7 @@ private:
             if (saver_.is_overtaken_) TRY_VOID(saver_.mark_gap_unless_verified());
         }
         const LogPoint at = manifest.at;
-        object_ = {BackupObject::Kind::manifest, {}, at.index, at.index, at.lsn_next, at.timestamp_ms, true,
+        object_ = {BackupObject::Kind::manifest, {}, at.index, at.index, at.lsn_next, raw(at.timestamp_ms), true,
                    manifest.genesis_hash};
         if (info_.has_complete_at()) {
             object_.last = Index{info_.complete_at().index()};
@@ -271,7 +272,7 @@ Result<void> BucketSaver::save_entries() {
     }
     if (!entries.empty()) {
         BackupObject object{BackupObject::Kind::log, {},        position_->index, end.index, end.lsn_next,
-                            end.timestamp_ms,        is_based_, member_.genesis()};
+                            raw(end.timestamp_ms),   is_based_, member_.genesis()};
         Bucket::Upload upload{{}, compress_entries(entries)};
         object.set_content(upload.content);
         upload.name = object.info.name;
@@ -282,7 +283,7 @@ Result<void> BucketSaver::save_entries() {
     is_overtaken_ = member_.is_trimmed();
     const bool is_caught_up = raw(end.index) >= first->commit_index();
     log_due_at_ = is_caught_up || entries.empty() ? started_at + options_.log_interval : started_at;
-    return report(is_caught_up && first->is_leader() ? first->time_ms() : end.timestamp_ms);
+    return report(is_caught_up && first->is_leader() ? first->time_ms() : raw(end.timestamp_ms));
 }
 
 Result<void> BucketSaver::save_log_until(Index last) {
@@ -355,7 +356,7 @@ Result<BucketSaver::Summary> BucketSaver::save_snapshot(const Contents& contents
     CHECK(log_start_ <= manifest.after && manifest.last <= position_->index);
     is_based_ = true;
     log_bytes_ = 0;
-    TRY_VOID(report(position_->timestamp_ms));
+    TRY_VOID(report(raw(position_->timestamp_ms)));
     return Summary{info, fetcher.kept_files(), upload.fetched_archives()};
 }
 
@@ -365,7 +366,9 @@ Result<BucketSaver::Summary> BucketSaver::save_snapshot(const Contents& contents
 Result<void> BucketSaver::mark_gap_unless_verified() {
     TRY(uptime, origin_.find_longest_uptime());
     TRY(member, origin_.read_entries(Index{UINT64_MAX}));  // In this order, a delay makes the start appear later.
-    if (member.time_ms() <= position_->timestamp_ms + to_millis(uptime)) return {};
+    const WallTime now{member.time_ms()}, written_at = wall_time_if_in_sync(position_->timestamp_ms);
+    constexpr uint64_t kAheadMsMax = 10'000;  // a later timestamp comes from a clock that was wrong, and proves nothing
+    if (now <= written_at + to_millis(uptime) && written_at <= now + kAheadMsMax) return {};
     const Bucket::Upload marker{kUnverifiedGapName, describe_unverified_gap(bucket_) + "\n"};
     TRY_VOID(put({&marker, 1}));
     origin_.warn(describe_unverified_gap(bucket_));
@@ -381,7 +384,7 @@ Result<void> BucketSaver::prepare_log(const LogPoint& at, Index complete_at) {
         position_ = at;
         log_start_ = at.index;
         is_based_ = is_overtaken_ = false;
-        TRY_VOID(report(at.timestamp_ms));
+        TRY_VOID(report(raw(at.timestamp_ms)));
     }
     return save_log_until(complete_at);
 }
@@ -419,13 +422,16 @@ Result<void> BucketSaver::delete_expired() {
 /// is the newest manifest that is complete at or before the base's snapshot. That is the base itself unless the base is
 /// pruned. A file of an earlier snapshot that the bound lacks was gone from the cluster by the base's snapshot.
 Result<std::optional<BucketSaver::Expiry>> BucketSaver::find_expiry(BucketCatalog& catalog) {
-    // Either clock may be wrong, and the earlier time deletes less.
-    const uint64_t now_ms = std::min(member_.time_ms(), static_cast<uint64_t>(clock_.wall_ms()));
-    const uint64_t cutoff_ms = now_ms - std::min(now_ms, to_millis(*options_.keep));
+    // Either clock may be wrong, and the earlier time deletes less. The member knows by how much the clocks have
+    // jumped.
+    snapshot::ClockHistory clocks;
+    if (!clocks.decode(member_.clock_history())) return error(Errc::damaged, "the member's clock history is invalid");
+    const WallTime now = std::min(WallTime{member_.trusted_time_ms()}, clock_.wall());
+    const LogTime cutoff = clocks.expired_before(now, to_millis(*options_.keep));
     std::optional<Index> base;
     for (size_t i = catalog.manifests().size(); i-- > 0;) {
         const BackupObject& object = catalog.manifests()[i];
-        if (base ? object.last > *base : object.time_ms > cutoff_ms) continue;
+        if (base ? object.last > *base : LogTime{object.time_ms} >= cutoff) continue;
         Result<SavedSnapshot> saved = catalog.read_snapshot(object);
         if (!saved && saved.error().code != Errc::damaged) return saved.error();
         if (!saved || catalog.find_missing(saved->manifest.parts) != nullptr) continue;

@@ -269,7 +269,7 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
     const LogPoint& base = source.dir.base;
     std::optional<LogPoint> last_kept;
     if (source.complete_at != Index{} ||
-        (source.has_log && (!source.backup || upto.value >= (is_lsn ? raw(base.lsn_next) : base.timestamp_ms))))
+        (source.has_log && (!source.backup || upto.value >= (is_lsn ? raw(base.lsn_next) : raw(base.timestamp_ms)))))
         last_kept = base;
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
         EntryCursor cursor(entries);
@@ -292,6 +292,29 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
     source.last = truncation.at;
     source.has_log = false;
     return {};
+}
+
+Result<snapshot::ClockHistory> read_clock_history(io::Files& files, const RestoreSource& source) {
+    snapshot::ClockHistory history;
+    if (source.backup) {
+        TRY(state, source.backup->open_state());
+        bool is_valid = true;
+        TRY_VOID(state.for_each([&](std::string_view key, std::string_view value) {
+            if (key == snapshot::kClockHistoryKey) is_valid = history.decode(value);
+        }));
+        if (!is_valid) return error(Errc::damaged, source.backup->path() + ": the clock history is invalid");
+    }
+    LogTime previous = source.dir.base.timestamp_ms;
+    TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
+        for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
+            pb::Command command;
+            if (header->kind == EntryKind::command && command.ParseFromString(std::string(as_text(cursor.body()))))
+                history.apply(*header, previous, command.request().note_clock());
+            previous = LogTime{header->timestamp_ms};
+        }
+        return Result<void>();
+    }));
+    return history;
 }
 
 Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSource& source,

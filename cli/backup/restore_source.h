@@ -12,6 +12,7 @@
 #include "cli/backup/bucket_reader.h"
 #include "snapshot/backup/restore.h"
 #include "snapshot/datadir/cluster_config.h"
+#include "snapshot/state/clock_history.h"
 #include "snapshot/state/state_format.h"
 #include "wal/types.h"
 
@@ -65,6 +66,9 @@ void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn);
 /// remain or `upto` is an LSN after the last record; conflict if archives were trimmed after the
 /// last snapshot; damaged; io.
 Result<void> truncate_source(io::Files& files, RestoreSource& source, const snapshot::RestoreTarget& upto);
+
+/// Returns the history of the clocks at the end of `source`. Errors: damaged; io.
+Result<snapshot::ClockHistory> read_clock_history(io::Files& files, const RestoreSource& source);
 
 /// Describes what protects and deletes records at the end of a RestoreSource, and which features are in use there.
 struct SourceRetention {

@@ -197,7 +197,7 @@ Result<ExitCode> write_events_page(const Context& context, const EventsOptions& 
     if (!read && events.empty()) return read.error();
     events.insert(events.end(), reported.begin(), reported.end());
     keep_last_events(events, options.lines == kEventCountUnset ? kDefaultHtmlEvents : options.lines);
-    const int64_t now_ms = client::make_asio_runner({})->clock().wall_ms();
+    const int64_t now_ms = unix_ms(client::make_asio_runner({})->clock().wall());
     Incident incident = build_incident(reader.view(), std::move(events), std::move(messages), now_ms);
     std::vector<std::string> notes = describe_sources(context, reader, histories);
     notes.emplace_back(

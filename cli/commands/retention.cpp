@@ -161,6 +161,19 @@ std::string describe_shortening(const RetentionPolicy& current, const RetentionP
     return fmt::format("delete records sooner than the current policy ({})", fmt::join(changes, ", "));
 }
 
+/// Warns if the timestamps that decide about the age limit `age_ms` are unreliable. A limit of 0 stands for none.
+void warn_of_unreliable_ages(const Context& context, Client& client, uint64_t age_ms) {
+    if (age_ms == 0) return;
+    client::Admin admin(client);
+    const auto log = admin.estimate_trim({});
+    if (!log) return;
+    const Result<void> reliable = admin.check_time(log->time_ms - std::min(log->time_ms, age_ms));
+    if (reliable || reliable.error().code != Errc::conflict) return;
+    print_note(context,
+               "warning: the members' clocks have jumped or disagreed, so a preview may name the wrong records, and "
+               "records may stay longer than the age limit; see raftctl why");
+}
+
 /// Describes the records that the current policy retains but that `change` would delete, now or later.
 Result<TrimEffect> predict_retention_change(Client& client, const client::RetentionChange& change) {
     TRY(retention, client.retention());
@@ -227,6 +240,8 @@ void note_ineffective_rule(const Context& context, const RetentionInfo& retentio
 Result<ExitCode> retention_set_rule(const Context& context, const RetentionOptions& options) {
     TRY(change, parse_rule_change(options));
     TRY(connection, connect(context));
+    if (change.rule.age)
+        warn_of_unreliable_ages(context, connection.client, static_cast<uint64_t>(change.rule.age->count()));
     const auto effect = predict_rule_change(connection.client, change);
     const Json details = Json::object().add("shortened_topics",
                                             effect ? std::optional(Json::string_array(effect->topics)) : std::nullopt);
@@ -244,6 +259,7 @@ Result<ExitCode> retention_set(const Context& context, const RetentionOptions& o
     if (!options.topic.empty() || options.resume) return retention_set_rule(context, options);
     TRY(change, parse_retention_change(options));
     TRY(connection, connect(context));
+    warn_of_unreliable_ages(context, connection.client, change.age_ms.value_or(0));
     const auto effect = predict_retention_change(connection.client, change);
     if (auto exit = confirm_trim(context, connection, options.confirm, effect)) return *exit;
     auto retention = connection.admin.change_retention(change);

@@ -51,6 +51,9 @@ struct RestoreOptions {
 
 using snapshot::RestoreTarget;
 
+/// A restore to a time does not warn of a smaller error, which the members' clocks may have at any time.
+constexpr uint64_t kRestoreErrorMsMax = 10'000;
+
 constexpr Duration kLostClusterQueryTimeout = seconds(2);
 
 /// Returns the spec of a new cluster whose members all run on this machine.
@@ -453,11 +456,23 @@ void warn_about_deletion(const Context& context, const RestoreSource& member, co
     warn_about_restore(context, warning);
 }
 
+/// Warns if the timestamps in `source` may not tell which entries were written before `time`.
+Result<void> warn_about_clocks(const Context& context, io::Files& files, const RestoreSource& source, WallTime time) {
+    TRY(history, read_clock_history(files, source));
+    if (history.error_ms_at(time) <= kRestoreErrorMsMax) return {};
+    warn_about_restore(context,
+                       "the members' clocks jumped or disagreed, so the timestamps around the time in --to are "
+                       "unreliable, and the restore may end too early or too late; check the result, or give an LSN");
+    return {};
+}
+
 /// Ends `source` at `upto`, if that is given, and prints the effect on the records.
 Result<SuspendedRetention> select_restored_log(const Context& context, io::Files& files, RestoreSource& source,
                                                const std::optional<RestoreTarget>& upto) {
     TRY(retention, read_source_retention(files, source));
     SuspendedRetention suspended;
+    if (upto && upto->by == RestoreTarget::By::time_ms)
+        TRY_VOID(warn_about_clocks(context, files, source, WallTime{upto->value}));
     if (upto) {
         TRY_VOID(truncate_source(files, source, *upto));
         TRY(truncated, read_source_retention(files, source, [] { return !is_interrupted(); }));

@@ -527,7 +527,7 @@ Result<TailFlags> apply_all_partitions(TailFlags options) {
 Result<ExitCode> run_tail(const Context& context, const TailFlags& flags) {
     TRY(options, apply_all_partitions(flags));
     // Use a separate clock, so that usage errors are reported before connecting.
-    TRY(range, parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms()));
+    TRY(range, parse_tail_range(context, options, unix_ms(client::make_asio_runner({})->clock().wall())));
     client::SessionOptions session;
     session.starts_at_random_endpoint = !options.stale;
     bool can_cancel = true;  // becomes false for --exec, because the cursor must still be saved after Ctrl-C

@@ -8,6 +8,7 @@
 #include "cli/records/location_argument.h"
 #include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
+#include "client/admin.h"
 #include "client/locate.h"
 
 namespace raftd::cli {
@@ -216,6 +217,9 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     if (!scope) return fail_with_cluster(context, connection, scope.error());
     const auto position = resolve_location(context, client, *scope, location, options.before);
     if (!position) return fail_with_cluster(context, connection, position.error());
+    const Result<void> reliable =
+        location.time_ms() ? client::Admin(client).check_time(*location.time_ms()) : Result<void>();
+    if (!reliable) return fail_with_cluster(context, connection, reliable.error());
     const Lsn before = as_lsn(*position);
     const auto effect =
         scope->is_topic() ? predict_topic_trim(client, *scope, *position) : predict_trim_before(client, before);

@@ -16,7 +16,7 @@ namespace raftd::cli {
 /// Parses `text` with view::parse_location(). A relative time counts back from this machine's clock. The hint for an
 /// invalid time says how to write the time. Other errors have no hint, so fail() refers to the command's help.
 inline Result<ParsedLocation> parse_location_argument(const std::string& text) {
-    auto location = parse_location(text, client::make_asio_runner({})->clock().wall_ms());
+    auto location = parse_location(text, unix_ms(client::make_asio_runner({})->clock().wall()));
     if (location || text.starts_with('@')) return location;
     return error(Errc::bad_input, location.error().message + "; " + location.error().hint);
 }

@@ -254,7 +254,7 @@ void AppendService::propose(ClientConn& conn, const io::Frame& frame, const prot
     draft.producer = append.draft.producer;
     draft.producer_epoch = append.draft.producer_epoch;
     draft.sequence = append.draft.sequence;
-    LogTime time = context_.next_timestamp(replica_.buffer().end().timestamp_ms);
+    LogTime time = replica_.next_timestamp(context_);
     EntryHeader header;
     // Proposing in place keeps the entire frame in memory, so the frame must not contain extra fields.
     const bool has_plain_header = proto::fixed_size(frame.bytes.view()) == sizeof(proto::AppendRequest);

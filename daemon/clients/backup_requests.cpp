@@ -80,7 +80,7 @@ void BackupRequests::handle_request(const Requester& from, const pb::Request& re
 }
 
 void BackupRequests::on_report(const pb::EndBackup& report) {
-    const auto now_ms = static_cast<uint64_t>(context_.world.clock.wall_ms());
+    const auto now_ms = raw(context_.wall_time());
     if (report.is_stored()) last_stored_ms_ = now_ms;
     if (report.has_gap()) gap_alarm_until_ = context_.now + kGapAlarmTime;
     if (!report.has_followed()) return;
@@ -99,7 +99,7 @@ void BackupRequests::add_alarms(std::vector<std::string>& alarms) const {
 
 void BackupRequests::fill_status(pb::Status& status) const {
     if (!followed_) return;
-    const auto now_ms = static_cast<uint64_t>(context_.world.clock.wall_ms());
+    const auto now_ms = raw(context_.wall_time());
     status.mutable_backup()->set_lsn(followed_->lsn);
     if (followed_->index >= raw(context_.committed.index)) return;
     // The time since the last report keeps a wall clock that was set back from hiding the lag.
@@ -118,7 +118,9 @@ void BackupRequests::handle_read_entries(const Requester& from, const pb::Reques
     log.set_commit_index(raw(context_.committed.index));
     log.set_commit_chain(context_.committed.chain);
     log.set_is_leader(core.role() == raft::Role::leader && context_.committed.term == core.term());
-    log.set_time_ms(static_cast<uint64_t>(context_.world.clock.wall_ms()));
+    log.set_time_ms(raw(context_.wall_time()));
+    log.set_clock_history(state_.clock_history().encode());
+    log.set_trusted_time_ms(raw(ages_.trusted_time()));
     log.set_genesis(context_.genesis);
     if (compaction_.current()) log.set_snapshot_index(raw(compaction_.current()->at.index));
     const Index after{request.read_entries().after()}, last = std::min(context_.committed.index, reader_.durable());
@@ -185,7 +187,7 @@ void BackupRequests::on_manifest_encoded(Backup& backup, Job& job) {
     begun.set_index(raw(at.index));
     begun.set_lsn(raw(at.lsn_next) - 1);
     begun.set_first_lsn(raw(state_.first_lsn()));
-    begun.set_time_ms(at.timestamp_ms);
+    begun.set_time_ms(raw(at.timestamp_ms));
     begun.set_current(backup.snapshot->name() + " " + to_hex(job.text_checksum) + "\n");
     begun.set_member(context_.dir.identity.name);
     begun.set_files(file_count(backup));
@@ -193,7 +195,7 @@ void BackupRequests::on_manifest_encoded(Backup& backup, Job& job) {
     if (backup.complete_at) {
         begun.mutable_complete_at()->set_index(raw(backup.complete_at->index));
         begun.mutable_complete_at()->set_lsn(raw(backup.complete_at->lsn_next) - 1);
-        begun.mutable_complete_at()->set_time_ms(backup.complete_at->timestamp_ms);
+        begun.mutable_complete_at()->set_time_ms(raw(backup.complete_at->timestamp_ms));
     }
     send_response(clients_, {backup.conn, job.read.stream}, response);
     context_.log(LogLevel::info, "backup_started")("index", raw(at.index))("bytes", bytes);

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "daemon/clients/responses.h"
+#include "daemon/log/age_clock.h"
 #include "daemon/storage/compaction.h"
 #include "snapshot/chunk_verifier.h"
 
@@ -35,12 +36,13 @@ public:
 
     static constexpr Duration kGapAlarmTime = seconds(600);  // after the last report of a gap
 
-    BackupRequests(Context& context, const Replica& replica, Clients& clients, const State& state,
+    BackupRequests(Context& context, const Replica& replica, Clients& clients, const State& state, const AgeClock& ages,
                    Compaction& compaction, LogReader& reader)
         : Component(context),
           replica_(replica),
           clients_(clients),
           state_(state),
+          ages_(ages),
           compaction_(compaction),
           reader_(reader) {}
 
@@ -104,6 +106,7 @@ private:
     const Replica& replica_;
     Clients& clients_;
     const State& state_;
+    const AgeClock& ages_;
     Compaction& compaction_;
     LogReader& reader_;
     std::map<uint64_t, Backup> backups_;

@@ -163,7 +163,7 @@ bool Clients::is_remembered(const std::string& name, const SeenCertificate& cert
 }
 
 void Clients::add_alarms(std::vector<std::string>& alarms) const {
-    const int64_t now_s = context_.world.clock.wall_ms() / 1000;
+    const int64_t now_s = unix_ms(context_.world.clock.wall()) / 1000;
     for (const auto& [name, certificate] : certificates_) {
         const bool is_gateway = std::ranges::any_of(  // the member raises its own alarm
             context_.members, [&of = name](const auto& member) { return member.second.name == of; });

@@ -47,7 +47,7 @@ void CursorLag::describe(const CursorId& id, const Cursor& cursor, pb::CursorInf
     info.set_negative_offset(cursor.negative_offset);
     info.set_hold(cursor.hold);
     info.set_hold_bytes_max(cursor.hold_bytes_max);
-    info.set_updated_ms(cursor.updated_ms);
+    info.set_updated_ms(raw(cursor.updated_ms));
     info.set_hold_expired(state_.retention().is_hold_exceeded(cursor, state_.archives()));
     info.set_topic(raw(id.topic));
     info.set_topic_name(id.topic == kNoTopic ? cursor.read().pattern : std::string(state_.topics().name_of(id.topic)));
@@ -61,7 +61,7 @@ void CursorLag::describe(const CursorId& id, const Cursor& cursor, pb::CursorInf
     const std::optional<Index> index = id.topic == kNoTopic ? buffer.index_of(as_lsn(cursor.position)) : std::nullopt;
     info.set_is_trimmed(is_trimmed(id, cursor));
     if (info.is_trimmed() || (!index && (sample == nullptr || sample->record_lsn == Lsn{}))) return;
-    const uint64_t now_ms = raw(context_.log_time(buffer.end().timestamp_ms));
+    const uint64_t now_ms = raw(replica_.read_clock(context_).time());
     info.set_lag_ms(now_ms - std::min(now_ms, index ? buffer.header(*index).timestamp_ms : sample->timestamp_ms));
 }
 

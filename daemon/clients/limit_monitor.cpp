@@ -41,9 +41,9 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
         {"client_tails", tails.own_used, own_limit(tails)}};
     // Idleness is measured in log time, which only the leader advances.
     if (replica_.core().role() == raft::Role::leader) {
-        const uint64_t now_ms = raw(context_.log_time(replica_.buffer().end().timestamp_ms));
         all.push_back({"producers", count_active_producers(), tables.producers_max});
-        all.push_back({"kafka_producers", state_.count_active_proxied(now_ms), tables.proxied_max});
+        all.push_back({"kafka_producers", state_.count_active_proxied(ages_.idle_before(tables.proxied_idle_ms)),
+                       tables.proxied_max});
     }
     return all;
 }
@@ -53,10 +53,9 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
 uint64_t LimitMonitor::count_active_producers() const {
     if (context_.now < producers_counted_at_ + kProducerCountInterval) return active_producers_;
     producers_counted_at_ = context_.now;
-    const uint64_t now_ms = raw(context_.log_time(replica_.buffer().end().timestamp_ms));
+    const LogTime idle_before = ages_.idle_before(state_.limits().producer_idle_ms);
     active_producers_ = 0;
-    for (const auto& [id, producer] : state_.all_producers())
-        active_producers_ += producer.last_used_ms + state_.limits().producer_idle_ms > now_ms;
+    for (const auto& [id, producer] : state_.all_producers()) active_producers_ += producer.last_used_ms >= idle_before;
     return active_producers_;
 }
 
@@ -85,8 +84,8 @@ void LimitMonitor::on_applied(const EntryHeader& header, const ApplyResult& effe
     const std::optional<uint64_t> used = effects.retention ? usage_of(effects.retention->rejection) : std::nullopt;
     if (!used) return;
     // A member that restarts or catches up also applies refusals from long ago.
-    const int64_t age_ms = context_.world.clock.wall_ms() - static_cast<int64_t>(header.timestamp_ms);
-    if (age_ms > kCursorRefusalMemory.ns / 1'000'000) return;
+    const LogTime forgotten_at = LogTime{header.timestamp_ms} + uint64_t{kCursorRefusalMemory.ns / 1'000'000};
+    if (log_time_if_in_sync(context_.wall_time()) > forgotten_at) return;
     refusals_[effects.retention->rejection] = {context_.now, *used};
 }
 

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "daemon/clients/clients.h"
+#include "daemon/log/age_clock.h"
 #include "daemon/log/replica.h"
 #include "daemon/state/state.h"
 
@@ -11,8 +12,9 @@ namespace raftd::daemon {
 /// Measures the use of the replicated tables and of this member's slots for clients.
 class LimitMonitor final : public Component, public LogListener {
 public:
-    LimitMonitor(Context& context, const Replica& replica, const State& state, const Clients& clients)
-        : Component(context), LogListener(context), replica_(replica), state_(state), clients_(clients) {}
+    LimitMonitor(Context& context, const Replica& replica, const State& state, const AgeClock& ages,
+                 const Clients& clients)
+        : Component(context), LogListener(context), replica_(replica), state_(state), ages_(ages), clients_(clients) {}
 
     /// Returns the current use of each limit. The cost is proportional to the number of client connections.
     std::vector<LimitUsage> limits() const;
@@ -26,6 +28,7 @@ private:
 
     const Replica& replica_;
     const State& state_;
+    const AgeClock& ages_;
     const Clients& clients_;
     /// The latest command that a limit on cursors has refused.
     struct Refusal {

@@ -52,7 +52,7 @@ bool TailService::serve_pattern(Tail& tail, uint64_t& budget) {
         if (budget == 0) return true;
         if (!check_losses(tail, budget)) return false;
         if (!tail.announced) skip_to_extent(tail, budget);
-        tail.next = topic_index_.skip_files(tail.next, as_lsn(read.position), read.time_ms);
+        tail.next = topic_index_.skip_files(tail.next, as_lsn(read.position), LogTime{read.time_ms});
         if (tail.next > state_.applied()) {
             advance_pattern(tail, state_.point());
             read.is_start_open = read.time_ms != 0;
@@ -119,7 +119,7 @@ void TailService::skip_to_extent(Tail& tail, uint64_t& budget) {
     const LogBuffer& buffer = replica_.buffer();
     read.position = std::max(read.position, std::min(as_position(extent.begin), read.stop));
     read.found = {{{Index{1}, extent.last_index}}, state_.applied()};
-    std::optional<Index> start = read.time_ms != 0 ? buffer.index_at(read.time_ms) : std::nullopt;
+    std::optional<Index> start = read.time_ms != 0 ? buffer.index_at(LogTime{read.time_ms}) : std::nullopt;
     if (!start) start = buffer.index_of(as_lsn(read.position));
     if (as_lsn(read.position) >= state_.point().lsn_next) start = state_.applied() + 1;
     if (start) tail.next = std::min(*start, state_.applied() + 1);
@@ -129,7 +129,7 @@ void TailService::skip_to_extent(Tail& tail, uint64_t& budget) {
 void TailService::advance_pattern(Tail& tail, const LogPoint& point) {
     TopicTail& read = *tail.topic;
     read.position = std::max(read.position, std::min(as_position(point.lsn_next), read.stop));
-    if (point.timestamp_ms < read.time_ms)
+    if (point.timestamp_ms < LogTime{read.time_ms})
         tail.pattern->start_min = point.lsn_next;
     else
         read.time_ms = 0;

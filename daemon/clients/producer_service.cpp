@@ -45,15 +45,22 @@ Error foreign_producer_error(const Principal& caller, uint64_t producer) {
 
 }  // namespace
 
-ProducerService::ProducerService(Context& context, Replica& replica, const State& state, Clients& clients,
-                                 PendingRequests& pending)
+ProducerService::ProducerService(Context& context, Replica& replica, const State& state, const AgeClock& ages,
+                                 Clients& clients, PendingRequests& pending)
     : Component(context),
       LogListener(context),
       replica_(replica),
       state_(state),
+      ages_(ages),
       clients_(clients),
       pending_(pending),
       table_(state) {}
+
+void ProducerService::on_proposed(const EntryHeader& header) {
+    if (Index{header.index} == table_.last_index() + 1) return table_.push(header, {});
+    const bool is_complete = catch_up();  // a note about the clocks has preceded the batch
+    CHECK(is_complete);
+}
 
 bool ProducerService::catch_up() {
     const raft::Core& core = replica_.core();
@@ -149,8 +156,7 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
         if (!params.name().empty()) command.set_last_sequence(table_.evicted_last_sequence(stored.name()));
         // A name can be shared with native clients on purpose, but they could only have guessed this ID.
         command.set_is_gateway_only(params.name().empty() && conn.principal && conn.principal->is_gateway);
-        // The entry's timestamp will not be earlier, so a producer that is idle now is also idle then.
-        if (!plan_evictions(client, command, context_.log_time(replica_.buffer().end().timestamp_ms))) {
+        if (!plan_evictions(client, command)) {
             refused_at_ = context_.now;
             return refuse(from, Errc::unavailable,
                           fmt::format("all {} producer slots are in use", state_.limits().producers_max));
@@ -173,7 +179,7 @@ void ProducerService::open_proxied(const Requester& from, const pb::Request& req
     command.set_is_gateway_only(true);
     if (is_new && table_.producer_count(true) >= state_.producers_max(true)) {
         const uint64_t victim =
-            state_.find_idle_proxied(raw(context_.log_time(replica_.buffer().end().timestamp_ms)),
+            state_.find_idle_proxied(ages_.idle_before(state_.limits().proxied_idle_ms),
                                      [this](uint64_t id) { return !table_.has_unapplied_entry(id); });
         // A client would retry `unavailable` until its timeout, and the wait can be much longer.
         if (victim == 0)
@@ -185,33 +191,32 @@ void ProducerService::open_proxied(const Requester& from, const pb::Request& req
 }
 
 /// If the producer table is full, adds the producers to evict to `command`. Returns false if too few can be
-/// evicted. Idleness is measured in log time, which is the same on all members and is not affected by a jump
-/// of a single clock (H9). If no producer is idle, a client that is over its quota loses a producer.
-bool ProducerService::plan_evictions(const std::string& client, pb::Command& command, LogTime time) {
+/// evicted. If no producer is idle, a client that is over its quota loses a producer.
+bool ProducerService::plan_evictions(const std::string& client, pb::Command& command) {
     uint64_t limit = state_.limits().producers_max;
     if (table_.producer_count() < limit) return true;
     size_t needed = table_.producer_count() - limit + 1;
-    const uint64_t now_ms = raw(time);  // the new entry's time, which advances even without appends
-    if (const uint64_t own = needed == 1 ? pick_own_victim(client, now_ms) : 0; own != 0) {
+    const LogTime idle_before = ages_.idle_before(state_.limits().producer_idle_ms);
+    if (const uint64_t own = needed == 1 ? pick_own_victim(client, idle_before) : 0; own != 0) {
         command.add_evict(own);
         return true;
     }
     // Scanning all producers is expensive, so cache the result: either a list of idle producers, or the
-    // earliest time at which a producer can become idle.
+    // earliest last use of any producer.
     const auto evictions = [&] { return static_cast<size_t>(command.evict_size()); };
     for (bool scanned = false; evictions() < needed; idle_.pop_back()) {
-        if (idle_.empty() && (scanned || now_ms < earliest_idle_ms_)) break;
+        if (idle_.empty() && (scanned || idle_before <= earliest_use_)) break;
         if (idle_.empty()) {
-            idle_ = state_.idle_producers(now_ms, kIdleScanCount);
+            idle_ = state_.idle_producers(idle_before, kIdleScanCount);
             std::reverse(idle_.begin(), idle_.end());
             scanned = true;
         }
         if (idle_.empty()) {
-            earliest_idle_ms_ = state_.earliest_idle_ms();
+            earliest_use_ = state_.earliest_use();
             break;
         }
         const Producer* producer = state_.find(idle_.back());
-        const bool idle = producer != nullptr && producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms;
+        const bool idle = producer != nullptr && producer->last_used_ms < idle_before;
         if (idle && !table_.has_unapplied_entry(producer->id)) command.add_evict(producer->id);
     }
     if (evictions() == 0 && needed == 1)
@@ -221,13 +226,13 @@ bool ProducerService::plan_evictions(const std::string& client, pb::Command& com
 
 /// Returns the id of an idle producer of `client` if the client is over its quota (a tenth of the table), and
 /// 0 otherwise.
-uint64_t ProducerService::pick_own_victim(const std::string& client, uint64_t now_ms) const {
+uint64_t ProducerService::pick_own_victim(const std::string& client, LogTime idle_before) const {
     const auto own = owned_counts_.find(client);
     if (own == owned_counts_.end() || own->second <= std::max(state_.limits().producers_max / 10, kProducerQuotaMin))
         return 0;
     for (const auto& [id, owner] : owners_) {
         const Producer* producer = owner == client && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
-        if (producer != nullptr && producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms) return id;
+        if (producer != nullptr && producer->last_used_ms < idle_before) return id;
     }
     return 0;
 }

@@ -8,6 +8,7 @@
 #include <string>
 
 #include "daemon/clients/pending_requests.h"
+#include "daemon/log/age_clock.h"
 #include "daemon/state/producer_table.h"
 
 namespace raftd::pb {
@@ -23,7 +24,8 @@ namespace raftd::daemon {
 /// state that the producers will have once the leader's entire log is applied.
 class ProducerService final : public Component, public LogListener {
 public:
-    ProducerService(Context& context, Replica& replica, const State& state, Clients& clients, PendingRequests& pending);
+    ProducerService(Context& context, Replica& replica, const State& state, const AgeClock& ages, Clients& clients,
+                    PendingRequests& pending);
 
     /// Adds new log entries to the leader's ProducerTable. Returns true if this member is the leader and the
     /// table covers its entire log. Does nothing on other members.
@@ -38,7 +40,7 @@ public:
     bool may_use(const ClientConn& conn, const Principal& caller, uint64_t producer) const;
     /// Adds a newly proposed batch to the ProducerTable, so that retries of the batch are detected. Requires
     /// that catch_up() returned true before the proposal.
-    void on_proposed(const EntryHeader& header) { table_.push(header, {}); }
+    void on_proposed(const EntryHeader& header);
 
     /// Registers or reopens a producer and responds with its id, epoch and last sequence number. If the
     /// producer limit is reached, evicts idle or over-quota producers, or responds with Errc::unavailable if
@@ -60,9 +62,9 @@ private:
     Result<void> check_name(const Requester& from, const pb::OpenProducer& params) const;
     void open_proxied(const Requester& from, const pb::Request& request);
     /// Adds to `command` the evictions that make room for one new producer of `client`. Returns false if too
-    /// few producers can be evicted. `time` must not be later than the timestamp that the entry will get.
-    bool plan_evictions(const std::string& client, pb::Command& command, LogTime time);
-    uint64_t pick_own_victim(const std::string& client, uint64_t now_ms) const;
+    /// few producers can be evicted.
+    bool plan_evictions(const std::string& client, pb::Command& command);
+    uint64_t pick_own_victim(const std::string& client, LogTime idle_before) const;
     uint64_t pick_over_quota_victim(const std::string& client) const;
     std::optional<EntryHeader> propose(const Requester& from, const pb::Command& command);
     void send_result(const Requester& to, const ApplyResult& effects) const;
@@ -79,6 +81,7 @@ private:
 
     Replica& replica_;
     const State& state_;
+    const AgeClock& ages_;
     Clients& clients_;
     PendingRequests& pending_;
     ProducerTable table_;
@@ -86,7 +89,7 @@ private:
     std::map<uint64_t, std::string> owners_;        // client by id of each producer registered in this term
     std::map<std::string, uint64_t> owned_counts_;  // entries in owners_ per client
     std::vector<uint64_t> idle_;                    // result of the last scan, longest idle last
-    uint64_t earliest_idle_ms_ = 0;                 // no producer is idle before this log time
+    LogTime earliest_use_{};                        // no producer was last used before this time
     Instant refused_at_ = kDistantPast;             // last refusal because the table was full
 };
 

@@ -169,6 +169,14 @@ bool RetentionRequests::check_not_divergent(const Requester& from) {
     return false;
 }
 
+/// Returns true unless the request relies on a time whose timestamps are unreliable. Otherwise responds with an error.
+bool RetentionRequests::check_located_time(const Requester& from, const pb::Request& request) {
+    if (!request.has_located_time_ms()) return true;
+    const Result<void> reliable = ages_.check_reliable_at(WallTime{request.located_time_ms()});
+    if (!reliable) send_error(clients_, from, reliable.error());
+    return static_cast<bool>(reliable);
+}
+
 /// Returns true if the requester has the permission `needed` on `topic`. Otherwise responds, possibly later.
 bool RetentionRequests::check_topic_permission(const Requester& from, Permission needed, TopicId topic) {
     const std::string_view name = state_.topics().name_of(topic);
@@ -185,7 +193,7 @@ bool RetentionRequests::check_topic_permission(const Requester& from, Permission
 
 void RetentionRequests::handle_trim(const Requester& from, const pb::Request& request) {
     const Lsn before{request.trim().before()};
-    if (!check_not_divergent(from)) return;
+    if (!check_not_divergent(from) || !check_located_time(from, request)) return;
     if (before == Lsn{}) return send_error(clients_, from, error(Errc::bad_input, "LSNs start at 1"));
     if (before > replica_.buffer().end().lsn_next) return send_error(clients_, from, error_of(Rejection::beyond_end));
     if (!pending_.check_precondition(from, request, "trim")) return;
@@ -206,6 +214,7 @@ uint64_t retained_record_bytes(const State& state) {
 
 void RetentionRequests::handle_get_policy(const Requester& from, const pb::Request& request) {
     if (request.retention().with_rules() && !check_permission(clients_, from, Permission::read)) return;
+    if (!check_located_time(from, request)) return;
     pending_.read(from, [this, query = request.retention()](const Requester& to, Index) {
         send_policy(to, query);
         if (query.with_rules()) pending_.defer_other_queries();  // each rule may visit all topics
@@ -226,7 +235,7 @@ void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequ
     info.set_bytes(policy.bytes);
     info.set_age_ms(policy.age_ms);
     info.set_records(policy.records);
-    info.set_time_ms(raw(context_.log_time(replica_.buffer().end().timestamp_ms)));
+    info.set_time_ms(raw(replica_.read_clock(context_).time()));
     info.set_kept_bytes(retained_record_bytes(state_));
     info.set_below_bytes(bytes_below(state_, std::max(Lsn{query.before()}, state_.first_lsn())) - trimmed_bytes);
     if (query.keep_bytes() != 0) info.set_keep_lsn(raw(lsn_of_newest(state_, query.keep_bytes())));
@@ -575,7 +584,7 @@ void RetentionRequests::send_checkpoints(const Requester& to, uint64_t only_id) 
         info.set_received(checkpoint.received);
         info.set_sha256(std::string(as_text(ByteView(checkpoint.sha256))));
         info.set_committed_index(raw(checkpoint.committed));
-        info.set_time_ms(checkpoint.touched_ms);
+        info.set_time_ms(raw(checkpoint.touched_ms));
     }
     send_response(clients_, to, response);
 }

@@ -7,6 +7,7 @@
 
 #include "daemon/clients/cursor_lag.h"
 #include "daemon/clients/pending_requests.h"
+#include "daemon/log/age_clock.h"
 
 namespace raftd::pb {
 class CursorRequest;
@@ -22,14 +23,15 @@ class Keeper;
 class RetentionRequests {
 public:
     RetentionRequests(Context& context, const Replica& replica, const State& state, Clients& clients,
-                      PendingRequests& pending, CursorLag& lag, const Keeper& keeper)
+                      PendingRequests& pending, CursorLag& lag, const Keeper& keeper, const AgeClock& ages)
         : context_(context),
           replica_(replica),
           state_(state),
           clients_(clients),
           pending_(pending),
           lag_(lag),
-          keeper_(keeper) {}
+          keeper_(keeper),
+          ages_(ages) {}
 
     /// Trims the records before the requested LSN. If a cursor's hold protects some of those records, trims
     /// up to that cursor and still succeeds; the response names the cursor. Responds with Errc::conflict
@@ -70,6 +72,7 @@ public:
 
 private:
     bool check_not_divergent(const Requester& from);
+    bool check_located_time(const Requester& from, const pb::Request& request);
     bool check_topic_permission(const Requester& from, Permission needed, TopicId topic);
     bool check_cursor_permission(const Requester& from, const pb::CursorChange& params);
     bool check_rule_state(const Requester& from, std::optional<TopicId> topic);
@@ -106,6 +109,7 @@ private:
     PendingRequests& pending_;
     CursorLag& lag_;
     const Keeper& keeper_;
+    const AgeClock& ages_;
     EntryId last_hold_;  // the last proposed entry that sets a hold
     /// The last proposed entry of each cursor that has a change in flight. All entries are from the same term.
     std::map<CursorId, EntryId> changing_cursors_;

@@ -124,7 +124,7 @@ void RetentionRequests::handle_trim_topic(const Requester& from, const pb::Reque
     if (request.trim_topic().before() == 0 || id == kNoTopic)
         return send_error(clients_, from, error(Errc::bad_input, "the trim needs a topic and a position above 0"));
     if (!check_topic_permission(from, Permission::admin, id)) return;
-    if (!check_not_divergent(from) || !check_rule_state(from, id)) return;
+    if (!check_not_divergent(from) || !check_located_time(from, request) || !check_rule_state(from, id)) return;
     // A client learns only committed topic IDs, but this leader may not have applied the creation yet.
     const std::optional<snapshot::NamedTopic> topic = state_.topics().describe(id);
     pb::Command command = command_of(request);
@@ -203,8 +203,8 @@ void RetentionRequests::describe_keeping(pb::RetentionInfo& info) const {
     info.set_repeated_erase_index(raw(std::min(record.erase_requested, record.compaction_outdated)));
     if (record.erase_requested > record.purged_upto)
         info.set_erase_start_ms(info.time_ms());
-    else if (record.death_ms != 0)
-        info.set_erase_start_ms(record.death_ms + state_.limits().keep.erase_delay_ms);
+    else if (record.death_ms != LogTime{})
+        info.set_erase_start_ms(raw(record.death_ms) + state_.limits().keep.erase_delay_ms);
 }
 
 }  // namespace raftd::daemon

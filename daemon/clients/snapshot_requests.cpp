@@ -50,7 +50,7 @@ bool SnapshotRequests::try_respond(const PendingSnapshot& pending) {
     if (end >= pending.covers || archives.open().changes == 0) {
         begun.set_index(raw(end));
     } else {
-        const uint64_t now_ms = raw(context_.log_time(replica_.buffer().end().timestamp_ms));
+        const LogTime now_ms = replica_.read_clock(context_).time();
         if (now_ms >= archives.next_boundary_ms() || is_boundary_in_flight()) return false;
         begun.set_covers(raw(pending.covers));
         begun.set_wait_ms(archives.next_boundary_ms() - now_ms);
@@ -100,7 +100,7 @@ void SnapshotRequests::fill(pb::Snapshots& snapshots, const pb::SnapshotsRequest
         to.set_bytes(archive.content_bytes);
         to.set_file_bytes(archive.file_bytes);
         to.set_hash(snapshot::to_hex(archive.hash));
-        to.set_time_ms(archive.end.timestamp_ms);
+        to.set_time_ms(raw(archive.end.timestamp_ms));
     }
 }
 

@@ -119,7 +119,7 @@ bool TailService::read_selection(ByteView request, uint32_t flags, Tail& tail) {
 /// Starts a ReadIndex round for `tail`.
 void TailService::start_read_index(Tail& tail) {
     tail.phase = Phase::confirming;
-    tail.read_started = {context_.now, context_.world.clock.wall_ms()};
+    tail.read_started = {context_.now, context_.world.clock.wall()};
     tail.owns_read = true;
     // The core requires read ids to be unique across restarts.
     tail.read = ReadId{context_.dir.boots.own.number << 40 | tail.generation};
@@ -130,7 +130,7 @@ void TailService::start_read_index(Tail& tail) {
 /// Returns an upper bound on the time elapsed since `since`, allowing for a clock that runs slow by 1/64.
 Duration TailService::age(const DualTimestamp& since) const {
     const Duration steady = context_.now - since.at;
-    const int64_t wall_ms = context_.world.clock.wall_ms() - since.wall_ms;
+    const int64_t wall_ms = unix_ms(context_.world.clock.wall()) - unix_ms(since.wall);
     const Duration wall = milliseconds(std::clamp<int64_t>(wall_ms, 0, kLagMsMax));
     const Duration elapsed = std::max(steady, wall);
     return elapsed + Duration{elapsed.ns / 64};
@@ -308,7 +308,7 @@ bool TailService::starts_in_future(const Tail& tail) const {
     const uint64_t lsn_end = raw(committed_.lsn_next);
     if (!tail.follow || (tail.to_lsn != 0 && tail.to_lsn < lsn_end)) return false;
     if (tail.from == TailFrom::lsn) return tail.value > lsn_end;
-    return tail.from == TailFrom::time_ms && tail.value > committed_.timestamp_ms;
+    return tail.from == TailFrom::time_ms && LogTime{tail.value} > committed_.timestamp_ms;
 }
 
 /// Tells the client where the log ends. No further frame is sent until starts_in_future() returns false.
@@ -347,7 +347,7 @@ void TailService::seek(Tail& tail) {
         case TailFrom::time_ms:
             // Search memory first, because recent entries may not be in files yet. Uncommitted entries may be
             // replaced by entries with other timestamps.
-            if (auto index = replica_.buffer().index_at(tail.value)) {
+            if (auto index = replica_.buffer().index_at(LogTime{tail.value})) {
                 const Index at = std::min(*index, committed_.index + 1);
                 auto before = replica_.point_at(at - 1);
                 if (before && before->lsn_next < first_lsn()) return seek_to_first(tail);

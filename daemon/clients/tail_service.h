@@ -62,7 +62,7 @@ private:
     /// is set back from making stale data look fresh.
     struct DualTimestamp {
         Instant at{};
-        int64_t wall_ms = 0;
+        WallTime wall{};
     };
     enum class Phase : uint8_t {
         confirming,      // waiting for a ReadIndex round

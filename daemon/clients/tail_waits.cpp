@@ -39,7 +39,7 @@ void TailWaits::find_rows(Event event, std::pair<uint64_t, uint64_t> first_and_l
 void TailWaits::find_reached(const LogPoint& end, std::vector<TailKey>& out) const {
     find_rows(Event::index, {0, raw(end.index)}, out);
     find_rows(Event::lsn_next, {0, raw(end.lsn_next)}, out);
-    find_rows(Event::timestamp_ms, {0, end.timestamp_ms}, out);
+    find_rows(Event::timestamp_ms, {0, raw(end.timestamp_ms)}, out);
 }
 
 void TailWaits::find_readers(TopicId topic, std::string_view name, std::vector<TailKey>& out) const {

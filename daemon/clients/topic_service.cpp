@@ -41,7 +41,7 @@ pb::TopicInfo& add_topic_info(pb::Response& response, const State& state, TopicI
     info.set_has_gaps(topic.details.has_gaps != 0);
     info.set_bytes(estimate_live_bytes(topic, state.first_lsn()));
     info.set_appended_bytes(topic.details.bytes);
-    info.set_last_write_ms(topic.details.last_write_ms);
+    info.set_last_write_ms(raw(topic.details.last_write_ms));
     const snapshot::TopicFloor floor = floor_of(topic, state.first_lsn());
     info.set_position_floor(raw(floor.position));
     info.set_lsn_floor(raw(floor.lsn));

@@ -110,7 +110,7 @@ bool TailService::serve_topic(Tail& tail, uint64_t& budget) {
         const std::optional<snapshot::NamedTopic> topic = find_topic(tail, read);
         if (!topic) return false;
         const snapshot::TopicRecord& record = topic->record;
-        tail.next = topic_index_.skip_files(tail.next, read.floor.lsn, read.by_record_time ? 0 : read.time_ms);
+        tail.next = topic_index_.skip_files(tail.next, read.floor.lsn, LogTime{read.by_record_time ? 0 : read.time_ms});
         if (read.position >= std::min(read.stop, record.next_position)) {
             wait_or_end_topic(tail, record);
             return false;

@@ -253,7 +253,7 @@ void Applier::check_evictions(const EntryHeader& header, ByteView body) const {
         if (producer == nullptr) continue;
         const StateLimits& limits = state_.limits();
         CHECK_LE(producer->last_used_ms + (producer->is_proxied ? limits.proxied_idle_ms : limits.producer_idle_ms),
-                 header.timestamp_ms);
+                 LogTime{header.timestamp_ms});
     }
 }
 

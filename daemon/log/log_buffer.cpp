@@ -44,7 +44,7 @@ void LogBuffer::add_location(uint32_t bytes) {
     bytes_ += bytes;
 }
 
-EntryHeader LogBuffer::append(EntryHeader draft, ByteView body, Term term, uint64_t now_ms) {
+EntryHeader LogBuffer::append(EntryHeader draft, ByteView body, Term term, LogTime now_ms) {
     CHECK_EQ(draft.body_bytes, body.size());
     finalize_header(draft, end_, term, now_ms);
     auto bytes = static_cast<uint32_t>(encoded_bytes(draft));
@@ -56,7 +56,7 @@ EntryHeader LogBuffer::append(EntryHeader draft, ByteView body, Term term, uint6
     return draft;
 }
 
-EntryHeader LogBuffer::append_in_place(const Slice& header_and_body, EntryHeader draft, Term term, uint64_t now_ms) {
+EntryHeader LogBuffer::append_in_place(const Slice& header_and_body, EntryHeader draft, Term term, LogTime now_ms) {
     CHECK_EQ(header_and_body.size(), encoded_bytes(draft));
     finalize_header(draft, end_, term, now_ms);
     std::memcpy(header_and_body.data(), &draft, sizeof draft);
@@ -204,7 +204,7 @@ std::optional<Index> LogBuffer::index_of(Lsn lsn) const {
     return first_where([lsn](const LogPoint& point) { return point.lsn_next > lsn; });
 }
 
-std::optional<Index> LogBuffer::index_at(uint64_t time_ms) const {
+std::optional<Index> LogBuffer::index_at(LogTime time_ms) const {
     if (base_.timestamp_ms >= time_ms) return std::nullopt;
     return first_where([time_ms](const LogPoint& point) { return point.timestamp_ms >= time_ms; });
 }

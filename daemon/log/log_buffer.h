@@ -22,10 +22,10 @@ public:
 
     /// Appends an entry and copies its body. Fills in the term, index, LSN, timestamp and chain checksum of
     /// `draft`, and returns the completed header.
-    EntryHeader append(EntryHeader draft, ByteView body, Term term, uint64_t now_ms);
+    EntryHeader append(EntryHeader draft, ByteView body, Term term, LogTime now_ms);
     /// Appends an entry without copying its body, and returns the completed header. `header_and_body` must
     /// consist of kEntryHeaderBytes of space for the header, followed by the body.
-    EntryHeader append_in_place(const Slice& header_and_body, EntryHeader draft, Term term, uint64_t now_ms);
+    EntryHeader append_in_place(const Slice& header_and_body, EntryHeader draft, Term term, LogTime now_ms);
     /// Appends complete, encoded entries that continue the log. A large slice is shared. A small slice is
     /// copied, to avoid pinning a whole receive chunk for a few bytes.
     void adopt(const Slice& entries);
@@ -66,7 +66,7 @@ public:
     std::optional<Index> index_of(Lsn lsn) const;
     /// Returns the index of the first entry with a timestamp of at least `time_ms`, or last() + 1 if there is
     /// none. Returns std::nullopt if that entry may precede the buffer.
-    std::optional<Index> index_at(uint64_t time_ms) const;
+    std::optional<Index> index_at(LogTime time_ms) const;
 
 private:
     struct Run {

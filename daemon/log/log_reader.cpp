@@ -19,7 +19,7 @@ bool is_below(const wal::ReadRequest& request, const LogPoint& point) {
     switch (request.by) {
         case By::index: return request.value <= raw(point.index);
         case By::lsn: return request.value < raw(point.lsn_next);
-        case By::time_ms: return request.value <= point.timestamp_ms && point.index != Index{};
+        case By::time_ms: return LogTime{request.value} <= point.timestamp_ms && point.index != Index{};
     }
     return false;
 }

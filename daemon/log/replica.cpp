@@ -27,23 +27,48 @@ raft::Core::AppendResult Replica::step(Instant now, decltype(raft::Event::payloa
     return step_core({now, std::move(event)});
 }
 
+const LogClock& Replica::read_clock(Context& context) const {
+    const Term led_term = core_.role() == raft::Role::leader ? core_.term() : Term{};
+    context.log_clock.advance(context.now, context.wall_time(), buffer_.end(), led_term);
+    return context.log_clock;
+}
+
+void Replica::propose_due_note(Context& context) {
+    if (!read_clock(context).is_note_due()) return;
+    const LogClock::Note note = context.log_clock.open(buffer_.last() + 1);
+    pb::Command command;
+    pb::ClockNote::Open& open = *command.mutable_request()->mutable_note_clock()->mutable_open();
+    open.set_steady_ms(raw(note.steady));
+    open.set_idle_ms(note.idle_ms);
+    propose_at(context.now, command, note.time);
+}
+
+LogTime Replica::next_timestamp(Context& context) {
+    propose_due_note(context);
+    return context.log_clock.stamp();
+}
+
 EntryHeader Replica::propose(Instant now, const EntryHeader& draft, ByteView body, LogTime time) {
-    EntryHeader header = buffer_.append(draft, body, core_.term(), raw(time));
+    EntryHeader header = buffer_.append(draft, body, core_.term(), time);
     proposals_.push_back({id_of(header), static_cast<uint32_t>(encoded_bytes(header)), nullptr});
     proposed_at_ = now;
     return header;
 }
 
 EntryHeader Replica::propose(Context& context, const pb::Command& command) {
+    return propose_at(context.now, command, next_timestamp(context));
+}
+
+EntryHeader Replica::propose_at(Instant now, const pb::Command& command, LogTime time) {
     const std::string body = command.SerializeAsString();
     EntryHeader draft = make_batch_header(0, as_bytes(body));
     draft.kind = EntryKind::command;
-    return propose(context.now, draft, as_bytes(body), context.next_timestamp(buffer_.end().timestamp_ms));
+    return propose(now, draft, as_bytes(body), time);
 }
 
 EntryHeader Replica::propose_in_place(Instant now, const Slice& header_and_body, const EntryHeader& draft,
                                       LogTime time) {
-    EntryHeader header = buffer_.append_in_place(header_and_body, draft, core_.term(), raw(time));
+    EntryHeader header = buffer_.append_in_place(header_and_body, draft, core_.term(), time);
     proposals_.push_back({id_of(header), static_cast<uint32_t>(encoded_bytes(header)), nullptr});
     proposed_at_ = now;
     return header;

@@ -33,11 +33,20 @@ public:
     /// Flushes pending proposals, then passes `event` to the Raft core and returns the core's result.
     raft::Core::AppendResult step(Instant now, decltype(raft::Event::payload) event);
 
+    /// Brings the log clock up to date with the time, the log and this member's role, and returns that clock.
+    const LogClock& read_clock(Context& context) const;
+    /// Proposes a note about the clocks if one is due. Requires core().accepts_proposals().
+    void propose_due_note(Context& context);
+    /// Calls propose_due_note(), and returns the timestamp for the next entry.
+    LogTime next_timestamp(Context& context);
+
     /// Appends an entry to the log buffer and returns its completed header. The next flush_proposals() passes
     /// the entry to the core. Requires core().accepts_proposals(), unless the core requested the entry.
     EntryHeader propose(Instant now, const EntryHeader& draft, ByteView body, LogTime time);
     /// Proposes `command` as an entry with the next log timestamp, and returns the entry's header.
     EntryHeader propose(Context& context, const pb::Command& command);
+    /// Proposes `command` with the timestamp `time`, and returns the entry's header.
+    EntryHeader propose_at(Instant now, const pb::Command& command, LogTime time);
     /// Proposes an entry without copying its body, and returns its completed header. `header_and_body` must
     /// start with kEntryHeaderBytes of space for the header.
     EntryHeader propose_in_place(Instant now, const Slice& header_and_body, const EntryHeader& draft, LogTime time);

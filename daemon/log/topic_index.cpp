@@ -178,7 +178,7 @@ void TopicIndex::on_rebuild_read(const wal::ReadResult& result) {
     while (const EntryHeader* header = cursor.next()) rebuilt_->add(*header);
 }
 
-Index TopicIndex::skip_files(Index from, Lsn lsn, uint64_t time_ms) const {
+Index TopicIndex::skip_files(Index from, Lsn lsn, LogTime time_ms) const {
     const auto& marks = state_.archives().marks();
     const auto after = std::partition_point(marks.begin(), marks.end(), [&](const ArchiveMark& mark) {
         return mark.lsn_first <= lsn || mark.timestamp_ms < time_ms;

@@ -53,7 +53,7 @@ public:
 
     /// Returns where a search continues from the entry `from` for records that have at least the LSN `lsn` and the
     /// timestamp `time_ms`. Skips the files that have only earlier records, and the entries that no file has anymore.
-    Index skip_files(Index from, Lsn lsn, uint64_t time_ms = 0) const;
+    Index skip_files(Index from, Lsn lsn, LogTime time_ms = {}) const;
     /// Searches the log for the records that any of `queries` selects. There must be at least one query, and the
     /// queries must be in order of topic and have the same `from`, which is an applied entry and a result of
     /// skip_files(). Calls `callback` immediately if no file has to be read, and otherwise in a later turn. Each call

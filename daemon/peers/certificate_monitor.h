@@ -11,7 +11,7 @@ public:
     explicit CertificateMonitor(Context& context) : Component(context) {}
     void add_alarms(std::vector<std::string>& alarms) const override {
         const int64_t expiry_s = context_.options.certificates_expiry_s;
-        const int64_t now_s = context_.world.clock.wall_ms() / 1000;
+        const int64_t now_s = unix_ms(context_.world.clock.wall()) / 1000;
         if (expiry_s != 0 && now_s >= context_.options.certificates_warning_s)
             alarms.emplace_back(
                 format_alarm(now_s < expiry_s ? AlarmKind::certificate_expiring : AlarmKind::certificate_expired));

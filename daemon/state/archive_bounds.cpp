@@ -21,11 +21,19 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     open_.bytes += encoded_bytes(header);
     ++open_.entries;
     if (header.kind == EntryKind::batch) open_.record_bytes += encoded_bytes(header);
-    const bool requested = is_boundary_request(header, body);
-    if (!requested && header.kind != EntryKind::noop) ++open_.changes;
+    bool requested = false, is_forced = false, is_change = header.kind != EntryKind::noop;
+    if (header.kind == EntryKind::command) {
+        const pb::Command command = decode_command(body);
+        const pb::Request& request = command.request();
+        // The records before a jump of the clocks could otherwise expire only together with later ones.
+        requested = request.has_take_snapshot() || request.note_clock().has_open();
+        is_forced = command.is_forced();
+        is_change = !request.has_take_snapshot() && !request.has_note_clock();
+    }
+    if (is_change) ++open_.changes;
     // Ignore a boundary request if nothing has changed. Cursors and checkpoints count as changes, because a
     // backup should include everything that was committed.
-    const bool ends_early = requested && (open_.changes != 0 || decode_command(body).is_forced());
+    const bool ends_early = requested && (open_.changes != 0 || is_forced);
     if (open_.bytes < limits_.bytes && open_.entries < limits_.entries && !ends_early) return false;
     marks_.push_back({after.index + 1, after.lsn_next, after.timestamp_ms, bytes_total(), record_bytes_total()});
     open_ = {};
@@ -52,9 +60,10 @@ void ArchiveBounds::recount_early() {
     for (size_t i = 1; i < marks_.size(); ++i) count_early(marks_[i - 1], marks_[i]);
 }
 
-uint64_t ArchiveBounds::next_boundary_ms() const {
+LogTime ArchiveBounds::next_boundary_ms() const {
     const uint64_t early = std::min(early_count_, limits_.marks_max);
-    return early < kEarlyArchivesFree ? 0 : last_early_ms_ + (early - kEarlyArchivesFree + 1) * kEarlyArchiveDelayMs;
+    return early < kEarlyArchivesFree ? LogTime{}
+                                      : last_early_ms_ + (early - kEarlyArchivesFree + 1) * kEarlyArchiveDelayMs;
 }
 
 void ArchiveBounds::drop_below(Index first) {
@@ -100,7 +109,7 @@ void ArchiveBounds::encode_into(snapshot::StoreBatch& content) const {
     for (const ArchiveMark& mark : marks_)
         content.keys.emplace_hint(
             next, snapshot::state_key(snapshot::kArchiveMarkKeys, raw(mark.first)),
-            snapshot::encode_archive_mark({raw(mark.lsn_first), mark.timestamp_ms, mark.bytes_before,
+            snapshot::encode_archive_mark({raw(mark.lsn_first), raw(mark.timestamp_ms), mark.bytes_before,
                                            mark.record_bytes_before, mark.merged_early}));
 }
 
@@ -110,7 +119,7 @@ std::optional<ArchiveBounds> ArchiveBounds::load(const ArchiveLimits& limits,
     if (marks.empty() || marks.size() > limits.marks_max) return std::nullopt;
     ArchiveBounds bounds(limits);
     for (const auto& [first, record] : marks)
-        bounds.marks_.push_back({first, Lsn{record.lsn_first}, record.timestamp_ms, record.bytes_before,
+        bounds.marks_.push_back({first, Lsn{record.lsn_first}, LogTime{record.timestamp_ms}, record.bytes_before,
                                  record.record_bytes_before, record.merged_early});
     bounds.open_ = open;
     if (!bounds.is_consistent(applied)) return std::nullopt;

@@ -17,7 +17,7 @@ namespace raftd::daemon {
 struct ArchiveMark {
     Index first{};
     Lsn lsn_first{};                   // the LSN of the first record at or after `first`
-    uint64_t timestamp_ms = 0;         // the timestamp of the entry before `first`
+    LogTime timestamp_ms{};            // the timestamp of the entry before `first`
     uint64_t bytes_before = 0;         // the encoded size of all earlier entries since the genesis
     uint64_t record_bytes_before = 0;  // the part of bytes_before that belongs to record batches
     /// If later marks were merged into this one, the number of early archives up to the next mark. Otherwise 0.
@@ -83,7 +83,7 @@ public:
     /// archives remain until their records are trimmed, so the delay grows with their number. Continuous
     /// requests create about 1,300 archives in a day and 30,000 in a year, and one request per hour is always
     /// allowed. Archives that can fill the log (ArchiveLimits::can_fill_log) do not count as early.
-    uint64_t next_boundary_ms() const;
+    LogTime next_boundary_ms() const;
     /// Returns the number of records in the open archive. `applied` is the point last passed to add().
     uint64_t open_records(const LogPoint& applied) const { return applied.lsn_next - marks_.back().lsn_first; }
     /// Returns the encoded size of all entries since the genesis.
@@ -112,8 +112,8 @@ private:
     std::deque<ArchiveMark> marks_;
     OpenArchive open_;
     // The inputs of next_boundary_ms(). They follow from the marks alone, so the rate limit survives leader changes.
-    uint64_t early_count_ = 0;    // the number of early archives
-    uint64_t last_early_ms_ = 0;  // when the latest early archive ended
+    uint64_t early_count_ = 0;  // the number of early archives
+    LogTime last_early_ms_{};   // when the latest early archive ended
 };
 
 }  // namespace raftd::daemon

@@ -12,6 +12,7 @@ pb::Command command_of(const pb::Request& request) {
     pb::Command command;
     *command.mutable_request() = request;
     command.mutable_request()->clear_precondition();
+    command.mutable_request()->clear_located_time_ms();
     command.mutable_request()->clear_caller();
     command.mutable_request()->clear_caller_permissions();
     // The leader has already made the comparison, so a compare-and-set enters the log as an ordinary change.
@@ -39,12 +40,10 @@ Result<void> check_topic_count(int count) {
                  "split the request");
 }
 
-bool is_boundary_request(const EntryHeader& header, ByteView body) {
-    return header.kind == EntryKind::command && decode_command(body).request().has_take_snapshot();
-}
-
 bool is_awaited_boundary(const EntryHeader& header, ByteView body) {
-    return is_boundary_request(header, body) && decode_command(body).trim_reason() != pb::Command::BYTES;
+    if (header.kind != EntryKind::command) return false;
+    const pb::Command command = decode_command(body);
+    return command.request().has_take_snapshot() && command.trim_reason() != pb::Command::BYTES;
 }
 
 }  // namespace raftd::daemon

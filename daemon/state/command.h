@@ -34,8 +34,6 @@ bool is_supported(const pb::Command& command);
 bool is_within_bounds(const pb::Command& command);
 /// Fails with `bad_input` if one request may not name `count` topics.
 Result<void> check_topic_count(int count);
-/// Returns true if the entry is a take_snapshot command, which requests that the open archive end with it.
-bool is_boundary_request(const EntryHeader& header, ByteView body);
 /// Returns true if the entry is an archive boundary that a client or the retention age limit requested.
 /// Returns false for a boundary that only limits the size of the write-ahead log.
 bool is_awaited_boundary(const EntryHeader& header, ByteView body);

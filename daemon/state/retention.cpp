@@ -31,13 +31,14 @@ auto archive_after(const std::deque<ArchiveMark>& marks, Lsn lsn) {
 using namespace snapshot;
 
 CursorRecord record_of(const Cursor& cursor) {
-    return {raw(cursor.position), cursor.hold_bytes_max, cursor.updated_ms, cursor.hold, 0,
+    return {raw(cursor.position), cursor.hold_bytes_max, raw(cursor.updated_ms), cursor.hold, 0,
             cursor.changed_by,    cursor.negative_offset};
 }
 
 CheckpointRecord record_of(const Checkpoint& checkpoint) {
-    return {raw(checkpoint.upto),     checkpoint.size,       checkpoint.received, raw(checkpoint.committed),
-            checkpoint.touched_bytes, checkpoint.touched_ms, checkpoint.sha256};
+    return {raw(checkpoint.upto),      checkpoint.size,          checkpoint.received,
+            raw(checkpoint.committed), checkpoint.touched_bytes, raw(checkpoint.touched_ms),
+            checkpoint.sha256};
 }
 
 /// Returns what the cursor of a pattern stores once `change` has moved it from `previous` to `next`, in a log that ends
@@ -97,8 +98,9 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
     if (request.has_trim()) {
         TrimTarget trim{static_cast<TrimReason>(command.trim_reason()), Lsn{request.trim().before()}};
         // The policy may have been loosened since its trim was proposed.
+        const LogTime expired_before{policy_.age_ms <= command.age_ms() ? command.expired_before_ms() : 0};
         if (trim.reason != TrimReason::requested)
-            trim.before = std::min(trim.before, policy_trim_target(archives, end, header.timestamp_ms).before);
+            trim.before = std::min(trim.before, policy_trim_target(archives, end, expired_before).before);
         effects = this->trim(trim, archives, end.lsn_next);
     } else if (request.has_change_retention()) {
         apply_change(request.change_retention());
@@ -147,12 +149,12 @@ const ArchiveMark& RetentionState::size_limit_mark(const ArchiveBounds& archives
 }
 
 TrimTarget RetentionState::policy_trim_target(const ArchiveBounds& archives, const LogPoint& end,
-                                              uint64_t now_ms) const {
+                                              LogTime expired_before) const {
     TrimTarget farthest;
     auto consider = [&](Lsn before, TrimReason reason) {
         if (before > farthest.before) farthest = {reason, before};
     };
-    auto is_expired = [&](uint64_t stamp_ms) { return stamp_ms <= now_ms && now_ms - stamp_ms > policy_.age_ms; };
+    auto is_expired = [&](LogTime time) { return time < expired_before; };
     if (policy_.bytes != 0) {
         const ArchiveMark& mark = size_limit_mark(archives, policy_.bytes);
         if (counted_bytes(mark, archives) >= policy_.bytes) consider(mark.lsn_first, TrimReason::bytes);
@@ -328,7 +330,7 @@ Rejection RetentionState::apply_change(const EntryHeader& header, ChangeId id, c
         cursor = {.position = std::max(existing->position, position),
                   .hold = existing->hold,
                   .hold_bytes_max = existing->hold_bytes_max};
-    cursor.updated_ms = header.timestamp_ms;
+    cursor.updated_ms = LogTime{header.timestamp_ms};
     cursor.changed_by = id;
     if (!pattern.empty()) {
         cursor.pattern_read = change_read(existing != nullptr ? existing->read() : PatternRead{}, change,
@@ -348,7 +350,7 @@ Rejection RetentionState::apply_commit(const EntryHeader& header, ChangeId id, c
     for (const pb::CommitOffsets::Cursor& change : commit.cursors())
         if (const TopicId topic{change.topic()}; topic == kNoTopic || topics.find(topic) != nullptr)
             changes[topic] = {.position = Position{change.lsn()},
-                              .updated_ms = header.timestamp_ms,
+                              .updated_ms = LogTime{header.timestamp_ms},
                               .changed_by = id,
                               .negative_offset = change.negative_offset(),
                               .metadata = change.lsn() != 0 ? change.metadata() : ""};
@@ -432,7 +434,7 @@ RetentionResult RetentionState::put_chunk(const EntryHeader& header, const pb::C
     Checkpoint& upload = checkpoints_.at(id);
     upload.received = end;
     upload.touched_bytes = bytes_total;
-    upload.touched_ms = header.timestamp_ms;
+    upload.touched_ms = LogTime{header.timestamp_ms};
     if (!last) return effects;
     upload.committed = Index{header.index};
     --uploads_;
@@ -557,7 +559,7 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
                    {Position{record->lsn},
                     record->hold != 0,
                     record->hold_bytes_max,
-                    record->updated_ms,
+                    LogTime{record->updated_ms},
                     record->changed_by,
                     record->negative_offset,
                     {},
@@ -567,8 +569,9 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
     if (auto id = parse_state_key(key, kCheckpointKeys)) {
         auto record = decode_checkpoint_record(value);
         if (!record || *id == 0) return false;
-        Checkpoint checkpoint{Lsn{record->upto},        record->size,          record->received,  record->sha256,
-                              Index{record->committed}, record->touched_bytes, record->touched_ms};
+        Checkpoint checkpoint{
+            Lsn{record->upto},        record->size,          record->received,           record->sha256,
+            Index{record->committed}, record->touched_bytes, LogTime{record->touched_ms}};
         uploads_ += !checkpoint.is_complete();
         return checkpoints_.emplace(*id, checkpoint).second;
     }

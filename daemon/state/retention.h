@@ -43,7 +43,7 @@ const char* text_of(TrimReason reason);
 /// The limits for automatic trimming. Records beyond any limit may be trimmed. A value of 0 disables a limit.
 struct RetentionPolicy {
     uint64_t bytes = 0;    // the size of the log to keep; see RetentionState::counted_bytes()
-    uint64_t age_ms = 0;   // the maximum age, measured in log time
+    uint64_t age_ms = 0;   // see daemon/log/age_clock.h
     uint64_t records = 0;  // the number of records to keep
     bool is_bounded() const { return bytes != 0 || age_ms != 0 || records != 0; }
     bool operator==(const RetentionPolicy&) const = default;
@@ -89,7 +89,7 @@ struct Cursor {
     Position position{};          // the next record to read
     bool hold = false;            // if true, records from `position` on are protected from trimming
     uint64_t hold_bytes_max = 0;  // the most that the hold may retain; 0 for no limit
-    uint64_t updated_ms = 0;      // the log time of the last update
+    LogTime updated_ms{};         // the log time of the last update
     ChangeId changed_by{};        // the request that made the last update
     int64_t negative_offset = 0;  // if nonzero, a consumer group committed this value instead of a position
     /// Set only for the cursor of a pattern, so that the many committed offsets stay small. `position` is then an LSN
@@ -121,7 +121,7 @@ struct Checkpoint {
     std::array<std::byte, 32> sha256{};  // supplied by the uploader and verified by readers
     Index committed{};                   // the entry that completed the upload; 0 if incomplete
     uint64_t touched_bytes = 0;          // the encoded size of the log before the latest chunk
-    uint64_t touched_ms = 0;             // the log time of the latest chunk
+    LogTime touched_ms{};                // the log time of the latest chunk
     bool is_complete() const { return committed != Index{}; }
     bool operator==(const Checkpoint&) const = default;
 };
@@ -213,10 +213,10 @@ public:
     /// Returns the mark at which a size limit of `bytes` lets the log start. That mark has at least `bytes` counted
     /// bytes and the next mark has fewer. Returns the first mark if the log is smaller than the limit.
     const ArchiveMark& size_limit_mark(const ArchiveBounds& archives, uint64_t bytes) const;
-    /// Returns how far the policy would trim a log ending at `end` at log time `now_ms`, ignoring holds. The
-    /// size and age limits trim only whole archives, so they keep at least the configured amount. There is
-    /// nothing to trim if `before` is at most first_lsn().
-    TrimTarget policy_trim_target(const ArchiveBounds& archives, const LogPoint& end, uint64_t now_ms) const;
+    /// Returns how far the policy would trim a log ending at `end` if the entries before `expired_before` are too old,
+    /// ignoring holds. The size and age limits trim only whole archives, so they keep at least the configured amount.
+    /// There is nothing to trim if `before` is at most first_lsn().
+    TrimTarget policy_trim_target(const ArchiveBounds& archives, const LogPoint& end, LogTime expired_before) const;
     /// Returns the highest LSN to which the log can be trimmed: the position of the lowest cursor whose hold
     /// is still within its byte limit, or else `lsn_next`, the end of the log.
     TrimFloor trim_floor(const ArchiveBounds& archives, Lsn lsn_next) const;

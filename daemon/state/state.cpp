@@ -41,6 +41,8 @@ uint64_t result_slots_max(const StateLimits& limits) {
     return BatchResults::capacity_for(limits.results_total_max + limits.producers_max);
 }
 
+uint64_t second_of(LogTime time) { return raw(time) / 1000; }
+
 using namespace snapshot;
 
 /// Encodes the results in blocks aligned by sequence number, so that full blocks do not change between saves.
@@ -154,7 +156,7 @@ void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
     effects.work += is_proxied ? kProxiedUseWork : 0;
     producer->last_sequence = sequence;
     producer->records += header.record_count;
-    mark_used(*producer, header.timestamp_ms);
+    mark_used(*producer, LogTime{header.timestamp_ms});
     const uint64_t fingerprint = is_proxied ? proto::content_tag_of(header.sequence) : batch_fingerprint(header);
     add_result(*producer, {{header.index, header.lsn_first, header.term, header.timestamp_ms, fingerprint,
                             header.record_count, static_cast<uint32_t>(sequence)},
@@ -166,7 +168,7 @@ void State::add_to_details(const EntryHeader& batch) {
     if (details.end_lsn == Lsn{}) details.begin_lsn = Lsn{batch.lsn_first};
     details.end_lsn = point_after(batch).lsn_next;
     details.bytes += encoded_bytes(batch);
-    details.last_write_ms = batch.timestamp_ms;
+    details.last_write_ms = LogTime{batch.timestamp_ms};
 }
 
 void State::add_result(Producer& producer, const BatchResult& result) {
@@ -183,16 +185,16 @@ void State::add_result(Producer& producer, const BatchResult& result) {
     --result_count_;
 }
 
-void State::mark_used(Producer& producer, uint64_t now_ms) {
-    if (producer.is_proxied && producer.last_used_ms / 1000 != now_ms / 1000) {
+void State::mark_used(Producer& producer, LogTime time) {
+    if (producer.is_proxied && second_of(producer.last_used_ms) != second_of(time)) {
         forget_use(producer);
-        proxied_by_use_[now_ms / 1000].insert(producer.id);
+        proxied_by_use_[second_of(time)].insert(producer.id);
     }
-    producer.last_used_ms = now_ms;
+    producer.last_used_ms = time;
 }
 
 void State::forget_use(const Producer& producer) {
-    const auto second = proxied_by_use_.find(producer.last_used_ms / 1000);
+    const auto second = proxied_by_use_.find(second_of(producer.last_used_ms));
     CHECK(second != proxied_by_use_.end() && second->second.erase(producer.id) == 1);
     if (second->second.empty()) proxied_by_use_.erase(second);
 }
@@ -239,6 +241,7 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
         feature_level_ = request.raise_feature().to();
         effects.feature_level = feature_level_;
     }
+    if (request.has_note_clock()) clock_history_.apply(header, point_.timestamp_ms, request.note_clock());
     if (request.has_create_topics()) create_topics(header, request.create_topics(), effects);
     if (request.has_delete_topics()) delete_topics(header, request.delete_topics(), effects);
     if (header.kind == EntryKind::command) apply_keeping(header, command, effects);
@@ -315,7 +318,7 @@ void State::open_producer(const EntryHeader& header, const pb::Command& command,
     if (producer->is_proxied && producer->last_sequence == 0 && params.has_initial_records())
         producer->records = params.initial_records();
     producer->opened_index = header.index;
-    mark_used(*producer, header.timestamp_ms);
+    mark_used(*producer, LogTime{header.timestamp_ms});
     effects.producer = ApplyResult::ProducerChange::opened;
     effects.producer_id = producer->id;
 }
@@ -427,7 +430,7 @@ void State::add_producer(Producer&& producer) {
     Producer& stored = at->second;
     by_id_.emplace(id, &stored);
     if (!stored.name.empty()) by_name_[stored.is_proxied].emplace(stored.name, &stored);
-    if (stored.is_proxied) proxied_by_use_[stored.last_used_ms / 1000].insert(id);
+    if (stored.is_proxied) proxied_by_use_[second_of(stored.last_used_ms)].insert(id);
     producer_name_bytes_ += stored.name.size();
     last_found_ = &stored;
 }
@@ -464,35 +467,31 @@ const Producer* State::find(std::string_view name, bool is_proxied) const {
     return found == by_name_[is_proxied].end() ? nullptr : found->second;
 }
 
-/// Returns true if a proxied producer that was last used in `second` may be evicted at `now_ms`.
-bool State::is_idle_second(uint64_t second, uint64_t now_ms) const {
-    return (second + 1) * 1000 + limits_.proxied_idle_ms <= now_ms;
-}
-
-uint64_t State::find_idle_proxied(uint64_t now_ms, const std::function<bool(uint64_t id)>& is_eligible) const {
+uint64_t State::find_idle_proxied(LogTime idle_before, const std::function<bool(uint64_t id)>& is_eligible) const {
     for (const auto& [second, ids] : proxied_by_use_) {
-        if (!is_idle_second(second, now_ms)) break;
+        if (second >= second_of(idle_before)) break;
         if (const auto id = std::ranges::find_if(ids, is_eligible); id != ids.end()) return *id;
     }
     return 0;
 }
 
-uint64_t State::count_active_proxied(uint64_t now_ms) const {
+uint64_t State::count_active_proxied(LogTime idle_before) const {
     uint64_t count = 0;
-    for (auto at = proxied_by_use_.rbegin(); at != proxied_by_use_.rend() && !is_idle_second(at->first, now_ms); ++at)
+    for (auto at = proxied_by_use_.rbegin(); at != proxied_by_use_.rend() && at->first >= second_of(idle_before); ++at)
         count += at->second.size();
     return count;
 }
 
-std::vector<uint64_t> State::idle_producers(uint64_t now_ms, size_t count) const {
+std::vector<uint64_t> State::idle_producers(LogTime idle_before, size_t count) const {
     struct Idle {
         bool named;
-        uint64_t used_ms, id;
+        LogTime used_ms;
+        uint64_t id;
         auto operator<=>(const Idle&) const = default;
     };
     std::vector<Idle> candidates;
     for (const auto& [id, producer] : all_producers())
-        if (now_ms >= producer.last_used_ms && now_ms - producer.last_used_ms >= limits_.producer_idle_ms)
+        if (producer.last_used_ms < idle_before)
             candidates.push_back({!producer.name.empty(), producer.last_used_ms, id});
     const size_t limit = std::min(count, candidates.size());
     std::partial_sort(candidates.begin(), candidates.begin() + static_cast<std::ptrdiff_t>(limit), candidates.end());
@@ -501,10 +500,10 @@ std::vector<uint64_t> State::idle_producers(uint64_t now_ms, size_t count) const
     return ids;
 }
 
-uint64_t State::earliest_idle_ms() const {
-    uint64_t used_ms = UINT64_MAX - limits_.producer_idle_ms;
+LogTime State::earliest_use() const {
+    LogTime used_ms = kEndOfTime;
     for (const auto& [id, producer] : all_producers()) used_ms = std::min(used_ms, producer.last_used_ms);
-    return used_ms + limits_.producer_idle_ms;
+    return used_ms;
 }
 
 uint64_t State::memory_bytes() const {
@@ -515,7 +514,7 @@ uint64_t State::memory_bytes() const {
            producer_count(true) * kProxiedBytes + proxied_by_use_.size() * kUseSecondBytes +
            by_id_.bucket_count() * sizeof(void*) + used_ids_.size() * kSetEntryBytes + configs +
            archives_.memory_bytes() + retention_.memory_bytes() + evicted_.memory_bytes() + topics_.memory_bytes() +
-           gateways_.memory_bytes() + keeping_.memory_bytes();
+           gateways_.memory_bytes() + keeping_.memory_bytes() + clock_history_.memory_bytes();
 }
 
 uint64_t State::memory_bytes_max(const StateLimits& limits) {
@@ -528,7 +527,8 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
            ArchiveBounds::memory_bytes_max(limits.archive) + RetentionState::memory_bytes_max(limits.retention) +
            EvictedProducers::memory_bytes_max(limits.evicted_max) +
            TopicTable::memory_bytes_max(limits.topics.topics_max, limits.topics.name_bytes_max) +
-           GatewayRegistry::memory_bytes_max() + TopicRetention::memory_bytes_max(limits.keep);
+           GatewayRegistry::memory_bytes_max() + TopicRetention::memory_bytes_max(limits.keep) +
+           ClockHistory::memory_bytes_max();
 }
 
 // Encoding. daemon/state/state_loader.cpp does the reverse.
@@ -581,6 +581,8 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
         case Part::retention:
             retention_.encode_into(content);
             keeping_.encode(store);
+            if (std::string clocks = clock_history_.encode(); !clocks.empty())
+                store(std::string(kClockHistoryKey), std::move(clocks));
             encoding.next_part = Part::cursors;
             return (keeping_.memory_bytes() + retention_.metadata_bytes()) / kEncodedBytesPerWork;
         case Part::cursors:
@@ -615,8 +617,8 @@ uint64_t State::encode_producer_step(StateEncoding& encoding) const {
     if (next != producers_[is_proxied].end()) {
         const Producer& producer = next->second;
         content.keys[state_key(kProducerKeys, producer.id)] = encode_producer_record(
-            {producer.last_sequence, producer.records, producer.opened_index, producer.last_used_ms, producer.epoch,
-             producer.history_unknown, producer.is_gateway_only, producer.is_proxied},
+            {producer.last_sequence, producer.records, producer.opened_index, raw(producer.last_used_ms),
+             producer.epoch, producer.history_unknown, producer.is_gateway_only, producer.is_proxied},
             producer.name, producer.owner);
         encode_results(producer, content);
         encoding.next_producer = producer.id + 1;

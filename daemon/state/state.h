@@ -22,6 +22,7 @@
 #include "daemon/state/evicted_producers.h"
 #include "daemon/state/gateway_registry.h"
 #include "daemon/state/retention.h"
+#include "snapshot/state/clock_history.h"
 #include "snapshot/state/state_format.h"
 #include "snapshot/state/store.h"
 #include "snapshot/state/topic_retention.h"
@@ -102,7 +103,7 @@ struct Producer {
     uint64_t last_sequence = 0;  // the sequence number of the latest batch
     uint64_t records = 0;        // the total number of records appended; used to resume an input
     uint64_t opened_index = 0;   // the entry that started the current epoch
-    uint64_t last_used_ms = 0;   // the log time of the producer's latest entry
+    LogTime last_used_ms{};      // the log time of the producer's latest entry
     std::string name;
     bool history_unknown = false;  // the name may have had a history that is no longer retained
     bool is_gateway_only = false;  // only gateways and admins may use the producer
@@ -179,20 +180,20 @@ public:
     /// Returns the limit on producer_count().
     uint64_t producers_max(bool is_proxied) const { return is_proxied ? limits_.proxied_max : limits_.producers_max; }
     /// Returns the proxied producer that has been unused longest among those that `is_eligible` accepts, or 0 if that
-    /// producer may not be evicted yet at log time `now_ms`.
-    uint64_t find_idle_proxied(uint64_t now_ms, const std::function<bool(uint64_t id)>& is_eligible) const;
-    /// Returns the number of proxied producers that may not be evicted yet at log time `now_ms`. The cost is
-    /// proportional to the seconds in `proxied_idle_ms`.
-    uint64_t count_active_proxied(uint64_t now_ms) const;
+    /// producer may have been used at `idle_before` or later.
+    uint64_t find_idle_proxied(LogTime idle_before, const std::function<bool(uint64_t id)>& is_eligible) const;
+    /// Returns the number of proxied producers that may have been used at `idle_before` or later. The cost is
+    /// proportional to the seconds in which they were last used.
+    uint64_t count_active_proxied(LogTime idle_before) const;
     const EvictedProducers& evicted_producers() const { return evicted_; }
     uint64_t result_count() const { return result_count_; }  // batch results of ordinary producers
     /// Returns all producers except the proxied ones, keyed by ID.
     const std::map<uint64_t, Producer>& all_producers() const { return producers_[false]; }
-    /// Returns the IDs of up to `count` ordinary producers that may be evicted at log time `now_ms`. Unnamed
+    /// Returns the IDs of up to `count` ordinary producers that were last used before `idle_before`. Unnamed
     /// producers come first, and each group is ordered by longest idle time.
-    std::vector<uint64_t> idle_producers(uint64_t now_ms, size_t count) const;
-    /// Returns the earliest log time at which idle_producers() can return a producer.
-    uint64_t earliest_idle_ms() const;
+    std::vector<uint64_t> idle_producers(LogTime idle_before, size_t count) const;
+    /// Returns the earliest last use of an ordinary producer, or kEndOfTime if there is none.
+    LogTime earliest_use() const;
     /// Returns true if the coordinator of `commit` has not been fenced. Otherwise applying
     /// the commit leaves ApplyResult::retention empty.
     bool can_commit(const pb::CommitOffsets& commit) const;
@@ -212,6 +213,8 @@ public:
     const RetentionState& retention() const { return retention_; }
     /// Returns the retention rules, the kept files and the progress of erasure.
     const snapshot::TopicRetention& keeping() const { return keeping_; }
+    /// Returns the periods in which log time did not follow a steady clock.
+    const snapshot::ClockHistory& clock_history() const { return clock_history_; }
     /// Returns the gateways, their tokens and their consumer groups.
     const GatewayRegistry& gateways() const { return gateways_; }
     /// Returns the oldest readable LSN. Reads of lower LSNs fail with TRIMMED.
@@ -253,9 +256,8 @@ private:
     void add_producer(Producer&& producer);
     bool remove_producer(uint64_t id);
     void add_result(Producer& producer, const BatchResult& result);
-    void mark_used(Producer& producer, uint64_t now_ms);
+    void mark_used(Producer& producer, LogTime time);
     void forget_use(const Producer& producer);
-    bool is_idle_second(uint64_t second, uint64_t now_ms) const;
     void prune_results();
     uint64_t limit_result_slots();
     void limit_marks();
@@ -269,6 +271,7 @@ private:
     RetentionState retention_;
     snapshot::TopicTable topics_;
     snapshot::TopicRetention keeping_;
+    snapshot::ClockHistory clock_history_;
     GatewayRegistry gateways_;
     std::array<std::map<uint64_t, Producer>, 2> producers_;  // by Producer::is_proxied, and then by ID
     std::unordered_map<uint64_t, Producer*> by_id_;

@@ -19,6 +19,7 @@ public:
             header_ = decode_state_header(value);
             return header_.has_value();
         }
+        if (key == kClockHistoryKey) return !value.empty() && clock_history_.decode(value);
         if (key == kGatewaysKey) return gateways_.decode(value);
         if (auto id = parse_state_key(key, kProducerKeys)) return decode_producer(*id, value);
         if (auto id = parse_results_key(key)) return decode_result_block(*id, key, value);
@@ -54,6 +55,7 @@ public:
         state.configs_ = std::move(configs_);
         state.topics_ = std::move(topics_);
         state.keeping_ = std::move(keeping_);
+        state.clock_history_ = std::move(clock_history_);
         state.gateways_ = std::move(gateways_);
         if (!restore_archives(state) || !restore_retention(state) || !restore_producers(state) ||
             !state.evicted_.load(*header_, evicted_))
@@ -107,7 +109,7 @@ private:
         producer.last_sequence = decoded->record.last_sequence;
         producer.records = decoded->record.records;
         producer.opened_index = decoded->record.opened_index;
-        producer.last_used_ms = decoded->record.last_used_ms;
+        producer.last_used_ms = LogTime{decoded->record.last_used_ms};
         producer.history_unknown = decoded->record.history_unknown != 0;
         producer.is_gateway_only = decoded->record.is_gateway_only != 0;
         producer.is_proxied = decoded->record.is_proxied != 0;
@@ -168,6 +170,7 @@ private:
     std::map<std::string, std::pair<size_t, size_t>, std::less<>> result_blocks_;
     TopicTable topics_;
     TopicRetention keeping_;
+    ClockHistory clock_history_;
     GatewayRegistry gateways_;
     std::set<NodeId> used_ids_;
     std::map<Index, std::string> configs_;

@@ -12,8 +12,6 @@ constexpr Duration kPolicyCheckInterval = seconds(1);
 /// A new leader stops waiting for a silent follower when this many archives have ended. The follower then had
 /// the time of a whole archive to respond, and a longer wait would exceed the documented disk space.
 constexpr uint64_t kUncheckedArchivesMax = 2;
-/// Smaller differences between two checks are normal clock adjustments.
-constexpr int64_t kClockJumpMinMs = 1000;
 /// Archives are deleted as a unit, so an age limit is divided into this many archives.
 constexpr uint64_t kArchivesPerMaxAge = 8;
 constexpr uint64_t kBoundaryIntervalMinMs = 1000;
@@ -22,12 +20,13 @@ constexpr size_t kLoggedHoldsMax = 32;
 
 }  // namespace
 
-AutoTrimmer::AutoTrimmer(Context& context, Replica& replica, const State& state, const Peers& peers,
-                         const Compaction& compaction)
+AutoTrimmer::AutoTrimmer(Context& context, Replica& replica, const State& state, const AgeClock& ages,
+                         const Peers& peers, const Compaction& compaction)
     : Component(context),
       LogListener(context),
       replica_(replica),
       state_(state),
+      ages_(ages),
       peers_(peers),
       compaction_(compaction),
       logged_first_(state.first_index()) {}
@@ -40,7 +39,6 @@ Instant AutoTrimmer::deadline() const {
 void AutoTrimmer::end_turn() {
     const raft::Core& core = replica_.core();
     const bool is_leader = core.role() == raft::Role::leader;
-    if (context_.now >= clock_checked_at_ + kPolicyCheckInterval) detect_clock_jump();
     if (is_leader && !is_check_due()) return end_archive_on_request();
     has_checked_ = is_leader;
     archives_ended_ = 0;
@@ -61,21 +59,6 @@ bool AutoTrimmer::is_check_due() const {
     return std::ranges::all_of(replica_.core().status().followers, [this](const raft::Status::Follower& follower) {
         return follower.match != Index{} || !peers_.is_connected(follower.id);
     });
-}
-
-/// Records forward jumps of the wall clock, which make recent records look old. A jump is excluded from
-/// record ages until all records written before the jump have really reached the age limit.
-void AutoTrimmer::detect_clock_jump() {
-    const int64_t wall_ms = context_.world.clock.wall_ms();
-    const int64_t ahead_ms = wall_ms - wall_ms_ - (context_.now - clock_checked_at_).ns / 1'000'000;
-    if (wall_ms_ != 0 && ahead_ms > kClockJumpMinMs) jumps_.push_back({context_.now, ahead_ms});
-    std::erase_if(jumps_, [&](const ClockJump& jump) {
-        const auto elapsed_ms = static_cast<uint64_t>((context_.now - jump.at).ns / 1'000'000);
-        return elapsed_ms > state_.retention().policy().age_ms && elapsed_ms > state_.keeping().longest_wait_ms();
-    });
-
-    clock_checked_at_ = context_.now;
-    wall_ms_ = wall_ms;
 }
 
 /// Only one command is in flight at a time, because the next one depends on the effect of the previous one.
@@ -107,7 +90,7 @@ void AutoTrimmer::end_archive_on_request() {
     if (context_.stopping || !core.accepts_proposals() || is_proposing()) return;
     // A round of erasure has already passed the rate limit with its first boundary, and each member forces at most one.
     const bool is_early = !is_forced && !state_.limits().archive.can_fill_log(open.bytes, open.entries);
-    if (is_early && raw(context_.log_time(replica_.buffer().end().timestamp_ms)) < archives.next_boundary_ms()) return;
+    if (is_early && replica_.read_clock(context_).time() < archives.next_boundary_ms()) return;
     pb::Command command;
     command.mutable_request()->mutable_take_snapshot();
     command.set_trim_reason(pb::Command::BYTES);
@@ -115,20 +98,11 @@ void AutoTrimmer::end_archive_on_request() {
     proposed_ = id_of(replica_.propose(context_, command));
 }
 
-uint64_t AutoTrimmer::age_clock_ms() {
-    detect_clock_jump();
-    // Do not trim by age while the members' clocks disagree.
-    const bool time_is_reliable = context_.log_clock.clocks_agree() && !context_.log_clock.alarm();
-    const uint64_t log_ms = time_is_reliable ? raw(context_.next_timestamp(replica_.buffer().end().timestamp_ms)) : 0;
-
-    int64_t jumped_ms = 0;
-    for (const ClockJump& jump : jumps_) jumped_ms += jump.ms;
-    return log_ms - std::min(log_ms, static_cast<uint64_t>(jumped_ms));
-}
-
 void AutoTrimmer::enforce_policy() {
     if (is_proposing()) return;
-    TrimTarget target = state_.retention().policy_trim_target(state_.archives(), state_.point(), age_clock_ms());
+    const uint64_t age_ms = state_.retention().policy().age_ms;
+    const LogTime expired_before = age_ms != 0 ? ages_.expired_before(age_ms) : LogTime{};
+    TrimTarget target = state_.retention().policy_trim_target(state_.archives(), state_.point(), expired_before);
     const TrimFloor floor = state_.trim_floor();
     const bool full = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_min;
     if (!floor.cursor.empty() && (floor.lsn < target.before || full)) held_by_ = floor.cursor;
@@ -137,6 +111,8 @@ void AutoTrimmer::enforce_policy() {
     if (target.before > state_.first_lsn()) {
         command.mutable_request()->mutable_trim()->set_before(raw(target.before));
         command.set_trim_reason(static_cast<pb::Command::TrimReason>(target.reason));
+        command.set_expired_before_ms(raw(expired_before));
+        command.set_age_ms(age_ms);
     } else if (needs_age_boundary()) {
         command.mutable_request()->mutable_take_snapshot();
     } else {
@@ -151,7 +127,7 @@ bool AutoTrimmer::needs_age_boundary() const {
     const uint64_t age_ms = state_.retention().policy().age_ms;
     const ArchiveBounds& archives = state_.archives();
     if (age_ms == 0 || archives.open_records(state_.point()) == 0) return false;
-    const uint64_t newest_ms = state_.point().timestamp_ms, start_ms = archives.marks().back().timestamp_ms;
+    const LogTime newest_ms = state_.point().timestamp_ms, start_ms = archives.marks().back().timestamp_ms;
     // Respect the rate limit on boundaries, because a hold can cause archives to accumulate.
     return newest_ms >= archives.next_boundary_ms() &&
            newest_ms - start_ms > std::max(age_ms / kArchivesPerMaxAge, kBoundaryIntervalMinMs);

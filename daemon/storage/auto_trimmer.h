@@ -1,7 +1,6 @@
 // Enforces the retention policy (H23). The leader checks the policy once a second and whenever an archive
-// ends. Each trim is checked against holds again when it is applied. Record age is measured in log time,
-// excluding forward clock jumps, and is ignored while the members' clocks disagree (H9). No trim is proposed
-// while a member is known to have diverged.
+// ends. Each trim is checked against holds again when it is applied. daemon/log/age_clock.h decides which records
+// are too old. No trim is proposed while a member is known to have diverged.
 //
 // Loop thread only. See also daemon/state/retention.h and daemon/clients/retention_requests.h.
 #pragma once
@@ -9,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "daemon/log/replica.h"
+#include "daemon/log/age_clock.h"
 #include "daemon/peers/peers.h"
 #include "daemon/storage/compaction.h"
 
@@ -19,7 +18,7 @@ namespace raftd::daemon {
 /// requests it. On every member, logs applied trims and checkpoints.
 class AutoTrimmer final : public Component, public LogListener {
 public:
-    AutoTrimmer(Context& context, Replica& replica, const State& state, const Peers& peers,
+    AutoTrimmer(Context& context, Replica& replica, const State& state, const AgeClock& ages, const Peers& peers,
                 const Compaction& compaction);
 
     void end_turn() override;
@@ -28,8 +27,6 @@ public:
     /// Adds `retention_held cursor=NAME` if a cursor's hold blocks a trim by the policy or retains records
     /// while the disk is full.
     void add_alarms(std::vector<std::string>& alarms) const override;
-    /// Returns the log time from which the leader computes the ages of records, or 0 while that time is unreliable.
-    uint64_t age_clock_ms();
 
 private:
     bool is_check_due() const;
@@ -38,25 +35,16 @@ private:
     uint32_t boundary_requests() const;
     void end_archive_on_request();
     void enforce_policy();
-    void detect_clock_jump();
     void log_trim(const RetentionResult& effects, uint64_t index);
 
     Replica& replica_;
     const State& state_;
+    const AgeClock& ages_;
     const Peers& peers_;
     const Compaction& compaction_;
     Instant next_check_at_{};
     bool has_checked_ = false;     // since this member became leader
     uint64_t archives_ended_ = 0;  // in the current term, since the last check
-
-    struct ClockJump {
-        Instant at;
-        int64_t ms;
-    };
-    Instant clock_checked_at_{};
-    int64_t wall_ms_ = 0;
-    /// Jumps that still affect record ages. Not persisted across restarts.
-    std::vector<ClockJump> jumps_;
 
     EntryId proposed_{};    // the last proposed command
     std::string held_by_;   // the cursor named in the alarm

@@ -114,7 +114,7 @@ void Eraser::on_applied(const EntryHeader& header, const ApplyResult& effects) {
 }
 
 void Eraser::begin_turn() {
-    if (const uint64_t ms = replica_.buffer().end().timestamp_ms; std::exchange(newest_ms_, ms) != ms)
+    if (const LogTime ms = replica_.buffer().end().timestamp_ms; std::exchange(newest_ms_, ms) != ms)
         newest_seen_at_ = context_.now;
     // A round that comes with a loaded or installed state may stand for earlier rounds, whose time has run out.
     begin_round(false);
@@ -134,7 +134,7 @@ void Eraser::begin_round(bool can_wait) {
     const snapshot::KeepRecord& record = state_.keeping().record();
     if (round_ || record.purged_upto <= erased_) return;
     const uint64_t delay_ms = state_.limits().keep.erase_delay_ms;
-    round_ = {record, can_wait ? record.purged_death_ms + delay_ms + delay_ms / 2 : 0, context_.now};
+    round_ = {record, can_wait ? record.purged_death_ms + delay_ms + delay_ms / 2 : LogTime{}, context_.now};
     if (!can_wait) catching_up_since_ = context_.now;
 }
 
@@ -221,15 +221,17 @@ bool Eraser::is_forced() const {
     return state_.keeping().record().erase_requested > erased_ || log_time_ms() >= round_->force_at_ms;
 }
 
-/// Estimates the log time. Context::log_time() does not advance on a follower of an idle cluster.
-uint64_t Eraser::log_time_ms() const {
+/// Estimates the log time. An error only shifts the erasure of records that are already deleted.
+LogTime Eraser::log_time_ms() const {
     return newest_ms_ + static_cast<uint64_t>((context_.now - newest_seen_at_).ns / 1'000'000);
 }
 
 void Eraser::add_alarms(std::vector<std::string>& alarms) const {
     const snapshot::KeepRecord& record = state_.keeping().record();
     const uint64_t delay_ms = state_.limits().keep.erase_delay_ms;
-    const auto is_overdue = [&](uint64_t death_ms) { return death_ms != 0 && log_time_ms() > death_ms + 2 * delay_ms; };
+    const auto is_overdue = [&](LogTime death_ms) {
+        return death_ms != LogTime{} && log_time_ms() > death_ms + 2 * delay_ms;
+    };
     if (context_.now < catching_up_since_ + milliseconds(static_cast<int64_t>(std::min(delay_ms, kCatchUpMsMax))))
         return;
     if (is_overdue(record.death_ms) ||

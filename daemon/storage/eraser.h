@@ -38,7 +38,7 @@ private:
     /// The round in progress. It is finished even if later rounds arrive, so that they cannot starve it.
     struct Round {
         snapshot::KeepRecord record;
-        uint64_t force_at_ms = 0;  // the log time from which step 3 is forced
+        LogTime force_at_ms{};  // the log time from which step 3 is forced
         Instant started_at{};
         bool has_stale_marks = false;        // step 1 is complete
         bool is_snapshot_dir_clean = false;  // step 2 is complete
@@ -54,7 +54,7 @@ private:
     void finish_round();
     void retry_later(std::string_view reason);
     bool is_forced() const;
-    uint64_t log_time_ms() const;
+    LogTime log_time_ms() const;
 
     const Replica& replica_;
     const State& state_;
@@ -70,7 +70,7 @@ private:
     bool is_job_running_ = false;
     Instant retry_at_{};
     Instant catching_up_since_;  // the alarm waits for a member that has just learned of old rounds
-    uint64_t newest_ms_ = 0;     // the timestamp of the last entry
+    LogTime newest_ms_{};        // the timestamp of the last entry
     Instant newest_seen_at_{};
 };
 

@@ -62,7 +62,7 @@ struct Keeper::SurveyJob {
 };
 
 Keeper::Keeper(Context& context, Replica& replica, const State& state, const Peers& peers, LogReader& reader,
-               Compaction& compaction, AutoTrimmer& trimmer)
+               Compaction& compaction, const AgeClock& ages)
     : Component(context),
       LogListener(context),
       replica_(replica),
@@ -70,7 +70,7 @@ Keeper::Keeper(Context& context, Replica& replica, const State& state, const Pee
       peers_(peers),
       reader_(reader),
       compaction_(compaction),
-      trimmer_(trimmer) {}
+      ages_(ages) {}
 Keeper::~Keeper() = default;
 
 /// Returns true if this member leads and has applied all entries of earlier leaders. Like trims, rewrites wait during a
@@ -107,7 +107,7 @@ void Keeper::end_turn() {
 
 Instant Keeper::deadline() const {
     const snapshot::KeepRecord& record = keeping().record();
-    const bool has_work = keeping().is_active() || record.death_ms != 0 ||
+    const bool has_work = keeping().is_active() || record.death_ms != LogTime{} ||
                           record.erase_requested > record.purged_upto || plan_.snapshot_at != kNever || copy_;
     if (is_waiting_ || is_proposing() || plan_.term == Term{} || !has_work) return kNever;
     return std::max(next_check_at_, context_.now);
@@ -175,7 +175,7 @@ bool Keeper::request_snapshot() {
 /// backup and erasure. Once that limit applies, a snapshot that frees little space therefore waits much longer.
 Duration Keeper::snapshot_delay() const {
     const snapshot::KeepLimits& limits = state_.limits().keep;
-    const bool can_wait = state_.archives().next_boundary_ms() != 0 && !plan_.round && !is_space_tight() &&
+    const bool can_wait = state_.archives().next_boundary_ms() != LogTime{} && !plan_.round && !is_space_tight() &&
                           replaced_bytes() < state_.limits().archive.bytes;
     const uint64_t delay_ms = std::max(limits.snapshot_delay_ms, can_wait ? limits.erase_delay_ms / kWaitsPerRound : 0);
     return milliseconds(static_cast<int64_t>(delay_ms));
@@ -195,8 +195,7 @@ uint64_t Keeper::replaced_bytes() const {
 }
 
 bool Keeper::end_archive() {
-    if (raw(context_.log_time(replica_.buffer().end().timestamp_ms)) < state_.archives().next_boundary_ms())
-        return false;
+    if (replica_.read_clock(context_).time() < state_.archives().next_boundary_ms()) return false;
     pb::Command command;
     command.mutable_request()->mutable_take_snapshot();
     command.set_trim_reason(pb::Command::BYTES);  // no client waits for this snapshot
@@ -206,12 +205,12 @@ bool Keeper::end_archive() {
 
 bool Keeper::begin_round() {
     const snapshot::KeepRecord& record = keeping().record();
-    const uint64_t now_ms = raw(context_.log_time(replica_.buffer().end().timestamp_ms));
+    const LogTime now_ms = replica_.read_clock(context_).time();
     const uint64_t delay_ms = state_.limits().keep.erase_delay_ms;
-    if (record.death_ms != 0 && !plan_.round)
+    if (record.death_ms != LogTime{} && !plan_.round)
         plan_.round_at = std::min(plan_.round_at, context_.now + milliseconds(static_cast<int64_t>(delay_ms)));
     const bool is_due =
-        record.death_ms != 0 && (now_ms >= record.death_ms + delay_ms || context_.now >= plan_.round_at);
+        record.death_ms != LogTime{} && (now_ms >= record.death_ms + delay_ms || context_.now >= plan_.round_at);
     if (plan_.round || (!is_due && record.erase_requested <= record.purged_upto)) return false;
     // If all records of the open archive are trimmed, ending the archive makes them erasable.
     if (state_.first_lsn() == state_.point().lsn_next && state_.archives().open_records(state_.point()) != 0)
@@ -230,7 +229,7 @@ bool Keeper::finish_round() {
     pb::KeepStep::Purge& purge = *command.mutable_request()->mutable_keep()->mutable_purge();
     purge.set_upto(raw(plan_.round->upto));
     purge.set_first_index(raw(plan_.round->first_index));
-    purge.set_time_ms(plan_.round->time_ms);
+    purge.set_time_ms(raw(plan_.round->time_ms));
     plan_.round.reset();
     propose(command);
     return true;
@@ -240,19 +239,19 @@ bool Keeper::finish_round() {
 
 bool Keeper::expire() {
     if (keeping().record().is_expiry_paused != 0) return false;
-    const uint64_t now_ms = trimmer_.age_clock_ms();
     for (const auto& [age_ms, oldest] : summary().oldest) {  // the command for a long age also applies to shorter ones
-        if (age_ms >= now_ms) continue;
+        const LogTime cutoff = ages_.expired_before(age_ms);
+        if (cutoff == LogTime{}) continue;
         Expiry& expiry = plan_.expiries[age_ms];
         const bool is_search_due = context_.now >= expiry.next_search_at;
-        if (is_search_due || has_uncopied()) expiry.found = std::max(expiry.found, find_older_than(now_ms - age_ms));
+        if (is_search_due || has_uncopied()) expiry.found = std::max(expiry.found, find_older_than(cutoff));
         if (is_search_due) {
             const uint64_t interval_ms = std::min(age_ms / kSearchesPerMaxAge, kSearchIntervalMaxMs);
             expiry.next_search_at =
                 context_.now + std::max(milliseconds(static_cast<int64_t>(interval_ms)), kKeepCheckInterval);
         }
         if (is_search_due && expiry.found < state_.first_lsn()) {
-            search_by_time(age_ms, now_ms - age_ms);
+            search_by_time(age_ms, cutoff);
             return true;
         }
         expiry.found = std::min(expiry.found, state_.first_lsn());
@@ -268,7 +267,7 @@ bool Keeper::expire() {
 }
 
 /// Returns an LSN before which all records are older than `time_ms`, as far as the state tells without a read.
-Lsn Keeper::find_older_than(uint64_t time_ms) const {
+Lsn Keeper::find_older_than(LogTime time_ms) const {
     if (state_.point().timestamp_ms < time_ms) return state_.point().lsn_next;
     const auto& marks = state_.archives().marks();
     if (const auto newer = std::ranges::lower_bound(marks, time_ms, {}, &ArchiveMark::timestamp_ms);
@@ -280,9 +279,9 @@ Lsn Keeper::find_older_than(uint64_t time_ms) const {
 }
 
 /// A failed read only delays the expiry until the next search.
-void Keeper::search_by_time(uint64_t age_ms, uint64_t time_ms) {
+void Keeper::search_by_time(uint64_t age_ms, LogTime time_ms) {
     is_waiting_ = true;
-    reader_.read_from_files({wal::ReadRequest::By::time_ms, time_ms, 1, state_.applied()}, ReadFrom::any_file,
+    reader_.read_from_files({wal::ReadRequest::By::time_ms, raw(time_ms), 1, state_.applied()}, ReadFrom::any_file,
                             [this, age_ms, time_ms](const wal::ReadResult& result) {
                                 is_waiting_ = false;
                                 if (result.code != wal::ReadCode::ok || result.before.timestamp_ms >= time_ms) return;

@@ -13,7 +13,9 @@
 #include <map>
 #include <set>
 
-#include "daemon/storage/auto_trimmer.h"
+#include "daemon/log/age_clock.h"
+#include "daemon/peers/peers.h"
+#include "daemon/storage/compaction.h"
 #include "snapshot/key_compactor.h"
 
 namespace raftd::daemon {
@@ -27,7 +29,7 @@ std::span<const snapshot::ArchiveInfo> choose_merge(std::span<const snapshot::Ar
 class Keeper final : public Component, public LogListener {
 public:
     Keeper(Context& context, Replica& replica, const State& state, const Peers& peers, LogReader& reader,
-           Compaction& compaction, AutoTrimmer& trimmer);
+           Compaction& compaction, const AgeClock& ages);
     ~Keeper() override;
 
     void end_turn() override;
@@ -59,7 +61,7 @@ private:
     /// A round of erasure, which removes everything that was due as of the entry `upto`.
     struct Round {
         Index upto{}, first_index{};
-        uint64_t time_ms = 0;
+        LogTime time_ms{};
     };
     /// One topic in a pb::KeepStep::Progress.
     struct Progress {
@@ -78,7 +80,7 @@ private:
         Index finished_as_of{};
         Lsn mapped_end{};
         uint64_t topic_file_bytes = 0;
-        uint64_t retry_ms = 0;             // the log time from which on another pass would map more records
+        Instant retry_at{};                // from then on, another pass would map more records
         std::vector<Progress> progress{};  // to be proposed
         /// The horizons that take effect once each member has had the kept files of the entry `horizons_as_of`.
         std::vector<Progress> horizons{};
@@ -139,8 +141,8 @@ private:
     bool compact();
     bool merge();
 
-    Lsn find_older_than(uint64_t time_ms) const;
-    void search_by_time(uint64_t age_ms, uint64_t time_ms);
+    Lsn find_older_than(LogTime time_ms) const;
+    void search_by_time(uint64_t age_ms, LogTime time_ms);
     void queue_surveys();
     void submit_survey(std::vector<snapshot::ArchiveInfo> files, std::function<void(const SurveyJob&)> on_done);
     void on_survey_done(const SurveyJob& job);
@@ -160,7 +162,7 @@ private:
     void restart_compaction();
     bool is_round_compacted();
     bool begin_pass();
-    snapshot::KeyCompactor::Topics choose_compacted_topics(Lsn end, uint64_t now_ms);
+    snapshot::KeyCompactor::Topics choose_compacted_topics(Lsn end);
     bool confirm_horizons();
     bool continue_pass();
     void submit_pass();
@@ -173,7 +175,7 @@ private:
     const Peers& peers_;
     LogReader& reader_;
     Compaction& compaction_;
-    AutoTrimmer& trimmer_;
+    const AgeClock& ages_;
     Plan plan_;
     Instant next_check_at_{};
     bool is_waiting_ = false;        // for a read or a job

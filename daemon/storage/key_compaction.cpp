@@ -22,7 +22,7 @@ constexpr size_t kProgressPerCommand = 1024;
 /// A series of changes that ends within this time never has to wait for a pass.
 constexpr Duration kInterruptionMax = seconds(60);
 
-uint64_t saturating_sum(uint64_t a, uint64_t b) { return a + std::min(b, UINT64_MAX - a); }
+constexpr uint64_t kLagWaitMsMax = 3'600'000;
 
 }  // namespace
 
@@ -33,7 +33,8 @@ void Keeper::restart_compaction() {
     plan.as_of = state_.applied();
     plan.next_check_at = {};
     plan.mapped_end = {};
-    plan.topic_file_bytes = plan.retry_ms = 0;
+    plan.topic_file_bytes = 0;
+    plan.retry_at = {};
     plan.progress.clear();
     plan.starved_at = std::min(plan.starved_at, context_.now + kInterruptionMax);
     plan.is_starved = context_.now >= plan.starved_at;
@@ -77,10 +78,9 @@ bool Keeper::begin_pass() {
     for (auto file = files.rbegin(); file != files.rend() && file->end.lsn_next > plan.mapped_end; ++file)
         added_bytes += file->content_bytes;
     // A pass may rewrite all files of its topics, so it waits until as much has been added, unless they are small.
-    const uint64_t now_ms = trimmer_.age_clock_ms();
     const bool is_worthwhile = plan.topic_file_bytes <= std::max(added_bytes, state_.limits().archive.bytes);
-    const bool maps = is_urgent || (is_worthwhile && (added_bytes != 0 || now_ms >= plan.retry_ms));
-    snapshot::KeyCompactor::Topics topics = choose_compacted_topics(maps ? end : Lsn{}, now_ms);
+    const bool maps = is_urgent || (is_worthwhile && (added_bytes != 0 || context_.now >= plan.retry_at));
+    snapshot::KeyCompactor::Topics topics = choose_compacted_topics(maps ? end : Lsn{});
     if (topics.empty()) {
         if (maps && !has_uncopied()) plan.finished_as_of = state_.applied();
         plan.end_starvation();
@@ -95,7 +95,7 @@ bool Keeper::begin_pass() {
 }
 
 /// Returns the topics that have unmapped records before `end` or expired tombstones.
-snapshot::KeyCompactor::Topics Keeper::choose_compacted_topics(Lsn end, uint64_t now_ms) {
+snapshot::KeyCompactor::Topics Keeper::choose_compacted_topics(Lsn end) {
     CompactionPlan& plan = plan_.compaction;
     const bool collects_horizons = plan.horizons.empty();
     snapshot::KeyCompactor::Topics topics;
@@ -103,18 +103,18 @@ snapshot::KeyCompactor::Topics Keeper::choose_compacted_topics(Lsn end, uint64_t
         const snapshot::TopicDetails& details = topic.details;
         if (details.is_compacted == 0) return;
         const snapshot::CompactionProgress& progress = details.progress;
-        if (collects_horizons && progress.horizon_ms == 0 && progress.clean > progress.horizon)
+        if (collects_horizons && progress.horizon_ms == LogTime{} && progress.clean > progress.horizon)
             plan.horizons.push_back({.topic = topic.record.id, .horizon = progress.clean});
         const Lsn unmapped = std::max({progress.clean, details.begin_lsn, details.first_lsn});
         const bool is_dirty = unmapped < std::min(details.end_lsn, end);
-        if (!is_dirty && progress.horizon_ms == 0) return;
+        if (!is_dirty && progress.horizon_ms == LogTime{}) return;
         const snapshot::TopicPolicy policy = keeping().policy_of(topic);
         // A pass that omits some files may not reach the horizon.
-        const bool sweeps = progress.horizon_ms != 0 && !has_uncopied() &&
-                            now_ms >= saturating_sum(progress.horizon_ms, policy.tombstone_ms);
+        const bool sweeps = progress.horizon_ms != LogTime{} && !has_uncopied() &&
+                            progress.horizon_ms < ages_.expired_before(policy.tombstone_ms);
         if (!is_dirty && !sweeps) return;
         topics[topic.record.id] = {progress.clean, sweeps ? progress.horizon : Lsn{},
-                                   policy.lag_ms == 0 ? UINT64_MAX : now_ms - std::min(now_ms, policy.lag_ms),
+                                   policy.lag_ms == 0 ? kEndOfTime : ages_.expired_before(policy.lag_ms),
                                    topic.record.next_position - 1, is_dirty};
     });
     if (collects_horizons) {
@@ -210,18 +210,19 @@ bool Keeper::finish_pass() {
     const std::unique_ptr<PassJob> pass = std::move(pass_);
     CompactionPlan& plan = plan_.compaction;
     plan_.failures.erase(Task::compact);
-    if (pass->maps) plan.retry_ms = UINT64_MAX;
+    if (pass->maps) plan.retry_at = kNever;
     for (const auto& [id, topic] : pass->compactor.topics()) {
         const Lsn clean = pass->compactor.clean_after(topic);
         if (clean != topic.clean || topic.sweep_before != Lsn{})
             plan.progress.push_back({.topic = id, .clean = clean, .is_swept = topic.sweep_before != Lsn{}});
-        // The first record that was too recent is old enough after this time.
-        if (topic.recent_ms != 0)
-            plan.retry_ms =
-                std::min(plan.retry_ms, saturating_sum(trimmer_.age_clock_ms(), topic.recent_ms - topic.time_max_ms));
+        if (topic.recent_ms == LogTime{}) continue;
+        // The first record that was too recent is old enough after this wait, unless the clocks are in doubt.
+        const uint64_t wait_ms = std::min(topic.recent_ms - topic.recent_from + 1, kLagWaitMsMax);
+        plan.retry_at = std::min(plan.retry_at, context_.now + milliseconds(static_cast<int64_t>(wait_ms)));
     }
     if (pass->compactor.is_partial()) {
-        plan.topic_file_bytes = plan.retry_ms = 0;
+        plan.topic_file_bytes = 0;
+        plan.retry_at = {};
     } else if (pass->maps) {
         if (pass->covers_all) plan.finished_as_of = pass->as_of;
         plan.mapped_end = pass->end;

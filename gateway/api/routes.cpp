@@ -307,6 +307,9 @@ const std::vector<Route> kRoutes{
      "Deletes the oldest records of the log or of one topic; see [Trimmed records](#trimmed-records).",
      {{"before", ParamType::location, "the first record to keep: an LSN, `first`, `end`, `@TIME` or `-2h`", true},
       {"topic", ParamType::topic, "trim only this topic, regardless of rules and holds; `before` is then a position"},
+      {"located_from", ParamType::location,
+       "the location that the client has converted to the number in `before`; like `before`, a time is refused with "
+       "409 if the members' clocks make it unreliable"},
       kTopicId,
       kPrecondition},
      "-X POST 'URL/v1/trim?before=2'"},

@@ -158,7 +158,7 @@ void ClusterPoller::finish_poll(Instant now) {
             if (!member.latest) send_requests(endpoint, member, now);
         return;
     }
-    history_.record(view_, poll_started_at_, clock_.wall_ms());
+    history_.record(view_, poll_started_at_, unix_ms(clock_.wall()));
     if (is_background_poll_) return;
     ++poll_count_;
     poll_finished_at_ = now;

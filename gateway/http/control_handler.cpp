@@ -200,8 +200,9 @@ pb::Request rule_change_request(const ParsedRequest& parsed, pb::RuleChange::Op 
     return request;
 }
 
-pb::Request trim_request(const Scope& scope, Position before) {
+pb::Request trim_request(const Scope& scope, Position before, std::optional<uint64_t> time_ms) {
     pb::Request request;
+    if (time_ms) request.set_located_time_ms(*time_ms);
     if (scope.is_log()) {
         request.mutable_trim()->set_before(raw(before));
     } else {
@@ -306,12 +307,19 @@ private:
         return request_.flag("first") ? "first" : request_.text("before");
     }
 
+    /// Returns the time that the position of a trim stands for, if any.
+    std::optional<uint64_t> trim_time_ms() const {
+        const std::string text = request_.text(request_.has("located_from") ? "located_from" : "before");
+        const Location location = *view::parse_location(text, unix_ms(context_.clock.wall()));
+        return location.time_ms();
+    }
+
     /// Returns the position of location_text(), or 0 if that is empty. Returns std::nullopt while a lookup is in
     /// progress.
     std::optional<Result<Position>> locate() {
         if (location_text().empty()) return Position{};
         if (!lookup_) {
-            const Location location = *view::parse_location(location_text(), context_.clock.wall_ms());
+            const Location location = *view::parse_location(location_text(), unix_ms(context_.clock.wall()));
             const bool needs_check = topic_.scope().is_pattern() && request_.number("expect_lsn") == 0;
             if (location.number() && !needs_check) return *location.number();
             lookup_.emplace(context_.session, usage_, topic_.scope(), location);
@@ -344,7 +352,7 @@ private:
             case Operation::set_rule: return start_change(rule_change_request(request_, pb::RuleChange::SET));
             case Operation::delete_rule: return start_change(rule_change_request(request_, pb::RuleChange::REMOVE));
             case Operation::resume_rules: return start_change(rule_change_request(request_, pb::RuleChange::RESUME));
-            case Operation::trim: return start_change(trim_request(topic_.scope(), position_));
+            case Operation::trim: return start_change(trim_request(topic_.scope(), position_, trim_time_ms()));
             case Operation::erase: return start_change(erase_request());
             default:
                 if (request_.flag("advance") && (request_.flag("hold") || request_.has("hold_max")))

@@ -49,7 +49,7 @@ public:
     ReadHandler(Context& context, io::HttpId id, const ParsedRequest& parsed, const io::HttpRequest& request,
                 const std::string& caller)
         : RequestHandler(context, id),
-          query_(parsed, request, context.clock.wall_ms()),
+          query_(parsed, request, unix_ms(context.clock.wall())),
           last_event_id_(request.header("last-event-id")),
           topic_(context.session.topics(), parsed, context.timeout),
           usage_(context.quotas, caller),

@@ -83,7 +83,7 @@ public:
             case Operation::events:
                 return respond_json(
                     events_json(poller, request_.has("count") ? request_.number("count") : kDefaultEventCount));
-            case Operation::history: return respond_json(poller.history().to_json(context_.clock.wall_ms()));
+            case Operation::history: return respond_json(poller.history().to_json(unix_ms(context_.clock.wall())));
             case Operation::metrics: return respond_metrics(cluster);
             default: return respond_readiness(cluster);
         }

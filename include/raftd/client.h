@@ -531,7 +531,8 @@ public:
 
     /// Removes the records of the entire log that precede locate(`before`), stopping at the first cursor that has a
     /// hold. Returns the new start of the log. Fails with `not_found` if `before` is after the log's next LSN.
-    /// Topics with a retention rule keep their records.
+    /// Topics with a retention rule keep their records. Fails with `conflict` if `before` is a time and the members'
+    /// clocks have made the timestamps around that time unreliable.
     ///
     /// If `topic` is a topic, removes only its records before that position, regardless of rules and holds. They remain
     /// visible to readers of the entire log until the log is trimmed. Fails with `not_found` if `before` is after the

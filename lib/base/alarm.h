@@ -29,6 +29,7 @@ enum class AlarmKind : uint8_t {
     state_mismatch,
     quorum_lost,
     retention_held,
+    retention_delayed,
     keeping_failed,
     erasure_overdue,
     backup_gap,
@@ -66,6 +67,7 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
         case AlarmKind::state_mismatch: return "state_mismatch";
         case AlarmKind::quorum_lost: return "quorum_lost";
         case AlarmKind::retention_held: return "retention_held";
+        case AlarmKind::retention_delayed: return "retention_delayed";
         case AlarmKind::keeping_failed: return "keeping_failed";
         case AlarmKind::erasure_overdue: return "erasure_overdue";
         case AlarmKind::backup_gap: return "backup_gap";

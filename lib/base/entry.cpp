@@ -33,11 +33,11 @@ uint64_t chain_after(uint64_t previous_chain, const EntryHeader& header) {
     return checksum({reinterpret_cast<const std::byte*>(&header), kChainedBytes}, previous_chain);
 }
 
-void finalize_header(EntryHeader& header, const LogPoint& previous, Term term, uint64_t now_ms) {
+void finalize_header(EntryHeader& header, const LogPoint& previous, Term term, LogTime now_ms) {
     header.term = raw(term);
     header.index = raw(previous.index) + 1;
     header.lsn_first = raw(previous.lsn_next);
-    header.timestamp_ms = std::max(previous.timestamp_ms, now_ms);
+    header.timestamp_ms = raw(std::max(previous.timestamp_ms, now_ms));
     header.chain = chain_after(previous.chain, header);
 }
 
@@ -71,7 +71,7 @@ EntryError check_header_format(const EntryHeader& header) {
 
 EntryError check_continuity(const LogPoint& previous, const EntryHeader& header) {
     if (header.index != raw(previous.index) + 1 || header.term < raw(previous.term) ||
-        header.lsn_first != raw(previous.lsn_next) || header.timestamp_ms < previous.timestamp_ms)
+        header.lsn_first != raw(previous.lsn_next) || LogTime{header.timestamp_ms} < previous.timestamp_ms)
         return EntryError::out_of_sequence;
     if (header.chain != chain_after(previous.chain, header)) return EntryError::chain_mismatch;
     return EntryError::none;

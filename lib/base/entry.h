@@ -10,6 +10,7 @@
 #include <string_view>
 
 #include "base/bytes.h"
+#include "base/time_types.h"
 #include "raftd/types.h"
 
 namespace raftd {
@@ -28,7 +29,7 @@ struct EntryHeader {
     uint64_t term;
     uint64_t index;
     uint64_t lsn_first;     // LSN of the first record; for other kinds, the next unassigned LSN
-    uint64_t timestamp_ms;  // the leader's wall time; never decreases along the log
+    uint64_t timestamp_ms;  // a LogTime; never decreases along the log
     uint64_t producer;      // index of the producer's registration, or 0 if there is no producer
     uint64_t sequence;
     uint64_t body_checksum;  // XXH3-64 of the body
@@ -45,7 +46,7 @@ struct LogPoint {
     Term term{};
     uint64_t chain = 0;
     Lsn lsn_next{1};
-    uint64_t timestamp_ms = 0;
+    LogTime timestamp_ms{};
     EntryId id() const { return {term, index}; }
     bool operator==(const LogPoint&) const = default;
 };
@@ -67,11 +68,12 @@ uint64_t chain_after(uint64_t previous_chain, const EntryHeader& header);
 /// Returns the state of the log after the entry with this header. Does not validate the header.
 inline LogPoint point_after(const EntryHeader& header) {
     const uint64_t records = header.kind == EntryKind::batch ? header.record_count : 0;
-    return {Index{header.index}, Term{header.term}, header.chain, Lsn{header.lsn_first + records}, header.timestamp_ms};
+    return {Index{header.index}, Term{header.term}, header.chain, Lsn{header.lsn_first + records},
+            LogTime{header.timestamp_ms}};
 }
 /// Sets the term, index, first LSN, timestamp and chain of `header` so that the entry follows `previous`. The
 /// timestamp is `now_ms` or the previous timestamp, whichever is later.
-void finalize_header(EntryHeader& header, const LogPoint& previous, Term term, uint64_t now_ms);
+void finalize_header(EntryHeader& header, const LogPoint& previous, Term term, LogTime now_ms);
 
 /// The result of validating an entry.
 enum class EntryError : uint8_t {

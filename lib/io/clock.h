@@ -1,6 +1,7 @@
 // A node's time source. All logic uses monotonic time; wall-clock time is only for timestamps.
 #pragma once
 
+#include "base/time_types.h"
 #include "raftd/instant.h"
 
 namespace raftd::io {
@@ -9,8 +10,8 @@ namespace raftd::io {
 class Clock {
 public:
     virtual ~Clock() = default;
-    virtual Instant now() = 0;      // monotonic
-    virtual int64_t wall_ms() = 0;  // milliseconds since the Unix epoch; may jump
+    virtual Instant now() = 0;    // monotonic
+    virtual WallTime wall() = 0;  // may jump
     /// Requests a Wakeup event at or after `at`. There is only one timer, so the earliest time requested
     /// since the last Wakeup applies. Handlers must tolerate spurious wakeups.
     virtual void wake_at(Instant at) = 0;

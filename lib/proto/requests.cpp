@@ -13,6 +13,8 @@ constexpr RequestProperties large(RequestProperties properties) {
     return properties;
 }
 
+bool acquires_name(const pb::OpenProducer& open) { return open.id() == 0 && !open.name().empty(); }
+
 }  // namespace
 
 // The switch has no default, so that the compiler reports a request without a row.
@@ -21,10 +23,8 @@ constexpr RequestProperties large(RequestProperties properties) {
 RequestProperties properties_of(const pb::Request& request) {
     using Kind = pb::Request;
     switch (request.body_case()) {
-        case Kind::kOpenProducer: {
-            const bool acquires_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
-            return {.is_command = true, .needs_precondition = acquires_name};
-        }
+        case Kind::kOpenProducer:
+            return {.is_command = true, .needs_precondition = acquires_name(request.open_producer())};
         case Kind::kCreateTopics:
             return {
                 .is_command = true, .may_be_large = true, .is_unknown_if_lost = request.create_topics().has_settings()};
@@ -32,6 +32,7 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kTrim: return {.is_command = true, .is_essential = true, .needs_precondition = true};
         case Kind::kTrimTopic:
         case Kind::kErase: return {.is_command = true, .is_essential = true, .is_unknown_if_lost = true};
+        case Kind::kNoteClock:
         case Kind::kKeep: return {.is_command = true, .is_essential = true};
         case Kind::kChangeRetention: return kOverwrite;
         case Kind::kCommitOffsets: return large(kOverwrite);  // the metadata of one offset can take 4 KiB

@@ -36,6 +36,7 @@ constexpr FaultDescription kFaultDescriptions[] = {
     {"name_slow", "DNS lookups for @ become slow", ""},
     {"name_fails", "DNS lookups for @ fail", ""},
     {"wall_jump", "The clock of @ jumps", ""},
+    {"walls_jump", "The clocks of all members jump", ""},
     {"left_dead", "@ stays down", "gone @"},
     {"left_isolated", "@ stays isolated", "isolate @"},
     {"left_mute", "@ can no longer send messages", ""},
@@ -277,13 +278,15 @@ void FaultInjector::inject_process_fault() {
 }
 
 void FaultInjector::inject_clock_fault() {
-    uint32_t member = random_member();
-    record("wall_jump", member);
+    const uint32_t member = random_member();
     coverage_.hit(CoveragePoint::wall_jumped);
-    int64_t hour = 3'600'000, jump = random_.chance(0.1) ? 365 * 24 * hour : hour;
-    cluster_.clock(member).set_wall_offset(
-        kernel_.now(),
-        random_.chance(0.3) ? 0 : static_cast<int64_t>(random_.below(static_cast<uint64_t>(2 * jump))) - jump);
+    const int64_t hour = 3'600'000, jump = random_.chance(0.3) ? 365 * 24 * hour : hour;
+    const int64_t offset_ms =
+        random_.chance(0.3) ? 0 : static_cast<int64_t>(random_.below(static_cast<uint64_t>(2 * jump))) - jump;
+    const bool moves_all = random_.chance(0.5);
+    record(moves_all ? "walls_jump" : "wall_jump", moves_all ? 0 : member);
+    for (uint32_t i = 1; i <= cluster_.count(); ++i)
+        if (moves_all || i == member) cluster_.clock(i).set_wall_offset(kernel_.now(), offset_ms);
 }
 
 void FaultInjector::inject_corruption() {

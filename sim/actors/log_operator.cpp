@@ -56,7 +56,7 @@ void LogOperator::send(Phase phase, pb::Request request) {
     phase_ = phase;
     deadline_ = kernel_.now() + kLogOperatorTimeout;
     const pb::RetentionChange& policy = request.change_retention();
-    if (request.has_trim() || policy.records() != 0 || policy.bytes() != 0) allow_trims();
+    if (request.has_trim() || policy.records() != 0 || policy.bytes() != 0 || policy.age_ms() != 0) allow_trims();
     client_.send(std::move(request));
 }
 
@@ -125,6 +125,8 @@ void LogOperator::choose_operation(const pb::RetentionInfo& retention) {
             request.mutable_change_retention()->set_records(random_.chance(0.4) ? 0 : random_.between(20, 400));
             request.mutable_change_retention()->set_bytes(
                 random_.chance(0.5) ? 0 : random_.below(retention.kept_bytes() + 1));
+            // No run lasts this long, so only a jump of the clocks can make a record look that old.
+            request.mutable_change_retention()->set_age_ms(random_.chance(0.5) ? 0 : 900'000);
             return send(Phase::policy, std::move(request));
         case 4:
         case 5:

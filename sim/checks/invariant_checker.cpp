@@ -30,7 +30,7 @@ InvariantChecker::InvariantChecker(Kernel& kernel, uint32_t count, const LogPoin
       reads_(0) {
     // In a restored cluster, the entries before `base` are unknown and are never looked up.
     versions_[0].push_back({Term{}, base.chain, 0, Lsn{1}, 0, kernel.now()});
-    versions_.back() = {{base.term, base.chain, 0, base.lsn_next, base.timestamp_ms, kernel.now()}};
+    versions_.back() = {{base.term, base.chain, 0, base.lsn_next, raw(base.timestamp_ms), kernel.now()}};
     committed_[0] = committed_.back() = base.chain;
     lsn_end_ = base.lsn_next;
     // Only the initial members start at `base`. A member that joins later starts with an empty log.
@@ -84,6 +84,7 @@ void InvariantChecker::check_promises(uint32_t number, const HardState& hard, co
 
 void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
     Member& member = members_[number];
+    log_time.on_started(number);
     if (member.stale) return;
     LogPoint end = node.log_end();
     raft::Status view = node.core().status();
@@ -252,6 +253,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
             const Slice entry = node.log_entry(Index{at});
             entry_bytes_max_ = std::max<uint64_t>(entry_bytes_max_, entry.size());
             if (on_created) on_created(entry.view());
+            if (auto violation = log_time.check_expiry(entry.view())) fail(number, "{}", *violation);
             if (topics) topics->on_created(entry.view());
             if (retention) retention->on_created(number, entry.view());
         }
@@ -329,13 +331,14 @@ void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint
         if (known.term == point.term)
             fail(number, "has a second, different entry at index {} in term {}", at, point.term);
     }
+    const uint64_t timestamp_ms = raw(point.timestamp_ms);
     const EntryVersion& before = *find_version(at - 1, chain_before);
-    if (auto violation = log_time.check_timestamp(point.timestamp_ms, before.timestamp_ms, before.stamped_at,
+    if (auto violation = log_time.check_timestamp(timestamp_ms, before.timestamp_ms, before.stamped_at,
                                                   [&] { return voters_at(number); }))
         fail(number, "{}", *violation);
     // Timestamps stall while a leader's clock is behind. A later entry may make up for the whole stall.
-    const Instant stamped_at = point.timestamp_ms == before.timestamp_ms ? before.stamped_at : kernel_.now();
-    versions_[at].push_back({point.term, point.chain, chain_before, point.lsn_next, point.timestamp_ms, stamped_at});
+    const Instant stamped_at = timestamp_ms == before.timestamp_ms ? before.stamped_at : kernel_.now();
+    versions_[at].push_back({point.term, point.chain, chain_before, point.lsn_next, timestamp_ms, stamped_at});
 }
 
 void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
@@ -344,6 +347,7 @@ void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
         fail(number, "became the leader of term {}, which already has leader n{}", member.term, it->second);
     if (!is_new) fail(number, "became the leader of term {} for the second time", member.term);
     check_elected(number, member);
+    log_time.on_elected(number, voters_at(number));
     coverage_.hit(CoveragePoint::leader_elected);
     for (const Member& other : members_)
         if (&other != &member && other.alive && other.role == Role::leader) coverage_.hit(CoveragePoint::two_leaders);
@@ -395,6 +399,7 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
             fail(number, "committed a log that conflicts with earlier committed entries");
         for (uint64_t at = known + 1; at <= to; ++at) {
             committed_.push_back(member.chains[at]);
+            log_time.on_committed(member.chains[at]);
             if (topics) topics->on_committed(member.chains[at]);
             if (retention) retention->on_committed(member.chains[at]);
             if (find_version(at, member.chains[at])->term != last) coverage_.hit(CoveragePoint::old_term_committed);

@@ -3,6 +3,8 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "daemon/state/command.h"
+#include "proto/control.pb.h"
 
 namespace raftd::sim {
 namespace {
@@ -17,15 +19,15 @@ constexpr int64_t kJumpMsMin = 1000;
 
 }  // namespace
 
-bool LogTimeChecker::has_shown(const ClockModel& clock, uint64_t timestamp_ms) const {
+bool LogTimeChecker::has_clock_reached(const ClockModel& clock, uint64_t timestamp_ms) const {
     Instant now = kernel_.now();
     int64_t since_start = kWallStartMs + clock.local_time(now).ns / 1'000'000;
-    auto is_near = [&](int64_t offset_ms) {
-        return std::abs(since_start + offset_ms - static_cast<int64_t>(timestamp_ms)) <= kSkewMsMax;
+    auto has_reached = [&](int64_t offset_ms) {
+        return static_cast<int64_t>(timestamp_ms) - (since_start + offset_ms) <= kSkewMsMax;
     };
-    return is_near(clock.wall_offset_ms) ||
+    return has_reached(clock.wall_offset_ms) ||
            std::ranges::any_of(clock.past_offsets, [&](const ClockModel::PastOffset& past) {
-               return now - past.until <= kResponseAgeMax && is_near(past.wall_offset_ms);
+               return now - past.until <= kResponseAgeMax && has_reached(past.wall_offset_ms);
            });
 }
 
@@ -40,10 +42,51 @@ std::optional<std::string> LogTimeChecker::check_timestamp(uint64_t timestamp_ms
     if (clocks_.empty()) return std::nullopt;
     const std::vector<uint32_t> voter_list = voters();
     auto agreeing = static_cast<size_t>(std::ranges::count_if(
-        voter_list, [&](uint32_t number) { return has_shown(*clocks_[number - 1], timestamp_ms); }));
+        voter_list, [&](uint32_t number) { return has_clock_reached(*clocks_[number - 1], timestamp_ms); }));
     if (agreeing * 2 > voter_list.size()) return std::nullopt;
-    return fmt::format("advanced the log's timestamp by {} ms within {} ms, but only {} of {} clocks agree",
+    return fmt::format("advanced the log's timestamp by {} ms within {} ms, but only {} of {} clocks have reached it",
                        timestamp_ms - previous_ms, elapsed_ms, agreeing, voter_list.size());
+}
+
+bool LogTimeChecker::has_moved_forward(uint32_t number, Instant until) const {
+    const ClockModel& clock = *clocks_[number - 1];
+    const auto& past = clock.past_offsets;
+    for (size_t at = 0; at < past.size() && past[at].until <= until; ++at) {
+        const int64_t next_ms = at + 1 < past.size() ? past[at + 1].wall_offset_ms : clock.wall_offset_ms;
+        if (next_ms > past[at].wall_offset_ms) return true;
+    }
+    return false;
+}
+
+// A jump looks like downtime only if the leader's process has not seen it and a majority of the clocks confirms it.
+void LogTimeChecker::on_elected(uint32_t number, const std::vector<uint32_t>& voters) {
+    if (clocks_.empty() || !has_moved_forward(number, started_at_[number])) return;
+    const auto moved = std::ranges::count_if(voters, [&](uint32_t id) { return has_moved_forward(id, kernel_.now()); });
+    if (static_cast<size_t>(moved) * 2 > voters.size()) excused_before_ = kernel_.now();
+}
+
+std::optional<std::string> LogTimeChecker::check_expiry(ByteView entry) {
+    EntryCursor cursor(entry);
+    const EntryHeader& header = *cursor.next();
+    if (header.kind == EntryKind::batch) uncommitted_[header.chain] = {point_after(header).lsn_next, kernel_.now()};
+    if (header.kind != EntryKind::command) return std::nullopt;
+    const pb::Command command = daemon::decode_command(cursor.body());
+    const pb::KeepStep::Expire& expire = command.request().keep().expire();
+    const bool is_trim = command.request().has_trim() && command.trim_reason() == pb::Command::AGE;
+    const Lsn before{is_trim ? command.request().trim().before() : expire.before()};
+    const uint64_t limit_ms = is_trim ? command.age_ms() : expire.age_ms();
+    const auto later = std::ranges::upper_bound(batches_, before, {}, &Batch::end);
+    if (later == batches_.begin()) return std::nullopt;
+    const Batch& newest = *std::prev(later);
+    const int64_t age_ms = (kernel_.now() - newest.created_at).ns / 1'000'000;
+    if (newest.created_at < excused_before_ || static_cast<uint64_t>(age_ms * kRateMax + kSkewMsMax) >= limit_ms)
+        return std::nullopt;
+    return fmt::format("expires LSN {} after {} ms of true time, but the age limit is {} ms", newest.end - 1, age_ms,
+                       limit_ms);
+}
+
+void LogTimeChecker::on_committed(uint64_t chain) {
+    if (const auto batch = uncommitted_.extract(chain); !batch.empty()) batches_.push_back(batch.mapped());
 }
 
 }  // namespace raftd::sim

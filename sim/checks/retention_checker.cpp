@@ -56,7 +56,7 @@ void RetentionChecker::restore(ByteView entries) {
         if (header->kind == EntryKind::batch) compaction_.on_batch(*header, cursor.body());
         if (header->kind == EntryKind::command) apply_command(*header, daemon::decode_command(cursor.body()).request());
     }
-    compaction_.on_trim(log_.first_lsn(), log_.point().timestamp_ms);
+    compaction_.on_trim(log_.first_lsn(), raw(log_.point().timestamp_ms));
     allow_compaction(Index{}, committed());
     is_paused_ = std::ranges::any_of(
         rules_, [](const auto& rule) { return rule.second.age_ms() != 0 || rule.second.tombstone_ms() != 0; });
@@ -125,7 +125,7 @@ void RetentionChecker::apply_settings(Index at, const pb::Request& request) {
 
 void RetentionChecker::allow_compaction(Index first, Index last) {
     for (const auto& [name, id] : topics_.existing())
-        compaction_.allow_removal(topics_.at(id), demands_of(id), first, last, log_.point().timestamp_ms);
+        compaction_.allow_removal(topics_.at(id), demands_of(id), first, last, raw(log_.point().timestamp_ms));
 }
 
 /// Returns true if records have died.
@@ -223,7 +223,7 @@ bool RetentionChecker::is_overwritten(Lsn lsn, bool trusts_time) const {
     const std::optional<Demands> demands = demands_before_trim(next);
     if (!demands || !is_live(lsn, committed())) return false;
     return demands->lag_ms == 0 ||
-           (trusts_time && log_.point().timestamp_ms - compaction_.at(next).time_ms > demands->lag_ms);
+           (trusts_time && raw(log_.point().timestamp_ms) - compaction_.at(next).time_ms > demands->lag_ms);
 }
 
 // A tombstone that a lag or the end of its topic has spared stays until the topic's next records are compacted.

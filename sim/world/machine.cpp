@@ -16,8 +16,8 @@ void SimLog::write(LogLevel level, std::string_view line) {
 struct Machine::Clock : io::Clock {
     explicit Clock(Machine& machine) : machine_(machine) {}
     Instant now() override { return machine_.local_now(); }
-    int64_t wall_ms() override {
-        return kWallStartMs + machine_.local_now().ns / 1'000'000 + machine_.clock_model_.wall_offset_ms;
+    WallTime wall() override {
+        return wall_time_at(kWallStartMs + machine_.local_now().ns / 1'000'000 + machine_.clock_model_.wall_offset_ms);
     }
     void wake_at(Instant at) override {
         if (at == kNever || at >= deadline_) return;

@@ -204,8 +204,9 @@ Result<RestorePoint> find_restore_point(const BackupReader& backup, const Restor
     const SnapshotManifest& snapshot = backup.snapshot();
     for (size_t i = snapshot.archives.size(); i-- > 0;) {
         const ArchiveInfo& archive = snapshot.archives[i];
-        const bool is_after_target = target.by == RestoreTarget::By::lsn ? raw(archive.before.lsn_next) > target.value
-                                                                         : archive.before.timestamp_ms > target.value;
+        const bool is_after_target = target.by == RestoreTarget::By::lsn
+                                         ? raw(archive.before.lsn_next) > target.value
+                                         : archive.before.timestamp_ms > LogTime{target.value};
         if (is_after_target) continue;
         TRY(reader, backup.open_archive(archive));
         TRY(at, find_last_kept_entry(reader, target));

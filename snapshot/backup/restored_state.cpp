@@ -61,7 +61,7 @@ Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uin
         return is_key_kind(key, kCheckpointKeys) && !is_checkpoint_committed_by(value, at);
     });
     state.keys[state_key(kArchiveMarkKeys, raw(at.index) + 1)] =
-        encode_archive_mark({raw(at.lsn_next), at.timestamp_ms, mark->bytes_before - dropped_bytes, record_bytes});
+        encode_archive_mark({raw(at.lsn_next), raw(at.timestamp_ms), mark->bytes_before - dropped_bytes, record_bytes});
     state.keys[std::string(kStateHeaderKey)] = encode_state_header(*header);
     return {};
 }

@@ -194,7 +194,7 @@ void TopicRollback::add_deleted_topic(const pb::TopicInfo& deleted, Index read_a
     TopicDetails details{.begin_lsn = creation != nullptr ? creation->before.lsn_next : Lsn{1},
                          .end_lsn = at_.lsn_next,
                          .bytes = deleted.appended_bytes(),
-                         .last_write_ms = deleted.last_write_ms(),
+                         .last_write_ms = LogTime{deleted.last_write_ms()},
                          .first_position = Position{deleted.position_floor()},
                          .trimmed_end = at_.lsn_next,
                          .first_lsn = read_at >= last_raise_ ? Lsn{deleted.lsn_floor()} : log_first_,

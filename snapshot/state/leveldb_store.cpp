@@ -204,16 +204,16 @@ private:
             return error(Errc::damaged, path_.shown + ": invalid applied-index marker");
         if (record.sum != sum_)
             return error(Errc::damaged, path_.shown + ": checksum mismatch: keys are missing or were modified");
-        marker_ = {
-            record.cluster_id, record.incarnation,
-            LogPoint{Index{record.index}, Term{record.term}, record.chain, Lsn{record.lsn_next}, record.timestamp_ms}};
+        marker_ = {record.cluster_id, record.incarnation,
+                   LogPoint{Index{record.index}, Term{record.term}, record.chain, Lsn{record.lsn_next},
+                            LogTime{record.timestamp_ms}}};
         return {};
     }
 
     MarkerRecord make_marker_record(const AppliedMarker& marker) const {
         const LogPoint& at = marker.applied;
-        return {kMarkerFormat, 0,        marker.cluster_id, marker.incarnation, raw(at.index),
-                raw(at.term),  at.chain, raw(at.lsn_next),  at.timestamp_ms,    sum_};
+        return {kMarkerFormat, 0,        marker.cluster_id, marker.incarnation,   raw(at.index),
+                raw(at.term),  at.chain, raw(at.lsn_next),  raw(at.timestamp_ms), sum_};
     }
 
     StorePath path_;

@@ -17,6 +17,7 @@
 //   u/<id>       member ID that has been used; the value is empty
 //   c/<index>    body of a configuration entry
 //   m/<index>    start of an archive: ArchiveMarkRecord
+//   h            ClockHistory, unless it is empty
 //   t            first LSN and retention policy: RetentionRecord
 //   n/<name>     cursor: CursorRecord, followed by any metadata
 //   k/<index>    checkpoint or upload, keyed by the entry that started it: CheckpointRecord
@@ -40,6 +41,7 @@ inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u',
                       kTopicKeys = 'o', kTopicCursorKeys = 'q', kTopicDetailKeys = 'r', kKeptFileKeys = 'y';
 inline constexpr std::string_view kRetentionKey = "t", kRulesKey = "v", kCursorPatternPrefix = "x/";
 inline constexpr std::string_view kDeletedTopicsKey = "z", kCursorLossPrefix = "z/";
+inline constexpr std::string_view kClockHistoryKey = "h";
 inline constexpr std::string_view kGatewaysKey = "w";  // holds a pb::GatewayState
 
 /// Returns the store key of the cursor `name` of `topic`, or of the entire log for kNoTopic.

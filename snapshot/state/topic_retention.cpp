@@ -337,7 +337,8 @@ KeepResult TopicRetention::apply_step(const EntryHeader& header, const pb::KeepS
     record_.purged_upto = upto;
     record_.purged_first = std::min(Index{step.purge().first_index()}, first_needed(log.index));
     record_.purged_death_ms = record_.death_ms;
-    record_.death_ms = record_.last_death > upto ? std::max(record_.death_ms, step.purge().time_ms()) : 0;
+    record_.death_ms =
+        record_.last_death > upto ? std::max(record_.death_ms, LogTime{step.purge().time_ms()}) : LogTime{};
     return {};
 }
 
@@ -349,10 +350,10 @@ KeepResult TopicRetention::advance_compaction(const EntryHeader& header, const p
         if (details == nullptr) continue;
         CompactionProgress& progress = details->progress;
         progress.clean = std::max(progress.clean, std::min(Lsn{update.clean()}, log.lsn));
-        if (update.is_swept()) progress.horizon_ms = 0;
+        if (update.is_swept()) progress.horizon_ms = {};
         if (update.horizon() == 0) continue;
         progress.horizon = std::min(Lsn{update.horizon()}, progress.clean);
-        progress.horizon_ms = std::max<uint64_t>(header.timestamp_ms, 1);
+        progress.horizon_ms = LogTime{std::max<uint64_t>(header.timestamp_ms, 1)};
     }
     return {.work = 4 * static_cast<uint64_t>(step.progress().topics_size())};
 }
@@ -388,7 +389,7 @@ KeepResult TopicRetention::replace_files(Index at, const pb::KeepStep& step, con
 
 void TopicRetention::note_death(const EntryHeader& header) {
     record_.last_death = Index{header.index};
-    if (record_.death_ms == 0) record_.death_ms = std::max<uint64_t>(header.timestamp_ms, 1);
+    if (record_.death_ms == LogTime{}) record_.death_ms = LogTime{std::max<uint64_t>(header.timestamp_ms, 1)};
 }
 
 void TopicRetention::pause_expiry() { record_.is_expiry_paused = longest_wait_ms() != 0; }
@@ -405,7 +406,7 @@ void TopicRetention::roll_back(const LogPoint& at, Index first_archived, Rules r
     record_.erase_requested = std::min(record_.erase_requested, at.index);
     if (record_.purged_at > at.index) {
         record_.purged_at = record_.purged_upto = record_.purged_first = {};
-        record_.purged_death_ms = 0;
+        record_.purged_death_ms = {};
     }
     // The files may contain records that only a later rule has kept.
     if (record_.last_death != Index{}) note_death(make_gap(at));

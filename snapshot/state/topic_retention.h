@@ -110,12 +110,12 @@ struct KeepRecord {
     ChangeId rules_changed_by{};
     uint64_t is_expiry_paused = 0;  // 1 after a restore, until an operator resumes retention
     Index last_death{};             // the last entry that made records due for erasure
-    uint64_t death_ms = 0;          // the log time of the first such entry after `purged_upto`, if any; otherwise 0
+    LogTime death_ms{};             // the log time of the first such entry after `purged_upto`, if any; otherwise 0
     Index erase_requested{};        // the last request for immediate erasure
     /// The last round of erasure. From the entry `purged_at` on, a snapshot has no record that was due for erasure at
     /// the entry `purged_upto`. Each member must then remove the entries before `purged_first` from all its files.
     Index purged_at{}, purged_upto{}, purged_first{};
-    uint64_t purged_death_ms = 0;   // `death_ms` before that round
+    LogTime purged_death_ms{};      // `death_ms` before that round
     uint64_t self_kept_topics = 0;  // the topics whose own settings keep records
     uint64_t self_kept_ms = 0;      // at least the longest finite time in the settings of those topics
     Index compaction_outdated{};    // the last entry that invalidated the compaction that was in progress

@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "base/time_types.h"
 #include "base/topic.h"
 
 namespace raftd::snapshot {
@@ -39,9 +40,9 @@ struct TopicSettings {
 
 /// How far a topic has been compacted by key (docs/decisions/0048-compaction.md).
 struct CompactionProgress {
-    Lsn clean{};              // no record before this LSN is superseded by another record before it
-    Lsn horizon{};            // the same has held for the files of every member since `horizon_ms`
-    uint64_t horizon_ms = 0;  // 0 once the tombstones before the horizon have been removed
+    Lsn clean{};           // no record before this LSN is superseded by another record before it
+    Lsn horizon{};         // the same has held for the files of every member since `horizon_ms`
+    LogTime horizon_ms{};  // 0 once the tombstones before the horizon have been removed
     bool operator==(const CompactionProgress&) const = default;
 };
 
@@ -49,7 +50,7 @@ struct CompactionProgress {
 struct TopicDetails {
     Lsn begin_lsn{}, end_lsn{};  // all records of the topic are within [begin_lsn, end_lsn)
     uint64_t bytes = 0;          // encoded size of the batches that were appended to the topic
-    uint64_t last_write_ms = 0;  // log time of the latest of those batches
+    LogTime last_write_ms{};     // log time of the latest of those batches
     Position first_position{};   // earlier positions were removed by a trim of the topic; only rises
     Lsn trimmed_end{};           // those positions have lower LSNs than this
     Lsn first_lsn{};             // earlier records have expired, or were trimmed while no rule applied; only rises

@@ -134,7 +134,7 @@ private:
     }
 
     Result<daemon::ApplyResult> add(const EntryHeader& draft, ByteView body) {
-        EntryHeader header = buffer_.append(draft, body, Term{1}, ++now_ms_);
+        EntryHeader header = buffer_.append(draft, body, Term{1}, LogTime{++now_ms_});
         daemon::ApplyResult effects = state_.apply(header, body);
         ended_archive_ = effects.ends_archive;
         if (buffer_.bytes() >= kWriteBytes || (archiving_ && ended_archive_)) TRY_VOID(flush_buffer());

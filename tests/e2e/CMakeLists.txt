@@ -2,9 +2,9 @@
 # If a program marks cases with @long_tier, those cases become the separate test e2e.NAME.long.
 
 # All cases of these programs belong to the long tier.
-set(long_programs bounded catch_up chaos churn confluent_kafka dashboard disk_fault failed_disk full_disk ipv6 kafka
-    kafka_clients kafka_frameworks kafka_limits kafka_net kafka_requests kv mixed net power_loss proxy python_topics
-    running s3_follow s3_kill timeline tokens topic_counters)
+set(long_programs bounded catch_up chaos churn clocks confluent_kafka dashboard disk_fault failed_disk full_disk ipv6
+    kafka kafka_clients kafka_frameworks kafka_limits kafka_net kafka_requests kv mixed net power_loss proxy
+    python_topics running s3_follow s3_kill timeline tokens topic_counters)
 
 function(raftd_e2e_test name module labels)
     raftd_add_test(e2e.${name} LABELS ${labels} COMMAND ${Python3_EXECUTABLE} -B -m ${module})
@@ -61,5 +61,5 @@ raftd_e2e_programs(kafka confluent_kafka group_command kafka_clients kafka_frame
 raftd_e2e_programs(security external_ca malformed_input names ownership sharing tenants tls tls_files)
 raftd_e2e_programs(gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_api
     python_combining python_retention python_sharing python_topics examples openapi tokens)
-raftd_e2e_programs(faults chaos disk_fault failed_disk failover fault_command full_disk hung_disk kafka kafka_net kill
-    mixed net os_limits pause power_loss s3_kill topic_counters)
+raftd_e2e_programs(faults chaos clocks disk_fault failed_disk failover fault_command full_disk hung_disk kafka kafka_net
+    kill mixed net os_limits pause power_loss s3_kill topic_counters)

@@ -33,7 +33,7 @@ void fuzz_state_load(ByteReader& reader) {
     LogPoint& applied = store.last_marker.emplace().applied;
     applied.index = Index{reader.get<uint32_t>()};
     applied.lsn_next = Lsn{raw(applied.index) + 1};
-    applied.timestamp_ms = 10'000;
+    applied.timestamp_ms = LogTime{10'000};
     while (!reader.is_at_end() && reader.ok()) {
         auto key = reader.get_bytes(reader.get<uint8_t>());
         auto value = reader.get_bytes(reader.get<uint16_t>());
@@ -48,7 +48,7 @@ void fuzz_state_apply(ByteView entries) {
     EntryCursor cursor(entries);
     while (const EntryHeader* input_header = cursor.next()) {
         EntryHeader header = *input_header;
-        finalize_header(header, state.point(), Term{1}, header.timestamp_ms);
+        finalize_header(header, state.point(), Term{1}, LogTime{header.timestamp_ms});
         if (check_header_format(header) == EntryError::none) state.apply(header, cursor.body());
     }
     check_round_trip(state);

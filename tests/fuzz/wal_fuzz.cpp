@@ -62,7 +62,7 @@ private:
             header.body_bytes = static_cast<uint32_t>(body.size());
             header.body_checksum = checksum(body);
         }
-        finalize_header(header, points.back(), Term{1 + number / 50}, 1'700'000'000'000 + number);
+        finalize_header(header, points.back(), Term{1 + number / 50}, LogTime{1'700'000'000'000 + number});
         std::memcpy(entry.data(), &header, sizeof header);
         points.push_back(point_after(header));
         entries.push_back(std::move(entry));
@@ -244,7 +244,7 @@ void check_footer(ByteReader& reader) {
     require(decode_footer(again, kKey, {kFirstGroupOffset, again.size(), checksum(again, kKey.salt)}).has_value());
     (void)seek_point_for_index(footer->index.seek_points, Index{5});
     (void)seek_point_for_lsn(footer->index.seek_points, Lsn{5});
-    (void)seek_point_for_time(footer->index.seek_points, 5);
+    (void)seek_point_for_time(footer->index.seek_points, LogTime{5});
 }
 
 }  // namespace

@@ -30,7 +30,7 @@ struct ArchiveLog {
             header.topic = topic;
             header.position = Position{(record_counts[topic] += record_count) - record_count + 1};
         }
-        finalize_header(header, end, std::max(term, end.term), ms);
+        finalize_header(header, end, std::max(term, end.term), LogTime{ms});
         const auto* head = reinterpret_cast<const std::byte*>(&header);
         bytes.insert(bytes.end(), head, head + sizeof header);
         bytes.insert(bytes.end(), body.begin(), body.end());
@@ -49,7 +49,7 @@ struct ArchiveLog {
     /// Appends `count` incompressible entries of up to 2 * `bytes_each` bytes. About one in seven is a no-op.
     void add_random(Random& random, uint64_t count, uint64_t bytes_each) {
         for (uint64_t i = 0; i < count; ++i) {
-            const uint64_t ms = end.timestamp_ms + random.below(3);
+            const uint64_t ms = raw(end.timestamp_ms) + random.below(3);
             if (random.below(7) == 0) {
                 add(EntryKind::noop, 0, {}, end.term + random.below(2), ms);
                 continue;

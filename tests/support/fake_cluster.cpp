@@ -445,7 +445,7 @@ void FakeCluster::on_tail_open(FakeMember& to, io::ConnId conn, uint32_t stream,
             next = open.value - 1;
             break;
         case proto::TailFrom::time_ms:
-            while (next < log.entries.size() && log.points[next + 1].timestamp_ms < open.value) ++next;
+            while (next < log.entries.size() && raw(log.points[next + 1].timestamp_ms) < open.value) ++next;
             break;
     }
     size_t stop = follow ? SIZE_MAX : log.entries.size();

@@ -123,7 +123,7 @@ public:
     void pause_reading(io::ConnId, bool) override {}
     void close(io::ConnId conn) override;
     Instant now() override { return now_; }
-    int64_t wall_ms() override { return 1'000'000 + now_.ns / 1'000'000; }
+    WallTime wall() override { return wall_time_at(1'000'000 + now_.ns / 1'000'000); }
     void wake_at(Instant at) override { wake_ = std::min(wake_, at); }
 
 private:

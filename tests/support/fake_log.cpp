@@ -14,7 +14,7 @@ EntryHeader FakeLog::add(const EntryHeader& draft, ByteView body, Term term) {
     header.producer = draft.producer;
     header.producer_epoch = draft.producer_epoch;
     header.sequence = draft.sequence;
-    finalize_header(header, end(), term, 5000 + entries.size() * 1000);
+    finalize_header(header, end(), term, LogTime{5000 + entries.size() * 1000});
     std::vector<std::byte> bytes(sizeof header);
     std::memcpy(bytes.data(), &header, sizeof header);
     bytes.insert(bytes.end(), body.begin(), body.end());

@@ -26,7 +26,7 @@ public:
         draft.kind = kind;
         draft.body_bytes = static_cast<uint32_t>(body.size());
         if (draft.body_checksum == 0) draft.body_checksum = checksum(body);
-        finalize_header(draft, end, term, now_ms);
+        finalize_header(draft, end, term, LogTime{now_ms});
         end = point_after(draft);
         return {draft, std::move(body)};
     }
@@ -86,10 +86,15 @@ public:
         request.mutable_take_snapshot();
         return add_request(request);
     }
-    LoggedEntry trim(uint64_t before, TrimReason reason = TrimReason::requested) {
+    /// Returns the time before which entries are older than `age_ms`.
+    LogTime time_before(uint64_t age_ms) const { return LogTime{now_ms - std::min(now_ms, age_ms)}; }
+    LoggedEntry trim(uint64_t before, TrimReason reason = TrimReason::requested, LogTime expired_before = {}) {
         pb::Command command;
         command.mutable_request()->mutable_trim()->set_before(before);
         command.set_trim_reason(static_cast<pb::Command::TrimReason>(reason));
+        // The policy may have any age limit.
+        if (reason != TrimReason::requested) command.set_age_ms(UINT64_MAX);
+        if (reason != TrimReason::requested) command.set_expired_before_ms(raw(expired_before));
         return add(command);
     }
     LoggedEntry change_retention(const pb::RetentionChange& change) {
@@ -140,7 +145,7 @@ public:
     LoggedEntry large_record(uint32_t body_bytes) {
         EntryHeader header = make_batch_header(1, {});
         header.body_bytes = body_bytes;
-        finalize_header(header, end, term, now_ms);
+        finalize_header(header, end, term, LogTime{now_ms});
         end = point_after(header);
         return {header, {}};
     }

@@ -260,7 +260,7 @@ public:
     }
     /// Returns a snapshot point after entries that this log never contained.
     LogPoint snapshot_point(uint64_t index, Term term) {
-        return {Index{index}, term, random_.next(), Lsn{index + 1}, 1'700'000'000'000 + index};
+        return {Index{index}, term, random_.next(), Lsn{index + 1}, LogTime{1'700'000'000'000 + index}};
     }
     /// Records the installation of a snapshot at `base` in the options and in the model.
     void install(const LogPoint& base) {

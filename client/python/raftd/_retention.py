@@ -90,7 +90,8 @@ class RetentionMethods:
         trim of `topic` ignores rules and holds. Its records stay visible in the entire log until that is trimmed.
 
         Raises:
-            Refused: With the code `beyond_end` if `before` is after the next LSN or position.
+            Refused: With the code `beyond_end` if `before` is after the next LSN or position, or with the code
+                `conflict` if `before` is a time and the members' clocks have made the timestamps around it unreliable.
         """
         check_location("before", before)
         topic_query(topic)  # checks the argument
@@ -99,6 +100,8 @@ class RetentionMethods:
         # All attempts must trim the same records of the same topic.
         topic, number, newest = self._locate(before, False, None, topic, warns=False)
         query = {"before": number or newest + 1, **topic_query(topic)}
+        if isinstance(before, str):
+            query["located_from"] = before
         found = self._change_retention("POST", "/v1/trim", query, has_precondition=topic is None)
         return Trimmed(found["first_lsn"], found["held_by"], found["erasable_before_lsn"],
                        tuple(map(parse_rule, found["rules"])))

@@ -118,7 +118,7 @@ void HttpServer::Connection::check_timeouts(Instant now) {
 
 HttpHeaders HttpServer::Connection::default_headers() {
     keep_alive &= parser.keep_alive() && !parser.is_http10() && streams.is_listening();
-    HttpHeaders headers{{"Date", format_http_date(server.loop_.world().clock.wall_ms() / 1000)}};
+    HttpHeaders headers{{"Date", format_http_date(unix_ms(server.loop_.world().clock.wall()) / 1000)}};
     if (!keep_alive) headers.emplace_back("Connection", "close");
     return headers;
 }

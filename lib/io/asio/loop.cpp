@@ -32,17 +32,9 @@ class RealClock final : public Clock {
 public:
     explicit RealClock(boost::asio::io_context& context) : timer_(context) {}
     Instant now() override { return {ns_of(Steady::now())}; }
-    /// The value is cached within a turn, because every append needs it.
-    int64_t wall_ms() override {
-        if (wall_ms_ == 0 || !is_in_turn_)
-            wall_ms_ = std::chrono::duration_cast<std::chrono::milliseconds>(
-                           std::chrono::system_clock::now().time_since_epoch())
-                           .count();
-        return wall_ms_;
-    }
-    void set_in_turn(bool is_in_turn) {
-        is_in_turn_ = is_in_turn;
-        wall_ms_ = 0;
+    WallTime wall() override {
+        const auto since_epoch = std::chrono::system_clock::now().time_since_epoch();
+        return wall_time_at(std::chrono::duration_cast<std::chrono::milliseconds>(since_epoch).count());
     }
     void wake_at(Instant at) override { deadline_ = std::min(deadline_, at); }
 
@@ -65,8 +57,6 @@ public:
 private:
     boost::asio::steady_timer timer_;
     Instant deadline_ = kNever, armed_ = kNever;
-    bool is_in_turn_ = false;
-    int64_t wall_ms_ = 0;
 };
 
 uint64_t random_seed() {
@@ -182,7 +172,6 @@ bool Loop::turn(Handler& handler, Instant until) {
     }
     context.poll();
 
-    impl.clock.set_in_turn(true);
     TurnBudget budget;
     uint64_t events_before = impl.counters.events;
     impl.deliver_completions(handler, budget);
@@ -200,7 +189,6 @@ bool Loop::turn(Handler& handler, Instant until) {
         handler.end_turn(impl.clock.now());
         impl.disk.refresh_free_bytes(now);
     }
-    impl.clock.set_in_turn(false);
     impl.network.flush();
     if (!impl.is_waiting_for_completions) impl.wait_for_completions();
     if (impl.trims_heap) {

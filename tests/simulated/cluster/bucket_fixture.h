@@ -104,7 +104,7 @@ struct BucketFixture : SimFixture, io::Clock {
     }
 
     Instant now() override { return kernel.now(); }
-    int64_t wall_ms() override { return kWallStartMs + kernel.now().ns / 1'000'000; }
+    WallTime wall() override { return wall_time_at(kWallStartMs + kernel.now().ns / 1'000'000); }
     void wake_at(Instant) override {}
 
     Index committed() { return Index{cluster.checker().committed()}; }
@@ -192,7 +192,7 @@ private:
     /// Requires that `end` is the last point within `target`. A period may end within a millisecond.
     void check_end(const LogPoint& end, const RestoreTarget& target) {
         const auto position = [&](const LogPoint& at) {
-            return target.by == RestoreTarget::By::lsn ? raw(at.lsn_next) - 1 : at.timestamp_ms;
+            return target.by == RestoreTarget::By::lsn ? raw(at.lsn_next) - 1 : raw(at.timestamp_ms);
         };
         Index next = end.index + 1;
         while (next <= committed() && position(point(next)) == position(end)) next = next + 1;

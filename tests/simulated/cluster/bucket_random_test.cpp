@@ -190,7 +190,7 @@ private:
     }
 
     uint64_t cutoff_ms() {
-        return options_.keep ? static_cast<uint64_t>(wall_ms() - options_.keep->ns / 1'000'000) : 0;
+        return options_.keep ? static_cast<uint64_t>(unix_ms(wall()) - options_.keep->ns / 1'000'000) : 0;
     }
 
     /// Requires that the reported point is restorable, as is each recent point that was restorable before.
@@ -200,14 +200,15 @@ private:
         const std::vector<RestorablePeriod> periods = reader.value()->periods().value();
         const Index end = (*reader)->select({}).value().last;
         const LogPoint reported = reported_ != Index{} ? point(reported_) : LogPoint{};
-        const bool needs_lsn = reported.lsn_next > Lsn{1} && (end == reported_ || reported.timestamp_ms >= cutoff_ms());
+        const bool needs_lsn =
+            reported.lsn_next > Lsn{1} && (end == reported_ || raw(reported.timestamp_ms) >= cutoff_ms());
         if (end < reported_ || (needs_lsn && !is_in_period(periods, {By::lsn, raw(reported.lsn_next) - 1})))
             fail_run("the reported entry {} is not restorable; the backup ends at entry {}", reported_, end);
-        for (Index index = committed(); index > Index{1} && point(index).timestamp_ms >= cutoff_ms();
+        for (Index index = committed(); index > Index{1} && raw(point(index).timestamp_ms) >= cutoff_ms();
              index = index - 1) {
             const LogPoint at = point(index);
             const Lsn first = point(index - 1).lsn_next;
-            for (const RestoreTarget target : {RestoreTarget{By::time_ms, at.timestamp_ms},
+            for (const RestoreTarget target : {RestoreTarget{By::time_ms, raw(at.timestamp_ms)},
                                                RestoreTarget{By::lsn, at.lsn_next != first ? raw(first) : 0}})
                 if (is_in_period(periods_, target) && !is_in_period(periods, target))
                     fail_run("the point {} of entry {} is no longer restorable", target.value, index);

@@ -432,7 +432,7 @@ TEST_F(BucketBackup, StatusShowsTheLagAndTheGapAlarmClears) {
     followed.set_index(UINT64_MAX), followed.set_lsn(UINT64_MAX), followed.set_time_ms(UINT64_MAX);
     request.mutable_end_backup()->set_has_gap(true);
     admin.call(request).value();
-    const auto reported_ms = static_cast<uint64_t>(wall_ms());
+    const auto reported_ms = raw(wall());
     run_for(seconds(30));
     EXPECT_EQ(status().backup().lag_ms(), 0u);
     append(1);
@@ -440,8 +440,7 @@ TEST_F(BucketBackup, StatusShowsTheLagAndTheGapAlarmClears) {
     admin.call(request).value();
     const pb::Status lagging = status();
     EXPECT_EQ(lagging.backup().lsn(), 3u);
-    EXPECT_NEAR(static_cast<double>(lagging.backup().lag_ms()),
-                static_cast<double>(static_cast<uint64_t>(wall_ms()) - reported_ms), 10);
+    EXPECT_NEAR(static_cast<double>(lagging.backup().lag_ms()), static_cast<double>(raw(wall()) - reported_ms), 10);
     EXPECT_EQ(std::ranges::count(lagging.alarms(), "backup_gap"), 1);
     run_for(daemon::BackupRequests::kGapAlarmTime);
     EXPECT_EQ(status().alarms_size(), 0);

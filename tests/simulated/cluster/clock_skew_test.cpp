@@ -2,6 +2,7 @@
 // sim/checks/log_time_checker.h checks every entry.
 #include <gtest/gtest.h>
 
+#include "sim/actors/control_client.h"
 #include "tests/support/sim_fixture.h"
 
 namespace raftd::sim {
@@ -85,6 +86,45 @@ TEST_P(ClockSkewTest, ElectingSkewedMemberDoesNotAffectLogTime) {
 }
 
 INSTANTIATE_TEST_SUITE_P(Jumps, ClockSkewTest, testing::Values(kYearMs, -kYearMs, 60'000));
+
+/// Three members with an age limit of five minutes. The checker fails the test if a record expires early.
+struct AllClocksTest : SimFixture, testing::Test {
+    AllClocksTest() : SimFixture(22) {}
+
+    void SetUp() override {
+        start_loaded(seconds(1));
+        writer->set_appending(false);
+        run_for(seconds(1));
+        ControlClient admin(kernel, network, 90);
+        admin.restart(cluster.names());
+        pb::Request request;
+        request.mutable_change_retention()->set_age_ms(300'000);
+        admin.send(request);
+        run_until([&] { return state(leader()).retention().policy().age_ms != 0; });
+    }
+    void jump_clock(uint32_t member) { cluster.clock(member).set_wall_offset(kernel.now(), kYearMs); }
+    void expect_timely_expiry() {
+        run_for(Instant{} + seconds(295) - kernel.now());
+        EXPECT_EQ(cluster.checker().first_lsn(), Lsn{1});
+        run_until([&] { return state(leader()).first_lsn() > Lsn{1}; }, seconds(60));
+    }
+};
+
+TEST_F(AllClocksTest, JumpThatOnlyFollowersSawIsDiscounted) {
+    cluster.kill(leader());
+    for (uint32_t i = 1; i <= 3; ++i) jump_clock(i);
+    expect_timely_expiry();
+}
+
+TEST_F(AllClocksTest, RollingRestartIntoWrongClocksIsDiscounted) {
+    for (uint32_t i = 1; i <= 3; ++i) {
+        cluster.kill(i);
+        jump_clock(i);
+        cluster.start(i);
+        run_for(seconds(5));
+    }
+    expect_timely_expiry();
+}
 
 }  // namespace
 }  // namespace raftd::sim

@@ -28,7 +28,7 @@ StoreBatch make_batch(uint64_t number) {
         else
             result.keys[key] = std::string(random.below(i == 0 ? 3000 : 100), static_cast<char>('a' + number % 26));
     }
-    result.marker = {{1, 2}, {3, 4}, LogPoint{Index{number}, Term{1}, number * 17, Lsn{number + 1}, 5}};
+    result.marker = {{1, 2}, {3, 4}, LogPoint{Index{number}, Term{1}, number * 17, Lsn{number + 1}, LogTime{5}}};
     return result;
 }
 

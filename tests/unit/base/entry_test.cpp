@@ -19,7 +19,7 @@ std::vector<std::byte> encode_batch_entry(LogPoint& point, Term term, const std:
     std::vector<std::byte> body(body_bytes_for(records.size(), payload));
     encode_body(views, body);
     EntryHeader header = make_batch_header(static_cast<uint32_t>(records.size()), body);
-    finalize_header(header, point, term, 1000);
+    finalize_header(header, point, term, LogTime{1000});
     point = point_after(header);
     std::vector<std::byte> bytes(sizeof header);
     std::memcpy(bytes.data(), &header, sizeof header);

@@ -222,7 +222,7 @@ TEST(Recover, TargetInsideFirstBatchOfTheLogKeepsTheSnapshot) {
     archived.add_archives(1);
     const StoppedMember old(LogLayout::after_archives, {1, 2, 3}, std::move(archived));
     for (const RestoreTarget& upto : {RestoreTarget{RestoreTarget::By::lsn, raw(old.at.lsn_next) + 1},
-                                      RestoreTarget{RestoreTarget::By::time_ms, old.at.timestamp_ms + 1}}) {
+                                      RestoreTarget{RestoreTarget::By::time_ms, raw(old.at.timestamp_ms) + 1}}) {
         sim::SimStorage storage = old.storage;
         sim::SimFiles files(storage);
         const auto genesis = recover(files, restore_plan(1), "/old/data", upto);

@@ -112,7 +112,7 @@ TEST_F(ClientTail, LastNLargerThanLogReturnsAllRecords) {
 
 TEST_F(ClientTail, StartsAtFirstBatchWithGivenTimestamp) {
     fill(20);
-    uint64_t stamp = cluster.log().points[3].timestamp_ms;  // the position after the second batch
+    uint64_t stamp = raw(cluster.log().points[3].timestamp_ms);  // the position after the second batch
     start({.from = From::unix_ms(stamp)});
     ASSERT_TRUE(read_to_end());
     expect_records(4, 60);

@@ -9,6 +9,7 @@ raftd_add_unit_tests(daemon LONG
         black_box_test.cpp
         client_connections_test.cpp
         client_limits_test.cpp
+        clock_history_test.cpp
         clock_jump_test.cpp
         command_test.cpp
         compaction_test.cpp

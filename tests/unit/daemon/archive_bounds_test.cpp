@@ -24,7 +24,7 @@ TEST(ArchiveBounds, ArchiveEndsAtByteLimit) {
     EXPECT_FALSE(apply(state, log.records(1, 407)).ends_archive);  // 999 bytes
     EXPECT_TRUE(apply(state, log.add(EntryKind::noop, {})).ends_archive);
     EXPECT_EQ(state.archives().open(), OpenArchive{});
-    EXPECT_EQ(state.archives().marks().back(), (ArchiveMark{Index{4}, Lsn{4}, 1000, 1095, 999}));
+    EXPECT_EQ(state.archives().marks().back(), (ArchiveMark{Index{4}, Lsn{4}, LogTime{1000}, 1095, 999}));
     EXPECT_TRUE(apply(state, log.records(9, 904)).ends_archive);  // one entry that exactly reaches the limit
     EXPECT_FALSE(apply(state, log.records(1, 903)).ends_archive);
     EXPECT_EQ(state.archives().bytes_total(), 1095u + 1000 + 999);
@@ -51,8 +51,8 @@ TEST(ArchiveBounds, SnapshotCommandEndsOnlyArchiveWithChanges) {
 }
 
 TEST(ArchiveBounds, FirstArchiveStartsAfterBase) {
-    State state(kBoundsLimits, LogPoint{Index{70}, Term{3}, 99, Lsn{41}, 5000}, kFirstFeatureLevel);
-    EXPECT_EQ(state.archives().marks().front(), (ArchiveMark{Index{71}, Lsn{41}, 5000, 0, 0}));
+    State state(kBoundsLimits, LogPoint{Index{70}, Term{3}, 99, Lsn{41}, LogTime{5000}}, kFirstFeatureLevel);
+    EXPECT_EQ(state.archives().marks().front(), (ArchiveMark{Index{71}, Lsn{41}, LogTime{5000}, 0, 0}));
 }
 
 /// Reference model that computes the archive boundaries by counting over the entire log.

@@ -18,6 +18,27 @@ struct ClockJumpTest : testing::Test {
     }
     void append() { ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, proto::AppendCode::committed); }
     void set_clock(int64_t ahead_ms) { harness.clock.set_wall_offset(harness.kernel.now(), ahead_ms); }
+    void set_age_limit(uint64_t age_ms) {
+        pb::Request policy;
+        policy.mutable_change_retention()->set_age_ms(age_ms);
+        ASSERT_TRUE(harness.rpc(policy).has_retained());
+    }
+    void restart() {
+        harness.start();
+        ASSERT_TRUE(harness.wait_for_leadership());
+    }
+    /// Runs until `time` after the start of the test, and returns the log's first LSN.
+    Lsn first_lsn_at(Duration time) {
+        harness.run_for(Instant{} + time - harness.kernel.now());
+        return harness.node().state().first_lsn();
+    }
+    Errc trim_by_time(int64_t ago_ms) {
+        pb::Request request;
+        request.mutable_trim()->set_before(1);
+        const int64_t now_ms = kWallStartMs + harness.kernel.now().ns / 1'000'000 + harness.clock.wall_offset_ms;
+        request.set_located_time_ms(static_cast<uint64_t>(now_ms - ago_ms));
+        return static_cast<Errc>(harness.rpc(request).error().code());
+    }
     std::string current_alarm() {
         harness.run_for(milliseconds(200));
         const std::string dump = harness.node().dump();
@@ -43,9 +64,7 @@ TEST_F(ClockJumpTest, RaisesAlarmWhileLogTimeIsAhead) {
 
 // Simulates a machine that was off for a long time and whose clock is corrected shortly after it starts.
 TEST_F(ClockJumpTest, ForwardJumpDoesNotAgeRecords) {
-    pb::Request policy;
-    policy.mutable_change_retention()->set_age_ms(60'000);
-    ASSERT_TRUE(harness.rpc(policy).has_retained());
+    set_age_limit(60'000);
     append();
     harness.run_for(seconds(3));
     set_clock(10 * kDayMs);
@@ -56,6 +75,81 @@ TEST_F(ClockJumpTest, ForwardJumpDoesNotAgeRecords) {
     EXPECT_EQ(harness.node().state().first_lsn(), Lsn{2}) << "the first record is 73 s old";
     harness.run_for(seconds(60));
     EXPECT_EQ(harness.node().state().first_lsn(), Lsn{3});
+}
+
+TEST_F(ClockJumpTest, CorrectedJumpNeitherAgesNorKeepsRecordsAcrossRestarts) {
+    append();
+    set_clock(400 * kDayMs);
+    append();
+    set_age_limit(60'000);
+    harness.run_for(seconds(5));
+    set_clock(0);
+    for (int at = 10; at <= 50; at += 10) {
+        ASSERT_EQ(first_lsn_at(seconds(at)), Lsn{1}) << at;
+        restart();
+    }
+    EXPECT_EQ(first_lsn_at(seconds(58)), Lsn{1});
+    EXPECT_EQ(first_lsn_at(seconds(70)), Lsn{2});
+    EXPECT_EQ(first_lsn_at(seconds(200)), Lsn{2}) << "the clock says that the second record is not old";
+}
+
+TEST_F(ClockJumpTest, JumpWhileIdleAppliesToLaterPolicy) {
+    append();
+    set_clock(400 * kDayMs);
+    harness.run_for(seconds(5));
+    restart();
+    set_age_limit(60'000);
+    EXPECT_EQ(first_lsn_at(seconds(58)), Lsn{1});
+    EXPECT_EQ(current_alarm(), "retention_delayed");
+    EXPECT_EQ(first_lsn_at(seconds(75)), Lsn{2});
+    EXPECT_EQ(current_alarm(), "");
+}
+
+TEST_F(ClockJumpTest, JumpWhileIdleLeavesNoTraceIfCorrectedWhileStopped) {
+    set_age_limit(60'000);
+    append();
+    set_clock(400 * kDayMs);
+    harness.run_for(seconds(5));
+    set_clock(0);
+    restart();
+    append();
+    EXPECT_EQ(first_lsn_at(seconds(58)), Lsn{1});
+    EXPECT_EQ(current_alarm(), "");
+    EXPECT_EQ(first_lsn_at(seconds(75)), Lsn{2});
+    EXPECT_EQ(first_lsn_at(seconds(135)), Lsn{3}) << "the first trim ends the archive of the second record";
+}
+
+// While the clock is behind, records get the timestamp from before the jump, and thus look older than they are.
+TEST_F(ClockJumpTest, RecordsFromAfterBackwardJumpDoNotExpireEarly) {
+    set_age_limit(60'000);
+    append();
+    set_clock(-400 * kDayMs);
+    harness.run_for(seconds(100));
+    append();
+    set_clock(0);
+    restart();
+    EXPECT_EQ(first_lsn_at(seconds(158)), Lsn{2});
+    EXPECT_EQ(first_lsn_at(seconds(175)), Lsn{3});
+}
+
+TEST_F(ClockJumpTest, DowntimeCountsAsAge) {
+    set_age_limit(kDayMs);
+    append();
+    harness.run_for(seconds(3));  // the leader ends the record's archive
+    set_clock(2 * kDayMs);
+    restart();
+    EXPECT_EQ(first_lsn_at(seconds(10)), Lsn{2});
+}
+
+TEST_F(ClockJumpTest, RefusesTrimByTimeThatPrecedesJump) {
+    append();
+    EXPECT_EQ(trim_by_time(kDayMs), Errc::ok);
+    set_clock(kDayMs);
+    harness.run_for(seconds(10));
+    EXPECT_EQ(trim_by_time(7 * kDayMs), Errc::conflict);
+    EXPECT_EQ(trim_by_time(60'000), Errc::conflict);
+    EXPECT_EQ(trim_by_time(1000), Errc::ok);
+    EXPECT_EQ(trim_by_time(200 * kDayMs), Errc::ok) << "the error is negligible for this age";
 }
 
 }  // namespace

@@ -16,7 +16,7 @@ std::optional<ExitCode> exit_code_for_entry(EntryKind kind, const std::string& b
     harness.start();
     EntryHeader draft = make_batch_header(0, as_bytes(body));
     draft.kind = kind;
-    leader.log.buffer.append(draft, as_bytes(body), leader.term, 1'700'000'000'000);
+    leader.log.buffer.append(draft, as_bytes(body), leader.term, LogTime{1'700'000'000'000});
     const Index last = leader.log.last();
     leader.send(last, last);
     EXPECT_TRUE(leader.has_acked(last));
@@ -115,7 +115,8 @@ std::vector<pb::Command> all_sample_commands() {
           "request { store_groups { groups { members { token_id: 1 } caller: 'c' } } }",
           "request { delete_topics { topics { position_floor: 1 lsn_floor: 2 } } }",
           "request { change_settings { settings { cleanup: COMPACT_AND_DELETE } } }",
-          "request { change_rule {} } precondition_serial: 1 rule_floors { lowest: 2 highest: 3 } floors_index: 4"})
+          "request { change_rule {} } precondition_serial: 1 rule_floors { lowest: 2 highest: 3 } floors_index: 4",
+          "request { note_clock { open { steady_ms: 1 idle_ms: 2 } } }"})
         EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &commands.emplace_back())) << text;
     return commands;
 }

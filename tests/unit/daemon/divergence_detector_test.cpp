@@ -181,7 +181,7 @@ TEST_F(DivergenceDetectorTest, FollowerDetectsMemoryCorruptionAtEndOfLongLog) {
 TEST_F(FollowerDivergenceTest, ExitsWhenUnknownEntryKindIsCommitted) {
     EntryHeader newer = make_batch_header(0, {});
     newer.kind = EntryKind{99};
-    leader.log.buffer.append(newer, {}, leader.term, 1'700'000'000'000);
+    leader.log.buffer.append(newer, {}, leader.term, LogTime{1'700'000'000'000});
     leader.send(Index{2}, Index{2});
     EXPECT_TRUE(leader.has_acked(Index{2}));
     EXPECT_FALSE(harness.exit_status().has_value()) << "another leader may still replace it";

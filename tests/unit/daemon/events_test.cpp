@@ -14,7 +14,7 @@ struct CapturingSink : LogSink {
 };
 struct FrozenClock : io::Clock {
     Instant now() override { return {}; }
-    int64_t wall_ms() override { return wall_time_ms; }
+    WallTime wall() override { return wall_time_at(wall_time_ms); }
     void wake_at(Instant) override {}
     int64_t wall_time_ms = 1000;
 };

@@ -15,7 +15,7 @@ struct ScriptedLog {
     explicit ScriptedLog(const LogPoint& base) : buffer(base) {}
     void append(const std::string& text, Term term) {
         AppendDraft draft = AppendDraft::of({text});
-        buffer.append(draft.header, draft.body, term, 1'700'000'000'000);
+        buffer.append(draft.header, draft.body, term, LogTime{1'700'000'000'000});
     }
     Index last() const { return buffer.last(); }
     EntryId id(Index index) const { return buffer.point_at(index)->id(); }

@@ -290,7 +290,7 @@ struct ReconfigurationHandshakeTest : HandshakeTest {
         const std::vector<std::byte> body = snapshot::encode_cluster_config(membership, infos);
         EntryHeader draft = make_batch_header(0, body);
         draft.kind = EntryKind::membership;
-        leader.log.buffer.append(draft, body, leader.term, 1'700'000'000'000);
+        leader.log.buffer.append(draft, body, leader.term, LogTime{1'700'000'000'000});
         leader.send(leader.log.last(), leader.log.last());
         ASSERT_EQ(harness.node().config_history().active().index, leader.log.last());
     }

@@ -47,7 +47,7 @@ TEST(EntryRanges, SkipsUndecodableConfiguration) {
     const ByteView body = as_bytes(std::string_view("nonsense"));
     EntryHeader draft = make_batch_header(0, body);
     draft.kind = EntryKind::membership;
-    log.buffer.append(draft, body, Term{1}, 1);
+    log.buffer.append(draft, body, Term{1}, LogTime{1});
     daemon::EntryRange range(from, log.buffer.end());
     EXPECT_TRUE(range.append(Slice::copy_of(log.bytes(log.last(), log.last()))));
     EXPECT_TRUE(range.configs.empty());

@@ -20,7 +20,8 @@ namespace {
 
 constexpr uint64_t kTwoTo63 = 1ull << 63;
 /// A point just below 2^63, so that a few hundred entries cross the boundary.
-const LogPoint kNearBoundary{Index{kTwoTo63 - 300}, Term{kTwoTo63 - 5}, 77, Lsn{kTwoTo63 - 200}, 1'700'000'000'000};
+const LogPoint kNearBoundary{Index{kTwoTo63 - 300}, Term{kTwoTo63 - 5}, 77, Lsn{kTwoTo63 - 200},
+                             LogTime{1'700'000'000'000}};
 
 struct BoundaryLogSink final : LogSink {
     bool is_enabled(LogLevel) const override { return false; }
@@ -142,7 +143,7 @@ TEST_F(Int64BoundaryTest, ReplicatedStateCrossesBoundary) {
     daemon::StateLog log;
     log.end = kNearBoundary;
     log.term = kNearBoundary.term;
-    log.now_ms = kNearBoundary.timestamp_ms;
+    log.now_ms = raw(kNearBoundary.timestamp_ms);
     daemon::State state(limits, log.end, kFirstFeatureLevel);
     auto apply = [&](const daemon::LoggedEntry& entry) { return state.apply(entry.header, entry.body); };
     const uint64_t first = apply(log.open_producer("first")).producer_id;

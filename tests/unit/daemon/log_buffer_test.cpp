@@ -20,7 +20,7 @@ std::vector<std::byte> encode_record(const std::string& record) {
 
 EntryHeader append_record(LogBuffer& buffer, const std::string& record, Term term = Term{1}) {
     auto body = encode_record(record);
-    return buffer.append(draft_for_body(body), body, term, 5);
+    return buffer.append(draft_for_body(body), body, term, LogTime{5});
 }
 
 std::string buffer_bytes(const LogBuffer& buffer, Index first, Index last) {
@@ -32,7 +32,7 @@ std::string buffer_bytes(const LogBuffer& buffer, Index first, Index last) {
 }
 
 TEST(LogBuffer, ChainContinuesFromLogEnd) {
-    LogPoint end{Index{7}, Term{2}, 99, Lsn{4}, 1};
+    LogPoint end{Index{7}, Term{2}, 99, Lsn{4}, LogTime{1}};
     LogBuffer buffer(end);
     EXPECT_EQ(buffer.first(), Index{8});
     EXPECT_EQ(buffer.last(), Index{7});
@@ -121,7 +121,7 @@ TEST(LogBuffer, ReleaseFreesWholeRunsUpToIndex) {
 }
 
 TEST(LogBuffer, FindsEntryByLsn) {
-    LogBuffer buffer(LogPoint{Index{3}, Term{1}, 0, Lsn{10}, 0});
+    LogBuffer buffer(LogPoint{Index{3}, Term{1}, 0, Lsn{10}, LogTime{0}});
     for (int i = 0; i < 10; ++i) append_record(buffer, "r");
     EXPECT_FALSE(buffer.index_of(Lsn{9}));
     EXPECT_EQ(buffer.index_of(Lsn{10}), Index{4});
@@ -131,24 +131,24 @@ TEST(LogBuffer, FindsEntryByLsn) {
 
 EntryHeader append_record_at(LogBuffer& buffer, uint64_t time_ms) {
     auto body = encode_record("r");
-    return buffer.append(draft_for_body(body), body, Term{1}, time_ms);
+    return buffer.append(draft_for_body(body), body, Term{1}, LogTime{time_ms});
 }
 
 // A tail that started one entry late would skip the first record with that timestamp.
 TEST(LogBuffer, FindsFirstEntryByTimestamp) {
-    LogBuffer buffer(LogPoint{Index{3}, Term{1}, 99, Lsn{10}, 50});
-    EXPECT_FALSE(buffer.index_at(50));  // the previous entry, which is on disk, has this timestamp
-    EXPECT_EQ(buffer.index_at(51), Index{4});
+    LogBuffer buffer(LogPoint{Index{3}, Term{1}, 99, Lsn{10}, LogTime{50}});
+    EXPECT_FALSE(buffer.index_at(LogTime{50}));  // the previous entry, which is on disk, has this timestamp
+    EXPECT_EQ(buffer.index_at(LogTime{51}), Index{4});
     for (uint64_t time : {50, 60, 60, 60, 75}) append_record_at(buffer, time);
-    EXPECT_FALSE(buffer.index_at(0));
-    EXPECT_FALSE(buffer.index_at(50));
-    EXPECT_EQ(buffer.index_at(51), Index{5});
-    EXPECT_EQ(buffer.index_at(60), Index{5});  // the first of several equal timestamps
-    EXPECT_EQ(buffer.index_at(61), Index{8});
-    EXPECT_EQ(buffer.index_at(75), Index{8});
-    EXPECT_EQ(buffer.index_at(76), Index{9});
+    EXPECT_FALSE(buffer.index_at(LogTime{0}));
+    EXPECT_FALSE(buffer.index_at(LogTime{50}));
+    EXPECT_EQ(buffer.index_at(LogTime{51}), Index{5});
+    EXPECT_EQ(buffer.index_at(LogTime{60}), Index{5});  // the first of several equal timestamps
+    EXPECT_EQ(buffer.index_at(LogTime{61}), Index{8});
+    EXPECT_EQ(buffer.index_at(LogTime{75}), Index{8});
+    EXPECT_EQ(buffer.index_at(LogTime{76}), Index{9});
     buffer.truncate_after(Index{6});
-    EXPECT_EQ(buffer.index_at(61), Index{7});
+    EXPECT_EQ(buffer.index_at(LogTime{61}), Index{7});
 }
 
 TEST(LogBuffer, DoesNotFindReleasedTimestamps) {
@@ -156,7 +156,7 @@ TEST(LogBuffer, DoesNotFindReleasedTimestamps) {
     for (uint64_t time = 100; time < 200; ++time) append_record_at(buffer, time);
     buffer.release(Index{90}, 1000);
     ASSERT_GT(buffer.first(), Index{1});
-    uint64_t released = buffer.point_at(buffer.first() - 1)->timestamp_ms;
+    LogTime released = buffer.point_at(buffer.first() - 1)->timestamp_ms;
     EXPECT_FALSE(buffer.index_at(released));
     EXPECT_EQ(buffer.index_at(released + 1), buffer.first());
 }

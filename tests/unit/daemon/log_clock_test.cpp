@@ -26,6 +26,9 @@ struct ClockFixture : testing::Test {
     bool stopped[8] = {};
     int64_t reading_ms[8] = {};
     uint64_t last_stamp = 0;
+    LogPoint end;
+    Term term{1};
+    std::optional<LogClock::Note> note;  // the last one; log time advances by at least a millisecond after a note
 
     ClockFixture() { clock.set_members(make_voters({1, 2, 3})); }
     int64_t true_ms() const { return kEpochMs + now.ns / 1'000'000; }
@@ -33,18 +36,37 @@ struct ClockFixture : testing::Test {
         if (!stopped[member]) reading_ms[member] = true_ms() + offset_ms[member];
         return reading_ms[member];
     }
-    void report_clock(int member) { clock.record_reading(NodeId(member), static_cast<uint64_t>(wall_ms(member)), now); }
+    void report_clock(int member) { clock.record_reading(NodeId(member), wall_time_at(wall_ms(member)), now); }
+    /// Passes the time to the clock, and appends the note that is due, if any.
+    void tick() {
+        clock.advance(now, wall_time_at(wall_ms(1)), end, term);
+        if (clock.is_note_due()) {
+            note = clock.open(end.index + 1);
+            add_entry(note->time);
+        }
+    }
+    void add_entry(LogTime time) {
+        EXPECT_GE(raw(time), last_stamp) << "the timestamp decreased";
+        end = {end.index + 1, term, 0, {}, time};
+        last_stamp = raw(time);
+    }
     uint64_t stamp() {
-        uint64_t stamped = raw(clock.next_timestamp(now, wall_ms(1), last_stamp));
-        EXPECT_GE(stamped, last_stamp) << "the timestamp decreased";
-        return last_stamp = stamped;
+        tick();
+        add_entry(clock.stamp());
+        return last_stamp;
+    }
+    /// Makes member 1 the leader of a new term, after another leader's entry with the timestamp `stamp_ms`.
+    void take_over(uint64_t stamp_ms) {
+        end = {end.index + 1, ++term, 0, {}, LogTime{stamp_ms}};
+        last_stamp = stamp_ms;
+        ++term;
     }
     /// Advances time by `ms`. Each member in `responders` reports its clock every 100 ms.
     void advance(int64_t ms, std::initializer_list<int> responders) {
         for (int64_t at = 0; at < ms; at += 100) {
             now = now + milliseconds(std::min<int64_t>(100, ms - at));
             for (int member : responders) report_clock(member);
-            clock.update_alarm(now, wall_ms(1));
+            tick();
         }
     }
 };
@@ -82,7 +104,7 @@ TEST_F(LogClockTest, SoleVoterUsesOwnClock) {
     EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
     offset_ms[1] = -kYearMs;
     uint64_t before = last_stamp;
-    EXPECT_EQ(stamp(), before);  // the timestamp still never decreases
+    EXPECT_EQ(stamp(), before + 1);  // the timestamp still never decreases
 }
 
 TEST_F(LogClockTest, SkewedLeaderAddsElapsedTimeToLastTimestamp) {
@@ -90,9 +112,9 @@ TEST_F(LogClockTest, SkewedLeaderAddsElapsedTimeToLastTimestamp) {
     uint64_t before = stamp();
     // The jump must not affect even the next timestamp, before any follower responds again.
     offset_ms[1] = kYearMs;
-    EXPECT_EQ(stamp(), before);
+    EXPECT_EQ(stamp(), before + 1);
     advance(60'000, {2, 3});
-    EXPECT_EQ(stamp(), before + 60'000);
+    EXPECT_EQ(stamp(), before + 60'001);
     ASSERT_TRUE(clock.alarm());
     EXPECT_EQ(clock.alarm()->member, NodeId{1});
     EXPECT_EQ(clock.alarm()->difference_ms, kYearMs);
@@ -103,14 +125,34 @@ TEST_F(LogClockTest, SkewedLeaderAddsElapsedTimeToLastTimestamp) {
 }
 
 // The new leader already knows member 2's clock from its vote.
-TEST_F(LogClockTest, SkewedNewLeaderIgnoresOwnClock) {
-    last_stamp = static_cast<uint64_t>(true_ms()) - 700;
-    uint64_t before = last_stamp;
+TEST_F(LogClockTest, SkewedNewLeaderCatchesUpToEarliestClock) {
+    take_over(static_cast<uint64_t>(true_ms()) - 7'200'000);
     offset_ms[1] = kYearMs;
+    offset_ms[3] = 30'000;
     report_clock(2);
-    EXPECT_EQ(stamp(), before);
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()) + 1);
     advance(5000, {2, 3});
-    EXPECT_EQ(stamp(), before + 5000);
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()) + 1);
+}
+
+TEST_F(LogClockTest, DoesNotCatchUpWithoutMajority) {
+    clock.set_members(make_voters({1, 2, 3, 4, 5}));
+    const uint64_t before = static_cast<uint64_t>(true_ms()) - 7'200'000;
+    take_over(before);
+    report_clock(2);
+    EXPECT_EQ(stamp(), before + 1);
+}
+
+TEST_F(LogClockTest, SmallJumpsAddUp) {
+    clock.set_members(make_voters({1}));
+    stamp();
+    offset_ms[1] = 600;
+    advance(5000, {});
+    EXPECT_FALSE(note);
+    offset_ms[1] = 1200;
+    advance(100, {});
+    ASSERT_TRUE(note);
+    EXPECT_EQ(note->steady, wall_time_at(true_ms()));
 }
 
 TEST_F(LogClockTest, AlarmNamesSkewedFollower) {
@@ -168,7 +210,7 @@ TEST_F(LogClockTest, IgnoresStoppedLeaderClockBeyondBound) {
     stopped[1] = true;
     uint64_t before = last_stamp;
     advance(9000, {2, 3});
-    EXPECT_EQ(stamp(), before);  // within the bound, the stopped clock is trusted
+    EXPECT_EQ(stamp(), before + 1);  // within the bound, the stopped clock is trusted
     advance(60'000, {2, 3});
     stamp();
     advance(60'000, {2, 3});
@@ -192,7 +234,7 @@ TEST_F(LogClockTest, BackwardStepPausesLogTime) {
     uint64_t before = stamp();
     for (int i = 1; i <= 3; ++i) offset_ms[i] = -5000;  // all at once, as after an NTP step
     advance(1000, {2, 3});
-    EXPECT_EQ(stamp(), before);
+    EXPECT_EQ(stamp(), before + 1);
     advance(5000, {2, 3});
     EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms() - 5000));
 }
@@ -215,9 +257,10 @@ TEST_F(LogClockTest, PeekDoesNotSlowLogTime) {
     advance(100, {2, 3});
     const uint64_t begin = stamp();
     offset_ms[1] = kYearMs;
+    tick();
     for (int i = 0; i < 20; ++i) {
         advance(100, {2, 3});
-        const uint64_t peeked = raw(clock.peek(now, wall_ms(1), last_stamp));
+        const uint64_t peeked = raw(clock.time());
         EXPECT_EQ(peeked, begin + static_cast<uint64_t>(i + 1) * 100);
     }
     EXPECT_EQ(stamp(), begin + 2000);
@@ -228,12 +271,13 @@ TEST_F(LogClockTest, PeekDoesNotSlowLogTime) {
 TEST_F(LogClockTest, DelayedResponseRaisesNoAlarm) {
     advance(1000, {2, 3});
     stamp();
-    uint64_t old = static_cast<uint64_t>(wall_ms(2));
+    const WallTime old = wall_time_at(wall_ms(2));
     advance(15'000, {3});
     clock.record_reading(NodeId{2}, old, now);
-    clock.update_alarm(now, wall_ms(1));
+    tick();
     EXPECT_FALSE(clock.clocks_agree());
     advance(200, {2, 3});
+    EXPECT_FALSE(note);
     EXPECT_TRUE(clock.clocks_agree());
     EXPECT_FALSE(clock.alarm());
 }
@@ -242,23 +286,22 @@ TEST_F(LogClockTest, ContinuesFromOtherLeadersTimestamps) {
     advance(100, {2, 3});
     uint64_t own_stamp = stamp();
     offset_ms[1] = kYearMs;
-    last_stamp = own_stamp + 500'000;  // written by another leader
+    take_over(own_stamp + 500'000);
+    EXPECT_EQ(stamp(), own_stamp + 500'001);
     advance(1000, {2, 3});
-    EXPECT_EQ(stamp(), own_stamp + 500'000);
-    advance(1000, {2, 3});
-    EXPECT_EQ(stamp(), own_stamp + 501'000);
+    EXPECT_EQ(stamp(), own_stamp + 501'001);
     // After a truncation, the next timestamp may precede the truncated ones, but never the end of the log.
-    last_stamp = own_stamp + 400'000;
-    EXPECT_EQ(stamp(), own_stamp + 400'000);
+    take_over(own_stamp + 400'000);
+    EXPECT_EQ(stamp(), own_stamp + 400'001);
     advance(1000, {2, 3});
-    EXPECT_EQ(stamp(), own_stamp + 401'000);
+    EXPECT_EQ(stamp(), own_stamp + 401'001);
 }
 
 TEST_F(LogClockTest, JointConfigurationNeedsBothMajorities) {
     clock.set_members(make_voters({1, 2, 3}, {1, 4, 5}));
     advance(100, {2, 3});
-    last_stamp = 1000;
-    EXPECT_EQ(stamp(), 1000u);
+    take_over(1000);
+    EXPECT_EQ(stamp(), 1001u);
     EXPECT_FALSE(clock.clocks_agree());
     advance(100, {2, 4});
     EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
@@ -281,27 +324,32 @@ TEST_F(LogClockTest, IgnoresLearners) {
 }
 
 TEST_F(LogClockTest, ExtremeClocksDoNotOverflow) {
-    last_stamp = 77;
+    take_over(77);
+    stopped[1] = true;
     for (uint64_t peer_wall : {uint64_t{0}, UINT64_MAX, uint64_t{1} << 63}) {
-        clock.record_reading(NodeId{2}, peer_wall, now);
-        clock.record_reading(NodeId{3}, UINT64_MAX - peer_wall, now);
-        for (int64_t own_wall : {INT64_MIN, int64_t{-1}, INT64_MAX})
-            last_stamp = raw(clock.next_timestamp(now = now + seconds(1), own_wall, last_stamp));
-        clock.update_alarm(now, INT64_MAX);
+        clock.record_reading(NodeId{2}, WallTime{peer_wall}, now);
+        clock.record_reading(NodeId{3}, WallTime{UINT64_MAX - peer_wall}, now);
+        for (int64_t own_wall : {INT64_MIN, int64_t{-1}, INT64_MAX}) {
+            now = now + seconds(1);
+            reading_ms[1] = own_wall;
+            stamp();
+        }
     }
     EXPECT_LE(last_stamp, uint64_t{1} << 52);
-    last_stamp = UINT64_MAX;
-    EXPECT_EQ(raw(clock.next_timestamp(now + seconds(9), 5, last_stamp)), UINT64_MAX);
+    take_over(UINT64_MAX);
+    stamp();
+    now = now + seconds(9);
+    EXPECT_EQ(stamp(), UINT64_MAX);
 }
 
 // For any clocks and responses, timestamps never decrease. Without agreement they advance no faster than real
-// time.
+// time, except to catch up to a clock that has not jumped or is the earliest.
 TEST_F(LogClockTest, RandomClocksKeepTimestampsMonotonic) {
     for (uint64_t seed = 1; seed <= 200; ++seed) {
         Random random(seed);
         clock = LogClock(NodeId{1}, seconds(10), seconds(1));
         clock.set_members(make_voters({1, 2, 3}));
-        last_stamp = static_cast<uint64_t>(true_ms());
+        take_over(static_cast<uint64_t>(true_ms()));
         for (int i = 0; i < 500; ++i) {
             now = now + microseconds(static_cast<int64_t>(random.below(300'000)));
             int member = static_cast<int>(1 + random.below(3));
@@ -312,13 +360,16 @@ TEST_F(LogClockTest, RandomClocksKeepTimestampsMonotonic) {
             uint64_t before = last_stamp;
             Instant at = now;
             now = now + microseconds(static_cast<int64_t>(random.below(50'000)));
+            note.reset();
             stamp();
             uint64_t wall_now = static_cast<uint64_t>(std::max<int64_t>(wall_ms(1), 0));
             if (clock.clocks_agree()) {
-                ASSERT_EQ(last_stamp, std::max(before, wall_now)) << seed;
+                ASSERT_EQ(last_stamp, std::max({before, wall_now, note ? raw(note->time) + 1 : 0})) << seed;
+                ASSERT_LE(last_stamp, std::max(before + 1, wall_now)) << seed;
             } else {
                 uint64_t elapsed_ms = static_cast<uint64_t>((now - at).ns / 1'000'000);
-                ASSERT_LE(last_stamp, before + elapsed_ms + 300 + 1) << seed;
+                const WallTime followed = clock.opened_by() != Index{} ? clock.earliest_clock() : clock.own_clock();
+                ASSERT_LE(last_stamp, std::max(before + elapsed_ms + 300 + 1, raw(followed) + 1)) << seed;
             }
         }
     }

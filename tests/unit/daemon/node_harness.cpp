@@ -252,7 +252,7 @@ void NodeHarness::deliver(io::ConnId conn, const Slice& frame, bool from_peer) {
 
 proto::Trailer NodeHarness::trailer(const FakePeer& peer) const {
     LogPoint claimed = peer.claimed_point.value_or(snapshot::genesis_point(genesis));
-    auto wall = static_cast<uint64_t>(machine_->io().clock.wall_ms());
+    auto wall = raw(machine_->io().clock.wall());
     proto::Trailer trailer = peer.extra_trailer;
     trailer.wall_ms = wall;
     trailer.boot = 1;

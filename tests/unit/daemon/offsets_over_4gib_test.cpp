@@ -84,11 +84,11 @@ ArchiveLog make_random_log(const LogPoint& before, uint64_t entries, uint64_t by
 /// Writes a sealed segment whose last group and footer are past the 4 GiB offset, and the next segment.
 struct SparseSegment {
     static constexpr uint64_t kGroupOffset = kFourGiB + (1u << 20);
-    ArchiveLog log = make_random_log({Index{9000}, Term{2}, 55, Lsn{8000}, 1'700'000'000'000}, 50, 400);
+    ArchiveLog log = make_random_log({Index{9000}, Term{2}, 55, Lsn{8000}, LogTime{1'700'000'000'000}}, 50, 400);
     wal::Segment segment;
 
     void write(LargeOffsetsTest& test, const wal::Options& options) {
-        const LogPoint base{Index{1000}, Term{2}, 5, Lsn{900}, 1'600'000'000'000};
+        const LogPoint base{Index{1000}, Term{2}, 5, Lsn{900}, LogTime{1'600'000'000'000}};
         const wal::SegmentKey key{1, 99};
         const std::string path = wal::segment_path(options.dir, 1);
         wal::GroupHeader group{};
@@ -134,7 +134,7 @@ struct SparseSegment {
 };
 
 TEST_F(LargeOffsetsTest, ReadsSegmentPastFourGiB) {
-    wal::Options options = log_options({Index{1000}, Term{2}, 5, Lsn{900}, 1'600'000'000'000});
+    wal::Options options = log_options({Index{1000}, Term{2}, 5, Lsn{900}, LogTime{1'600'000'000'000}});
     SparseSegment sparse;
     sparse.write(*this, options);
     EXPECT_LT(bytes_on_disk(), 2u << 20);
@@ -145,8 +145,9 @@ TEST_F(LargeOffsetsTest, ReadsSegmentPastFourGiB) {
     EXPECT_GT(recovered->wal->total_bytes(), kFourGiB);
     using By = wal::ReadRequest::By;
     const LogPoint& at = sparse.log.points[20];
-    for (const auto& [by, value] : std::vector<std::pair<By, uint64_t>>{
-             {By::index, raw(at.index)}, {By::lsn, raw(sparse.log.end.lsn_next) - 1}, {By::time_ms, at.timestamp_ms}}) {
+    for (const auto& [by, value] : std::vector<std::pair<By, uint64_t>>{{By::index, raw(at.index)},
+                                                                        {By::lsn, raw(sparse.log.end.lsn_next) - 1},
+                                                                        {By::time_ms, raw(at.timestamp_ms)}}) {
         const wal::ReadResult result = recovered->wal->read_blocking({by, value, 1u << 20, Index{UINT64_MAX}});
         ASSERT_EQ(result.code, wal::ReadCode::ok) << result.message;
         const uint64_t from = raw(result.first) - raw(sparse.log.before.index) - 1;
@@ -157,7 +158,7 @@ TEST_F(LargeOffsetsTest, ReadsSegmentPastFourGiB) {
 }
 
 TEST_F(LargeOffsetsTest, ReportsCorruptionOffsetPastFourGiB) {
-    wal::Options options = log_options({Index{1000}, Term{2}, 5, Lsn{900}, 1'600'000'000'000});
+    wal::Options options = log_options({Index{1000}, Term{2}, 5, Lsn{900}, LogTime{1'600'000'000'000}});
     SparseSegment sparse;
     sparse.write(*this, options);
     const uint64_t offset = SparseSegment::kGroupOffset + wal::kGroupHeaderBytes;
@@ -172,7 +173,8 @@ TEST_F(LargeOffsetsTest, ReportsCorruptionOffsetPastFourGiB) {
 
 // An archive is at most 128 MiB, so its offsets can exceed 4 GiB only inside a backup.
 TEST_F(LargeOffsetsTest, ReadsArchivePastFourGiBInBackup) {
-    const ArchiveLog log = make_random_log({Index{9000}, Term{2}, 55, Lsn{8000}, 1'700'000'000'000}, 2000, 600);
+    const ArchiveLog log =
+        make_random_log({Index{9000}, Term{2}, 55, Lsn{8000}, LogTime{1'700'000'000'000}}, 2000, 600);
     snapshot::ArchiveWriter writer(dir, log.before, 1);
     ASSERT_TRUE(writer.add(files(), log.view()));
     auto info = writer.finish(files());

@@ -26,7 +26,7 @@ std::string encode_entries_after(LogPoint point, int count) {
         uint32_t record_bytes = 1;
         std::memcpy(body.data(), &record_bytes, 4);
         EntryHeader header = make_batch_header(1, body);
-        finalize_header(header, point, Term{4}, 9);
+        finalize_header(header, point, Term{4}, LogTime{9});
         point = point_after(header);
         bytes.append(reinterpret_cast<const char*>(&header), sizeof header);
         bytes.append(as_text(body));
@@ -63,7 +63,7 @@ TEST(PeerCodec, RoundTripsEveryMessage) {
 }
 
 TEST(PeerCodec, AppendCarriesItsEntries) {
-    std::string entries = encode_entries_after({Index{10}, Term{3}, 77, Lsn{5}, 0}, 3);
+    std::string entries = encode_entries_after({Index{10}, Term{3}, 77, Lsn{5}, LogTime{0}}, 3);
     msg::AppendEntries append{Term{4}, {Term{3}, Index{10}}, Index{13}, Index{9}, 2};
     auto decoded =
         decode_peer_message(make_test_frame(encode_peer_message(append, 3, entries.size(), {}), as_bytes(entries)));
@@ -76,12 +76,12 @@ TEST(PeerCodec, AppendCarriesItsEntries) {
 // Decoded entries point into a vector of configurations, which an unannounced extra entry would reallocate.
 TEST(PeerCodec, RejectsAppendWithWrongCountOrInvalidConfiguration) {
     const auto decodes = [](ByteView body, uint32_t announced) {
-        LogPoint point{Index{10}, Term{3}, 77, Lsn{5}, 0};
+        LogPoint point{Index{10}, Term{3}, 77, Lsn{5}, LogTime{0}};
         std::string entries;
         for (int i = 0; i < 2; ++i) {
             EntryHeader header = make_batch_header(0, body);
             header.kind = EntryKind::membership;
-            finalize_header(header, point, Term{4}, 9);
+            finalize_header(header, point, Term{4}, LogTime{9});
             point = point_after(header);
             entries.append(reinterpret_cast<const char*>(&header), sizeof header).append(as_text(body));
         }
@@ -108,7 +108,7 @@ TEST(PeerCodec, DecodesUnknownRejectReasonAsConflict) {
 
 // Peer frames are untrusted input. Decoding must either fail or return a consistent message.
 TEST(PeerCodec, MutatedFramesAreRejectedOrConsistent) {
-    std::string entries = encode_entries_after({Index{10}, Term{3}, 77, Lsn{5}, 0}, 3);
+    std::string entries = encode_entries_after({Index{10}, Term{3}, 77, Lsn{5}, LogTime{0}}, 3);
     msg::AppendEntries append{Term{4}, {Term{3}, Index{10}}, Index{13}, Index{9}, 2};
     io::Frame good = make_test_frame(encode_peer_message(append, 3, entries.size(), {}), as_bytes(entries));
     Random random(1);

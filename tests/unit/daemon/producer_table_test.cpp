@@ -23,7 +23,7 @@ struct TableFixture {
     Index end() const { return Index{log.size()}; }
     Index add(EntryHeader draft, std::vector<std::byte> body) {
         draft.body_bytes = static_cast<uint32_t>(body.size());
-        finalize_header(draft, points.back(), Term{1}, 1000 + log.size());
+        finalize_header(draft, points.back(), Term{1}, LogTime{1000 + log.size()});
         points.push_back(point_after(draft));
         log.emplace_back(draft, std::move(body));
         return end();

@@ -49,11 +49,11 @@ TEST_F(ReplicaInstall, KeepsLogThatContainsSnapshotEnd) {
 // The member was elected during the download, and a later leader that it has not heard from committed entries
 // of an earlier term.
 TEST_F(ReplicaInstall, LeaderAlwaysKeepsItsLog) {
-    for (uint64_t index : {2u, 3u, 4u}) expect_kept({Index{index}, Term{1}, 77, Lsn{1}, 1});
+    for (uint64_t index : {2u, 3u, 4u}) expect_kept({Index{index}, Term{1}, 77, Lsn{1}, LogTime{1}});
 }
 
 TEST_F(ReplicaInstall, SnapshotOfLaterTermReplacesLogOfSameLength) {
-    const LogPoint at{Index{3}, Term{3}, 77, Lsn{1}, 1};
+    const LogPoint at{Index{3}, Term{3}, 77, Lsn{1}, LogTime{1}};
     EXPECT_TRUE(install(at));
     EXPECT_EQ(replica.take_installed(), at);
     EXPECT_EQ(replica.buffer().end(), at);
@@ -62,8 +62,8 @@ TEST_F(ReplicaInstall, SnapshotOfLaterTermReplacesLogOfSameLength) {
 
 // Otherwise entries would be verified against the chain hash of another index.
 TEST_F(ReplicaInstall, ProvidedPointAppliesOnlyToItsIndex) {
-    ASSERT_TRUE(install({Index{9}, Term{3}, 77, Lsn{1}, 1}));
-    const LogPoint from_disk{Index{5}, Term{2}, 55, Lsn{1}, 1};
+    ASSERT_TRUE(install({Index{9}, Term{3}, 77, Lsn{1}, LogTime{1}}));
+    const LogPoint from_disk{Index{5}, Term{2}, 55, Lsn{1}, LogTime{1}};
     replica.provide_point(from_disk);
     EXPECT_EQ(replica.point_at(Index{5}), from_disk);
     EXPECT_FALSE(replica.point_at(Index{4}));

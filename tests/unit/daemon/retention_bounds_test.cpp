@@ -22,9 +22,10 @@ struct TrimmedLog {
     }
     void add(const LoggedEntry& entry) {
         apply_only(entry);
-        const TrimTarget due = state.retention().policy_trim_target(state.archives(), state.point(), log.now_ms);
+        const LogTime cutoff = log.time_before(state.retention().policy().age_ms);
+        const TrimTarget due = state.retention().policy_trim_target(state.archives(), state.point(), cutoff);
         if (std::min(due.before, state.trim_floor().lsn) > state.first_lsn())
-            apply_only(log.trim(raw(due.before), due.reason));
+            apply_only(log.trim(raw(due.before), due.reason, cutoff));
     }
     void apply_only(const LoggedEntry& entry) {
         apply(state, entry);
@@ -104,13 +105,13 @@ TEST(LargeRetention, MergedArchivesStillDelayEarlyBoundaries) {
         large.add(large.log.records(1));
         large.add(large.log.take_snapshot());
     }
-    const uint64_t expected_ms = large.log.now_ms + (90 - 31) * 100;
+    const LogTime expected_ms{large.log.now_ms + (90 - 31) * 100};
     EXPECT_EQ(large.state.archives().next_boundary_ms(), expected_ms);
     large.reload();
     EXPECT_EQ(large.state.archives().next_boundary_ms(), expected_ms);
     large.add_archives(10);
     large.add(large.log.trim(raw(large.log.end.lsn_next)));
-    EXPECT_EQ(large.state.archives().next_boundary_ms(), 0u);
+    EXPECT_EQ(large.state.archives().next_boundary_ms(), LogTime{});
 }
 
 constexpr StateLimits kSmallArchives{.archive = {.bytes = 2000, .marks_max = 32}};

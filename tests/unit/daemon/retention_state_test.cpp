@@ -72,9 +72,9 @@ TEST(RetentionState, CursorSetMovesBothWaysButAdvanceOnlyForward) {
     EXPECT_EQ(fixture.state.retention().cursors().at("a").position, Position{5});
     fixture(fixture.log.advance_cursor("a", 6));
     const ChangeId id{raw(fixture.log.end.term), UINT64_MAX};
-    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Position{6}, true, 777, 1000, id}));
+    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Position{6}, true, 777, LogTime{1000}, id}));
     fixture(fixture.log.set_cursor("a", 2));
-    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Position{2}, false, 0, 1000, id}));
+    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Position{2}, false, 0, LogTime{1000}, id}));
     fixture(fixture.log.trim(4));
     EXPECT_EQ(fixture(fixture.log.set_cursor("a", 3)).rejection, Refused::trimmed);
     EXPECT_EQ(fixture(fixture.log.advance_cursor("a", 3)).rejection, Refused::trimmed);
@@ -313,8 +313,9 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
         StateLog log;
         State state(limits, LogPoint{}, seed % 2 == 0 ? 2 : 3);
         BatchModel model{{}, state};
+        const auto cutoff = [&] { return log.time_before(state.retention().policy().age_ms); };
         const auto due = [&] {
-            return state.retention().policy_trim_target(state.archives(), state.point(), log.now_ms);
+            return state.retention().policy_trim_target(state.archives(), state.point(), cutoff());
         };
         for (int i = 0; i < 600; ++i) {
             log.now_ms += random.below(3) == 0 ? random.below(300) : 0;
@@ -347,7 +348,8 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
             const uint64_t bound = model.trim_bound(state.retention().policy(), raw(log.end.lsn_next), log.now_ms);
             const auto cursors = state.retention().cursors();
             if (raw(trim.before) <= first) continue;
-            const RetentionResult effects = *model.add(state, log.trim(raw(trim.before), trim.reason)).retention;
+            const RetentionResult effects =
+                *model.add(state, log.trim(raw(trim.before), trim.reason, cutoff())).retention;
             const uint64_t now_first = raw(state.first_lsn());
             ASSERT_LE(now_first, std::max(bound, first)) << "seed " << seed << ", step " << i;
             for (const auto& [cursor_name, cursor] : cursors) {

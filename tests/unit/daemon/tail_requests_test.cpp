@@ -318,13 +318,13 @@ TEST_F(TailRequestsTest, TimeTailWaitsWhileCommitIsBelowBuffer) {
         leader.log.append(std::string(kRecordBytes, 'a'), leader.term);
         leader.send(Index{i}, Index{i});
     }
-    const uint64_t later_ms = leader.log.buffer.end().timestamp_ms + 1;
+    const uint64_t later_ms = raw(leader.log.buffer.end().timestamp_ms) + 1;
     const uint32_t stream = open_tail(tail_from(Start::time_ms, later_ms, proto::kTailFollow));
     expect_tail(stream, {}, std::nullopt, 0);
     leader.log.buffer.truncate_after(Index{9});
     leader.term = leader.term + 1;
     const AppendDraft draft = AppendDraft::of({"later"});
-    leader.commit = Index{leader.log.buffer.append(draft.header, draft.body, leader.term, later_ms).index};
+    leader.commit = Index{leader.log.buffer.append(draft.header, draft.body, leader.term, LogTime{later_ms}).index};
     leader.send(leader.commit, leader.commit);
     const Lsns lsns = collect_tail(stream).lsns;
     EXPECT_EQ(std::count(lsns.begin(), lsns.end(), 10u), 1);

@@ -157,7 +157,7 @@ TEST_F(GatewayReads, ARejectedEventSourceKeepsItsStart) {
     const std::string rejected = wait_for_response(open_event_stream({}, "from=end&count=1")).body;
     ASSERT_NE(rejected.find("\nid: "), rejected.npos) << rejected;
     const std::string id = last_event_id(rejected);
-    EXPECT_TRUE(id.starts_with("any-@" + std::to_string(cluster.wall_ms() / 1000))) << id;
+    EXPECT_TRUE(id.starts_with("any-@" + std::to_string(raw(cluster.wall()) / 1000))) << id;
     EXPECT_FALSE(body_has(wait_for_response(open_event_stream(id, "from=end&count=1")), "\nid: "))
         << "the first ID stays in effect";
     http.disconnect(other);

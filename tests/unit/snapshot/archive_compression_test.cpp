@@ -11,7 +11,7 @@ TEST_F(Archive, AppliesLevelOnlyToCompressibleRecords) {
         return ArchiveReader::open(files, path(write(random, level)))->frames().front().compressed_bytes;
     };
     EXPECT_EQ(first_frame(9), first_frame(1));
-    ArchiveLog text({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+    ArchiveLog text({Index{1000}, Term{2}, 42, Lsn{500}, LogTime{1000}});
     for (int i = 0; i < 3000; ++i)
         text.add_batch({"user " + std::to_string(i * 7919 % 1000) + " bought item " + std::to_string(i % 317) +
                         " and left a long and friendly comment about the shop"},
@@ -23,7 +23,7 @@ TEST_F(Archive, AppliesLevelOnlyToCompressibleRecords) {
 
 // With small random records, only the headers compress, and a fast level does as well as a high level.
 TEST_F(Archive, UsesFastLevelForSmallRandomRecords) {
-    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, LogTime{1000}});
     Random random(7);
     for (int i = 0; i < 3000; ++i) {
         std::string record(200, 0);
@@ -37,7 +37,7 @@ TEST_F(Archive, UsesFastLevelForSmallRandomRecords) {
 
 // The small hash table of a fast level would evict a record before the record repeats.
 TEST_F(Archive, CompressesDistantRepeats) {
-    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, LogTime{1000}});
     for (uint64_t i = 0; i < 1000; ++i) {
         Random random(i % 40);
         std::string digits(1000, 0);
@@ -54,7 +54,7 @@ TEST_F(Archive, DetectsWhenRecordsBecomeCompressible) {
     while (log.bytes.size() < random_bytes + 16 * kFrameContentBytes) {
         std::string digits(4096, 0);
         for (char& digit : digits) digit = static_cast<char>('0' + random.below(10));
-        log.add_batch({digits}, log.end.term, log.end.timestamp_ms);
+        log.add_batch({digits}, log.end.term, raw(log.end.timestamp_ms));
     }
     const auto reader = ArchiveReader::open(files, path(write(log)));
     const FrameRecord& late = reader->frames().at(reader->frames().size() - 2);

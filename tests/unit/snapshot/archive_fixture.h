@@ -36,7 +36,7 @@ protected:
 };
 
 inline ArchiveLog long_log(uint64_t entries, uint64_t bytes_each, uint64_t seed = 7) {
-    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, LogTime{1000}});
     Random random(seed);
     log.add_random(random, entries, bytes_each);
     return log;

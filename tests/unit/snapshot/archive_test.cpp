@@ -16,7 +16,7 @@ using raftd::fakes::FaultyFiles;
 using By = ArchiveReadRequest::By;
 
 ArchiveLog small_log() {
-    ArchiveLog log({Index{16}, Term{3}, 0x1122334455667788, Lsn{9}, 1'700'000'000'000});
+    ArchiveLog log({Index{16}, Term{3}, 0x1122334455667788, Lsn{9}, LogTime{1'700'000'000'000}});
     log.add(EntryKind::noop, 0, {}, Term{4}, 1'700'000'000'100);
     log.add_batch({"hello", "", "world"}, Term{4}, 1'700'000'000'200);
     log.add_batch({"again"}, Term{5}, 1'700'000'000'300);
@@ -145,7 +145,7 @@ TEST_F(Archive, FindsByIndexLsnAndTime) {
             return log.points[at].lsn_next != before && raw(log.points[at].lsn_next) > lsn;
         });
         expect({By::time_ms, ms, Index{UINT64_MAX}, bytes_max},
-               [&](size_t at) { return log.points[at].timestamp_ms >= ms; });
+               [&](size_t at) { return raw(log.points[at].timestamp_ms) >= ms; });
     }
     auto bounded = reader->read({By::index, 1100, Index{1103}, 1 << 20}, buffer);
     ASSERT_TRUE(bounded);

@@ -73,7 +73,7 @@ TEST(BootsFile, IgnoresInconsistentCopy) {
 
 TEST(BootsFile, TheDurableEndSurvivesCorruptionOfEitherCopy) {
     BootState boots = boots_with_peers(1);
-    boots.durable_end = DurableEnd{9, {Term{2}, NodeId{1}}, {Index{7}, Term{2}, 77, Lsn{5}, 1000}, Index{6}};
+    boots.durable_end = DurableEnd{9, {Term{2}, NodeId{1}}, {Index{7}, Term{2}, 77, Lsn{5}, LogTime{1000}}, Index{6}};
     const std::vector<std::byte> original = encode_boots(boots, 3u << 20);
     for (const size_t copy : {size_t{0}, original.size() / 2})
         for (size_t at = 0; at < 256; ++at) {

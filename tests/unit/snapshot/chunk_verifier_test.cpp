@@ -25,7 +25,7 @@ struct ChunkVerifierTest : ::testing::Test {
 
     ChunkVerifierTest() { files.create_dir("/s"); }
     void make_archive() {
-        ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+        ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, LogTime{1000}});
         Random random(7);
         log.add_random(random, 1500, 1000);
         ArchiveWriter writer("/s", log.before, 1);
@@ -35,7 +35,7 @@ struct ChunkVerifierTest : ::testing::Test {
     void make_state() {
         MemoryStore store;
         store.keys = {{"f", "header"}, {"p/1", std::string(900'000, 'x')}};
-        state = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, 7}, store);
+        state = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, LogTime{7}}, store);
         name = state->name;
     }
     std::string content() { return files.content("/s/" + name); }

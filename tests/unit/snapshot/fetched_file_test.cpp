@@ -21,7 +21,7 @@ struct FetchedFiles : ::testing::Test {
     FetchedFiles() {
         files.create_dir("/s");
         files.sync_dir("/");
-        ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+        ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, LogTime{1000}});
         Random random(7);
         log.add_random(random, 3000, 1500);
         ArchiveWriter writer("/s", log.before, 1);
@@ -31,7 +31,7 @@ struct FetchedFiles : ::testing::Test {
         archive_bytes = files.content("/s/" + archive.name);
         MemoryStore store;
         store.keys = {{"p/1", std::string(3'000'000, 'x')}};
-        state.state = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, 7}, store);
+        state.state = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, LogTime{7}}, store);
         state.name = state.state->name;
         state_bytes = files.content("/s/" + state.name);
     }

@@ -21,7 +21,7 @@ struct ForgedArchive {
     uint32_t extra_claimed_bytes = 0;  // added to the last frame's content size in the index
 
     explicit ForgedArchive(EntryKind last_kind = EntryKind::noop) {
-        ArchiveLog log({Index{16}, Term{3}, 42, Lsn{9}, 1000});
+        ArchiveLog log({Index{16}, Term{3}, 42, Lsn{9}, LogTime{1000}});
         log.add_batch({"hello"}, Term{4}, 1100);
         log.add(last_kind, 0, {}, Term{4}, 1200);
         header.before = records[0].before = log.before;
@@ -73,7 +73,7 @@ TEST(ForgedArchives, OpenRejectsInconsistentIndex) {
         [](ForgedArchive& forged) { forged.header.topic_row_count = 1; },
         [](ForgedArchive& forged) { forged.header.end.term = Term{2}; },
         [](ForgedArchive& forged) { forged.header.end.lsn_next = Lsn{8}; },
-        [](ForgedArchive& forged) { forged.header.end.timestamp_ms = 999; },
+        [](ForgedArchive& forged) { forged.header.end.timestamp_ms = LogTime{999}; },
         [](ForgedArchive& forged) { forged.records[1].before = forged.header.end; },
     };
     for (size_t i = 0; i < std::size(changes); ++i) {

@@ -17,8 +17,8 @@ using raftd::fakes::FaultyFiles;
 
 ArchiveInfo make_archive_info(uint64_t after, uint64_t last) {
     ArchiveInfo info;
-    info.before = {Index{after}, Term{1}, after * 7, Lsn{after + 1}, after};
-    info.end = {Index{last}, Term{2}, last * 7, Lsn{last + 1}, last};
+    info.before = {Index{after}, Term{1}, after * 7, Lsn{after + 1}, LogTime{after}};
+    info.end = {Index{last}, Term{2}, last * 7, Lsn{last + 1}, LogTime{last}};
     info.content_bytes = 1000, info.file_bytes = 700;
     info.hash.fill(static_cast<uint8_t>(last));
     if (after == 0)
@@ -141,7 +141,7 @@ struct StateFileTest : ::testing::Test {
     StateFileTest() {
         files.create_dir("/s");
         store.keys = {{"f", "header"}, {"p/1", std::string(300'000, 'x')}, {"u/7", ""}};
-        auto written = write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, 7}, store);
+        auto written = write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, LogTime{7}}, store);
         EXPECT_TRUE(written);
         info = *written;
     }
@@ -166,7 +166,7 @@ TEST_F(StateFileTest, ContainsAllKeysInOrder) {
 
 TEST_F(StateFileTest, DetectsEveryCorruptByte) {
     store.keys = {{"f", "header"}, {"u/7", ""}};
-    info = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, 7}, store);
+    info = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, LogTime{7}}, store);
     const std::string original = files.content("/s/state-33");
     for (size_t at = 0; at < original.size(); ++at) {
         std::string bytes = original;
@@ -188,7 +188,7 @@ TEST_F(StateFileTest, DetectsEveryCorruptByte) {
 // memory twice.
 TEST_F(StateFileTest, KeepsOneCopyInMemory) {
     for (int i = 0; i < 512; ++i) store.keys["a/" + std::to_string(1000 + i)] = std::string(128u << 10, 'x');
-    info = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, 7}, store);
+    info = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, LogTime{7}}, store);
     const auto proc_status_bytes = [](const std::string& name) {
         std::ifstream status("/proc/self/status");
         for (std::string line; std::getline(status, line);)

@@ -46,7 +46,8 @@ protected:
                 batch.keys[key] = std::string(random.below(random.below(5) == 0 ? 20'000 : 100),
                                               static_cast<char>('a' + number % 26));
         }
-        batch.marker = {{1, 2}, {3, 4}, LogPoint{Index{number}, Term{number / 3}, number * 17, Lsn{number + 1}, 5}};
+        batch.marker = {
+            {1, 2}, {3, 4}, LogPoint{Index{number}, Term{number / 3}, number * 17, Lsn{number + 1}, LogTime{5}}};
         return batch;
     }
     static Content content_after(uint64_t batches) { return apply_batches(batches, make_batch); }

@@ -277,7 +277,7 @@ TEST(KeepingFollower, KeepsItsSourcesIfTheLeaderOmitsALiveBatch) {
     FakeLeader leader(harness);
     harness.start();
     const auto commit = [&](EntryHeader draft, const std::string& body) {
-        leader.log.buffer.append(draft, as_bytes(body), leader.term, 1'700'000'000'000);
+        leader.log.buffer.append(draft, as_bytes(body), leader.term, LogTime{1'700'000'000'000});
         leader.commit = leader.log.last();
         leader.send(leader.commit, leader.commit);
         harness.run_for(milliseconds(100));

@@ -9,7 +9,7 @@ namespace raftd::snapshot {
 namespace {
 
 struct KeptFile : Archive {
-    ArchiveLog log{{Index{1000}, Term{2}, 42, Lsn{500}, 1000}};
+    ArchiveLog log{{Index{1000}, Term{2}, 42, Lsn{500}, LogTime{1000}}};
 
     /// Fills several frames with the topics 1 to 4 and with batches without a topic.
     KeptFile() {

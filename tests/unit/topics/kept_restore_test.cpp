@@ -209,7 +209,7 @@ struct KeptRestore : testing::Test, KeptLog {
         run(expiry(9000, expired));
         run(expiry(10, raw(state.first_lsn())));
         trim_and_copy();  // removes those commands
-        before_accident = log.end.timestamp_ms;
+        before_accident = raw(log.end.timestamp_ms);
         expected = select(state, audit);
         EXPECT_EQ(expected.size(), 6u);
     }
@@ -263,7 +263,7 @@ TEST_F(KeptRestore, PausesExpiryAndRepeatsErasure) {
     save();
     const KeepRecord earlier = restore(before_accident).state.keeping().record();
     EXPECT_GT(earlier.erase_requested, earlier.purged_upto);
-    EXPECT_NE(earlier.death_ms, 0u);
+    EXPECT_NE(earlier.death_ms, LogTime{0});
     EXPECT_EQ(earlier.is_expiry_paused, 1u);
     KeepRecord paused = state.keeping().record();
     paused.is_expiry_paused = 1;
@@ -292,7 +292,7 @@ TEST_F(KeptRestore, UndoesOnlyTheSettingsThatHaveChanged) {
     run(retention_setting("t", 2000));
     run(retention_setting("t:2", 3000));
     save();
-    const Restored restored = restore(then.point().timestamp_ms);
+    const Restored restored = restore(raw(then.point().timestamp_ms));
     then.topics().visit({}, [&](const NamedTopic& original) {
         EXPECT_EQ(restored.state.topics().describe(original.record.id)->details.settings, original.details.settings)
             << original.name;
@@ -335,7 +335,7 @@ TEST_F(KeptRestore, MatchesTheStateAtEachPoint) {
         model.has_settings = seed >= 100;
         Random random(seed);
         std::map<uint64_t, daemon::State> states;  // by time
-        model.on_applied = [&] { states.emplace(model.log.end.timestamp_ms, model.clone()); };
+        model.on_applied = [&] { states.emplace(raw(model.log.end.timestamp_ms), model.clone()); };
         for (int step = 0; step < 160; ++step) {
             model.has_retention_steps = step >= 10;
             if (step == 10) model.apply_entry(model.log.add(EntryKind::noop, {}));

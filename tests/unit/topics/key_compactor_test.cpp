@@ -140,7 +140,7 @@ struct Pass : Archive {
     ArchiveLog log;
     std::vector<ArchiveInfo> kept;
     KeptTopics live;
-    CompactedTopic topic{.time_max_ms = UINT64_MAX};
+    CompactedTopic topic{.recent_from = kEndOfTime};
 
     Pass() { live.add({.topic = kTable, .has_gaps = true}), live.add({kOther}); }
     /// Copies the entries that no file has yet to a new file.
@@ -235,7 +235,7 @@ TEST_F(Pass, RecentRecordsNeitherSupersedeNorAreRemoved) {
     add_keys(log, kTable, "aba", 10);
     add_keys(log, kTable, "bBcc", 20);
     end_file();
-    topic.time_max_ms = 19;
+    topic.recent_from = LogTime{20};
     topic.sweep_before = log.end.lsn_next;
     EXPECT_TRUE(run());
     EXPECT_EQ(letters(), ".babBcc");

@@ -303,11 +303,11 @@ TEST_F(RuleState, DeathDuringARoundNeedsAnotherRound) {
     const Index start = state.applied();
     log.now_ms = 2000;
     trim(21);
-    EXPECT_EQ(state.keeping().record().death_ms, 1000u);
+    EXPECT_EQ(state.keeping().record().death_ms, LogTime{1000});
     purge(start);
-    EXPECT_EQ(state.keeping().record().death_ms, 1500u);
+    EXPECT_EQ(state.keeping().record().death_ms, LogTime{1500});
     purge(state.applied());
-    EXPECT_EQ(state.keeping().record().death_ms, 0u);
+    EXPECT_EQ(state.keeping().record().death_ms, LogTime{0});
 }
 
 }  // namespace

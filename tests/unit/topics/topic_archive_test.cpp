@@ -14,7 +14,7 @@ namespace {
 struct TopicArchive : Archive {
     /// Returns the entries of archive_times.hex.
     static ArchiveLog golden_log() {
-        ArchiveLog log({Index{16}, Term{3}, 0x1122334455667788, Lsn{9}, 1'700'000'000'000});
+        ArchiveLog log({Index{16}, Term{3}, 0x1122334455667788, Lsn{9}, LogTime{1'700'000'000'000}});
         log.topic = TopicId{2049}, log.add_batch({"hello"});
         log.topic = TopicId{2048}, log.add_batch({"a", "b"});
         log.topic = TopicId{2049}, log.add_batch({"again"});
@@ -22,7 +22,7 @@ struct TopicArchive : Archive {
     }
     /// Returns a log of several frames in which the topics 1 to `topics` alternate with batches without a topic.
     static ArchiveLog mixed_log(uint64_t topics) {
-        ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+        ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, LogTime{1000}});
         Random random(5);
         for (int i = 0; i < 1500; ++i) {
             log.topic = TopicId{random.below(topics + 1)};
@@ -134,7 +134,7 @@ TEST_F(TopicArchive, DetectsEveryBitFlipInRowsAndIndex) {
 }
 
 TEST_F(TopicArchive, RowTimesLetASearchSkipFrames) {
-    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, LogTime{1000}});
     Random random(5);
     log.topic = TopicId{1};
     log.add_random(random, 300, 4000);

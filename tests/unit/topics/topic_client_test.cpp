@@ -199,7 +199,7 @@ TEST_F(TopicClient, MetadataStaysWithItsRecord) {
     for (const Slice& part : parts) sent.put_bytes(part.view());
     ByteReader request(sent.view().subspan(proto::kFrameHeaderBytes));
     EntryHeader header = request.get<proto::AppendRequest>().draft;
-    finalize_header(header, LogPoint{}, Term{1}, 1000);
+    finalize_header(header, LogPoint{}, Term{1}, LogTime{1000});
     entry.put(header), entry.put_bytes(request.remaining());
     EXPECT_EQ(read({.from = From::position(2)}, {log_frame({}, entry.view())}), "0b 0c=third ");
 }

@@ -203,11 +203,11 @@ TEST_F(TopicRequests, NewLeaderContinuesItsUnappliedLog) {
         daemon::command_of(parse_request("create_topics { names: ['orders', 'users'] }")).SerializeAsString();
     EntryHeader creation = make_batch_header(0, as_bytes(command));
     creation.kind = EntryKind::command;
-    leader.log.buffer.append(creation, as_bytes(command), leader.term, 1'700'000'000'000);
+    leader.log.buffer.append(creation, as_bytes(command), leader.term, LogTime{1'700'000'000'000});
     const Index created = leader.log.last();
     const TopicId orders = make_topic_id(created, 0), users = make_topic_id(created, 1);
     const AppendDraft first = batch(orders, 1);
-    leader.log.buffer.append(first.header, first.body, leader.term, 1'700'000'000'000);
+    leader.log.buffer.append(first.header, first.body, leader.term, LogTime{1'700'000'000'000});
     leader.send(created, created + 1);
     hold_acks(true);
     harness.peer(2).intercept = nullptr;

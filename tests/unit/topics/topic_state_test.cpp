@@ -216,7 +216,7 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachTime) {
             append(topic->id);
         else
             remove(topic->id);
-        expected.emplace(log.end.timestamp_ms + 1, next_positions(state));
+        expected.emplace(raw(log.end.timestamp_ms) + 1, next_positions(state));
     }
     cluster.add_archives(1);
     fakes::FaultyFiles files;

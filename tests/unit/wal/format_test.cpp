@@ -10,7 +10,7 @@ namespace raftd::wal {
 namespace {
 
 constexpr SegmentKey kKey{0x11, 0x5a17'5a17'5a17'5a17};
-const LogPoint kPoint{Index{41}, Term{7}, 0xc4a1'0000'0000'0041, Lsn{101}, 1'700'000'000'123};
+const LogPoint kPoint{Index{41}, Term{7}, 0xc4a1'0000'0000'0041, Lsn{101}, LogTime{1'700'000'000'123}};
 
 template <class T>
 ByteView struct_bytes(const T& value) {
@@ -66,7 +66,8 @@ GroupHeader sample_group() {
 SegmentIndex sample_index() {
     SegmentIndex index;
     index.add_entry(kPoint, Term{7}, false, 0x2080, 0x2000);
-    index.add_entry({Index{50}, Term{7}, 0xc4a1, Lsn{130}, 1'700'000'000'200}, Term{8}, true, 0x13000, 0x12000);
+    index.add_entry({Index{50}, Term{7}, 0xc4a1, Lsn{130}, LogTime{1'700'000'000'200}}, Term{8}, true, 0x13000,
+                    0x12000);
     return index;
 }
 
@@ -213,7 +214,7 @@ TEST(WalFormat, NamesAreSixteenHexDigits) {
 TEST(WalIndex, FindsLastSeekPointBeforeTarget) {
     std::vector<SeekPoint> marks;
     for (uint64_t i = 0; i < 10; ++i)
-        marks.push_back({{Index{i * 10}, Term{1}, i, Lsn{i * 20 + 1}, i * 100}, i << 16, i << 16});
+        marks.push_back({{Index{i * 10}, Term{1}, i, Lsn{i * 20 + 1}, LogTime{i * 100}}, i << 16, i << 16});
     EXPECT_EQ(seek_point_for_index(marks, Index{1})->before.index, Index{0});
     EXPECT_EQ(seek_point_for_index(marks, Index{10})->before.index, Index{0});
     EXPECT_EQ(seek_point_for_index(marks, Index{11})->before.index, Index{10});
@@ -221,9 +222,9 @@ TEST(WalIndex, FindsLastSeekPointBeforeTarget) {
     EXPECT_EQ(seek_point_for_index(marks, Index{0}), nullptr);
     EXPECT_EQ(seek_point_for_lsn(marks, Lsn{20})->before.index, Index{0});
     EXPECT_EQ(seek_point_for_lsn(marks, Lsn{21})->before.index, Index{10});
-    EXPECT_EQ(seek_point_for_time(marks, 100)->before.index, Index{0});
-    EXPECT_EQ(seek_point_for_time(marks, 101)->before.index, Index{10});
-    EXPECT_EQ(seek_point_for_time(marks, 0), nullptr);
+    EXPECT_EQ(seek_point_for_time(marks, LogTime{100})->before.index, Index{0});
+    EXPECT_EQ(seek_point_for_time(marks, LogTime{101})->before.index, Index{10});
+    EXPECT_EQ(seek_point_for_time(marks, LogTime{0}), nullptr);
 }
 
 TEST(WalIndex, TruncationRemovesLaterItems) {
@@ -238,7 +239,7 @@ TEST(WalIndex, TruncationRemovesLaterItems) {
 }
 
 TEST(WalIndex, TruncationLowersLogicalEndOfSegments) {
-    auto at = [](uint64_t index) { return LogPoint{Index{index}, Term{1}, index, Lsn{index + 1}, index}; };
+    auto at = [](uint64_t index) { return LogPoint{Index{index}, Term{1}, index, Lsn{index + 1}, LogTime{index}}; };
     std::vector<Segment> segments(2);
     segments[0].end = segments[0].logical_end = at(100);
     segments[1].base = at(80);

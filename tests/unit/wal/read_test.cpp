@@ -71,12 +71,12 @@ TEST(WalRead, ByLsnFindsContainingBatch) {
 TEST(WalRead, ByTimeFindsFirstEntryAtOrAfterTimestamp) {
     WalRig rig;
     write_multi_segment_log(rig);
-    const uint64_t end = rig.model.end().timestamp_ms;
+    const uint64_t end = raw(rig.model.end().timestamp_ms);
     for (uint64_t time = 0; time <= end; ++time) {
         ReadResult result = rig.read({By::time_ms, time, 1, kNoIndexLimit});
         ASSERT_EQ(result.code, ReadCode::ok) << time << " " << result.message;
-        EXPECT_GE(rig.model.at(raw(result.first)).timestamp_ms, time);
-        EXPECT_TRUE(result.first == Index{1} || rig.model.at(raw(result.first) - 1).timestamp_ms < time);
+        EXPECT_GE(raw(rig.model.at(raw(result.first)).timestamp_ms), time);
+        EXPECT_TRUE(result.first == Index{1} || raw(rig.model.at(raw(result.first) - 1).timestamp_ms) < time);
         rig.expect_entries(result);
     }
     EXPECT_EQ(rig.read({By::time_ms, end + 1, 1000, kNoIndexLimit}).code, ReadCode::past_end);

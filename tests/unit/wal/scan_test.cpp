@@ -99,7 +99,7 @@ TEST_F(WalScan, HoleRequiresConsistentLaterGroup) {
     ASSERT_TRUE(result) << result.error().message;
     EXPECT_EQ(result->holes.size(), 1u);
     const LogPoint from = group_header(2).before;
-    ASSERT_GT(from.timestamp_ms, 0u);
+    ASSERT_GT(from.timestamp_ms, LogTime{});
     const std::function<void(GroupHeader&)> changes[] = {
         [&](GroupHeader& later) { later.group_number = 2; },
         [&](GroupHeader& later) { later.hard.number = group_header(1).hard.number; },
@@ -124,7 +124,7 @@ TEST_F(WalScan, HoleAtSegmentEndRequiresKnownEnd) {
     FileWindow window(files, file.id(), kBlockBytes);
     const auto header = read_struct<SegmentHeader>(pristine_.storage, 1, 0);
     std::vector<std::string> notes;
-    const LogPoint end{Index{15}, Term{3}, 1, Lsn{100}, 100};
+    const LogPoint end{Index{15}, Term{3}, 1, Lsn{100}, LogTime{100}};
     EXPECT_TRUE(scan_groups(window, first_path_, header, {group_at(6), end, true}, notes));
     EXPECT_FALSE(scan_groups(window, first_path_, header, {group_at(6), std::nullopt, true}, notes));
 }

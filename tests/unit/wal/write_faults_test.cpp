@@ -253,7 +253,7 @@ TEST(WalIndex, HandlesLargeOffsetsIndexesAndLsns) {
     sim::SimWorld world(storage);
     io::Files& files = world.machine().files();
     WalRig rig;
-    const LogPoint base{Index{(1ull << 63) - 1}, Term{1ull << 40}, 77, Lsn{(1ull << 63) - 1}, 1ull << 62};
+    const LogPoint base{Index{(1ull << 63) - 1}, Term{1ull << 40}, 77, Lsn{(1ull << 63) - 1}, LogTime{1ull << 62}};
     for (uint64_t offset : {uint64_t{1} << 31, uint64_t{1} << 32, (uint64_t{1} << 32) + (uint64_t{1} << 31)}) {
         Segment segment;
         segment.key = {9, 1234};

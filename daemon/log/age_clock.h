@@ -1,0 +1,57 @@
+// Decides what is old enough to delete (H9), and keeps the replicated history of the clocks up to date.
+//
+// The leader opens a period in that history when the clocks jump or disagree (daemon/log_clock.h). Once they agree,
+// the leader settles the period with the size of the jump. If it fails first, the next leader does. Nothing expires in
+// between. Loop thread only. See also snapshot/state/clock_history.h and docs/decisions/0008-log-time.md.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "daemon/context.h"
+#include "daemon/log/replica.h"
+#include "daemon/state/state.h"
+
+namespace raftd::daemon {
+
+/// Converts ages into log times, proposes the notes about the clocks, and raises the alarms about time.
+class AgeClock final : public Component {
+public:
+    AgeClock(Context& context, Replica& replica, const State& state)
+        : Component(context), replica_(replica), state_(state) {}
+
+    /// Returns a log time such that every entry with an earlier timestamp is older than `age_ms`. Returns 0 on a
+    /// follower and while the clocks are in doubt. The caller must log the result of its decision.
+    LogTime expired_before(uint64_t age_ms) const;
+    /// Returns expired_before(), or a later time if this leader has measured `age_ms` with its monotonic clock. One
+    /// wrong clock thus cannot fill the table of producers. Do not use this function for records.
+    LogTime idle_before(uint64_t age_ms) const;
+    /// Returns the latest time that this member has reason to trust, for snapshot::ClockHistory::expired_before().
+    WallTime trusted_time() const;
+    /// Fails with `conflict` if the timestamps around `time` are too unreliable to delete records by them. Fails with
+    /// `unavailable` while the leader has yet to compare the clocks.
+    Result<void> check_reliable_at(WallTime time) const;
+
+    void begin_turn() override;
+    void end_turn() override;
+    Instant deadline() const override;
+    void add_alarms(std::vector<std::string>& alarms) const override;
+
+private:
+    const snapshot::ClockHistory& history() const { return state_.clock_history(); }
+    bool is_current_leader() const;
+    bool can_judge() const;
+    bool is_history_outdated() const;
+    void settle();
+    bool is_delayed(uint64_t age_ms) const;
+
+    Replica& replica_;
+    const State& state_;
+    Index opened_at_{};         // the last value of ClockHistory::opened_at()
+    Instant opened_seen_at_{};  // when this member first saw that value
+    EntryId settled_by_{};      // the last note that this member proposed to settle a period
+    Instant next_check_at_{};
+    std::optional<ClockSkew> logged_skew_;
+};
+
+}  // namespace raftd::daemon

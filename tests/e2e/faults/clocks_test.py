@@ -1,0 +1,116 @@
+"""Moves the wall clocks of real members with libfaketime. A jump must not expire records after a restart, and nothing
+may delete or restore by a time without a word while the timestamps are unreliable."""
+
+import glob
+import os
+import subprocess
+import time
+import unittest
+import unittest.mock
+
+from client.python import raftd
+from tests.harness.cluster import ENVIRONMENT, Cluster, main, raftctl, until
+
+DAY_S = 24 * 3600
+
+
+class Clocks(unittest.TestCase):
+    def setUp(self):
+        libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
+        self.assertTrue(libraries, "libfaketime is missing; run scripts/setup --long")
+        self.library = libraries[0]
+        self.cluster = self.enterContext(Cluster(3, start=False))
+        self.set_clock("shared", 0)
+
+    def set_clock(self, clock, offset_s):
+        """Moves the clock with the name `clock`, also for the processes that already use it."""
+        file = self.cluster.work / f"{clock}.new"
+        file.write_text(f"{offset_s:+}\n")
+        os.replace(file, self.cluster.work / clock)
+
+    def run_with(self, clock, *arguments):
+        """Runs raftctl, whose members then use the clock `clock`."""
+        variables = {"LD_PRELOAD": self.library, "FAKETIME_TIMESTAMP_FILE": str(self.cluster.work / clock),
+                     "FAKETIME_NO_CACHE": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1",
+                     "FAKETIME_FORCE_MONOTONIC_FIX": "0", "ASAN_OPTIONS": "verify_asan_link_order=0"}
+        with unittest.mock.patch.dict(ENVIRONMENT, variables):
+            return self.cluster.run(*arguments)
+
+    def records(self, *arguments):
+        return self.cluster.run("tail", "-n", "all", *arguments).stdout.split()
+
+    def why(self):
+        done = self.cluster.run("why", check=False)
+        return " ".join((done.stdout + done.stderr).split())
+
+    def await_policy_check(self):
+        """Waits until the leader has enforced the policy, by having it trim the oldest record."""
+        count = len(self.records())
+        self.cluster.run("retention", "set", "--records", count - 1, "--yes")
+        until(lambda: len(self.records()) < count, "a trim by the policy")
+        self.cluster.run("retention", "set", "--records", 1000, "--yes")
+
+    def test_restarts_after_a_jump_delete_nothing(self):
+        cluster = self.cluster
+        self.run_with("shared", "start")
+        cluster.run("retention", "set", "--age", "7d", "--yes")
+        cluster.run("retention", "set", "--topic", "audit", "--age", "90d", "--yes")
+        cluster.run("append", "--topic", "audit", "kept")
+        cluster.run("append", "spare1", "spare2", "old")
+        cluster.run("snapshot", "take")
+        self.set_clock("shared", 400 * DAY_S)
+        cluster.run("append", "ahead")
+        until(lambda: "delays retention by age" in self.why(), "the alarm about the jump")
+        self.run_with("shared", "restart")
+        until(lambda: "delays retention by age" in self.why(), "the alarm after the restart")
+        self.await_policy_check()
+        self.assertEqual(self.records(), ["spare1", "spare2", "old", "ahead"])
+
+        self.set_clock("shared", 0)
+        until(lambda: "ahead of its clock" in self.why(), "the alarm about log time")
+        self.assertIn("raftctl trim --before LSN", self.why())
+        self.run_with("shared", "restart", "--rolling")
+        self.await_policy_check()
+        self.assertEqual(self.records(), ["spare2", "old", "ahead"])
+        self.assertEqual(self.records("--topic", "audit"), ["kept"])
+
+        cluster.run("retention", "set", "--age", "1s", "--yes")
+        until(lambda: self.records() == ["ahead"], "the expiry of the records from before the jump")
+
+    def test_downtime_with_one_wrong_clock(self):
+        cluster = self.cluster
+        self.set_clock("shared", -2 * 3600)
+        self.run_with("shared", "start")
+        cluster.run("append", "--topic", "orders", "first")
+        cluster.run("stop")
+        self.set_clock("shared", 0)
+        self.set_clock("fast", 30)
+        self.run_with("fast", "start", "n3", "--wait", "none")
+        self.run_with("shared", "start")
+        until(lambda: "out of sync" in self.why(), "the alarm about the skew")
+        noted_s = int(time.time()) + 1
+        until(lambda: time.time() > noted_s + 1, "the noted time to pass")
+
+        for scope in ([], ["--topic", "orders"], ["--dry-run"]):
+            refused = cluster.run("trim", "--before", f"@{noted_s}", "--yes", *scope, check=7)
+            self.assertIn("clocks disagree", refused.stderr)
+        with raftd.Log(cluster.url()) as log, self.assertRaisesRegex(raftd.Refused, "clocks disagree"):
+            log.trim("-1h")
+        response = subprocess.run(["curl", "-s", "-X", "POST", f"{cluster.url()}/v1/trim?before=-1h"],
+                                  capture_output=True, text=True, check=True)
+        self.assertIn("clocks disagree", response.stdout)
+        preview = cluster.run("retention", "set", "--age", "1h", "--dry-run")
+        self.assertIn("warning: the members' clocks", preview.stderr)
+
+        cluster.run("topic", "delete", "orders", "--yes")
+        cluster.run("snapshot", "save", cluster.work / "backup.tar")
+        cluster.run("stop")
+        restored = cluster.run("snapshot", "restore", cluster.work / "backup.tar", cluster.work / "fresh", "--to",
+                               f"@{noted_s}")
+        self.assertIn("clocks jumped or disagreed", restored.stderr)
+        raftctl("start", cwd=cluster.work / "fresh")
+        self.assertEqual(raftctl("tail", "--topic", "orders", cwd=cluster.work / "fresh").stdout, "first\n")
+
+
+if __name__ == "__main__":
+    main()
