@@ -15,6 +15,7 @@ Node::~Node() = default;
 Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& options) {
     Random random(world.seed);
     TRY(dir, snapshot::prepare_startup(world.files, options.settings.data_dir, random.next()));
+    TRY_VOID(snapshot::check_not_replaced(world.files, dir.path));
     TRY_VOID(check_owner(dir, options));
     wal::Options wal_options{.dir = dir.path + "/wal",
                              .cluster_id = dir.identity.cluster_id,

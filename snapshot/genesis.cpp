@@ -29,6 +29,9 @@ Genesis genesis_from_json(const Json& json) {
     genesis.feature_level = number_from_json<uint32_t>(json.at("feature_level"));
     if (json.contains("min_members")) genesis.min_members = number_from_json<uint32_t>(json.at("min_members"));
     if (json.contains("max_members")) genesis.max_members = number_from_json<uint32_t>(json.at("max_members"));
+    if (json.contains("replaces"))
+        for (const Json& cluster : json.at("replaces"))
+            genesis.replaced_clusters.push_back(uuid_from_json(cluster, "cluster_id"));
     if (!genesis.is_restored()) return genesis;
     genesis.timestamp_ms = LogTime{number_from_json<uint64_t>(json.at("timestamp_ms"))};
     genesis.content_hash = content_hash_from_json(json, "content");
@@ -64,6 +67,8 @@ std::string encode_genesis(const Genesis& genesis) {
                  {"feature_level", genesis.feature_level}};
     if (genesis.min_members != 0) json["min_members"] = genesis.min_members;
     if (genesis.max_members != 0) json["max_members"] = genesis.max_members;
+    for (const ClusterId cluster : genesis.replaced_clusters)
+        json["replaces"].push_back(Json::object({{"cluster_id", to_hex(cluster)}}));
     if (genesis.is_restored()) {
         json["timestamp_ms"] = raw(genesis.timestamp_ms);
         json["content"] = to_hex(genesis.content_hash);

@@ -2,6 +2,7 @@
 // manifests are defined in snapshot/snapshot_dir.h. All functions are pure and thread-safe.
 #pragma once
 
+#include <algorithm>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -42,7 +43,11 @@ struct Genesis {
     /// archives and state (see snapshot/backup/restore.h).
     LogTime timestamp_ms{};
     ContentHash content_hash{};
+    /// The clusters that this one has replaced through one or more recoveries, oldest first. Their members stop when
+    /// they reach this cluster (docs/decisions/0054-replaced-clusters.md). Always empty after `snapshot restore`.
+    std::vector<ClusterId> replaced_clusters{};
     bool is_restored() const { return at.index != Index{}; }
+    bool replaces(ClusterId cluster) const { return std::ranges::count(replaced_clusters, cluster) != 0; }
 };
 /// Returns the incarnation of a genesis member: the first 128 bits of the SHA-256 of the cluster and member
 /// IDs.

@@ -1,10 +1,115 @@
 #include "view/advice.h"
 
+#include <algorithm>
+#include <set>
 #include <utility>
 
 #include "base/format.h"
+#include "base/uuid.h"
 
 namespace raftd::view {
+namespace {
+
+/// Returns true if `raftctl recover` can read the member's entire log. `member` must have a status.
+bool is_recoverable(const MemberView& member) {
+    const auto is_damage = [](const std::string& alarm) {
+        const std::string_view name = split_alarm(alarm).name;
+        return name == alarm_name(AlarmKind::corrupt) || name == alarm_name(AlarmKind::repair_blocked) ||
+               name == alarm_name(AlarmKind::log_removed);
+    };
+    return !member.status->has_install() && std::ranges::none_of(member.status->alarms(), is_damage);
+}
+
+/// Returns the names in the quorum_lost alarms of all members.
+std::set<std::string> find_blank_members(const ClusterView& view) {
+    std::set<std::string> names;
+    for (const MemberView& member : view.members) {
+        if (!member.status) continue;
+        for (const std::string& alarm : member.status->alarms()) {
+            const AlarmParts parts = split_alarm(alarm);
+            if (parts.name != alarm_name(AlarmKind::quorum_lost)) continue;
+            for (size_t begin = parts.detail.find('=') + 1; begin < parts.detail.size();) {
+                const size_t end = std::min(parts.detail.find(',', begin), parts.detail.size());
+                names.emplace(parts.detail.substr(begin, end - begin));
+                begin = end + 1;
+            }
+        }
+    }
+    return names;
+}
+
+/// Returns a sentence about each member that may have records that `survivor` lacks. `lost` have no data.
+std::string describe_newer_logs(const ClusterView& view, const MemberView& survivor,
+                                const std::set<std::string>& lost) {
+    std::string text;
+    std::vector<std::string> unknown;
+    for (const MemberView& member : view.members) {
+        if (!member.status && !lost.contains(member.name)) unknown.push_back(member.name);
+        if (member.status && log_position(member) > log_position(survivor))
+            text += member.name + " has a more recent log, but its data is corrupt or incomplete. ";
+    }
+    if (unknown.empty()) return text;
+    return text + fmt::format(
+                      "The logs of {} are unknown and may be more recent; raftctl recover --force-new-cluster DATA_DIR "
+                      "--dry-run shows the end of any that still exists. ",
+                      fmt::join(unknown, ", "));
+}
+
+constexpr const char* kNoSurvivorHint =
+    "no responding member has a complete log, so compare the others with raftctl recover --force-new-cluster DATA_DIR "
+    "--dry-run, or restore a backup";
+
+/// Continues a hint with the setting that recovers a cluster of containers.
+std::string recommend_container_recovery(const ClusterView& view, const std::string& hint) {
+    const MemberView* survivor = choose_survivor(view);
+    if (survivor == nullptr) return fmt::format("{}; {}", hint, kNoSurvivorHint);
+    return fmt::format(
+        "{}. {}To recover, pin a new cluster ID as containers.md describes, and restart with RAFTD_RECOVER={}:{}", hint,
+        describe_newer_logs(view, *survivor, find_blank_members(view)), survivor->name, to_hex(*view.id));
+}
+
+}  // namespace
+
+const MemberView* choose_survivor(const ClusterView& view) {
+    const MemberView* best = nullptr;
+    for (const MemberView& member : view.members) {
+        if (!member.status || !is_recoverable(member)) continue;
+        if (best == nullptr || log_position(member) > log_position(*best)) best = &member;
+    }
+    return best;
+}
+
+std::string find_quorum_lost_hint(const ClusterView& view) {
+    if (find_blank_members(view).empty()) return {};
+    return recommend_container_recovery(view, describe_alarm(AlarmKind::quorum_lost).hint);
+}
+
+std::string recovery_hint(const ClusterView& view, const std::map<std::string, LocalProcessInfo>& processes) {
+    if (std::string hint = find_quorum_lost_hint(view); !hint.empty()) return hint;
+    if (std::ranges::any_of(processes, [](const auto& entry) { return entry.second.is_container; }))
+        return recommend_container_recovery(
+            view, "start the containers of the missing members; recover only if their volumes are permanently lost");
+    std::string remote_names;  // members on other machines, whose disks may be intact
+    std::set<std::string> lost;
+    for (const MemberView& member : view.members) {
+        const auto process = processes.find(member.name);
+        if (!member.status && process == processes.end()) remote_names += " " + member.name;
+        if (process != processes.end() && !process->second.has_data) lost.insert(member.name);
+    }
+    const std::string hint = remote_names.empty()
+                                 ? "too many members have lost their data"
+                                 : fmt::format(
+                                       "run raftctl start{} on the machines that host those members; recover "
+                                       "only if their disks are permanently lost",
+                                       remote_names);
+    const MemberView* survivor = choose_survivor(view);
+    if (survivor == nullptr) return fmt::format("{}; {}", hint, kNoSurvivorHint);
+    const auto process = processes.find(survivor->name);
+    const bool is_local = process != processes.end();
+    return fmt::format("{}. {}To recover from {}, run{}: raftctl stop && raftctl recover --force-new-cluster {}", hint,
+                       describe_newer_logs(view, *survivor, lost), survivor->name, is_local ? "" : " on its machine",
+                       is_local ? process->second.data_dir : survivor->name);
+}
 
 Finding with_restart_hint(Finding finding, std::vector<std::string> members) {
     finding.hint = "raftctl restart";

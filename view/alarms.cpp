@@ -69,8 +69,13 @@ constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::state_mismatch, "has replicated state that differs from another member's",
      "raftctl verify --deep shows which members differ; trimming is paused until this is resolved", nullptr, true},
     {AlarmKind::quorum_lost, "cannot form a quorum, because a majority of the voters have lost their volumes",
-     "put the original volumes back, or accept the loss of recent records and restart with "
-     "RAFTD_RECOVER=NAME:CLUSTER_ID",
+     "put the original volumes back, or accept the loss of recent records", nullptr, true},
+    {AlarmKind::old_member,
+     "has found a member of the cluster that this one replaced in a recovery; that member may have acknowledged "
+     "records that this cluster lacks",
+     "make sure that all old members are stopped, and keep a copy of their data; then let them join with blank volumes "
+     "or raftctl member add. The alarm ends when a new member has that address, an hour after the last contact, or at "
+     "a restart. To keep the old cluster instead, follow \"Undo a recovery\" in running.md",
      nullptr, true},
     {AlarmKind::retention_held, "is keeping records beyond the retention policy because a cursor has a hold on them",
      "raftctl cursor list shows the cursor's position; raftctl cursor delete CURSOR releases the records"},

@@ -5,6 +5,7 @@
 #include <functional>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "conf/settings.h"
@@ -126,6 +127,11 @@ std::string format_colored_summary(const ClusterView& view, bool color);
 std::string describe_write_failures(const ClusterView& view, std::string_view alarm_filter = {});
 /// Describes why appends are refused, such as "not enough disk space on n1, n2". `view` must have a leader.
 std::string describe_refusal(const ClusterView& view);
+/// Returns the term and index of the member's last entry. The log with the greater pair is more up to date (Raft thesis
+/// 3.6.1); neither the current term nor the number of records shows that. `member` must have a status.
+inline std::pair<uint64_t, uint64_t> log_position(const MemberView& member) {
+    return {member.status->last_term(), member.status->last_index()};
+}
 /// Returns "up", "denied" or "down".
 const char* member_state_name(const MemberView& member);
 /// Returns true if the connection to the member was refused, which means that its machine is reachable but no

@@ -1,10 +1,10 @@
 #include "view/diagnosis.h"
 
 #include <algorithm>
+#include <tuple>
 
 #include "base/format.h"
 #include "base/os_error.h"
-#include "base/uuid.h"
 #include "view/advice.h"
 #include "view/backup.h"
 #include "view/limits.h"
@@ -26,6 +26,10 @@ public:
         : view_(view), processes_(processes) {}
 
     std::vector<Finding> run(uint64_t lsn) {
+        for (const auto& [name, process] : processes_)
+            if (!process.replacement.message.empty())
+                add({kClusterReplacedCause, name, process.replacement.message, process.replacement.hint, true});
+        if (!findings_.empty()) return std::move(findings_);  // any other hint would revive the old cluster
         if (view_.state == ClusterState::unknown) {
             diagnose_unknown_state();
         } else if (view_.leader == nullptr) {
@@ -225,36 +229,22 @@ private:
             if (is_reachable(member) || processes == processes_.end() || !processes->second.is_local) continue;
             if (processes->second.is_running)
                 silent.push_back(member.name);
-            else if (processes->second.has_data)
+            else if (processes->second.has_data &&
+                     (can_regain_quorum() || processes->second.exit_reason.message.empty()))
                 stopped_names += " " + member.name;
         }
         if (stopped_names.empty() && !silent.empty()) return with_restart_hint(std::move(finding), std::move(silent));
-        finding.hint = stopped_names.empty() ? recovery_hint() : "raftctl start" + stopped_names;
+        finding.hint = stopped_names.empty() ? recovery_hint(view_, processes_) : "raftctl start" + stopped_names;
         return finding;
     }
 
-    /// Returns the hint for a cluster whose missing members cannot be started from this machine.
-    std::string recovery_hint() const {
-        if (std::string hint = find_quorum_lost_hint(view_); !hint.empty()) return hint;
-        if (has_containers() && view_.id)
-            return "start the containers of the missing members; as a last resort, if their volumes are permanently "
-                   "lost, restart with RAFTD_RECOVER=SURVIVOR:" +
-                   to_hex(*view_.id);
-        const auto survivor = std::ranges::find_if(processes_, [this](const auto& entry) {
-            const MemberView* member = view_.find(entry.first);
-            return entry.second.is_local && entry.second.has_data && member != nullptr && is_reachable(*member);
-        });
-        const bool is_local = survivor != processes_.end();
-        std::string remote_names;  // members on other machines, whose disks may be intact
-        for (const MemberView& member : view_.members)
-            if (!is_reachable(member) && !processes_.contains(member.name)) remote_names += " " + member.name;
-        return (remote_names.empty()
-                    ? "the missing members have lost their data: "
-                    : fmt::format("run raftctl start{} on the machines that host those members; as a last "
-                                  "resort, if their disks are permanently lost, run ",
-                                  remote_names)) +
-               "raftctl recover --force-new-cluster " +
-               (is_local ? survivor->second.data_dir : "DATA_DIR on a surviving member");
+    /// Returns false if a majority of the voters are known to have lost their data.
+    bool can_regain_quorum() const {
+        const auto may_have_data = [this](const MemberView& member) {
+            const auto process = processes_.find(member.name);
+            return is_reachable(member) || process == processes_.end() || process->second.has_data;
+        };
+        return view_.count_voters(may_have_data).has_quorum();
     }
 
     /// Returns the names of the members in `ids` that did not respond.
@@ -501,18 +491,21 @@ private:
         }
     }
 
-    /// Returns the leader or, if there is no leader, the responding member with the longest log.
-    const MemberView* find_longest_log() const {
-        const MemberView* best = view_.leader;
+    /// Returns the leader or, if there is no leader, the responding member that knows most about record `lsn`.
+    const MemberView* find_witness(uint64_t lsn) const {
+        if (view_.leader != nullptr) return view_.leader;
+        const auto rank = [lsn](const MemberView& member) {
+            return std::tuple(member.status->commit_lsn() >= lsn, member.status->last_lsn() >= lsn,
+                              log_position(member));
+        };
+        const MemberView* best = nullptr;
         for (const MemberView& member : view_.members)
-            if (view_.leader == nullptr && member.status &&
-                (best == nullptr || member.status->last_lsn() > best->status->last_lsn()))
-                best = &member;
+            if (member.status && (best == nullptr || rank(member) > rank(*best))) best = &member;
         return best;
     }
 
     void diagnose_record(uint64_t lsn) {
-        const MemberView* best = find_longest_log();
+        const MemberView* best = find_witness(lsn);
         if (best == nullptr) return;
         const pb::Status& status = *best->status;
         if (lsn < status.first_lsn())
@@ -559,23 +552,6 @@ private:
 std::vector<Finding> diagnose(const ClusterView& view, const std::map<std::string, LocalProcessInfo>& processes,
                               uint64_t lsn) {
     return Diagnoser(view, processes).run(lsn);
-}
-
-std::string find_quorum_lost_hint(const ClusterView& view) {
-    const AlarmInfo& lost = describe_alarm(AlarmKind::quorum_lost);
-    const MemberView* best = nullptr;
-    bool is_lost = false;
-    const auto progress = [](const MemberView& member) {
-        return std::pair(member.status->term(), member.status->last_index());
-    };
-    for (const MemberView& member : view.members) {
-        if (!member.status) continue;
-        for (const std::string& alarm : member.status->alarms()) is_lost |= find_alarm(alarm) == &lost;
-        if (best == nullptr || progress(member) > progress(*best)) best = &member;
-    }
-    if (!is_lost) return {};
-    const std::string_view text = lost.hint;  // ends with the placeholder of the variable's value
-    return fmt::format("{}={}:{}", text.substr(0, text.rfind('=')), best->name, to_hex(*view.id));
 }
 
 Json to_json(const ClusterView& view, const std::vector<Finding>& findings) {

@@ -38,10 +38,14 @@ struct LocalProcessInfo {
     /// `raftctl run` configures the member from its environment, so `start`, `restart` and `recover` do not apply.
     bool is_container = false;
     int disk_errno = 0;  // the errno value if the disk of `data_dir` has failed; tested only if the member is stopped
+    /// Why the member must not run, if a recovery has replaced its cluster. Otherwise the message is empty.
+    ExitReason replacement{};
 };
 
 /// The cause of a finding that is not an alarm, but that `raftctl status --check -q` also prints.
 inline constexpr const char* kBackupBehindCause = "backup_behind";
+/// The cause of the finding for a local member whose cluster a recovery has replaced. No other finding accompanies it.
+inline constexpr const char* kClusterReplacedCause = "cluster_replaced";
 /// The hint to show when the configured addresses belong to a different cluster.
 inline constexpr const char* kWrongClusterHint = "correct the id or the addresses in cluster.toml";
 /// Returns advice for the user after a connection was denied for `reason`: to renew an expired certificate,
@@ -59,6 +63,9 @@ Json to_json(const ClusterView& view, const std::vector<Finding>& findings);
 /// Returns how to recover a cluster in which most voters have lost their volumes, with the value of RAFTD_RECOVER for
 /// the most recent survivor. Returns an empty string if no member reports that loss.
 std::string find_quorum_lost_hint(const ClusterView& view);
+/// Returns how to recover a cluster that has no quorum although no local member can be started. Recommends the survivor
+/// with the most recent log, and names the members whose logs may be more recent.
+std::string recovery_hint(const ClusterView& view, const std::map<std::string, LocalProcessInfo>& processes);
 inline constexpr const char* kOtherHistoryHint =
     "stop all writers and delete nothing: both sides may have acknowledged records. raftctl verify shows where they "
     "differ; save each side with raftctl tail --member NAME --stale, then restore one as a new cluster";

@@ -38,6 +38,7 @@ snapshot::RestorePlan make_restore_plan(const RestoreSource& source, const Resto
     snapshot::RestorePlan plan;
     plan.cluster_id = cluster.spec.id;
     plan.cluster_name = cluster.spec.name;
+    plan.replaced_clusters = cluster.replaced_clusters;
     plan.restore_point = source.truncation;
     plan.keeps_policy = source.has_log_entries();
     plan.compression_level = cluster.compression_level;
@@ -66,6 +67,7 @@ Result<snapshot::Genesis> create_restored_data_dir(io::Files& files, const std::
     genesis.chain_before = source.dir.base.chain;
     genesis.min_members = 0;  // The minimum applied only to the old membership.
     genesis.members = plan.members;
+    genesis.replaced_clusters = plan.replaced_clusters;
     TRY_VOID(snapshot::create_data_dir(files, data_dir, genesis, self));
     return genesis;
 }

@@ -15,6 +15,8 @@ struct RestoredCluster {
     conf::NodeSettings settings;  // Each local member gets these, with its own name and paths.
     int compression_level = 1;    // A truncated archive is rewritten at this zstd level.
     uint64_t salt_seed = 0;       // This seeds the salts of the new write-ahead logs.
+    /// The clusters whose members must stop when they reach the new one. Only a recovery has any.
+    std::vector<ClusterId> replaced_clusters{};
     std::function<bool()> should_continue = [] { return true; };
     /// Called once this call has created the staging directory. After that, the caller may delete the staging
     /// directory if the restore fails.

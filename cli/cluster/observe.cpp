@@ -19,6 +19,16 @@ constexpr Duration kNewTermTimeout = seconds(1), kNewTermPollInterval = millisec
 constexpr Duration kRestartGracePeriod = seconds(2), kGracePollInterval = milliseconds(50);
 constexpr Duration kVoterTimeout = milliseconds(500);
 
+/// Returns why a local member that does not respond must not run, if a recovery has replaced the cluster.
+std::optional<Error> find_local_replacement(const ClusterView& view, const LocatedCluster& cluster) {
+    if (!cluster.spec) return std::nullopt;
+    for (const MemberView& member : view.members) {
+        const auto local = member.status ? std::nullopt : find_local_member(cluster, member.name);
+        if (auto replacement = local ? find_replacement(*local) : std::nullopt) return replacement;
+    }
+    return std::nullopt;
+}
+
 bool has_alarms(const ClusterView& view) {
     return std::ranges::any_of(
                view.members,
@@ -168,6 +178,8 @@ Reason error_reason(const ClusterView& view) {
 }
 
 NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster) {
+    if (const auto replacement = find_local_replacement(view, cluster))
+        return {replacement->message + "; " + replacement->hint};
     if (cluster_error_code(view) == Errc::denied)
         return {access_denied_hint(std::ranges::find_if(view.members, &MemberView::is_denied)->reason)};
     if (cluster_error_code(view) == Errc::conflict) return {kWrongClusterHint};

@@ -125,7 +125,7 @@ void remove_data_subdirs(const fs::path& data_dir) {
 
 void remove_data(const std::string& data_dir) {
     remove_data_subdirs(data_dir);
-    for (const char* name : {"boots", "boots.tmp", "erased", "erased.tmp", "admin.sock", "identity.toml"})
+    for (const char* name : {"boots", "boots.tmp", "erased", "erased.tmp", "admin.sock", "identity.toml", "replaced"})
         remove_file(fs::path(data_dir) / name);
 }
 

@@ -256,18 +256,25 @@ Result<void> fill_volume(Supervisor& supervisor, Volume& volume) {
 /// Turns the volume into a new cluster of one. Also succeeds if the command is interrupted.
 Result<void> recover_volume(Supervisor& supervisor, Volume& volume) {
     const std::string old_id = to_hex(volume.identity()->cluster_id);
-    TRY_VOID(run_raftctl_child(
-        supervisor, volume,
-        {"recover", "--force-new-cluster", volume.member().data_dir, "--into", volume.recovery_dir(), "--yes"},
-        "recovering cluster " + old_id,
-        error(Errc::failed, "RAFTD_RECOVER: cannot recover cluster " + old_id,
-              "unset RAFTD_RECOVER to start the member with its unchanged data")));
+    std::vector<std::string> args{"recover", "--force-new-cluster", volume.member().data_dir,
+                                  "--into",  volume.recovery_dir(), "--yes"};
+    if (volume.settings().cluster_id) {
+        TRY(config, volume.write_restore_config());
+        args.insert(args.end(), {"--config", config});
+    }
+    TRY_VOID(run_raftctl_child(supervisor, volume, std::move(args), "recovering cluster " + old_id,
+                               error(Errc::failed, "RAFTD_RECOVER: cannot recover cluster " + old_id,
+                                     "the data is unchanged; correct the cause or name another survivor, or follow "
+                                     "\"Undo a recovery\" in containers.md")));
     if (is_interrupted()) return {};
     TRY(old_dir, volume.install_recovery());
     TRY_VOID(volume.finish());
-    LogLine(supervisor, LogLevel::warn, "cluster_recovered")("old_cluster", old_id)(
-        "cluster", to_hex(volume.identity()->cluster_id))("old_data", old_dir)(
-        "hint", "unset RAFTD_RECOVER, and delete the old data once you have checked the new cluster");
+    const std::string new_id = to_hex(volume.identity()->cluster_id);
+    LogLine(supervisor, LogLevel::warn, "cluster_recovered")("old_cluster", old_id)("cluster", new_id)(
+        "old_data", old_dir)("hint",
+                             fmt::format("keep RAFTD_CLUSTER_ID={} set on all members from now on, so that no old "
+                                         "volume can start; delete the old data once you have checked the new cluster",
+                                         new_id));
     return {};
 }
 
@@ -304,6 +311,8 @@ ExitCode wait_until_stopped(Supervisor& supervisor, const Volume& volume, std::s
 Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volume& volume, const std::string& daemon) {
     const RunSettings& settings = volume.settings();
     const LocalMember& member = volume.member();
+    if (const auto replacement = find_replacement(member))
+        return wait_until_stopped(supervisor, volume, "volume_rejected", *replacement);
     if (!volume.identity()) {
         TRY_VOID(fill_volume(supervisor, volume));
     } else if (volume.identity()->cluster_id == settings.recover_from) {
@@ -330,6 +339,8 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
         return wait_until_stopped(supervisor, volume, "volume_removed",
                                   error(Errc::unavailable, member.spec.name + " was removed from the cluster",
                                         "stop this member; its volume must be deleted before the name is used again"));
+    if (const auto replacement = find_replacement(member))
+        return wait_until_stopped(supervisor, volume, "volume_rejected", *replacement);
     // Each start shortens the history by which the others recognize an old copy of a volume (H6), so they would accept
     // that copy after BootState::kPreviousNoncesMax restarts. A missing certificate has the same exit code.
     if (static_cast<int>(exit) != static_cast<int>(raftd::ExitCode::directory_in_use) || !load_run_keys(settings))

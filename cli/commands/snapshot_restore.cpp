@@ -179,6 +179,13 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
         TRY_VOID(check_cluster_id_unused(options.config, cluster.spec));
         if (!renumber_members(cluster.spec, source.next_id)) cluster.cluster_toml = text;
     }
+    if (source.dir.genesis.replaces(cluster.spec.id))
+        return error(Errc::conflict, options.config + " has the ID of a cluster that an earlier recovery replaced",
+                     "choose a new random ID");
+    if (options.recover) {
+        cluster.replaced_clusters = source.dir.genesis.replaced_clusters;
+        cluster.replaced_clusters.push_back(source.dir.genesis.cluster_id);
+    }
     cluster.settings = make_restored_settings(source, options);
     // With --config, all machines must choose the same addresses, regardless of which ports are free there.
     for (conf::MemberSpec& member : cluster.spec.members)
@@ -322,20 +329,50 @@ Result<RestoreSource> open_restore_source(const Context& context, const RestoreO
     return source;
 }
 
-/// Fails if the original cluster still has a leader and a quorum. Restoring would then fork the log, and the
-/// new cluster might take over the member's addresses.
-Result<void> check_cluster_is_lost(const Context& context, const RestoreSource& member) {
+/// Returns the original cluster of a stopped member, with its cluster.toml if that is still in place.
+LocatedCluster locate_original_cluster(const RestoreSource& member) {
     LocatedCluster cluster;
     cluster.spec.emplace().id = member.dir.identity.cluster_id;
     for (const auto& [id, info] : member.config.infos) cluster.endpoints.push_back(info.client);
-    if (auto spec = conf::load_cluster_spec(member.cluster_dir + "/cluster.toml");
-        spec && spec->id == member.dir.identity.cluster_id)
+    cluster.dir = member.cluster_dir;
+    cluster.file = cluster.dir + "/cluster.toml";
+    if (auto spec = conf::load_cluster_spec(cluster.file); spec && spec->id == member.dir.identity.cluster_id) {
         for (const conf::MemberSpec& listed : spec->members) cluster.endpoints.push_back(listed.client);
+        cluster.spec = std::move(*spec);
+    }
+    return cluster;
+}
+
+/// Adds a warning to `source` for each responding or local member whose log is more up to date.
+void warn_about_newer_logs(io::Files& files, const LocatedCluster& cluster, const ClusterView& view,
+                           RestoreSource& source) {
+    std::map<std::string, std::pair<uint64_t, uint64_t>> positions;
+    for (const MemberView& member : view.members)
+        if (member.status) positions[member.name] = log_position(member);
+    for (const LocalMember& local : scan_member_dirs(cluster)) {
+        if (local.spec.id == source.dir.identity.id || positions.contains(local.spec.name)) continue;
+        if (const auto other = open_member_source(files, local.data_dir))
+            positions[local.spec.name] = {raw(other->last.term), raw(other->last.index)};
+    }
+    for (const auto& [name, position] : positions)
+        if (position > std::pair(raw(source.last.term), raw(source.last.index)))
+            source.warnings.push_back(fmt::format(
+                "{} has a more recent log (term {}, last entry {}), which may have acknowledged records that {} lacks",
+                name, position.first, position.second, source.dir.identity.name));
+}
+
+/// Fails if the original cluster still has a leader and a quorum. Restoring would then fork the log, and the
+/// new cluster might take over the member's addresses. Otherwise compares the member with the other survivors.
+Result<void> check_cluster_is_lost(const Context& context, io::Files& files, RestoreSource& member) {
+    const LocatedCluster cluster = locate_original_cluster(member);
     // Without credentials, members that require TLS do not respond, and this check cannot detect a live
     // cluster.
-    (void)load_credentials(context, member.cluster_dir);
+    (void)load_credentials(context, cluster.dir);
     const ClusterView view = observe(cluster, std::min(context.timeout, kLostClusterQueryTimeout));
-    if (view.leader == nullptr || !view.count_voters(&MemberView::is_connected).has_quorum()) return {};
+    if (view.leader == nullptr || !view.count_voters(&MemberView::is_connected).has_quorum()) {
+        warn_about_newer_logs(files, cluster, view, member);
+        return {};
+    }
     return error(Errc::conflict, "the original cluster is still available: " + format_summary(view),
                  fmt::format("restart this member with raftctl start {}, or back up the cluster with raftctl "
                              "snapshot save FILE",
@@ -626,7 +663,9 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
         return open_restore_source(context, options, files, lock, backup_lock);
     };
     TRY(source, open_source());
-    if (lock) TRY_VOID(check_cluster_is_lost(context, source));
+    // A second recovery would not replace the first one, so both could accept appends.
+    if (options.recover && !options.dry_run) TRY_VOID(snapshot::check_not_replaced(files, source.dir.path));
+    if (lock) TRY_VOID(check_cluster_is_lost(context, files, source));
     if (backup_lock && normalize_restore_path(options.dir).starts_with(normalize_restore_path(options.from) + "/"))
         return error(Errc::bad_input, fmt::format("cannot restore to {}: it is inside the backup", options.dir),
                      "choose a directory outside " + options.from);

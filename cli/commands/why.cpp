@@ -68,6 +68,8 @@ std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster
         // A member cannot log why it exited if its log file is on the disk that failed.
         const int write_errno = state.is_running ? 0 : probe_write_errno(member.data_dir);
         if (is_disk_failure(write_errno)) state.disk_errno = write_errno;
+        if (const auto replacement = find_replacement(member))
+            state.replacement = {replacement->message, replacement->hint};
         const MemberView* observed = view.find(member.spec.name);
         if (state.is_running && (observed == nullptr || !observed->status))
             state.client_address = query_own_address(member, cluster);
@@ -126,7 +128,8 @@ Result<ExitCode> run_why(const Context& context, const WhyOptions& options) {
     if (is_interrupted()) return ExitCode::interrupted;
     TRY_VOID(check_status_allowed());
     std::vector<Finding> findings = diagnose(view, collect_local_state(cluster, view), options.lsn);
-    add_address_findings(cluster, view, findings);
+    if (std::ranges::count(findings, view::kClusterReplacedCause, &Finding::cause) == 0)
+        add_address_findings(cluster, view, findings);
     add_kept_space_hint(cluster, findings);
     if (context.output != Output::text) {
         print_json(to_json(view, findings));

@@ -18,7 +18,7 @@ constexpr uint64_t kSmallFileBytesMax = 16u << 20;
 
 /// The only entries that belong in a data directory.
 constexpr std::string_view kDataDirEntries[] = {"identity.toml", "boots",      "snapshot", "wal",
-                                                "state",         "admin.sock", "erased"};
+                                                "state",         "admin.sock", "erased",   snapshot::kReplacedFile};
 
 /// Reads and parses a required file. On failure, adds a finding and returns std::nullopt.
 template <class T>

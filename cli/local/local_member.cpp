@@ -14,6 +14,8 @@
 #include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/files/owner.h"
+#include "cli/files/ports.h"
+#include "cli/files/processes.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "io/asio/directory.h"
@@ -177,6 +179,28 @@ std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster) {
         members.push_back(std::move(member));
     }
     return members;
+}
+
+std::optional<Error> find_replacement(const LocalMember& member) {
+    io::asio::FileTable table;
+    OwnerFiles files(table);
+    // The daemon reports any other error, such as an unreadable file.
+    const Result<void> checked = snapshot::check_not_replaced(files, member.data_dir);
+    if (!checked && checked.error().code == Errc::conflict) return checked.error();
+    // The member cannot find out by itself if the new cluster has its address, because it cannot even start.
+    std::vector<pid_t> others = list_processes();
+    std::erase_if(others, [&](pid_t pid) {
+        const std::string config = process_config_file(pid);
+        return config.empty() || config == member.config_file();
+    });
+    const pid_t listener = find_listener(others, member.spec.peer);
+    if (listener == 0) return std::nullopt;
+    const auto settings = conf::load_node_settings(process_config_file(listener));
+    if (!settings) return std::nullopt;
+    const auto own = snapshot::inspect_data_dir(files, member.data_dir);
+    const auto other = snapshot::inspect_data_dir(files, settings->data_dir);
+    if (!own || !other || !other->genesis.replaces(own->genesis.cluster_id)) return std::nullopt;
+    return snapshot::describe_replacement(member.data_dir, other->genesis.cluster_id);
 }
 
 Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<std::string>& names) {

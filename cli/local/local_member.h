@@ -52,6 +52,9 @@ void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster)
 /// Fails with denied if this user cannot access the data directory of one of `members`, and therefore cannot
 /// tell whether that member is running.
 Result<void> check_accessible(const std::vector<LocalMember>& members);
+/// Returns the reason why the member must not run if it has found that a recovery replaced its cluster, or if a
+/// process of the new cluster listens on the member's peer address.
+std::optional<Error> find_replacement(const LocalMember& member);
 /// Returns the ID of the process that runs the member, even if its PID file is missing or wrong.
 /// Returns 0 if the member is not running, or -1 if the process is not visible or belongs to an
 /// unexpected user.

@@ -137,6 +137,8 @@ std::string describe_listen_error(const std::string& address, int err) {
 Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members, const std::vector<pid_t>& running,
                                          AddressWait wait) {
     TRY(daemon, find_daemon());
+    for (const LocalMember& member : members)
+        if (const auto replacement = find_replacement(member)) return *replacement;
     for (const LocalMember& member : members) {
         if (is_generated(member.config_file())) return environment_decides_error("start " + member.spec.name);
         if (is_supervised(member.dir))

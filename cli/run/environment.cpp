@@ -199,8 +199,9 @@ private:
         settings_.survivor = std::move(survivor);
         (name == settings_.self.name ? settings_.recover_from : settings_.abandoned) = old_id;
         if (old_id != settings_.cluster_id) return {};
-        return variable_error("RAFTD_RECOVER", "a recovery changes the cluster's ID, which RAFTD_CLUSTER_ID forbids",
-                              "unset RAFTD_CLUSTER_ID on all members, and set it to the new ID after the recovery");
+        return variable_error(
+            "RAFTD_RECOVER", "a recovery changes the cluster's ID, which RAFTD_CLUSTER_ID forbids",
+            "set RAFTD_CLUSTER_ID on all members to the ID that the new cluster gets: openssl rand -hex 16");
     }
 
     Result<void> parse_restore() {

@@ -21,6 +21,9 @@ namespace raftd::cli {
 namespace fs = std::filesystem;
 namespace {
 
+constexpr const char* kOldVolumeHint =
+    "keep a copy of this volume, which may have records that the new cluster lacks, and then use a blank one";
+
 /// Returns false only if `path` definitely does not exist.
 bool may_exist(const fs::path& path) {
     std::error_code ec;
@@ -115,23 +118,28 @@ Result<void> Volume::check_blank() const {
     if (settings_.recover_from && settings_.initial_members.empty())
         return error(Errc::conflict,
                      fmt::format("RAFTD_RECOVER names {}, but its volume has no data to recover", member_.spec.name),
-                     "mount the member's volume, or unset RAFTD_RECOVER");
+                     "mount the member's volume");
     return {};
 }
 
 Result<void> Volume::check_identity() const {
     TRY_VOID(snapshot::check_owner(*identity_, member_.data_dir, std::nullopt, member_.spec.name));
-    if (settings_.cluster_id && *settings_.cluster_id != identity_->cluster_id)
-        return error(Errc::conflict,
-                     fmt::format("{} belongs to cluster {}, but RAFTD_CLUSTER_ID is {}", dir_,
-                                 to_hex(identity_->cluster_id), to_hex(*settings_.cluster_id)),
-                     "correct RAFTD_CLUSTER_ID, or mount this member's volume");
+    const bool awaits_recovery = settings_.recover_from == identity_->cluster_id;
+    if (settings_.cluster_id && *settings_.cluster_id != identity_->cluster_id && !awaits_recovery)
+        return error(
+            Errc::conflict,
+            fmt::format("{} belongs to cluster {}, but RAFTD_CLUSTER_ID is {}", dir_, to_hex(identity_->cluster_id),
+                        to_hex(*settings_.cluster_id)),
+            fmt::format(
+                "if RAFTD_CLUSTER_ID names a recovered or restored cluster, {}; otherwise check the ID and the mount",
+                kOldVolumeHint));
     // A quorum of such volumes would continue the old cluster next to the recovered one.
     if (settings_.abandoned == identity_->cluster_id)
         return error(Errc::conflict,
                      fmt::format("{} belongs to cluster {}, which RAFTD_RECOVER replaces with the data of {}", dir_,
                                  to_hex(identity_->cluster_id), settings_.survivor->name),
-                     "delete this volume; to keep the old cluster instead, unset RAFTD_RECOVER on all members");
+                     fmt::format("{}; to keep the old cluster instead, follow \"Undo a recovery\" in containers.md",
+                                 kOldVolumeHint));
     const auto spec = conf::load_cluster_spec(dir_ + "/cluster.toml");
     const conf::MemberSpec* listed = spec ? conf::find_member(*spec, member_.spec.name) : nullptr;
     if (listed == nullptr) return {};
@@ -150,12 +158,15 @@ Result<void> Volume::check_identity() const {
 Result<void> Volume::check_recovered() {
     if (!identity_ || !settings_.survivor || identity_->cluster_id == settings_.recover_from) return {};
     TRY(data, snapshot::inspect_data_dir(files_, member_.data_dir));
-    if (data.genesis.members.size() == 1 && data.genesis.members.front().name == settings_.survivor->name) return {};
+    const snapshot::Genesis& genesis = data.genesis;
+    const bool is_from_survivor = genesis.members.size() == 1 && genesis.members[0].name == settings_.survivor->name;
+    const ClusterId old_id = settings_.recover_from ? *settings_.recover_from : *settings_.abandoned;
+    if (is_from_survivor && genesis.replaces(old_id)) return {};
     return error(Errc::conflict,
                  fmt::format("{} belongs to cluster {}, which is neither the cluster that RAFTD_RECOVER names nor its "
                              "recovery by {}",
                              dir_, to_hex(identity_->cluster_id), settings_.survivor->name),
-                 "correct or unset RAFTD_RECOVER; to discard this cluster's records instead, delete this volume");
+                 fmt::format("check RAFTD_RECOVER; if it is correct, {}", kOldVolumeHint));
 }
 
 /// Takes over a directory that another command has created, such as a restored cluster.
@@ -205,7 +216,8 @@ Result<std::string> Volume::install_recovery() {
 }
 
 Result<std::string> Volume::write_restore_config() {
-    conf::ClusterSpec spec{settings_.cluster_name, {random_number(), random_number()}, 0, {member_.spec}};
+    const ClusterId id = settings_.cluster_id.value_or(ClusterId{random_number(), random_number()});
+    conf::ClusterSpec spec{identity_ ? identity_->cluster_name : settings_.cluster_name, id, 0, {member_.spec}};
     spec.members.front().id = NodeId{1};
     TRY_VOID(replace_file(restore_config(), conf::render_cluster_toml(spec)));
     return restore_config();

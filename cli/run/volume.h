@@ -41,7 +41,8 @@ public:
     std::string recovery_dir() const { return member_.dir + "/recovery"; }
     /// Replaces the data directory with the one in recovery_dir(), and returns the new path of the old one. Errors: io.
     Result<std::string> install_recovery();
-    /// Describes a new cluster of only this member for `snapshot restore --config`, and returns the path. Errors: io.
+    /// Describes a new cluster of only this member for the option --config of `snapshot restore` or `recover`, and
+    /// returns the path. The cluster has the pinned ID, if there is one. Errors: io.
     Result<std::string> write_restore_config();
     /// Gives a blank volume the data directory in recovery_dir(). Errors: io.
     Result<void> install_restore();

@@ -54,13 +54,14 @@ Error describe_conflict(const std::map<std::string, std::string>& clusters) {
         const auto genesis = snapshot::parse_genesis(text);
         claims.push_back(name + " belongs to cluster " + (genesis ? to_hex(genesis->cluster_id) : "unknown"));
     }
-    return keep_waiting(fmt::format("the members belong to different clusters: {}", fmt::join(claims, ", ")),
-                        "decide which cluster to keep, and delete the volumes of the other");
+    return keep_waiting(
+        fmt::format("the members belong to different clusters: {}", fmt::join(claims, ", ")),
+        "decide which cluster to keep; save the other with raftctl snapshot save, and then delete its volumes");
 }
 
 Error describe_missing_data(const std::string& name) {
     return keep_waiting(fmt::format("RAFTD_RECOVER names {}, but its volume has no data to recover", name),
-                        "name a surviving member, or unset RAFTD_RECOVER");
+                        "name the survivor that raftctl why recommends");
 }
 
 NodeId find_founder_id(const snapshot::Genesis& genesis, Incarnation incarnation) {
@@ -306,6 +307,7 @@ Result<void> Bootstrap::evaluate_round() {
     const Query& own = *std::ranges::find(queries_, options_.self.peer, &Query::address);
     if (!own.response) return keep_waiting(fmt::format("cannot reach this member at {}: {}", own.address, own.failure));
     if (!options_.cluster_id && !options_.survivor) ignore_foreign_response();
+    ignore_replaced_clusters();
     const auto started = find_clusters(Stage::STARTED);
     if (started.size() > 1) return describe_conflict(started);
     return started.empty() ? form_cluster() : join_started(started.begin()->first);
@@ -323,6 +325,19 @@ void Bootstrap::ignore_foreign_response() {
         query.response = std::move(response);
 }
 
+/// Discards the responses from a cluster that another responding cluster has replaced. Its members are about to stop.
+void Bootstrap::ignore_replaced_clusters() {
+    for (const auto& cluster : find_clusters(Stage::STARTED)) {
+        const auto successor = snapshot::parse_genesis(cluster.first);
+        if (!successor) continue;
+        for (Query& query : queries_) {
+            if (!query.response || query.response->stage() != Stage::STARTED) continue;
+            const auto genesis = snapshot::parse_genesis(query.response->genesis());
+            if (genesis && successor->replaces(genesis->cluster_id)) query.response.reset();
+        }
+    }
+}
+
 /// Returns the encoded genesis of each cluster for which a response has `stage`, with the name of one such responder.
 std::map<std::string, std::string> Bootstrap::find_clusters(pb::JoinResponse::Stage stage) const {
     std::map<std::string, std::string> clusters;
@@ -338,7 +353,8 @@ Result<snapshot::Genesis> Bootstrap::pledge(const std::string& genesis_text) {
     if (options_.cluster_id && genesis.cluster_id != *options_.cluster_id)
         return keep_waiting(fmt::format("the initial members belong to cluster {}, but this volume expects {}",
                                         to_hex(genesis.cluster_id), to_hex(*options_.cluster_id)),
-                            "correct RAFTD_CLUSTER_ID or RAFTD_INITIAL_MEMBERS; if RAFTD_CLUSTER_ID is not set, delete "
+                            "after a recovery or restore, stop the members of the old cluster; otherwise check "
+                            "RAFTD_INITIAL_MEMBERS and RAFTD_CLUSTER_ID; if RAFTD_CLUSTER_ID is not set, delete "
                             "this volume, which remembers its previous cluster");
     // As a member of that cluster, the volume would recover it at its next start.
     if (genesis.cluster_id == options_.recover_from) return describe_missing_data(options_.self.name);

@@ -97,6 +97,7 @@ private:
     void begin_round();
     Result<void> evaluate_round();
     void ignore_foreign_response();
+    void ignore_replaced_clusters();
     Result<void> join_started(const std::string& genesis_text);
     Result<void> form_cluster();
     Result<void> create_genesis();

@@ -71,12 +71,7 @@ Result<NodeId> JoinService::admit(const pb::JoinRequest& request, const std::opt
     std::erase_if(claimed_at_, [&](const auto& claim) { return !context_.members.contains(claim.first); });
     for (const auto& [id, member] : context_.members)
         if (member.name == request.name() && member.incarnation != incarnation) claimed_at_[id] = context_.now;
-    if (const std::string lost = find_lost_majority(); !lost.empty())
-        return error(Errc::unavailable,
-                     fmt::format("the cluster has lost its quorum, because the volumes of {} are blank", lost),
-                     fmt::format("put the original volumes back, or accept the loss of recent records and restart "
-                                 "with RAFTD_RECOVER={}:{}",
-                                 context_.dir.identity.name, to_hex(context_.dir.identity.cluster_id)));
+    if (const auto lost = find_lost_majority(); !lost.empty()) return describe_lost_majority(lost);
     if (!is_leader) return error(Errc::unavailable, "the cluster has no leader");
     const MemberInfo* admitted = find_incarnation(history.active(), incarnation);
     if (admitted == nullptr) TRY_VOID(begin_admission(request));
@@ -168,8 +163,8 @@ Result<void> JoinService::begin_admission(const pb::JoinRequest& request) {
 }
 
 /// Returns the names of the members with blank volumes if the other voters cannot form a quorum, and otherwise an empty
-/// string.
-std::string JoinService::find_lost_majority() const {
+/// set.
+std::set<std::string> JoinService::find_lost_majority() const {
     if (claimed_at_.empty() || replica_.core().role() == raft::Role::leader) return {};
     std::set<NodeId> remaining;
     std::set<std::string> lost;
@@ -182,12 +177,25 @@ std::string JoinService::find_lost_majority() const {
             remaining.insert(id);
     }
     if (missing_voters(replica_.config_history().active().membership, remaining).empty()) return {};
-    return fmt::to_string(fmt::join(lost, ","));
+    return lost;
+}
+
+/// Names this member as the survivor only if there is no other, because another may have a more recent log.
+Error JoinService::describe_lost_majority(const std::set<std::string>& lost) const {
+    const snapshot::Identity& self = context_.dir.identity;
+    const bool is_only_survivor = lost.size() + 1 == context_.members.size();
+    const std::string setting = is_only_survivor
+                                    ? fmt::format("RAFTD_RECOVER={}:{}", self.name, to_hex(self.cluster_id))
+                                    : "the RAFTD_RECOVER that raftctl why prints on " + self.name;
+    return error(
+        Errc::unavailable,
+        fmt::format("the cluster has lost its quorum, because the volumes of {} are blank", fmt::join(lost, ",")),
+        "put the original volumes back, or accept the loss of recent records and restart with " + setting);
 }
 
 void JoinService::add_alarms(std::vector<std::string>& alarms) const {
-    if (const std::string lost = find_lost_majority(); !lost.empty())
-        alarms.push_back(format_alarm(AlarmKind::quorum_lost, "blank=" + lost));
+    if (const auto lost = find_lost_majority(); !lost.empty())
+        alarms.push_back(format_alarm(AlarmKind::quorum_lost, fmt::format("blank={}", fmt::join(lost, ","))));
 }
 
 }  // namespace raftd::daemon

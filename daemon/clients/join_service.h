@@ -7,6 +7,7 @@
 
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 
 #include "daemon/clients/member_requests.h"
@@ -32,7 +33,8 @@ private:
     Result<void> authorize(const pb::JoinRequest& request, const std::optional<Principal>& principal) const;
     Result<void> check_replaceable(NodeId id) const;
     Result<void> begin_admission(const pb::JoinRequest& request);
-    std::string find_lost_majority() const;
+    std::set<std::string> find_lost_majority() const;
+    Error describe_lost_majority(const std::set<std::string>& lost) const;
 
     Replica& replica_;
     const State& state_;

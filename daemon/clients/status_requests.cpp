@@ -192,6 +192,7 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_chain(committed.chain);
     status.set_durable_index(raw(view.durable));
     status.set_last_index(raw(view.last));
+    status.set_last_term(raw(replica_.buffer().end().term));
     status.set_last_lsn(raw(replica_.buffer().end().lsn_next) - 1);
     const State& state = applier_.state();
     status.set_first_lsn(raw(std::max(reader_.base().lsn_next, state.first_lsn())));

@@ -49,6 +49,11 @@ HelloInfo decode_identity(const Message& hello) {
     return remote;
 }
 
+const std::string& own_peer_address(const Context& context) {
+    const auto self = context.members.find(context.dir.identity.id);
+    return self != context.members.end() ? self->second.peer : context.self_info.peer;
+}
+
 std::string name_of(const Context& context, NodeId id) {
     auto found = context.members.find(id);
     return found != context.members.end() ? found->second.name : fmt::format("member {}", id);
@@ -84,8 +89,14 @@ std::optional<HandshakeError> decode_hello_reject(ByteView payload) {
     if (!proto::decode_payload(payload, reject)) return std::nullopt;
     if (reject.code() == pb::HelloReject::VERSION && reject.version() < proto::kProtocolVersion)
         return too_old_refusal();
-    auto code = reject.code() <= 7 ? static_cast<HandshakeError::Code>(reject.code()) : HandshakeError::Code::other;
-    return HandshakeError{code, reject.message(), reject.hint(), reject.boot_nonce()};
+    using Code = HandshakeError::Code;
+    const bool is_known = pb::HelloReject::Code_IsValid(reject.code());
+    return HandshakeError{.code = is_known ? static_cast<Code>(reject.code()) : Code::other,
+                          .message = reject.message(),
+                          .hint = reject.hint(),
+                          .nonce = reject.boot_nonce(),
+                          .cluster_id = proto::get_id(reject.cluster_id()),
+                          .address = reject.peer()};
 }
 
 Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose) {
@@ -98,8 +109,7 @@ Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose)
     hello.set_probe(purpose == DialPurpose::probe);
     hello.set_bulk(purpose == DialPurpose::bulk);
     // Advertise this member's address, because the peer's configuration may be too old to include it.
-    auto self = context.members.find(context.dir.identity.id);
-    hello.set_peer(self != context.members.end() ? self->second.peer : context.self_info.peer);
+    hello.set_peer(own_peer_address(context));
     return proto::encode_frame(proto::FrameType::hello, hello);
 }
 
@@ -136,6 +146,7 @@ Slice encode_hello_reject(const Context& context, const HandshakeError& refusal)
     reject.set_version(proto::kProtocolVersion);
     proto::set_id(*reject.mutable_cluster_id(), context.dir.identity.cluster_id);
     if (refusal.rejects_directory()) reject.set_boot_nonce(context.dir.boots.own.nonce);
+    if (refusal.code == HandshakeError::Code::cluster_replaced) reject.set_peer(own_peer_address(context));
     return proto::encode_frame(proto::FrameType::hello_reject, reject);
 }
 

@@ -25,10 +25,14 @@ struct HandshakeError {
         copied_boot,        // the data directory is a copy
         busy,               // a temporary condition; retry later
         tls_required,
+        cluster_replaced,  // a recovery has replaced the sender's cluster with the rejecting member's
     };
     Code code = Code::other;
     std::string message, hint;
     uint64_t nonce = 0;  // if rejects_directory(), the boot nonce of the rejecting member
+    // Set only by decode_hello_reject():
+    ClusterId cluster_id{};  // the cluster of the rejecting member
+    std::string address{};   // for cluster_replaced, the peer address of the rejecting member
     /// Returns true if the rejection means that the data directory must not be used, because it is stale, a
     /// copy, or not the member's own.
     bool rejects_directory() const {

@@ -5,6 +5,8 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/uuid.h"
+#include "conf/units.h"
 #include "proto/frame.h"
 
 namespace raftd::daemon {
@@ -23,6 +25,9 @@ Peers::Failure failure_of(const io::Closed& closed) {
 constexpr Duration kDialGracePeriod = milliseconds(500);  // then an incoming connection takes priority
 constexpr size_t kUnknownPeersMax = 16;
 constexpr size_t kBulkAcceptedMax = 16;
+// An old member usually stops after one contact, so the alarm must last until an operator has seen it.
+constexpr Duration kOldMemberAlarmTime = seconds(3600);
+constexpr size_t kOldMembersMax = 16, kAddressBytesMax = 300;
 
 struct BootsJob {
     std::string path;
@@ -78,11 +83,7 @@ Peers::Peer* Peers::find(NodeId id) {
 const Peers::Peer* Peers::find(NodeId id) const { return const_cast<Peers*>(this)->find(id); }
 
 void Peers::start() {
-    for (Peer& peer : peers_)
-        if (dials_first(peer.id))
-            dial(peer);
-        else
-            redial_later(peer);
+    for (Peer& peer : peers_) dial(peer);
 }
 
 void Peers::dial(Peer& peer) {
@@ -259,6 +260,8 @@ std::vector<std::string> Peers::fault_lines() const {
 
 void Peers::add_alarms(std::vector<std::string>& alarms) const {
     for (std::string& line : fault_lines()) alarms.push_back(std::move(line));
+    for (const auto& [address, ends_at] : old_members_)
+        if (context_.now < ends_at) alarms.push_back(format_alarm(AlarmKind::old_member, "peer=" + address));
 }
 
 Peers::Failure Peers::link_failure(NodeId id) const {
@@ -336,6 +339,8 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
     if (!conn.accepted || conn.peer != NodeId{} || !remote || remote->id == NodeId{}) return drop(conn.id);
     if (faults_.is_active() && faults_.is_partitioned(remote->id, context_.now))
         return;  // the injected partition drops the Hello
+    if (remote->cluster_id && context_.dir.genesis.replaces(*remote->cluster_id))
+        return refuse_old_member(conn, *remote);
     if (auto refusal = validate_hello(context_, *remote, conn.principal)) return refuse(conn, *refusal, remote->id);
     if (remote->probe) {
         send_frame(conn.id, encode_hello_accept(context_, NodeId{}, true));
@@ -520,6 +525,7 @@ void Peers::finish_handshake(Conn& conn) {
     peer.connected = true;
     peer.backoff = {};
     peer.last_failure = {};
+    old_members_.erase(peer.address);  // a member of this cluster has taken the old member's place
     link_changes_.push_back({peer.id, true});
     context_.log(LogLevel::info, "peer_connected")("peer", peer.name)("id", raw(peer.id));
 }
@@ -563,7 +569,9 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
         return finish_probe(conn, std::nullopt,
                             refusal ? Failure{refusal->message, refusal->hint} : Failure{kInvalidHello, {}});
     if (!refusal) return drop(conn.id);
+    if (proves_replacement(conn, *refusal)) stop_as_replaced(refusal->cluster_id);
     if (Peer* peer = find(conn.peer)) {
+        if (context_.dir.genesis.replaces(refusal->cluster_id)) record_old_member(peer->address);
         peer->rejects_us = refusal->rejects_directory();
         if (peer->rejects_us && must_exit(*peer, *refusal))
             fatal(ExitCode::directory_in_use, "the cluster rejected this member: " + refusal->message, refusal->hint);
@@ -579,6 +587,42 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
         peer->last_failure = {"refused: " + refusal->message, refusal->hint};
     }
     drop(conn.id);
+}
+
+// Clusters that a recovery has replaced. With TLS, both sides have accepted each other's certificate by now.
+
+void Peers::refuse_old_member(Conn& conn, const HelloInfo& remote) {
+    const bool has_address = remote.address.size() <= kAddressBytesMax && conf::parse_host_port(remote.address);
+    record_old_member(has_address ? remote.address : "unknown");
+    const std::string message = fmt::format("a recovery has replaced cluster {} with cluster {}",
+                                            to_hex(*remote.cluster_id), to_hex(context_.dir.identity.cluster_id));
+    refuse(conn, {HandshakeError::Code::cluster_replaced, message, "stop all members of the old cluster"}, remote.id);
+}
+
+void Peers::record_old_member(const std::string& address) {
+    std::erase_if(old_members_, [this](const auto& entry) { return entry.second <= context_.now; });
+    if (old_members_.size() < kOldMembersMax || old_members_.contains(address))
+        old_members_[address] = context_.now + kOldMemberAlarmTime;
+}
+
+/// Returns true if `refusal` shows that the replacement of this member's cluster runs in the place of one of its peers.
+bool Peers::proves_replacement(const Conn& conn, const HandshakeError& refusal) const {
+    if (refusal.code != HandshakeError::Code::cluster_replaced) return false;
+    const bool is_response_to_dial = !conn.accepted && !conn.ready && !conn.bulk;
+    const auto dialed = context_.members.find(conn.peer);
+    if (!is_response_to_dial || dialed == context_.members.end()) return false;
+    // An outdated DNS record or a forwarded port can lead to a recovered copy that has other addresses.
+    if (refusal.address != dialed->second.peer) return false;
+    // A certificate from raftctl names this cluster, so its holder cannot speak for another.
+    return !conn.principal || is_issued_for_member(*conn.principal, dialed->second);
+}
+
+/// Blocks the loop and exits at once, because a graceful shutdown would still commit and acknowledge entries.
+void Peers::stop_as_replaced(ClusterId successor) {
+    Error reason = snapshot::describe_replacement(context_.dir.path, successor);
+    if (const auto marked = snapshot::mark_replaced(context_.world.files, context_.dir.path, successor); !marked)
+        reason.message += "; nothing prevents a restart: " + marked.error().message;
+    fatal(ExitCode::directory_in_use, reason.message, reason.hint);
 }
 
 }  // namespace raftd::daemon

@@ -1,7 +1,8 @@
 // Connections between members. Each pair of members shares one link, which the member with the higher ID
-// dials. The other member dials as a fallback, because the first member's configuration may be too old to
-// have its address. Unknown members are accepted, because the local configuration may be the outdated one
-// (H7). A peer's latest boot is made durable before its handshake completes (H6). Loop thread only.
+// dials. The other member dials at its start and as a fallback, because the first member's configuration may be too
+// old to have its address. Unknown members are accepted, because the local configuration may be the outdated one
+// (H7). A peer's latest boot is made durable before its handshake completes (H6). A member stops for good if it dials
+// a peer and finds a cluster that has replaced its own (docs/decisions/0054-replaced-clusters.md). Loop thread only.
 #pragma once
 
 #include <map>
@@ -27,7 +28,7 @@ class Peers final : public Component {
 public:
     explicit Peers(Context& context);
 
-    /// Dials the peers that have a lower ID, and schedules fallback dials for the others.
+    /// Dials all peers, so that a member of a replaced cluster learns of that before its first election timeout.
     void start();
     /// Returns true if `conn` is a peer connection managed by this object.
     bool owns(io::ConnId conn) const { return conns_.contains(conn); }
@@ -174,6 +175,10 @@ private:
     void redial_later(Peer& peer);
     bool is_dial_promising(io::ConnId dialed) const;
     bool must_exit(const Peer& peer, const HandshakeError& refusal) const;
+    void refuse_old_member(Conn& conn, const HelloInfo& remote);
+    void record_old_member(const std::string& address);
+    bool proves_replacement(const Conn& conn, const HandshakeError& refusal) const;
+    [[noreturn]] void stop_as_replaced(ClusterId successor);
     void on_hello(Conn& conn, const io::Frame& frame);
     void on_hello_accept(Conn& conn, const io::Frame& frame);
     void on_hello_reject(Conn& conn, const io::Frame& frame);
@@ -196,6 +201,8 @@ private:
     FaultInjector faults_;
     std::vector<io::Frame> delayed_;
     std::set<NodeId> committed_members_;
+    /// The peer addresses at which members of a replaced cluster have run, and when the alarm about each one ends.
+    std::map<std::string, Instant> old_members_;
     uint64_t boots_version_ = 0, boots_on_disk_ = 0;
     bool boots_in_flight_ = false;
 };

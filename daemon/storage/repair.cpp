@@ -203,7 +203,7 @@ void Repair::exit_with_data_loss() {
     fatal(ExitCode::damaged,
           fmt::format("entries {} to {} ({}) are missing from this member, and no other member has a copy: {}{}",
                       raw(furthest_.index) + 1, hole_->to.index, records, hole_->message, details),
-          hint + ", run raftctl recover --force-new-cluster on a member whose log is intact");
+          hint + ", run raftctl recover --force-new-cluster on the intact member with the most recent log");
 }
 
 void Repair::on_fetch_done(EntryFetcher::Outcome&& outcome) {

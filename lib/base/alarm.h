@@ -28,6 +28,7 @@ enum class AlarmKind : uint8_t {
     chain_mismatch,
     state_mismatch,
     quorum_lost,
+    old_member,
     retention_held,
     retention_delayed,
     keeping_failed,
@@ -66,6 +67,7 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
         case AlarmKind::chain_mismatch: return "chain_mismatch";
         case AlarmKind::state_mismatch: return "state_mismatch";
         case AlarmKind::quorum_lost: return "quorum_lost";
+        case AlarmKind::old_member: return "old_member";
         case AlarmKind::retention_held: return "retention_held";
         case AlarmKind::retention_delayed: return "retention_delayed";
         case AlarmKind::keeping_failed: return "keeping_failed";

@@ -22,7 +22,7 @@ enum class ExitCode : int {
     sync_failed = 20,       // a sync failed, or a disk operation failed during startup
     damaged = 21,           // corruption that this member cannot repair
     diverged = 22,          // this member's data contradicts the cluster
-    directory_in_use = 23,  // the data directory is in use, incomplete, not this member's, or left its path
+    directory_in_use = 23,  // the data directory is in use, incomplete, replaced, not this member's, or left its path
     too_new = 24,           // the data was written by a newer version, or by one that is no longer supported
 };
 

@@ -139,6 +139,7 @@ Genesis make_genesis(const BackupReader& backup, const RestorePlan& plan, const 
     genesis.cluster_id = plan.cluster_id;
     genesis.cluster_name = plan.cluster_name;
     genesis.members = plan.members;
+    genesis.replaced_clusters = plan.replaced_clusters;
     genesis.at = at.id();
     genesis.lsn_next = at.lsn_next;
     genesis.chain_before = at.chain;

@@ -56,6 +56,7 @@ struct RestorePlan {
     int compression_level = 1;  // zstd level for a rewritten last archive
     /// Called periodically. If the callback returns false, the restore stops with Errc::failed.
     std::function<bool()> should_continue = [] { return true; };
+    std::vector<ClusterId> replaced_clusters{};  // see Genesis; only a recovery has any
 };
 /// The genesis and snapshot manifest that a restore wrote.
 struct RestoreResult {

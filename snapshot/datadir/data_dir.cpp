@@ -203,4 +203,32 @@ Result<void> commit_startup(io::Files& files, DataDir& dir) {
     return write_boots(files, dir.path, dir.boots);
 }
 
+Result<void> mark_replaced(io::Files& files, std::string_view path, ClusterId successor) {
+    const std::string marker = join_path(path, kReplacedFile);
+    const io::ScopedFile file(files, marker, io::OpenMode::truncate);
+    if (!file) return file_error("cannot create", marker, file.error());
+    (void)files.write(file.id(), 0, as_bytes(to_hex(successor) + "\n"));  // the content only improves the message
+    if (const int err = files.sync(file.id()).error) return file_error("cannot sync", marker, err);
+    if (const int err = files.sync_dir(path).error) return file_error("cannot sync", std::string(path), err);
+    return {};
+}
+
+Result<void> check_not_replaced(io::Files& files, std::string_view path) {
+    const std::string marker = join_path(path, kReplacedFile);
+    std::string text;
+    const int err = io::read_file(files, marker, kSmallFileBytesMax, text).error;
+    if (err == ENOENT) return {};
+    if (err != 0) return file_error("cannot read", marker, err);
+    return describe_replacement(path, parse_uuid(text.substr(0, text.find('\n'))));
+}
+
+Error describe_replacement(std::string_view path, std::optional<ClusterId> successor) {
+    return error(Errc::conflict,
+                 fmt::format("the member in {} must not run, because a recovery has replaced its cluster{}", path,
+                             successor ? " with cluster " + to_hex(*successor) : ""),
+                 "keep a copy of that directory, which may have records that the new cluster lacks; then join the new "
+                 "cluster with a blank volume or with raftctl member add. To keep the old cluster instead, follow "
+                 "\"Undo a recovery\" in running.md");
+}
+
 }  // namespace raftd::snapshot

@@ -1,6 +1,6 @@
 // Creates and opens a member's data directory. `raftd` never creates a data directory; only the raftctl
 // commands init, member add, restore and recover do. See docs/internals/formats.md for the file formats. The layout is:
-//   LOCK  identity.toml  boots  snapshot/ (snapshot_dir.h)  wal/  state/  admin.sock
+//   LOCK  identity.toml  boots  snapshot/ (snapshot_dir.h)  wal/  state/  admin.sock  [replaced]
 #pragma once
 
 #include <map>
@@ -87,5 +87,15 @@ Result<void> commit_startup(io::Files& files, DataDir& dir);
 /// Durably replaces the content of `boots` in the data directory `path`. Allocates disk space only if the
 /// file is missing, corrupt or too small. Blocks, so the daemon runs it in a background job. Errors: io.
 Result<void> write_boots(io::Files& files, std::string_view path, const BootState& boots);
+
+/// The file whose presence keeps a member from starting, because a recovery has replaced its cluster.
+inline constexpr const char* kReplacedFile = "replaced";
+/// Durably records in the data directory `path` that the cluster `successor` has replaced the member's cluster. Changes
+/// no other file, and also succeeds on a full disk if an empty file can be created. Blocks. Errors: io.
+Result<void> mark_replaced(io::Files& files, std::string_view path, ClusterId successor);
+/// Fails with describe_replacement() if mark_replaced() was called for the data directory `path`. Other errors: io.
+Result<void> check_not_replaced(io::Files& files, std::string_view path);
+/// Returns the `conflict` error that explains why the member in `path` must not run. `successor` may be unknown.
+Error describe_replacement(std::string_view path, std::optional<ClusterId> successor);
 
 }  // namespace raftd::snapshot

@@ -507,6 +507,76 @@ class Recovery(RunTest):
         self.assert_healthy(n2.start(RECOVER=setting))
         self.assertEqual(n2.records("n2"), [(1, "one")])
 
+    def return_old_volumes(self, **settings):
+        """Recovers from n3, which the others dial last, and then starts them with their old volumes and settings."""
+        n1, n2, n3 = self.three(**settings)
+        n1.run("append", "one")
+        old_id = n3.ready().status()["cluster_id"]
+        n3.stop()
+        n1.ready().run("append", "only on the old majority")
+        n1.stop(), n2.stop()
+        n3.start(RECOVER=f"n3:{old_id}").ready().stop()
+        n3.start().ready()
+        for old in (n1.start(), n2.start()):
+            old.wait_for("ready", "a recovery has replaced its cluster")
+            self.assertEqual(old.children(), [])
+        self.assertIn(f"old_member peer={address('n1')}", n3.run("status", "--check", check=10).stdout)
+        return n1, n2, n3, old_id
+
+    @long_tier
+    def test_old_volumes_come_back(self):
+        n1, n2, n3, _ = self.return_old_volumes()
+        n3.stop(), n1.stop()
+        before = files_in(n1.dir / "n1" / "data")
+        n1.start().wait_for("live", "^live: .*a recovery has replaced")
+        self.assertRegex(n1.log(), "volume_rejected .*Undo a recovery")
+        for command in ("status", "why"):
+            self.assertIn("a recovery has replaced", n1.run(command, check=4).stderr)
+        self.assertEqual(files_in(n1.dir / "n1" / "data"), before)
+        n3.start().ready()
+        n1.wipe()
+        n1.start().ready()
+        n2.stop()
+        (n2.dir / "n2" / "data" / "replaced").unlink()
+        n3.stop()  # Only n1, which has joined later, can tell n2.
+        n2.start().wait_for("ready", "a recovery has replaced its cluster")
+        n2.wipe()
+        self.assert_healthy(n3.start(), n2.start(), n1)
+
+    @long_tier
+    def test_undo_keeps_the_old_cluster(self):
+        n1, n2, n3, old_id = self.return_old_volumes(HTTP="off")
+        n1.stop(), n2.stop(), n3.stop()
+        (n3.dir / "n3" / "data").rename(n3.dir / "n3" / "data.recovered")
+        (n3.dir / "n3" / f"data.before-recovery-{old_id}").rename(n3.dir / "n3" / "data")
+        for old in (n1, n2):
+            (old.dir / old.name / "data" / "replaced").unlink()
+        self.assert_healthy(*[member.start(CLUSTER_ID=old_id) for member in (n1, n2, n3)])
+        self.assertEqual(n3.records("n3"), [(1, "one"), (2, "only on the old majority")])
+
+    @long_tier
+    @requires_openssl
+    def test_only_a_trusted_replacement_stops_old_members(self):
+        trusted = install(self.work / "tls", Authority(self.work).issue("IP:127.0.0.1"))
+        n1, _, n3, _ = self.return_old_volumes(TLS_DIR=trusted, HTTP="off")
+        n1.stop(), n3.stop()
+        (n1.dir / "n1" / "data" / "replaced").unlink()
+        n3.start(TLS_DIR=install(self.work / "other", Authority(self.work).issue("IP:127.0.0.1"))).ready()
+        n1.start()
+        until(lambda: "tls_refused" in n1.log() and "tls_refused" in n3.log(), "the members distrust each other")
+        n1.wait_for("live", "^live: n1 is responding")
+        n3.run("status", "--check")
+
+    @long_tier
+    def test_the_pin_chooses_the_new_id(self):
+        n1, n2, n3 = self.three(HTTP="off")
+        setting = f"n1:{n1.status()['cluster_id']}"
+        n1.stop(), n2.stop(), n3.wipe()
+        n1.start(RECOVER=setting, CLUSTER_ID=OTHER_ID).ready()
+        self.assertEqual(n1.status()["cluster_id"], OTHER_ID)
+        self.assertIn("keep a copy of this volume", n2.refusal(7, CLUSTER_ID=OTHER_ID))
+        n3.start(CLUSTER_ID=OTHER_ID).ready()
+
     @long_tier
     def test_blank_volumes_create_no_cluster_during_a_recovery(self):
         n1, _, n3 = (self.member(name, RECOVER=f"n3:{OTHER_ID}").start() for name in ("n1", "n2", "n3"))

@@ -106,6 +106,7 @@ class Rules(unittest.TestCase):
         cases = {
             "RaftdMetricsStale": series("node_textfile_mtime_seconds", "0x30", file="/var/lib/x/raftd.prom"),
             "RaftdAlarm": series("raftd_alarm", "_ _ 1x30", name="disk_full"),
+            "RaftdOldMember": series("raftd_alarm", "_ _ 1x30", name="old_member"),
             "RaftdLimit": series("raftd_alarm", "_ _ 1x30", name="limit_near", limit="cursors"),
             "RaftdGatewayUnregistered": series("raftgate_lease_missing", "0 0 1x30"),
             "RaftdKafkaUnavailable": series("raftd_kafka_coordinator_up", "1 1 0x30"),

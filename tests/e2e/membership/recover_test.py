@@ -1,10 +1,16 @@
 """Tests recovery from a permanent loss of quorum: creating a new cluster from one member's data."""
 
 import json
+import re
+import shutil
 import subprocess
+import tomllib
 import unittest
+import urllib.error
+import urllib.request
 
-from tests.harness.cluster import BASE_PORT, Cluster, Load, PacedWriter, long_tier, main, raftctl, until, verify
+from tests.harness.cluster import (BASE_PORT, BUILD, TIMEOUT, Cluster, Load, PacedWriter, long_tier, main, raftctl,
+                                   until, verify)
 
 
 class Recover(unittest.TestCase):
@@ -218,6 +224,109 @@ class Recover(unittest.TestCase):
             self.assertIn("tls init", cluster.run("start", check=False).stderr)
             cluster.run("tls", "init")
             cluster.run("start")
+
+
+class OldMembers(unittest.TestCase):
+    def test_lost_members_return_after_two_recoveries(self):
+        with Cluster(3, gateways=3) as cluster:
+            cluster.run("append", "one")
+            cluster.run("snapshot", "take")
+            cluster.run("stop")
+            second, third = cluster.work / "second", cluster.work / "third"
+            cluster.run("recover", "--force-new-cluster", "n3", "--into", second, "--yes")
+            raftctl("recover", "--force-new-cluster", "n3", "--into", third, "--yes", cwd=second)
+            raftctl("start", cwd=third)
+            self.assertIn("a recovery has replaced", cluster.run("start", check=7).stderr)  # n3's address is taken.
+            cluster.run("start", "n1", "n2", check=False)
+            until(lambda: all((cluster.dir / name / "data" / "replaced").exists() and not cluster.alive(name)
+                              for name in ("n1", "n2")), "the old members stop")
+            self.assertIn("old_member: n3 has found a member", raftctl("why", cwd=third, check=10).stdout)
+            for command in ("start", "status", "why", "recover --force-new-cluster n1 --yes"):
+                done = cluster.run(*command.split(), check=7)
+                self.assertRegex(done.stdout + done.stderr, "(?s)a recovery has replaced.*Undo a recovery")
+            daemon = subprocess.run([BUILD / "raftd", "--config", cluster.dir / "n1" / "raftd.toml"],
+                                    capture_output=True, timeout=TIMEOUT, check=False)
+            self.assertEqual(daemon.returncode, 23, daemon)
+            self.assertNotIn("replaced", cluster.run("fsck", "n1").stdout)
+
+            raftctl("stop", cwd=third)
+            for name in ("n1", "n2"):
+                (cluster.dir / name / "data" / "replaced").unlink()
+            cluster.run("start")
+            self.assertEqual(cluster.run("append", "two").stdout, "2\n")
+
+    @long_tier
+    def test_the_gateway_of_an_old_member_stops_serving(self):
+        with Cluster(3) as cluster:
+            url = cluster.url()
+            cluster.kill(*cluster.names)
+            cluster.run("recover", "--force-new-cluster", "n3", "--yes")
+            cluster.run("start", "n1", "n2")
+            cluster.run("append", "accepted by the old majority")
+            raftctl("start", cwd=cluster.work / "demo-recovered")
+            until(lambda: not cluster.alive("n1") and not cluster.alive("n2"), "the old members stop")
+            for request in (urllib.request.Request(f"{url}/v1/records", b"fork"), f"{url}/readyz"):
+                with self.assertRaises(urllib.error.URLError) as raised:
+                    urllib.request.urlopen(request, timeout=TIMEOUT)
+                self.assertGreaterEqual(getattr(raised.exception, "code", 503), 500)
+            cluster.run("snapshot", "restore", "n1", "../rescued", "--nodes", 1, "--base-port", BASE_PORT + 20, "--yes")
+            cluster.dir = cluster.work / "rescued"
+            cluster.run("start")
+            self.assertEqual(cluster.records("n1"), [(1, "accepted by the old majority")])
+
+    @long_tier
+    def test_copies_never_disturb_the_original(self):
+        with Cluster(3, gateways=0) as cluster:
+            cluster.run("append", "one")
+            cluster.run("snapshot", "take")
+            cluster.run("stop")
+            shutil.copytree(cluster.dir / "n3", cluster.work / "copy" / "n3")
+            one = ("--nodes", 1, "--yes", "--base-port")
+            raftctl("recover", "--force-new-cluster", "copy/n3", "--into", "drill", *one, BASE_PORT + 20,
+                    cwd=cluster.work)
+            raftctl("snapshot", "restore", "copy/n3", "restored", *one, BASE_PORT + 30, cwd=cluster.work)
+            raftctl("snapshot", "restore", "drill/n1", "restored-drill", *one, BASE_PORT + 40, cwd=cluster.work)
+            peer = tomllib.loads((cluster.dir / "cluster.toml").read_text())["member"][2]["peer"]
+            cluster.run("start", "n1", "n2")
+            original = cluster.dir
+            for name in ("drill", "restored", "restored-drill"):
+                # As after a change in DNS, the address of n3 leads to the copy.
+                cluster.dir = cluster.work / name
+                cluster.configure("n1", "listen", peer=peer)
+                cluster.run("start")
+                new_id = cluster.status()["cluster_id"]
+                until(lambda: all(new_id in (original / old / "raftd.log").read_text() for old in ("n1", "n2")),
+                      "the original has dialed the copy")
+                self.assertEqual("old_member" in cluster.run("status").stdout, name == "drill")
+                cluster.run("stop")
+                cluster.dir = original
+                cluster.run("append", name)
+
+
+@long_tier
+class Survivor(unittest.TestCase):
+    def test_why_recommends_the_most_recent_log(self):
+        with Cluster(5, gateways=0) as cluster:
+            cluster.run("append", "a")
+            cluster.run("stop", "n1")
+            cluster.run("append", "b", "c")
+            cluster.run("wait", "caught-up", "n2")
+            cluster.run("stop")
+            for name in ("n3", "n4", "n5"):
+                shutil.rmtree(cluster.dir / name / "data")
+            done = cluster.run("recover", "--force-new-cluster", "n1", "--dry-run")
+            self.assertIn("warning: n2 has a more recent log", done.stderr)
+            cluster.run("start", "n1", "--wait", "ready")
+            hints = cluster.run("why", check=4).stderr
+            self.assertIn("hint: raftctl start n2\n", hints)
+            self.assertNotIn("recover", hints)
+            cluster.run("start", "n2", "--wait", "ready")
+            [command] = re.findall(r"To recover from n2, run: (.*)", cluster.run("why", check=4).stderr)
+            for part in command.split(" && "):
+                cluster.run(*part.split()[1:], *(["--yes"] if "recover" in part else []))
+            cluster.dir = cluster.work / "demo-recovered"
+            cluster.run("start")
+            self.assertEqual(cluster.records("n2"), [(1, "a"), (2, "b"), (3, "c")])
 
 
 if __name__ == "__main__":

@@ -122,6 +122,8 @@ void NodeHarness::start() {
     client_ = connect_client();
     for (auto& [id, peer] : peers_) connect(peer);
     run_for(milliseconds(10));
+    // The peers' connections have superseded the first dials, which no test should see as pending or closed.
+    superseded_dials = std::erase_if(dials, [this](const Dial& dial) { return closed.erase(dial.conn) != 0; });
 }
 
 NodeHarness::FakePeer& NodeHarness::add_peer(uint64_t id) {

@@ -83,7 +83,8 @@ public:
         io::ConnClass kind;
         std::string address;
     };
-    std::vector<Dial> dials;  // oldest first
+    std::vector<Dial> dials;      // oldest first
+    size_t superseded_dials = 0;  // the number of closed dials that the last start() has removed from `dials`
     /// Completes the connection that n1 dialed and sends HelloAccept as `peer`.
     void accept_dial(FakePeer& peer, io::ConnId conn);
     /// Completes the connection that n1 dialed and sends `reject` as `peer`.

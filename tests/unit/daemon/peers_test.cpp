@@ -125,6 +125,50 @@ struct PlainPeers : testing::Test {
     }
 };
 
+struct ReplacedCluster : PlainPeers {
+    static pb::HelloReject replacement_at(const std::string& address) {
+        pb::HelloReject reject;
+        reject.set_code(pb::HelloReject::CLUSTER_REPLACED);
+        reject.mutable_cluster_id()->set_low(7);
+        reject.set_peer(address);
+        return reject;
+    }
+    /// Answers n1's next dial of n2 with `reject`.
+    void answer_dial(const pb::HelloReject& reject, const std::optional<Principal>& principal = {}) {
+        if (harness.peer(2).linked) harness.disconnect(harness.peer(2));
+        harness.dials.clear();
+        ASSERT_TRUE(harness.run_until([&] { return !harness.dials.empty(); }));
+        NodeHarness::FakePeer responder = make_peer2();
+        responder.principal = principal;
+        harness.refuse_dial(responder, harness.dials.front().conn, reject);
+        harness.run_for(milliseconds(5));
+    }
+};
+
+TEST_F(ReplacedCluster, IncomingConnectionNeverStopsAMember) {
+    NodeHarness::FakePeer stranger = make_peer2();
+    harness.open_connection(stranger);
+    for (const io::ConnId conn : {stranger.conn, harness.peer(2).conn})
+        harness.deliver(conn, message_frame(proto::FrameType::hello_reject, 0, replacement_at("n2:7001")), true);
+    harness.run_for(milliseconds(5));
+    EXPECT_FALSE(harness.exit_status());
+}
+
+TEST_F(ReplacedCluster, StopsOnlyForTheDialedAddressAndHost) {
+    const pb::HelloReject reject = replacement_at("n2:7001");
+    answer_dial(replacement_at("copy:7001"));
+    answer_dial(reject, Principal{.cluster = {}, .hosts = {"copy"}});
+    answer_dial(reject, Principal{.cluster = harness.genesis.cluster_id, .member = NodeId{2}});
+    ASSERT_FALSE(harness.exit_status());
+    answer_dial(reject, Principal{.cluster = {}, .hosts = {"n2"}});
+    ASSERT_TRUE(harness.exit_status());
+    EXPECT_EQ(harness.exit_status()->code, ExitCode::directory_in_use);
+    EXPECT_FALSE(harness.storage.durable_bytes("/data/replaced").empty());
+}
+
+// Otherwise two old members could elect a leader before either has dialed a survivor with a higher ID.
+TEST_F(ReplacedCluster, DialsAllPeersAtTheStart) { EXPECT_EQ(harness.superseded_dials, 2u); }
+
 // Regression test: after one failed write of the boots file, no member could connect although the disk had
 // recovered.
 TEST_F(PlainPeers, FailedBootWriteIsRetriedOnNextHandshake) {

@@ -298,6 +298,43 @@ TEST(Diagnosis, DoesNotSuggestRecoveryWhileAllMembersAreUp) {
     for (const Finding& finding : findings) EXPECT_EQ(finding.hint.find("recover"), std::string::npos) << finding.hint;
 }
 
+/// Returns the status of a follower in a cluster of seven voters, of which n4 to n7 do not respond.
+MemberResponse survivor_status(uint64_t id, EntryId last, const std::vector<std::string>& alarms = {}) {
+    MemberResponse response = status_from(id, "follower", alarms);
+    pb::Status& status = *response.response->mutable_status();
+    status.set_term(20 - id);  // the current term says nothing about the log
+    status.set_last_term(raw(last.term));
+    status.set_last_index(raw(last.index));
+    for (uint64_t lost = 4; lost <= 7; ++lost) {
+        pb::MemberInfo& info = *status.add_members();
+        info.set_id(lost);
+        info.set_name("n" + std::to_string(lost));
+        info.set_voter(true);
+    }
+    return response;
+}
+
+// A recovery from any other member would lose acknowledged records, or fail.
+TEST(Diagnosis, RecommendsTheUsableSurvivorWithTheMostRecentLog) {
+    const auto hint_for = [](const std::vector<std::string>& alarms, const LogTails& processes = {}) {
+        return diagnose_responses({survivor_status(1, {Term{2}, Index{90}}), survivor_status(2, {Term{3}, Index{8}}),
+                                   survivor_status(3, {Term{3}, Index{9}}, alarms)},
+                                  processes)
+            .front()
+            .hint;
+    };
+    EXPECT_TRUE(hint_for({}).ends_with("on its machine: raftctl stop && raftctl recover --force-new-cluster n3"));
+    EXPECT_NE(hint_for({}).find("The logs of n4, n5, n6, n7 are unknown"), std::string::npos);
+    EXPECT_TRUE(hint_for({"corrupt wal/1"}).ends_with("--force-new-cluster n2"));
+    EXPECT_NE(hint_for({"corrupt wal/1"}).find("n3 has a more recent log"), std::string::npos);
+    const std::string blank = hint_for({"quorum_lost blank=n4,n5,n7"});
+    EXPECT_NE(blank.find("RAFTD_RECOVER=n3:"), std::string::npos) << blank;
+    EXPECT_NE(blank.find("The logs of n6 are unknown"), std::string::npos) << blank;
+    LogTails containers;
+    containers["n1"].is_container = true;
+    EXPECT_NE(hint_for({}, containers).find("RAFTD_RECOVER=n3:"), std::string::npos);
+}
+
 // A firewall separates this machine from the leader, which is otherwise healthy.
 TEST(Diagnosis, ReportsLeaderUnreachableFromClient) {
     MemberResponse second = status_from(2, "follower"), third = status_from(3, "follower");
