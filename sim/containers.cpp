@@ -2,16 +2,18 @@
 
 #include <algorithm>
 
+#include "base/features.h"
 #include "base/format.h"
 #include "daemon/bootstrap/bootstrap.h"
 #include "daemon/state/config_history.h"
 #include "proto/serialize.h"
 #include "raft/quorum.h"
+#include "wal/wal.h"
 
 namespace raftd::sim {
 namespace {
 
-constexpr const char* kMemberDir = "/member";
+constexpr const char *kMemberDir = "/member", *kDataDir = "/member/data";
 constexpr uint32_t kNoHost = 0, kWriterHost = 100'000;
 constexpr uint64_t kSmallSegmentBytes = 64u << 10;
 
@@ -30,6 +32,7 @@ struct Container {
     uint32_t number = 0;  // determines the member's name
     uint32_t host = 0;    // changes when the container is recreated
     bool is_deleted = false;
+    bool is_replaced = false;  // the member has exited because a recovery replaced its cluster
     SimStorage storage{};
     DiskModel disk{};
     ClockModel clock{};
@@ -78,9 +81,14 @@ private:
     void on_sent(uint32_t from, uint32_t to, io::ConnClass kind, const proto::FrameHeader& header,
                  ByteView payload) override;
     void inject();
+    void heal();
     void lose(uint32_t number);
     bool is_whole() const;
+    bool wait_for(const std::function<bool()>& is_done);
     void check_recovery();
+    void recover(Container& survivor);
+    void check_replacement();
+    void on_replaced(size_t index);
 
     // The writer, which appends one record at a time.
     void start_writer();
@@ -103,6 +111,7 @@ private:
     uint32_t last_host_ = 0;
     std::set<uint32_t> lost_numbers_;
     std::map<ClusterId, ClusterRecord> clusters_;
+    std::optional<ClusterId> replaced_cluster_;  // set by recover()
 
     SimStorage writer_storage_;
     DiskModel writer_disk_;
@@ -139,14 +148,10 @@ void Deployment::run() {
     start_writer();
     schedule(fault_interval_, inject_fault);
     kernel_.run_until(kernel_.now() + length_);
-    is_healed_ = true;
-    network_.stop_faults({});
-    for (size_t index = 0; index < containers_.size(); ++index) {
-        containers_[index].storage.fault_hook = nullptr;
-        fire(current_[containers_[index].number] == index ? resume : remove, index);
-    }
+    heal();
     if (loses_several_) return kernel_.run_until(kernel_.now() + seconds(20));
     check_recovery();
+    if (total_count_ > 1 && random_.chance(0.3)) check_replacement();
 }
 
 // --- containers
@@ -230,7 +235,7 @@ void Deployment::start_member(Container& container) {
     const conf::MemberSpec self = member_named(container.number);
     daemon::NodeOptions options;
     options.settings.name = self.name;
-    options.settings.data_dir = std::string(kMemberDir) + "/data";
+    options.settings.data_dir = kDataDir;
     options.settings.log.segment_bytes = options.first_segment_bytes = kSmallSegmentBytes;
     options.settings.log.buffer_bytes = 4 * kSmallSegmentBytes;
     options.settings.log.scrub_rate = 0;
@@ -242,6 +247,9 @@ void Deployment::start_member(Container& container) {
     options.black_box = false;
     Machine& machine = container.process->machine;
     auto node = daemon::Node::open(machine.io(), options);
+    const bool is_old = container.identity && container.identity->cluster_id == replaced_cluster_;
+    if (is_old && !node && node.error().code == Errc::conflict) return;  // `raftctl run` waits
+    if (container.is_replaced) fail_run("n{} starts again although its cluster was replaced", container.number);
     const Result<void> started = node ? (*node)->start() : node.error();
     if (!started) fail_run("n{} does not start: {}", container.number, started.error().message);
     container.process->node = std::move(*node);
@@ -307,6 +315,9 @@ void Deployment::fire(uint32_t kind, uint64_t data) {
         case restart: {
             if (container.process == nullptr || !container.process->machine.exit_status()) return;
             const ProcessExit status = *container.process->machine.exit_status();
+            if (status.kind == ProcessExit::fatal && status.code == ExitCode::directory_in_use &&
+                container.identity->cluster_id == replaced_cluster_)
+                return on_replaced(data);
             if (status.kind != ProcessExit::power_loss &&
                 (status.kind != ProcessExit::fatal || status.code != ExitCode::ok))
                 fail_run("n{} exited: {}", container.number, status.message);
@@ -373,9 +384,19 @@ void Deployment::inject() {
     }
 }
 
+/// Ends all faults, and removes the containers that have a successor.
+void Deployment::heal() {
+    is_healed_ = true;
+    network_.stop_faults({});
+    for (size_t index = 0; index < containers_.size(); ++index) {
+        containers_[index].storage.fault_hook = nullptr;
+        fire(current_[containers_[index].number] == index ? resume : remove, index);
+    }
+}
+
 /// Replaces the container of a member with one that has no data, if the rules of this run allow that.
 void Deployment::lose(uint32_t number) {
-    if (is_healed_ || number == protected_number_) return;
+    if (is_healed_ || replaced_cluster_ || number == protected_number_) return;
     if (!loses_several_ && (initial_count_ < 3 || (!lost_numbers_.empty() && !is_whole()))) return;
     const size_t old_index = current_[number];
     Container& old = containers_[old_index];
@@ -389,7 +410,7 @@ void Deployment::lose(uint32_t number) {
     Container& fresh = add_container(number);
     if (!survives && old.identity && random_.chance(0.3)) {  // only the data directory is lost
         fresh.storage = old.storage;
-        CHECK_EQ(fresh.storage.rename(std::string(kMemberDir) + "/data", fmt::format("/lost{}", old_index)), 0);
+        CHECK_EQ(fresh.storage.rename(kDataDir, fmt::format("/lost{}", old_index)), 0);
         fresh.storage.crash(random_, CrashPolicy::keep_all());
     }
     schedule(random_.chance(0.5) ? milliseconds(20) : seconds(3), start, current_[number]);
@@ -414,12 +435,13 @@ bool Deployment::is_whole() const {
            });
 }
 
+bool Deployment::wait_for(const std::function<bool()>& is_done) {
+    for (const Instant end = kernel_.now() + seconds(60); !is_done() && kernel_.now() < end;)
+        kernel_.run_until(kernel_.now() + milliseconds(100));
+    return is_done();
+}
+
 void Deployment::check_recovery() {
-    const auto wait_for = [&](const auto& is_done) {
-        for (const Instant end = kernel_.now() + seconds(60); !is_done() && kernel_.now() < end;)
-            kernel_.run_until(kernel_.now() + milliseconds(100));
-        return is_done();
-    };
     const auto is_complete = [&] { return is_whole(); };
     // A blank container that survived its replacement may itself have replaced its successor. The successor's log then
     // tells the operator to delete the volume.
@@ -443,6 +465,91 @@ void Deployment::check_recovery() {
     if (!wait_for([&] { return result_.acked > acked + 1; }))
         throw Violation(FailureKind::liveness, "the complete cluster acknowledges no append");
     if (clusters_.size() != 1) fail_run("the loss of single volumes has led to a second cluster");
+}
+
+// --- a recovery, after which the lost members return
+
+/// Gives the survivor a new cluster of one. Unlike `raftctl recover`, does not copy the log, which the old members
+/// never get to see; tests/simulated/crash_points/directories_test.cpp checks the copy.
+void Deployment::recover(Container& survivor) {
+    note(survivor, "recover");
+    stop_process(survivor, true);
+    const conf::MemberSpec self = member_named(survivor.number);
+    const NodeId id = clusters_.at(survivor.identity->cluster_id).volumes.rbegin()->first + 1;
+    replaced_cluster_ = survivor.identity->cluster_id;
+    snapshot::Genesis genesis;
+    genesis.cluster_id = {random_.next(), random_.next()};
+    genesis.cluster_name = survivor.identity->cluster_name;
+    genesis.feature_level = feature_level_max();
+    genesis.members = {{id, self.name, self.peer, self.client, snapshot::genesis_incarnation(genesis.cluster_id, id)}};
+    genesis.replaced_clusters = {*replaced_cluster_};
+    SimFiles files(survivor.storage);
+    CHECK_EQ(files.rename(kDataDir, std::string(kDataDir) + ".before-recovery").error, 0);
+    CHECK_EQ(files.sync_dir(kMemberDir).error, 0);
+    CHECK(snapshot::create_data_dir(files, kDataDir, genesis, id).has_value());
+    const wal::Options log{.dir = std::string(kDataDir) + "/wal",
+                           .cluster_id = genesis.cluster_id,
+                           .incarnation = genesis.members[0].incarnation,
+                           .base = snapshot::initial_log_base(genesis),
+                           .first_segment_bytes = kSmallSegmentBytes};
+    CHECK(wal::create_first_segment(files, log).has_value());
+    survivor.identity = snapshot::inspect_data_dir(files, kDataDir).value().identity;
+    clusters_[genesis.cluster_id];
+}
+
+/// Handles the exit of an old member, which must be durable even if the power fails at once.
+void Deployment::on_replaced(size_t index) {
+    Container& container = containers_[index];
+    note(container, "replaced");
+    coverage_.hit(CoveragePoint::old_member_stopped);
+    container.is_replaced = true;
+    stop_process(container, true);
+    schedule(seconds(1), start, index);
+}
+
+void Deployment::check_replacement() {
+    const size_t survivor = current_[static_cast<uint32_t>(random_.between(1, initial_count_))];
+    for (const auto& [number, index] : current_) {
+        if (index == survivor) continue;
+        const bool keeps_running = random_.chance(0.3);  // behind a partition, possibly with a quorum
+        if (!keeps_running) stop_process(containers_[index], true);
+        network_.block_link(containers_[index].host, containers_[survivor].host, true);
+        schedule(seconds(6), start, index);
+    }
+    recover(containers_[survivor]);
+    schedule(seconds(2), start, survivor);
+    schedule(seconds(6), heal_network);
+    if (const auto number = static_cast<uint32_t>(random_.between(1, total_count_));
+        current_[number] != survivor && random_.chance(0.5)) {
+        fire(remove, current_[number]);
+        add_container(number);  // a blank volume, which meets both clusters
+        schedule(seconds(6), start, current_[number]);
+    }
+    is_healed_ = false;
+    schedule(fault_interval_, inject_fault);
+    kernel_.run_until(kernel_.now() + seconds(8));
+    heal();
+
+    const auto is_old = [this](const Container& container) {
+        return !container.is_deleted && container.identity && container.identity->cluster_id == replaced_cluster_;
+    };
+    const auto is_old_and_able = [&](const Container& container) {
+        const bool is_waiting = container.process != nullptr && container.process->node == nullptr;
+        return is_old(container) && !is_waiting;
+    };
+    if (!wait_for([&] { return std::ranges::none_of(containers_, is_old_and_able); }))
+        fail_run("a member of the replaced cluster keeps running");
+    const auto replace_old_volumes = [&] {
+        for (const auto& [number, index] : std::map(current_)) {
+            if (!is_old(containers_[index])) continue;
+            fire(remove, index);
+            add_container(number);
+            start_process(current_[number]);
+        }
+        return is_whole();
+    };
+    if (!wait_for(replace_old_volumes))
+        throw Violation(FailureKind::liveness, "blank volumes did not complete the recovered cluster");
 }
 
 void Deployment::start_writer() {

@@ -5,6 +5,9 @@
 // replaced container may keep running. The run fails if a second cluster starts although an initial member still has
 // its first volume, if a member ID outlives its data, or if the members of a cluster commit different entries. If only
 // one volume was lost at a time, all containers must finally be voters of a cluster with every acknowledged record.
+//
+// Some runs then lose a majority, recover from one member, and return the lost members. Each of those must stop for
+// good, no member of the new cluster may stop, and blank volumes must complete the new cluster.
 #pragma once
 
 #include "sim/simulation.h"

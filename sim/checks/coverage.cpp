@@ -155,6 +155,7 @@ constexpr PointInfo kPoints[] = {
     {"rolling_restart_passed", kGateways},
     {"formed_after_loss", kBootstrap},
     {"volume_replaced", kBootstrap},
+    {"old_member_stopped", kBootstrap},
     {"later_member_joined", kBootstrap},
     {"topic_trimmed", kKept},
     {"records_expired", kKept},

@@ -154,6 +154,7 @@ enum class CoveragePoint : uint8_t {
     rolling_restart_passed,
     formed_after_loss,      // a cluster started although a volume was lost during its bootstrap
     volume_replaced,        // a blank volume took the place of a member
+    old_member_stopped,     // a member of a replaced cluster returned and stopped
     later_member_joined,    // a container that is not an initial member joined
     topic_trimmed,          // a trim of one topic removed records
     records_expired,        // records reached the age limit of their rule
