@@ -15,6 +15,7 @@ x-member: &member
   environment:
     RAFTD_INITIAL_MEMBERS: n1,n2,n3
     RAFTD_KAFKA_EXTERNAL: n1=127.0.0.1:9092,n2=127.0.0.1:9093,n3=127.0.0.1:9094
+    RAFTD_CLUSTER_ID: ${RAFTD_CLUSTER_ID:-}  # A recovery or restore pins the ID in the file .env.
     RAFTD_RECOVER: ${RAFTD_RECOVER:-}
     RAFTD_LISTEN_EXPOSURE: unencrypted
     # RAFTD_TLS_DIR: /etc/raftd/tls  # TLS

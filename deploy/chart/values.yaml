@@ -18,7 +18,7 @@ initialMembers: 3
 # It is required if replicas is more than twice initialMembers, and to grow from a single initial member.
 clusterId: ""
 # POD:OLD_CLUSTER_ID. After the loss of a majority of the volumes, creates a new cluster from the volume of this pod.
-# The pods receive it as RAFTD_RECOVER.
+# The pods receive it as RAFTD_RECOVER. Also set clusterId to a new random ID, which the new cluster gets.
 recover: ""
 
 tls:

@@ -61,12 +61,20 @@ groups:
           summary: "{{ $labels.cluster }} has no Kafka broker, or no coordinator for some consumer groups"
           description: "Run `raftctl why` for an explanation and a suggested fix."
       - alert: RaftdAlarm
-        expr: max by (cluster, member, name) (raftd_alarm{name!~"limit_near|backup_gap", limit!="producer_names"}) > 0
+        expr: >-
+          max by (cluster, member, name)
+          (raftd_alarm{name!~"limit_near|backup_gap|old_member", limit!="producer_names"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.cluster }} has the alarm {{ $labels.name }}"
           description: "Run `raftctl why` for an explanation and a suggested fix."
+      - alert: RaftdOldMember
+        expr: group by (cluster) (raftd_alarm{name="old_member"})
+        labels: {severity: critical}
+        annotations:
+          summary: "A member of the cluster that {{ $labels.cluster }} replaced in a recovery has returned"
+          description: "Two clusters may have accepted appends. Run `raftctl why`, and keep the old member's data."
       - alert: RaftdLimit
         expr: max by (cluster, limit) (raftd_alarm{name=~"limit_near|limit_reached"}) > 0
         for: 1m

@@ -33,7 +33,7 @@ INVALID_VALUES = {
     f"{PLAIN},replica=5": "replica",
     f"{PLAIN},clusterId=demo": "clusterId",
     f"{PLAIN},recover=n1:{ID}": "the name of a pod",
-    f"{PLAIN},recover=raftd-0:{ID},clusterId={ID}": "clear clusterId",
+    f"{PLAIN},recover=raftd-0:{ID},clusterId={ID}": "set clusterId to a new ID",
     f"{PLAIN} --set 'kafka.external.addresses={{a:1,b:1}}'": "each of the 3 replicas",
     f"{PLAIN},backup.into=s3://a/b": "require s3.secretName",
     f"{PLAIN},restore.from=s3://a/b": "require s3.secretName",

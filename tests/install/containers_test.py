@@ -117,11 +117,38 @@ class Compose(Scenarios):
             self.follow("compose-wipe")
             step(load.verify())
             if self.is_full:
+                self.return_after_recovery(load)
                 self.lose_majority(load)
                 self.restore(load)
         if self.is_full:
             self.enable_tls()
         self.shell("docker compose down --volumes")
+
+    def return_after_recovery(self, load):
+        def wait_for_logs(text):
+            for name in ("n2", "n3"):
+                wait(lambda: text in self.shell(f"docker logs raftd-{name}-1 2>&1", check=False), f"{name} logs {text}")
+
+        step("compose: recover, and the old volumes come back")
+        load.pause()
+        old_id = json.loads(self.shell("docker compose exec n1 raftctl status -o json"))["cluster_id"]
+        self.shell("docker compose stop n2 n3")
+        self.follow("compose-recover", {"--wait": "--wait n1"})
+        self.shell("docker compose up --detach")
+        wait_for_logs("but RAFTD_CLUSTER_ID is")
+        step("compose: the old containers come back without the pin")
+        wait(lambda: self.succeeds("docker compose exec n1 raftctl probe ready"), "n1 is ready")
+        self.shell("RAFTD_CLUSTER_ID= docker compose up --detach --no-deps n2 n3")
+        wait_for_logs("volume_rejected")
+        assert "old_member" in self.status()
+        for port in (7302, 7303):
+            assert not self.succeeds(f"curl -fsS --max-time 10 --data-binary fork http://127.0.0.1:{port}/v1/records")
+        self.shell("docker compose cp n2:/var/lib/raftd/cluster old-n2 && test -e old-n2/n2/data/replaced")
+        step("compose: undo the recovery")
+        self.follow("compose-undo", {"OLD_ID": old_id})
+        assert old_id in self.shell("docker compose exec n1 raftctl status -o json")
+        load.resume()
+        step(load.verify())
 
     def lose_majority(self, load):
         step("compose: wipe two volumes and recover")

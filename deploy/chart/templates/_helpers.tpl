@@ -145,7 +145,7 @@ envFrom:
     {{- fail (printf "initialMembers must remain %s; to scale the cluster, change only replicas" $installed) }}
   {{- end }}
 {{- end }}
-{{- /* The ID of a recovered cluster is not known in advance. Until it is set, the leader enforces this rule. */}}
+{{- /* If a recovery does not set the new ID, the leader enforces this rule. */}}
 {{- if and (gt $replicas (mul 2 $initial)) (not .Values.clusterId) (not .Values.recover) }}
   {{- fail (printf "%d members have a quorum without the %d initial members, whose blank volumes could then create a second cluster; install at most %d members, and then set clusterId" $replicas $initial (mul 2 $initial)) }}
 {{- end }}
@@ -156,7 +156,7 @@ envFrom:
   {{- fail (printf "recover must start with the name of a pod, such as %s-0" $name) }}
 {{- end }}
 {{- if and .Values.clusterId (hasSuffix .Values.clusterId .Values.recover) }}
-  {{- fail "recover replaces the cluster that clusterId names; clear clusterId, and set it to the new ID afterward" }}
+  {{- fail "recover replaces the cluster that clusterId names; set clusterId to a new ID from openssl rand -hex 16" }}
 {{- end }}
 {{- if and (or .Values.backup.into .Values.restore.from) (not .Values.s3.secretName) }}
   {{- fail "backup.into and restore.from require s3.secretName" }}
