@@ -388,9 +388,10 @@ private:
             return other.name != name && is_reachable(other) &&
                    (alarm == nullptr || alarm->kind == AlarmKind::disk_full);
         });
-        if (others.has_quorum()) return substitute_member_name(member_remedy(error_number), name);
         const std::string repair = substitute_member_name(member_remedy(error_number, ""), name);
         if (!is_disk_failure(error_number)) return repair;
+        if (others.has_quorum())
+            return repair + "mount an empty disk in its place and run raftctl member replace " + name + " --local";
         if (view_.members.size() > 1) return repair + "keep it, and run raftctl why again";
         const auto process = processes_.find(name);
         return fmt::format("{}copy its log to another disk with raftctl snapshot restore {} NEW_DIR", repair,

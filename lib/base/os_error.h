@@ -21,10 +21,12 @@ int parse_errno(std::string_view text);
 /// Returns what a user can do about the errno value `error_number`, or an empty string if that depends on the call.
 std::string_view errno_remedy(int error_number);
 
-inline constexpr std::string_view kReplaceDiskRemedy =
-    "mount an empty disk in its place and run raftctl member replace NAME --local";
+/// The last resort for a caller that does not know whether the disk has the only copy of a record.
+inline constexpr std::string_view kKeepDiskRemedy =
+    "keep it; if the other members have a leader, mount an empty disk in its place and run raftctl member replace "
+    "NAME --local; otherwise, run raftctl why";
 /// Returns the steps that make the member NAME work again after the errno value `error_number`, or an empty string if
 /// errno_remedy() has no advice. `last_resort` says what to do if a failed disk cannot be repaired.
-std::string member_remedy(int error_number, std::string_view last_resort = kReplaceDiskRemedy);
+std::string member_remedy(int error_number, std::string_view last_resort = kKeepDiskRemedy);
 
 }  // namespace raftd

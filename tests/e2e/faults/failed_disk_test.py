@@ -171,6 +171,13 @@ class FailedDisk(unittest.TestCase):
             self.expect_recovered(cluster)
             self.assertEqual((cluster.dir / "n1/raftd.toml").read_text(), settings)
 
+    def test_member_that_cannot_start_does_not_give_up_the_only_copy(self):
+        with self.cluster("n1/data", nodes=1) as cluster:
+            cluster.run("stop")
+            system("mount", "-o", "remount,ro", self.disk)
+            hint = cluster.run("start", check=1).stderr.splitlines()[-1]
+            self.assertIn("cannot be repaired, keep it; if the other members have a leader, mount", hint)
+
     def test_only_member_is_restored_from_its_aborted_disk(self):
         with self.cluster("n1/data", nodes=1) as cluster:
             self.abort()
