@@ -91,6 +91,13 @@ void probe_gateways(std::vector<GatewayView>& gateways, const std::function<Dura
     }
 }
 
+/// Returns the process of the member's gateway, 0 if there is none, or -1 if its sockets are not visible, as when the
+/// gateway has its own user.
+pid_t inspectable_gateway_pid(const LocalMember& member) {
+    const pid_t pid = running_pid(gateway_process_of(member));
+    return pid <= 0 || can_inspect(pid) ? pid : -1;
+}
+
 /// Returns true if process `pid` listens on `address`, as opposed to another host with the same port.
 bool is_bound_to(pid_t pid, const std::string& address) {
     const auto bound = bound_address(pid, address);
@@ -322,7 +329,7 @@ bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member
 
 std::string actual_listener_address(const LocalMember& member, const conf::ListenerKey& key) {
     const std::string configured = key.value_or_off(member.spec);
-    const pid_t pid = running_pid(gateway_process_of(member));
+    const pid_t pid = inspectable_gateway_pid(member);
     if (pid == 0) return conf::kListenerOff;
     const bool is_http = key.address == &conf::MemberSpec::http;
     if (pid < 0) return is_http && !conf::has_gateway(member.spec) ? "unknown" : configured;
@@ -359,7 +366,7 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
     }
     if (member.data.empty() || (member.id != NodeId{} && !local)) return {};
     const int err = probe_listen_errno(address);
-    const pid_t own_pid = local ? running_pid(gateway_process_of(*local)) : 0;
+    const pid_t own_pid = local ? inspectable_gateway_pid(*local) : 0;
     if (err == 0 || own_pid < 0 || (err == EADDRINUSE && own_pid > 0 && bound_address(own_pid, address))) return {};
     return error(Errc::conflict, "the gateway cannot listen: " + describe_listen_error(address, err), hint);
 }

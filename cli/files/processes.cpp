@@ -85,6 +85,12 @@ bool has_exited(pid_t pid) { return (::kill(pid, 0) != 0 && errno == ESRCH) || p
 
 bool is_paused(pid_t pid) { return process_state(pid) == 'T'; }
 
+bool can_inspect(pid_t pid) {
+    std::error_code ec;
+    (void)fs::read_symlink("/proc/" + std::to_string(pid) + "/exe", ec);
+    return ec != std::errc::permission_denied;
+}
+
 bool has_lost_directory(pid_t pid) {
     const std::string config = is_member_or_gateway(pid) ? process_config_file(pid) : "";
     if (config.empty()) return false;

@@ -21,6 +21,8 @@ std::string process_config_file(pid_t pid);
 bool has_exited(pid_t pid);
 /// Returns true if the process `pid` is suspended by a signal such as SIGSTOP.
 bool is_paused(pid_t pid);
+/// Returns false if this user may not see the files and sockets of the process `pid`.
+bool can_inspect(pid_t pid);
 
 /// Returns true if `pid` is a member or gateway whose directory was deleted, moved or replaced, or that has not opened
 /// its directory yet.

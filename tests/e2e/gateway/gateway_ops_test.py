@@ -387,6 +387,10 @@ class Security(unittest.TestCase):
                                           "n1/tls/clients-ca.pem"})
             self.assertEqual(find("-w"), set())
             self.assertNotIn("is readable by other users", cluster.run("doctor", check=False).stdout)
+            # The member's user cannot see the gateway's sockets.
+            started = subprocess.run([BUILD / "raftctl", "start"], cwd=cluster.dir, env=ENVIRONMENT, text=True,
+                                     capture_output=True, check=True, timeout=TIMEOUT, **as_owner)
+            self.assertNotIn("warning", started.stderr)
             cluster.run("stop")
             self.assertEqual(gateway.wait(TIMEOUT), 0)
 
