@@ -172,6 +172,8 @@ Result<void> place_member(const Context& context, const LocatedCluster& cluster,
         print_note(context, fmt::format("{} is not empty and stays as it is; {} uses the directory {}, with its data "
                                         "in {}",
                                         data.string(), member.name, member.data, member_data_dir(dir_of())));
+        // The ports of a member that was removed earlier are unknown, and may belong to another member by now.
+        if (old == nullptr) return update_listen_ports(builder, dir_of(), pb::MemberInfo(), member);
     } else if (old != nullptr && !has_entry(requested / "raftd.toml")) {
         fs::path old_dir = requested;  // cluster.toml may name a new directory for the member
         for (const LocalMember& local : scan_member_dirs(cluster))

@@ -80,6 +80,16 @@ class MemberLayout(unittest.TestCase):
             self.assertTrue((cluster.work / "linked/identity.toml").exists())
             self.assertFalse((cluster.dir / "n3").exists())
 
+    @long_tier
+    def test_member_with_the_name_of_a_removed_one_listens_on_its_own_port(self):
+        with Cluster(3, start=False, gateways=0) as cluster:
+            cluster.configure("n3", "listen", peer=f"127.0.0.1:{BASE_PORT + 2}")
+            self.start(cluster)
+            cluster.run("member", "remove", "n3", "--yes", "--timeout", "30s")
+            for name in "n4", "n3":  # n4 takes the ports of the former n3
+                cluster.run("member", "add", name, "--local", "--timeout", "30s")
+            cluster.run("wait", "healthy")
+
     def test_offline_commands_and_logs_find_files_elsewhere(self):
         with Cluster(1, start=False, gateways=0) as cluster:
             data = move_data(cluster, "n1")
