@@ -500,6 +500,10 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
     if (problems.empty()) check_consistency(*root, settings, report);
     for (std::string* dir : {&settings.data_dir, &settings.tls.dir})
         if (!dir->empty()) *dir = resolve_relative_to_file(path, *dir);
+    // The member locks its data directory, and `raftctl run` locks the member's directory.
+    if (settings.data_dir == resolve_relative_to_file(path, "."))
+        report.add_at((*root)["data_dir"].node()->source(), "data_dir", "must not be the directory of this file",
+                      "move the member's data into a subdirectory, and set data_dir to its name");
     report.sort();
     return settings;
 }

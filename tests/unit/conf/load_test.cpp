@@ -99,6 +99,16 @@ TEST(NodeSettings, RejectsHeartbeatTooCloseToElectionTimeout) {
     EXPECT_EQ(first_node_problem("[raft]\nheartbeat_interval = \"300ms\"\n"), "");
 }
 
+TEST(NodeSettings, RejectsTheMembersDirectoryAsDataDirectory) {
+    for (const std::string data_dir : {".", "../n1/", "/x/n1"}) {
+        std::vector<Problem> problems;
+        parse_node_settings("format = 1\ncluster = \"c.toml\"\nname = \"n1\"\ndata_dir = \"" + data_dir + "\"\n",
+                            "/x/n1/raftd.toml", problems);
+        ASSERT_EQ(problems.size(), 1u) << data_dir;
+        EXPECT_EQ(problems[0].message, "data_dir: must not be the directory of this file");
+    }
+}
+
 TEST(NodeSettings, ReportsMissingSettings) {
     std::vector<Problem> problems;
     parse_node_settings("", "raftd.toml", problems);
