@@ -28,7 +28,7 @@ struct ExitReason {
 /// Information about an unresponsive member that is gathered from the local machine.
 struct LocalProcessInfo {
     bool is_local = false;    // the member's directory is on this machine
-    bool is_running = false;  // a process holds the member's lock file
+    bool is_running = false;  // a process runs the member
     ExitReason exit_reason;
     std::string data_dir{};
     /// The client address that the process reports over its admin socket. Empty if the process does not

@@ -1,5 +1,5 @@
 // Starts, stops and checks the gateways (raftgate) of the members that have `http` in cluster.toml. A gateway
-// is managed like a member: it holds the lock on MEMBER/LOCK and has its own log and pid file.
+// is managed like a member: it locks the member's directory and has its own log and pid file.
 #pragma once
 
 #include "cli/cluster/observe.h"

@@ -35,12 +35,10 @@ public:
             members_.push_back({member.name, member.client, member.status ? "" : member.failure, {}, {}, {}});
             if (member.status)
                 comparison_.target_index = std::max(comparison_.target_index, member.status->last_index());
-            // Reading back would not detect a deleted data directory, because the member still has its files
-            // open.
+            // Reading back would not detect a deleted log, because the member still has its files open.
             if (const AlarmInfo* alarm = find_write_alarm(member);
                 alarm != nullptr && alarm->kind == AlarmKind::log_removed)
-                comparison_.differences.push_back(
-                    {"corruption", member.name, "", 0, 0, "", "its data directory is missing"});
+                comparison_.differences.push_back({"corruption", member.name, "", 0, 0, "", "its log is missing"});
         }
         const bool has_leader = view.leader != nullptr && view.leader->status->has_committed_in_term();
         if (has_leader) comparison_.target_index = view.leader->status->commit_index();

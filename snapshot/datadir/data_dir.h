@@ -1,6 +1,6 @@
 // Creates and opens a member's data directory. `raftd` never creates a data directory; only the raftctl
 // commands init, member add, restore and recover do. See docs/internals/formats.md for the file formats. The layout is:
-//   LOCK  identity.toml  boots  snapshot/ (snapshot_dir.h)  wal/  state/  admin.sock  [replaced]
+//   identity.toml  boots  snapshot/ (snapshot_dir.h)  wal/  state/  admin.sock  [replaced]
 #pragma once
 
 #include <map>
