@@ -5,6 +5,8 @@
 
 #include "base/format.h"
 #include "base/os_error.h"
+#include "base/printable.h"
+#include "base/uuid.h"
 #include "view/advice.h"
 #include "view/backup.h"
 #include "view/limits.h"
