@@ -261,8 +261,7 @@ class Log(RetentionMethods):
             count += len(part)
             if len(part) < batch["count"]:
                 break
-            # Sending a committed sequence number again only compares the bytes.
-            status, document, _ = producer.send(state, batch["sequence"], encode_records(part), options,
+            status, document = producer.compare(state, batch["sequence"], encode_records(part), options,
                                                 time.monotonic() + self._timeout)
             if status == 200 and topic_id not in (None, document.get("topic_id")):
                 raise Refused("no_topic", f"topic {options['topic']} was deleted and its name was reused")

@@ -97,6 +97,16 @@ class Producer:
                  "sequence": sequence, **options}
         return self.gateways.call("POST", "/v1/records", query, end, body[1])
 
+    def compare(self, state, sequence, body, options, end):
+        """Sends a committed sequence number again, which only compares the bytes. Returns the status and document."""
+        while True:
+            status, document, _ = self.send(state, sequence, body, options, end)
+            # A gateway that has lost an attempt takes the batch for its own, and does not check its cached topic ID.
+            if status != 200 or document.get("repeated"):
+                return status, document
+            if time.monotonic() >= end:
+                raise Refused("unavailable", "the input could not be compared with the committed batches", "try again")
+
     def append(self, body, options, end):
         # Sending the ID also keeps the retry of a committed batch from recreating a topic that was deleted meanwhile.
         pinned = self._topic_ids.pin(options)
