@@ -286,6 +286,7 @@ Result<void> Client::advance_cursor(std::string_view name, Location next, std::o
     TRY_VOID(check_cursor_change(name, topic, next, expected));
     TRY(scope, resolve_scope(*this, topic));
     TRY(start, client::find_start(*this, next, topic));
+    start.as_of = {};  // The lookup has not read from the cursor, so it must not let the advance pass a deletion.
     return impl_->advance_cursor(scope, name, start, expected ? expected->number() : std::nullopt);
 }
 

@@ -246,7 +246,8 @@ public:
             if (!position) return false;
             if (*position && lookup_) {
                 accepted_loss_ = lookup_->accepted_loss();
-                as_of_ = lookup_->as_of();
+                // The lookup has not read from the cursor, so it must not let an advance pass a deletion.
+                if (!request_.flag("advance")) as_of_ = lookup_->as_of();
             }
             lookup_.reset();
             if (!*position && position->error().reason == Reason::no_topic) return handle_deleted_topic(now);

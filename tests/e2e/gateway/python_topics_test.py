@@ -368,6 +368,14 @@ class Topics(OneMember):
         for argument in ("import", topic):
             self.assert_refused("different_input", self.log(producer="importer").resume, records, topic=argument)
 
+    def test_resume_does_not_trust_a_gateway_that_has_lost_an_attempt(self):
+        """Such a gateway reports a repeated batch as a new one."""
+        self.log(producer="doubter").append("a", topic="doubt")
+        send, responses = raftd._producer.Producer.send, [(200, {}, False)]
+        with unittest.mock.patch.object(raftd._producer.Producer, "send",
+                                        lambda *arguments: responses.pop() if responses else send(*arguments)):
+            self.assert_refused("different_input", self.log(producer="doubter").resume, ["b"], topic="doubt")
+
     def test_deletion_fails_a_consumer_of_a_pattern_that_has_not_read_the_topic(self):
         log, seen = self.log(), []
         consume = functools.partial(log.consume, "shipping", follow=False, topic="ship/*")
@@ -378,7 +386,8 @@ class Topics(OneMember):
         log.delete_topic("ship/2")
         self.assertTrue(log.cursor_info("shipping", topic="ship/*").is_trimmed)
         self.assert_refused("trimmed", consume, seen.append)
-        self.assert_refused("trimmed", log.set_cursor, "shipping", end, advance=True, topic="ship/*")
+        for location in (end, "end"):
+            self.assert_refused("trimmed", log.set_cursor, "shipping", location, advance=True, topic="ship/*")
         consume(seen.append, skip_trimmed=True)
         self.assertEqual([record.data for record in seen], [b"kept"])
         self.assertFalse(log.cursor_info("shipping", topic="ship/*").is_trimmed)
