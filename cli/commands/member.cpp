@@ -40,6 +40,8 @@ struct MemberSetOptions {
 };
 
 Result<ExitCode> member_list(const Context& context, const MemberListOptions& options) {
+    if (options.toml && context.output != Output::text)
+        return error(Errc::bad_input, "--toml cannot be used with JSON output", "omit --toml or -o");
     TRY(cluster, find_cluster(context, load_strictly));
     pb::Request request;
     request.mutable_list_members();
@@ -173,6 +175,21 @@ Result<conf::MemberSpec> member_from_flags(const MemberAddOptions& options) {
 
 bool needs_new_dir(const MemberAddOptions& options) { return options.local || !options.prepare_dir.empty(); }
 
+/// Fails if the flags contradict those with which the addition of `pending` began.
+Result<void> check_same_addition(const MemberAddOptions& options, const pb::MemberInfo& pending) {
+    const auto differs = [](const std::string& flag, const std::string& value) {
+        return !flag.empty() && flag != value;
+    };
+    const bool has_other_address = differs(options.peer, pending.peer()) || differs(options.client, pending.client());
+    const bool has_other_priority = options.priority >= 0 && options.priority != static_cast<int>(pending.priority());
+    if (!has_other_address && !has_other_priority && !options.learner) return {};
+    return error(
+        Errc::conflict,
+        fmt::format("{} is already being added as a voter with --peer {} --client {} --priority {}", options.name,
+                    pending.peer(), pending.client(), pending.priority()),
+        fmt::format("repeat the command with those values, or start over with raftctl member remove {}", options.name));
+}
+
 Result<ExitCode> member_add(const Context& context, const MemberAddOptions& options) {
     if (!options.local && options.peer.empty())
         return error(Errc::bad_input, "no address was specified for " + options.name,
@@ -183,6 +200,7 @@ Result<ExitCode> member_add(const Context& context, const MemberAddOptions& opti
         const pb::MemberInfo* existing = find_by_name(list, options.name);
         if (existing == nullptr) return MemberEdit{{member}, {}};
         if (existing->promote()) {  // resume an interrupted `member add`
+            TRY_VOID(check_same_addition(options, *existing));
             member = to_member_spec(*existing);
             if (const conf::MemberSpec* listed = find_listed_member(cluster, member.name))
                 conf::copy_listeners(*listed, member);
@@ -208,7 +226,7 @@ Result<ExitCode> member_replace(const Context& context, const MemberAddOptions& 
             member.data = listed->data;
         } else if (options.peer.empty() && !options.local) {
             member.peer = old->peer();
-            member.client = old->client();
+            if (options.client.empty()) member.client = old->client();
         }
         TRY_VOID(check_listener_flags(cluster, member, member));
         if (options.priority < 0) member.priority = static_cast<uint8_t>(old->priority());
