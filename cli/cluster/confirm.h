@@ -17,7 +17,7 @@ enum class Target : uint8_t {
 };
 /// Returns a `bad_input` error if an environment variable selects a different cluster than the working
 /// directory does, because the user has probably forgotten one of the two. With Target::directory, also fails
-/// if --endpoint or $RAFTCTL_ENDPOINTS names members of a cluster other than `cluster`. An explicit --cluster
+/// if $RAFTCTL_ENDPOINTS names members of a cluster other than `cluster`. An explicit --cluster
 /// is never ambiguous.
 Result<void> check_unambiguous_target(const Context& context, const LocatedCluster& cluster,
                                       Target kind = Target::cluster);

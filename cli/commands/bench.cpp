@@ -295,10 +295,12 @@ void add_bench(Command& raftctl) {
         return std::string();
     });
     append.add_number("--batch N", options.batch, "records per append; default 1", {1, 65536});
-    append.add_number("--in-flight N", options.in_flight, "number of concurrent appends; default 1", {1, 65536});
-    append.add_number("--rate N", options.rate,
-                      "appends per second (open loop); latency is measured from the scheduled send time",
-                      {1, 10000000});
+    const Flag in_flight =
+        append.add_number("--in-flight N", options.in_flight, "number of concurrent appends; default 1", {1, 65536});
+    append
+        .add_number("--rate N", options.rate,
+                    "appends per second (open loop); latency is measured from the scheduled send time", {1, 10000000})
+        .excludes(in_flight);
     append.add_duration("--duration DUR", options.duration, "how long to measure; default 10s");
     append.add_duration("--warm-up DUR", options.warm_up, "warm-up time before measuring; default 1s");
     append.add_flag("--no-producer", options.no_producer, "disable deduplication, and with it automatic batching");

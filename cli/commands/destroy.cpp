@@ -220,7 +220,8 @@ void add_destroy(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "destroy",
                                                .group = "running",
                                                .summary = "remove a stopped cluster and all its data",
-                                               .examples = "raftctl destroy\nraftctl stop && raftctl destroy --yes"});
+                                               .examples = "raftctl destroy\nraftctl stop && raftctl destroy --yes",
+                                               .is_local = true});
     command.add_confirm_flags(command.set_handler(run_destroy));
 }
 

@@ -173,7 +173,8 @@ void add_fsck(Command& raftctl) {
                                                .arguments = "[DIR...] [--repair]",
                                                .group = "diagnostics",
                                                .summary = "check the files of stopped members",
-                                               .examples = "raftctl fsck\nraftctl fsck n1/data --repair"});
+                                               .examples = "raftctl fsck\nraftctl fsck n1/data --repair",
+                                               .is_local = true});
     FsckOptions& options = command.set_handler(run_fsck);
     command.add_string("DIR", options.dirs,
                        "member names or data directories, such as n1 or n1/data; default: all members on this machine");

@@ -288,19 +288,20 @@ void add_init(Command& raftctl) {
                                 .arguments = "DIR",
                                 .group = "everyday",
                                 .summary = "create cluster.toml and a directory for each member",
-                                .examples = "raftctl init demo\nraftctl init demo --nodes 5 --base-port 9100"});
+                                .examples = "raftctl init demo\nraftctl init demo --nodes 5 --base-port 9100",
+                                .is_local = true});
     InitOptions& options = command.set_handler(run_init);
     command.add_string("DIR", options.dir, "directory for the new cluster").required();
     Flag nodes = command.add_number("--nodes N", options.local.voters, "number of voters, 1 to 9; default 3");
-    command.add_number("--learners N", options.local.learners, "number of non-voting members");
-    command.add_number("--base-port N", options.local.base_port,
-                       "first peer port to try, default 7101; add 100 for the client port and 200 for the HTTP port",
-                       {1024, 32000});
-    command.add_string("--host HOST", options.local.host, "host address for all members; default 127.0.0.1");
-    command
-        .add_string("--member NAME=HOST:PORT", options.members,
-                    "add a member at this address; its client port is PORT + 100")
-        .excludes(nodes);
+    Flag learners = command.add_number("--learners N", options.local.learners, "number of non-voting members");
+    Flag base_port = command.add_number(
+        "--base-port N", options.local.base_port,
+        "first peer port to try, default 7101; add 100 for the client port and 200 for the HTTP port", {1024, 32000});
+    Flag host =
+        command.add_string("--host HOST", options.local.host, "host address for all members; default 127.0.0.1");
+    Flag member = command.add_string("--member NAME=HOST:PORT", options.members,
+                                     "add a member at this address; its client port is PORT + 100");
+    for (Flag other : {nodes, learners, base_port, host}) member.excludes(other);
     command.add_number("--min-members N", options.min_members,
                        "delay the first election until this many members are up", {1, 16});
     command.add_number("--max-members N", options.max_members, "limit the cluster to this many members", {1, 16});

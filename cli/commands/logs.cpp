@@ -135,7 +135,8 @@ void add_logs(Command& raftctl) {
                                                .arguments = "[MEMBER...]",
                                                .group = "running",
                                                .summary = "show the daemon logs, merged by time",
-                                               .examples = "raftctl logs -f\nraftctl logs n1 -n 100"});
+                                               .examples = "raftctl logs -f\nraftctl logs n1 -n 100",
+                                               .is_local = true});
     LogsOptions& options = command.set_handler(run_logs);
     command.add_string("MEMBER", options.nodes, "members to show; default: all on this machine");
     command.add_flag("-f,--follow", options.follow, "print new lines as they arrive");

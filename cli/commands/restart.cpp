@@ -130,7 +130,8 @@ void add_restart(Command& raftctl) {
                                                .arguments = "[MEMBER...]",
                                                .group = "running",
                                                .summary = "stop and start this machine's members",
-                                               .examples = "raftctl restart\nraftctl restart --rolling"});
+                                               .examples = "raftctl restart\nraftctl restart --rolling",
+                                               .is_local = true});
     RestartOptions& options = command.set_handler(run_restart);
     command.add_string("MEMBER", options.nodes, "members to restart; default: all on this machine");
     command.add_flag("--rolling", options.rolling, "restart one member at a time, waiting for each to catch up");

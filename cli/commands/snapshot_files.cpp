@@ -275,14 +275,16 @@ void add_snapshot_files(Command& snapshot) {
     Command& inspect =
         snapshot.add_subcommand({.name = "inspect",
                                  .summary = "show the metadata of archives and backups",
-                                 .examples = "raftctl snapshot inspect\nraftctl snapshot inspect s3://backups/demo"});
+                                 .examples = "raftctl snapshot inspect\nraftctl snapshot inspect s3://backups/demo",
+                                 .is_local = true});
     inspect.add_string("FILE", inspect.set_handler(snapshot_inspect).files,
                        "archives, backup files, directories or s3:// locations, data directories or member names; "
                        "default: all members on this machine");
     Command& verify = snapshot.add_subcommand(
         {.name = "verify",
          .summary = "verify every entry, chain and hash of backups and archives",
-         .examples = "raftctl snapshot verify backup.tar\nraftctl snapshot verify n1/data/snapshot/*.zst"});
+         .examples = "raftctl snapshot verify backup.tar\nraftctl snapshot verify n1/data/snapshot/*.zst",
+         .is_local = true});
     verify
         .add_string("FILE", verify.set_handler(snapshot_verify).files,
                     "backup files, backup directories, archives or an s3:// location; for a data directory, use fsck")

@@ -742,15 +742,15 @@ Result<ExitCode> snapshot_restore(const Context& context, const RestoreOptions& 
 void add_restore_flags(Command& command, RestoreOptions& options, const std::string& voters) {
     Flag nodes = command.add_number("--nodes N", options.nodes,
                                     "create this many voters on this machine; default: " + voters, {1});
-    command
-        .add_string("--config FILE", options.config,
-                    "cluster.toml for the new cluster; only its data keys may differ between machines")
-        .excludes(nodes);
+    Flag file = command.add_string("--config FILE", options.config,
+                                   "cluster.toml for the new cluster; only its data keys may differ between machines");
     command.add_string(
         "--to LOCATION", options.to,
         "restore only complete batches up to an LSN, @TIME or -2h; a point inside a snapshot drops producers and "
         "cursors; end restores everything");
-    command.add_number("--base-port N", options.base_port, "first port to try for --nodes", {1024, 32000});
+    Flag port = command.add_number("--base-port N", options.base_port, "first port to try for --nodes", {1024, 32000});
+    file.excludes(nodes).excludes(port);
+    if (options.recover) port.needs(nodes);  // a single member keeps its addresses
     command.add_flag("--yes", options.yes, "do not ask for confirmation");
 }
 
@@ -762,7 +762,8 @@ void add_snapshot_restore(Command& snapshot) {
                                  .summary = "create a new cluster from a backup or a stopped member",
                                  .examples = "raftctl snapshot restore backup.tar fresh\n"
                                              "raftctl snapshot restore s3://backups/demo fresh --config cluster.toml "
-                                             "--to @2026-11-20T10:00Z"});
+                                             "--to @2026-11-20T10:00Z",
+                                 .is_local = true});
     RestoreOptions& options = restore.set_handler(snapshot_restore);
     restore
         .add_string(
@@ -781,7 +782,8 @@ void add_recover(Command& raftctl) {
                                 .group = "running",
                                 .summary = "create a new cluster from one member after permanent quorum loss",
                                 .examples = "raftctl recover --force-new-cluster n1/data --dry-run\n"
-                                            "raftctl recover --force-new-cluster n1/data --nodes 3 --yes"});
+                                            "raftctl recover --force-new-cluster n1/data --nodes 3 --yes",
+                                .is_local = true});
     RestoreOptions& options = recover.set_handler(snapshot_restore, {.recover = true});
     recover.add_string("DATA_DIR", options.from, "data directory of a stopped member, such as n1/data").required();
     recover

@@ -389,7 +389,8 @@ void add_start(Command& raftctl) {
                                                .arguments = "[MEMBER...]",
                                                .group = "everyday",
                                                .summary = "start this machine's members",
-                                               .examples = "raftctl start\nraftctl start n2 --wait ready"});
+                                               .examples = "raftctl start\nraftctl start n2 --wait ready",
+                                               .is_local = true});
     StartOptions& options = command.set_handler(run_start);
     command.add_string("MEMBER", options.nodes, "members to start; default: all on this machine");
     command.add_choice(

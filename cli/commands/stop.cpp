@@ -141,7 +141,8 @@ void add_stop(Command& raftctl) {
                                                .arguments = "[MEMBER...]",
                                                .group = "everyday",
                                                .summary = "stop this machine's members",
-                                               .examples = "raftctl stop\nraftctl stop n2 --kill"});
+                                               .examples = "raftctl stop\nraftctl stop n2 --kill",
+                                               .is_local = true});
     StopOptions& options = command.set_handler(run_stop);
     command.add_string("MEMBER", options.nodes, "members to stop; default: all on this machine");
     command.add_flag("--kill", options.kill, "stop immediately, as in a crash; acknowledged records are safe");

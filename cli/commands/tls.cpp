@@ -297,11 +297,13 @@ void add_tls(Command& raftctl) {
                                 .examples = "raftctl tls init\nraftctl tls client ingest --permissions append"});
     Command& init = tls.add_subcommand({.name = "init",
                                         .summary = "create any missing CAs, certificates and TLS settings",
-                                        .examples = "raftctl tls init\nraftctl tls init --days 90"});
+                                        .examples = "raftctl tls init\nraftctl tls init --days 90",
+                                        .is_local = true});
     add_days_flag(init, init.set_handler(tls_init));
     Command& renew = tls.add_subcommand({.name = "renew",
                                          .summary = "issue new certificates to members and raftctl itself",
-                                         .examples = "raftctl tls renew\nraftctl tls renew n2 --into for-n2"});
+                                         .examples = "raftctl tls renew\nraftctl tls renew n2 --into for-n2",
+                                         .is_local = true});
     TlsOptions& renew_options = renew.set_handler(tls_renew);
     renew.add_string("MEMBER", renew_options.nodes,
                      "members to renew; default: all on this machine, and raftctl itself");

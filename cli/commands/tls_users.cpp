@@ -104,7 +104,8 @@ void add_tls_users(Command& tls) {
         tls.add_subcommand({.name = "client",
                             .summary = "create a client certificate with the given permissions",
                             .examples = "raftctl tls client ingest --permissions append\n"
-                                        "raftctl tls client shop --allow 'append:order/*' --allow 'read:order/*'"});
+                                        "raftctl tls client shop --allow 'append:order/*' --allow 'read:order/*'",
+                            .is_local = true});
     TlsUserOptions& options = client.set_handler(tls_client);
     client.add_string("USER", options.user, "user name (letters, digits, `-`, `_` and `.`)").required();
     options.permissions.add_to(client);
@@ -114,7 +115,8 @@ void add_tls_users(Command& tls) {
                                            .summary = "create an HTTPS certificate for a gateway",
                                            .examples = "raftctl tls gateway n1 --host log.example.org --host 10.0.0.1\n"
                                                        "raftctl tls gateway n1 --permissions admin\n"
-                                                       "raftctl tls gateway n2 --host log2.example.org --into for-n2"});
+                                                       "raftctl tls gateway n2 --host log2.example.org --into for-n2",
+                                           .is_local = true});
     TlsUserOptions& gateway_options = gateway.set_handler(tls_gateway);
     gateway
         .add_string("NAME", gateway_options.user, "name of the gateway's member, or any name for a standalone gateway")

@@ -382,7 +382,8 @@ ExitCode Command::run_handler(const Context& context) const {
 }
 
 ExitCode Command::run(const Context& context, const std::vector<std::string>& args) {
-    if (std::exchange(has_run_, true) && prepare_nested_run_) std::exchange(prepare_nested_run_, {})();
+    const bool is_nested = std::exchange(has_run_, true);
+    if (is_nested && prepare_nested_run_) std::exchange(prepare_nested_run_, {})();
     try {
         app_->parse(to_parser_arguments(args));
     } catch (const CLI::CallForHelp&) {
@@ -409,7 +410,13 @@ ExitCode Command::run(const Context& context, const std::vector<std::string>& ar
         const std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
         return fail(context, error(Errc::bad_input, Reason::usage, message, hint));
     }
-    return selected().run_handler(context);
+    const Command& command = selected();
+    if (command.help_.is_local && !context.endpoints.empty() && !is_nested)
+        return fail(context,
+                    error(Errc::bad_input, Reason::usage,
+                          fmt::format("`{}` acts only on this machine, so it cannot use --endpoint", command.path()),
+                          "run the command without --endpoint, on the machine that has the files"));
+    return command.run_handler(context);
 }
 
 }  // namespace raftd::cli

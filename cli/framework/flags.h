@@ -65,6 +65,7 @@ struct Bounds {
 /// help`) apply only to top-level commands. `examples` holds up to two command lines, separated by a newline.
 struct CommandHelp {
     std::string name{}, arguments{}, group{}, summary{}, examples{};
+    bool is_local = false;  // the command acts on this machine's files and processes, so it refuses --endpoint
 };
 
 /// A node in the command tree: the program itself, a command (`member`) or a subcommand (`member add`). The

@@ -58,7 +58,8 @@ def long_tier(test):
 
 def with_own_ports(words):
     """Adds --base-port to a command that would otherwise create a cluster on the default ports."""
-    creates = words[:1] in (["init"], ["recover"]) or words[:2] == ["snapshot", "restore"]
+    recovers_elsewhere = words[:1] == ["recover"] and "--nodes" in words  # otherwise the member keeps its addresses
+    creates = words[:1] == ["init"] or words[:2] == ["snapshot", "restore"] or recovers_elsewhere
     if creates and not {"--base-port", "--member", "--config", "--help"} & set(words):
         return [*words, "--base-port", str(BASE_PORT + 70)]
     return words

@@ -39,7 +39,8 @@ def run_hint(hint, cwd):
 
 class Defaults(InTemporaryDirectory):
     def init(self, *arguments, **options):
-        return raftctl("init", "x", "--base-port", BASE_PORT, *arguments, cwd=self.work, **options)
+        ports = () if "--member" in arguments else ("--base-port", BASE_PORT)
+        return raftctl("init", "x", *ports, *arguments, cwd=self.work, **options)
 
     def test_an_empty_cluster_uses_at_most_20_mb(self):
         self.init("--nodes", 3)

@@ -94,6 +94,22 @@ class IgnoredInput(unittest.TestCase):
         self.cluster.run("status", "--watch", "--check", check=2)
         self.assertEqual(self.appended(), [])
 
+    def test_raftctl_refuses_flags_without_an_effect(self):
+        local = ("init ../new", "start", "stop", "restart", "destroy", "logs", "fsck", "tls init", "tls renew",
+                 "tls client u --permissions read", "tls gateway n1", "snapshot inspect", "snapshot verify none",
+                 "snapshot restore none ../new", "recover --force-new-cluster n1")
+        cases = [(line + " --endpoint 127.0.0.1:1", "cannot use --endpoint") for line in local]
+        cases += [(f"init ../new --member a=127.0.0.1:7101 {flag}", "cannot be used together")
+                  for flag in ("--learners 1", "--host 127.0.0.2", "--base-port 2000")]
+        cases += [("snapshot restore none ../new --config cluster.toml --base-port 2000", "cannot be used together"),
+                  ("recover --force-new-cluster n1 --base-port 2000", "requires --nodes"),
+                  ("bench append --rate 1 --in-flight 2 --duration 1ms", "cannot be used together"),
+                  ("member list --toml -o json", "--toml cannot be used")]
+        for line, message in cases:
+            with self.subTest(line):
+                done = self.cluster.run(*line.split(), check=2)
+                self.assertIn(message, done.stdout + done.stderr)
+
     def test_body_is_split_above_one_mebibyte_unless_it_is_atomic(self):
         full = ("x" * 1020 + "\n") * 1024  # Each record takes 1,024 bytes in a batch.
         for query, body, batches in (("", full, 1), ("", full + "\n", 2), ("&atomic", full * 2, 1)):

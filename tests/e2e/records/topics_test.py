@@ -475,8 +475,8 @@ class Topics(unittest.TestCase):
             for number, (command, flags, expected) in enumerate(cases):
                 with self.subTest(command=command, flags=flags):
                     cluster.dir = cluster.work / f"new{number}"
-                    raftctl(*command, cluster.dir, *flags, "--base-port", BASE_PORT + 10 * (number + 1),
-                            cwd=cluster.work)
+                    ports = [] if "recover" in command else ["--base-port", BASE_PORT + 10 * (number + 1)]
+                    raftctl(*command, cluster.dir, *flags, *ports, cwd=cluster.work)
                     cluster.run("start")
                     self.check_topics(cluster, expected)
                     self.assertEqual([c["position"] for c in objects(cluster, "cursor", "list")],

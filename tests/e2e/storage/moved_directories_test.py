@@ -237,7 +237,7 @@ class MovedDirectories(unittest.TestCase):
             ports = f"--base-port {BASE_PORT + 70}"
             for command in ("fsck demo/n1/data", "debug state demo/n1/data", "--cluster demo fsck",
                             f"snapshot restore demo/n1/data restored --yes {ports}",
-                            f"recover --force-new-cluster demo/n1/data --into recovered --yes {ports}"):
+                            "recover --force-new-cluster demo/n1/data --into recovered --yes"):
                 done = subprocess.run([*namespace, "sh", "-c", f"mount --bind -o ro demo demo && raftctl {command}"],
                                       cwd=cluster.work, env=ENVIRONMENT, text=True, capture_output=True,
                                       timeout=TIMEOUT, check=False)
