@@ -195,11 +195,16 @@ std::optional<Error> find_replacement(const LocalMember& member) {
     });
     const pid_t listener = find_listener(others, member.spec.peer);
     if (listener == 0) return std::nullopt;
-    const auto settings = conf::load_node_settings(process_config_file(listener));
+    const std::string listener_config = process_config_file(listener);
+    const auto settings = conf::load_node_settings(listener_config);
     if (!settings) return std::nullopt;
     const auto own = snapshot::inspect_data_dir(files, member.data_dir);
     const auto other = snapshot::inspect_data_dir(files, settings->data_dir);
     if (!own || !other || !other->genesis.replaces(own->genesis.cluster_id)) return std::nullopt;
+    // find_listener() compares only the port, which a recovered copy may use on another host.
+    const auto spec = conf::load_cluster_spec(conf::resolve_relative_to_file(listener_config, settings->cluster));
+    const conf::MemberSpec* listed = spec ? conf::find_member(*spec, other->identity.name) : nullptr;
+    if (listed == nullptr || !conf::is_same_address(listed->peer, member.spec.peer)) return std::nullopt;
     return snapshot::describe_replacement(member.data_dir, other->genesis.cluster_id);
 }
 

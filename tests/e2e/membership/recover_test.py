@@ -302,6 +302,17 @@ class OldMembers(unittest.TestCase):
                 cluster.dir = original
                 cluster.run("append", name)
 
+    def test_a_copy_with_the_same_port_on_another_host_replaces_nothing(self):
+        with Cluster(1, gateways=0) as cluster:
+            cluster.run("stop")
+            config, drill = cluster.work / "drill.toml", cluster.work / "drill"
+            spec = (cluster.dir / "cluster.toml").read_text().replace("127.0.0.1", "127.0.0.2")
+            config.write_text(spec.replace(tomllib.loads(spec)["cluster"]["id"], "0123456789abcdef" * 2))
+            cluster.run("recover", "--force-new-cluster", "n1", "--config", config, "--into", drill, "--yes")
+            raftctl("start", cwd=drill)
+            cluster.run("start")
+            cluster.run("why")
+
 
 @long_tier
 class Survivor(unittest.TestCase):
