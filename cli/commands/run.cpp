@@ -253,6 +253,26 @@ Result<void> fill_volume(Supervisor& supervisor, Volume& volume) {
     return must_restore ? restore_volume(supervisor, volume) : Result<void>();
 }
 
+/// Fails if an initial member already belongs to the pinned cluster. The volume is then a copy from before the
+/// recovery, or another survivor's, and would start a second history under the same ID.
+Result<void> check_pin_is_unused(const Context& context, const Volume& volume) {
+    const RunSettings& settings = volume.settings();
+    if (!settings.cluster_id) return {};
+    std::vector<std::string> endpoints;
+    for (const conf::MemberSpec& member : settings.initial_members) endpoints.push_back(member.client);
+    if (current_credentials() == nullptr) (void)load_credentials(context, volume.dir());
+    pb::Request request;
+    request.mutable_list_members();
+    const auto replies = query_each(endpoints, request, kRunCheckInterval, *settings.cluster_id);
+    if (std::ranges::none_of(replies, [](const MemberResponse& reply) { return reply.response.has_value(); }))
+        return {};
+    return error(Errc::conflict,
+                 fmt::format("RAFTD_RECOVER: cluster {} already exists, so this volume cannot create it again",
+                             to_hex(*settings.cluster_id)),
+                 "unset RAFTD_RECOVER, and mount the volume that this member used last; or keep a copy of this volume, "
+                 "and then use a blank one");
+}
+
 /// Turns the volume into a new cluster of one. Also succeeds if the command is interrupted.
 Result<void> recover_volume(Supervisor& supervisor, Volume& volume) {
     const std::string old_id = to_hex(volume.identity()->cluster_id);
@@ -316,6 +336,7 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
     if (!volume.identity()) {
         TRY_VOID(fill_volume(supervisor, volume));
     } else if (volume.identity()->cluster_id == settings.recover_from) {
+        TRY_VOID(check_pin_is_unused(context, volume));
         TRY_VOID(recover_volume(supervisor, volume));
     }
     if (is_interrupted()) return ExitCode::success;

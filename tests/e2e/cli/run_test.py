@@ -576,6 +576,10 @@ class Recovery(RunTest):
         self.assertEqual(n1.status()["cluster_id"], OTHER_ID)
         self.assertIn("keep a copy of this volume", n2.refusal(7, CLUSTER_ID=OTHER_ID))
         n3.start(CLUSTER_ID=OTHER_ID).ready()
+        # A second recovery would start another history under the same ID.
+        n2.start(RECOVER=setting.replace("n1:", "n2:"), CLUSTER_ID=OTHER_ID)
+        until(lambda: n2.process.poll() is not None or "cluster_recovered" in n2.log(), "n2 has decided")
+        self.assertRegex(n2.log(), f"start_failed .*cluster {OTHER_ID} already exists.* exit=7")
 
     @long_tier
     def test_blank_volumes_create_no_cluster_during_a_recovery(self):
