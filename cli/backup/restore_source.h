@@ -33,7 +33,7 @@ struct RestoreSource {
     snapshot::ClusterConfig config;                    // This is the newest configuration, committed or not.
     Lsn first_lsn{};                                   // This is the LSN of the oldest available record.
     NodeId next_id{};                                  // This is higher than every member ID ever used.
-    std::vector<std::string> warnings;                 // These describe corruption that does not prevent a restore.
+    std::vector<std::string> warnings;                 // These describe problems that do not prevent a restore.
     /// Returns true if the source has log entries after its archives.
     bool has_log_entries() const { return has_log && last.index != dir.base.index; }
     /// Returns the stopped member's own entry in `config`. Must not be called for a backup.

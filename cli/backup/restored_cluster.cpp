@@ -150,6 +150,19 @@ bool renumber_members(conf::ClusterSpec& spec, NodeId next_id) {
     return true;
 }
 
+void add_old_member_warning(const RestoredCluster& cluster, RestoreSource& source) {
+    if (source.config.infos.size() < 2) return;
+    const auto is_taken_over = [&](const auto& entry) {
+        return std::ranges::count(cluster.spec.members, entry.second.peer, &conf::MemberSpec::peer) != 0;
+    };
+    const bool gets_new_ca = !cluster.settings.tls.dir.empty() && cluster.settings.tls.members.empty();
+    if (!gets_new_ca && std::ranges::any_of(source.config.infos, is_taken_over)) return;
+    source.warnings.push_back(
+        fmt::format("the new cluster cannot stop the old members, because it has {}. Unless this is a rehearsal, keep "
+                    "them off, or two clusters will accept appends",
+                    gets_new_ca ? "a new CA" : "none of their peer addresses"));
+}
+
 Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const RestoreSource& source,
                                                   const RestoredCluster& cluster) {
     TRY_VOID(check_restore_dirs(cluster));

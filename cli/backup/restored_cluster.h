@@ -25,6 +25,8 @@ struct RestoredCluster {
 /// If any member ID in `spec` is below `next_id`, adds `next_id` - 1 to every ID, so that no ID of the old
 /// cluster is reused. Returns true if the IDs were changed.
 bool renumber_members(conf::ClusterSpec& spec, NodeId next_id);
+/// Adds a warning to `source` if its cluster's other members will not stop when they return after the recovery.
+void add_old_member_warning(const RestoredCluster& cluster, RestoreSource& source);
 /// Creates the directory `cluster.dir` from `source`, which must have passed verify_source(). Each local
 /// member gets a new genesis at the end of the archives, the state at that point, and an unchanged copy of
 /// the remaining log followed by the new membership. The new cluster has no retention policy, and its rules are

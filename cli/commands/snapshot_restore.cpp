@@ -673,6 +673,7 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     if (!options.dry_run || !options.recover) {  // fail early, before the slow verification
         TRY(planned, plan_restore(source, options));
         cluster = std::move(planned);
+        if (options.recover) add_old_member_warning(cluster, source);
     }
     if (lock && upto && upto->by == RestoreTarget::By::lsn) ignore_log_after(files, source, Lsn{upto->value});
     // A bucket verifies each object as the restore copies it, which saves a second download.

@@ -302,6 +302,20 @@ class OldMembers(unittest.TestCase):
                 cluster.dir = original
                 cluster.run("append", name)
 
+    @long_tier
+    def test_recover_warns_if_it_cannot_stop_the_old_members(self):
+        with Cluster(3, gateways=0) as cluster:
+            def recover(name, *words):
+                return cluster.run("recover", "--force-new-cluster", "n1", "--yes", "--into", cluster.work / name,
+                                   *words).stderr
+
+            cluster.run("stop")
+            self.assertNotIn("cannot stop", recover("same"))
+            self.assertRegex(recover("moved", "--nodes", 1, "--base-port", BASE_PORT + 20),
+                             "cannot stop the old members.*none of their peer addresses")
+            cluster.run("tls", "init")
+            self.assertRegex(recover("encrypted"), "cannot stop the old members.*a new CA")
+
     def test_a_copy_with_the_same_port_on_another_host_replaces_nothing(self):
         with Cluster(1, gateways=0) as cluster:
             cluster.run("stop")
