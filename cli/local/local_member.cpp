@@ -232,7 +232,12 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
             return make_error(
                 fmt::format("{} is the data directory for {}, and members cannot be renamed", data, in_dir->spec.name));
         } else if (!is_same_member(*in_dir)) {
-            return make_error(fmt::format("{} has ID {}, not {}", member.name, in_dir->spec.id, member.id));
+            Error mismatch = make_error(fmt::format("{} has ID {}, not {}", member.name, in_dir->spec.id, member.id));
+            mismatch.hint = fmt::format(
+                "if {0} was replaced, {1} has its former data: mount the current disk there, or move that data away "
+                "and run raftctl member replace {0}; if the ID is a typing error, {2}",
+                member.name, in_dir->data_dir, mismatch.hint);
+            return mismatch;
         }
     }
     return {};

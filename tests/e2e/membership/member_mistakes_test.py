@@ -36,7 +36,7 @@ class Mistakes(unittest.TestCase):
         cluster = self.cluster()
         for pattern, by, output in ((r'^data = "n3"', 'data = "nn3"', "the data directory for n3 is n3"),
                                     (r'^data = "n3"', 'data = "n3/data"', "the data directory for n3 is n3"),
-                                    (r"^id = 3", "id = 7", "n3 has ID 3, not 7")):
+                                    (r"^id = 3", "id = 7", "n3 has ID 3, not 7; nothing was changed\nhint: if n3 was")):
             self.write_mistake(pattern, by)
             for words in (("config", "check"), ("restart", "n3"), ("member", "apply", "--yes"),
                           ("member", "replace", "n3", "--yes")):
