@@ -9,6 +9,7 @@
 #include "base/format.h"
 #include "base/uuid.h"
 #include "cli/files/directory_builder.h"
+#include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
 #include "cli/local/supervision.h"
 #include "cli/membership/member_edit.h"
@@ -101,6 +102,11 @@ Result<void> Volume::check_other_members() const {
 Result<void> Volume::read_identity() {
     TRY(is_blank, daemon::is_blank_volume(files_, member_.dir));
     if (is_blank) return {};
+    // A blank volume gets its data directory through a rename, which cannot replace a mount point.
+    if (is_vacant_dir(member_.data_dir))
+        return error(Errc::bad_input, member_.data_dir + " has no member's data, but is not empty",
+                     fmt::format("if it is a new disk, mount it at {} instead; otherwise move the directory away",
+                                 parent_dir(dir_)));
     TRY(text, conf::read_text_file(member_.data_dir + "/identity.toml"));
     TRY(identity, snapshot::parse_identity(text));
     identity_ = std::move(identity);

@@ -163,6 +163,11 @@ class RunTest(unittest.TestCase):
 
 
 class OneMember(RunTest):
+    def test_a_new_disk_at_the_data_directory_is_explained(self):
+        one = self.container("n1")
+        (one.dir / "n1" / "data" / "lost+found").mkdir(parents=True)
+        self.assertIn(f"mount it at {one.volume} instead", one.refusal(2))
+
     def test_runs_logs_and_keeps_its_records(self):
         one = self.container("n1", KAFKA=BASE_PORT + 251, LOGGING_FORMAT="json", LOGING_LEVEL="x", PORT="tcp://a:1")
         (one.volume / "lost+found").mkdir(mode=0)
