@@ -85,7 +85,8 @@ LogTime ClockHistory::expired_before(WallTime now, uint64_t age_ms) const {
         if (has_ended && cutoff > period->until) break;
         stretch_end = period->from;
         jumped_ms += period->jump_ms;
-        cutoff = earlier_by(by_clock, static_cast<uint64_t>(std::max<int64_t>(jumped_ms, 0)));
+        // A jump back must not cancel a later jump ahead, because it may have been corrected during downtime.
+        cutoff = std::min(cutoff, earlier_by(by_clock, static_cast<uint64_t>(std::max<int64_t>(jumped_ms, 0))));
     }
     return std::min(cutoff, stretch_end);
 }

@@ -132,6 +132,20 @@ TEST_F(ClockJumpTest, RecordsFromAfterBackwardJumpDoNotExpireEarly) {
     EXPECT_EQ(first_lsn_at(seconds(175)), Lsn{3});
 }
 
+// The correction looks like downtime, so the history has only the jump back.
+TEST_F(ClockJumpTest, BackwardJumpDoesNotCancelLaterForwardJump) {
+    set_age_limit(60'000);
+    append();
+    set_clock(-400 * kDayMs);
+    harness.run_for(seconds(5));
+    set_clock(0);
+    restart();
+    harness.run_for(seconds(5));
+    set_clock(30 * kDayMs);
+    EXPECT_EQ(first_lsn_at(seconds(58)), Lsn{1});
+    EXPECT_EQ(first_lsn_at(seconds(75)), Lsn{2});
+}
+
 TEST_F(ClockJumpTest, DowntimeCountsAsAge) {
     set_age_limit(kDayMs);
     append();
