@@ -58,7 +58,7 @@ struct Node::Impl {
     Eraser eraser{context, replica, applier.state(), *wal, compaction, installer, repair, keeper};
     CursorLag cursor_lag{context, replica, applier.state(), reader, topic_index};
     RetentionRequests retention_requests{context, replica, applier.state(), clients, pending, cursor_lag, keeper, ages};
-    SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, compaction};
+    SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, ages, compaction};
     BackupRequests backup_requests{context, replica, clients, applier.state(), ages, compaction, reader};
     FaultRequests fault_requests{context, replica, peers, clients};
     GatewayService gateways{context, replica, applier.state(), peers, clients, pending};

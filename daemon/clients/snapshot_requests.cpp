@@ -50,10 +50,10 @@ bool SnapshotRequests::try_respond(const PendingSnapshot& pending) {
     if (end >= pending.covers || archives.open().changes == 0) {
         begun.set_index(raw(end));
     } else {
-        const LogTime now_ms = replica_.read_clock(context_).time();
-        if (now_ms >= archives.next_boundary_ms() || is_boundary_in_flight()) return false;
+        const uint64_t wait_ms = ages_.boundary_wait_ms();
+        if (wait_ms == 0 || is_boundary_in_flight()) return false;
         begun.set_covers(raw(pending.covers));
-        begun.set_wait_ms(archives.next_boundary_ms() - now_ms);
+        begun.set_wait_ms(wait_ms);
     }
     send_response(clients_, pending.from, response);
     return true;

@@ -1,12 +1,13 @@
 // A snapshot is requested through a log entry that ends the open archive on every member. One entry serves
 // all pending requests, and no entry is proposed if the archives are already up to date. Clients that request
-// snapshots too often are told how long to wait (ArchiveBounds::next_boundary_ms). Loop thread only. See also
+// snapshots too often are told how long to wait (AgeClock::boundary_wait_ms). Loop thread only. See also
 // daemon/storage/compaction.h.
 #pragma once
 
 #include <vector>
 
 #include "daemon/clients/pending_requests.h"
+#include "daemon/log/age_clock.h"
 #include "daemon/storage/compaction.h"
 
 namespace raftd::pb {
@@ -20,13 +21,15 @@ namespace raftd::daemon {
 class SnapshotRequests final : public Component {
 public:
     SnapshotRequests(Context& context, Replica& replica, Clients& clients, PendingRequests& pending,
-                     const LogReader& reader, const Applier& applier, const Compaction& compaction)
+                     const LogReader& reader, const Applier& applier, const AgeClock& ages,
+                     const Compaction& compaction)
         : Component(context),
           replica_(replica),
           clients_(clients),
           pending_(pending),
           reader_(reader),
           applier_(applier),
+          ages_(ages),
           compaction_(compaction) {}
 
     static constexpr size_t kArchivesPerResponse = 1024;  // page size of the archive list; about 2 ms of work
@@ -57,6 +60,7 @@ private:
     PendingRequests& pending_;
     const LogReader& reader_;
     const Applier& applier_;
+    const AgeClock& ages_;
     const Compaction& compaction_;
     std::vector<PendingSnapshot> waiting_;
     EntryId boundary_entry_{};  // the last boundary that this member proposed

@@ -73,6 +73,18 @@ Result<void> AgeClock::check_reliable_at(WallTime time) const {
                  kHint);
 }
 
+uint64_t AgeClock::boundary_wait_ms() const {
+    const ArchiveBounds& archives = state_.archives();
+    const auto measured_ms = static_cast<uint64_t>((context_.now - archive_ended_at_).ns / 1'000'000);
+    const LogTime now =
+        std::max(replica_.read_clock(context_).time(), archives.marks().back().timestamp_ms + measured_ms);
+    return std::max(archives.next_boundary_ms(), now) - now;
+}
+
+void AgeClock::on_applied(const EntryHeader&, const ApplyResult& effects) {
+    if (effects.ends_archive) archive_ended_at_ = context_.now;
+}
+
 void AgeClock::begin_turn() {
     const std::optional<ClockSkew>& skew = replica_.read_clock(context_).alarm();
     if (skew && (!logged_skew_ || logged_skew_->member != skew->member))

@@ -15,10 +15,10 @@
 namespace raftd::daemon {
 
 /// Converts ages into log times, proposes the notes about the clocks, and raises the alarms about time.
-class AgeClock final : public Component {
+class AgeClock final : public Component, public LogListener {
 public:
     AgeClock(Context& context, Replica& replica, const State& state)
-        : Component(context), replica_(replica), state_(state) {}
+        : Component(context), LogListener(context), replica_(replica), state_(state), archive_ended_at_(context.now) {}
 
     /// Returns a log time such that every entry with an earlier timestamp is older than `age_ms`. Returns 0 on a
     /// follower and while the clocks are in doubt. The caller must log the result of its decision.
@@ -31,7 +31,11 @@ public:
     /// Fails with `conflict` if the timestamps around `time` are too unreliable to delete records by them. Fails with
     /// `unavailable` while the leader has yet to compare the clocks.
     Result<void> check_reliable_at(WallTime time) const;
+    /// Returns how many milliseconds the rate limit still delays an early archive boundary. The wait also ends while
+    /// log time stands still. See ArchiveBounds::next_boundary_ms().
+    uint64_t boundary_wait_ms() const;
 
+    void on_applied(const EntryHeader& header, const ApplyResult& effects) override;
     void begin_turn() override;
     void end_turn() override;
     Instant deadline() const override;
@@ -47,6 +51,7 @@ private:
 
     Replica& replica_;
     const State& state_;
+    Instant archive_ended_at_;  // when this member applied the last boundary, or else when it started
     Index opened_at_{};         // the last value of ClockHistory::opened_at()
     Instant opened_seen_at_{};  // when this member first saw that value
     EntryId settled_by_{};      // the last note that this member proposed to settle a period

@@ -90,7 +90,7 @@ void AutoTrimmer::end_archive_on_request() {
     if (context_.stopping || !core.accepts_proposals() || is_proposing()) return;
     // A round of erasure has already passed the rate limit with its first boundary, and each member forces at most one.
     const bool is_early = !is_forced && !state_.limits().archive.can_fill_log(open.bytes, open.entries);
-    if (is_early && replica_.read_clock(context_).time() < archives.next_boundary_ms()) return;
+    if (is_early && ages_.boundary_wait_ms() != 0) return;
     pb::Command command;
     command.mutable_request()->mutable_take_snapshot();
     command.set_trim_reason(pb::Command::BYTES);

@@ -195,7 +195,7 @@ uint64_t Keeper::replaced_bytes() const {
 }
 
 bool Keeper::end_archive() {
-    if (replica_.read_clock(context_).time() < state_.archives().next_boundary_ms()) return false;
+    if (ages_.boundary_wait_ms() != 0) return false;
     pb::Command command;
     command.mutable_request()->mutable_take_snapshot();
     command.set_trim_reason(pb::Command::BYTES);  // no client waits for this snapshot

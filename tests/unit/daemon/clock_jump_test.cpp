@@ -155,6 +155,23 @@ TEST_F(ClockJumpTest, DowntimeCountsAsAge) {
     EXPECT_EQ(first_lsn_at(seconds(10)), Lsn{2});
 }
 
+TEST_F(ClockJumpTest, RateLimitOnSnapshotsEndsWhileLogTimeStandsStill) {
+    append();
+    set_clock(-400 * kDayMs);
+    pb::Request request;
+    request.mutable_take_snapshot();
+    int delayed = 0;
+    for (int i = 0; i < 40; ++i) {
+        append();
+        const uint64_t wait_ms = harness.rpc(request).snapshot_started().wait_ms();
+        if (wait_ms == 0) continue;
+        ++delayed;
+        harness.run_for(milliseconds(static_cast<int64_t>(wait_ms)));
+        ASSERT_NE(harness.rpc(request).snapshot_started().index(), 0u) << i;
+    }
+    EXPECT_GT(delayed, 0);
+}
+
 TEST_F(ClockJumpTest, RefusesTrimByTimeThatPrecedesJump) {
     append();
     EXPECT_EQ(trim_by_time(kDayMs), Errc::ok);
