@@ -2,6 +2,7 @@
 may delete or restore by a time without a word while the timestamps are unreliable."""
 
 import glob
+import json
 import os
 import subprocess
 import time
@@ -10,6 +11,8 @@ import unittest.mock
 
 from client.python import raftd
 from tests.harness.cluster import ENVIRONMENT, Cluster, main, raftctl, until
+from tests.harness.s3_server import StubServer
+from tests.harness.saver import LOCATION, erase_all, wait_for_uptime
 
 DAY_S = 24 * 3600
 
@@ -76,6 +79,29 @@ class Clocks(unittest.TestCase):
 
         cluster.run("retention", "set", "--age", "1s", "--yes")
         until(lambda: self.records() == ["ahead"], "the expiry of the records from before the jump")
+
+    def test_jump_expires_no_backup(self):
+        def save(*flags):
+            done = self.run_with("shared", "snapshot", "save", "--into", LOCATION, "-o", "json", *flags)
+            return json.loads(done.stdout)["deleted_objects"]
+
+        cluster = self.cluster
+        server = self.enterContext(StubServer())
+        self.enterContext(server.configured())
+        self.run_with("shared", "start")
+        wait_for_uptime(cluster)
+        cluster.run("append", "erased")
+        save()
+        erase_all(cluster)
+        cluster.run("append", "kept")
+        save()
+        self.set_clock("shared", 400 * DAY_S)
+        self.assertEqual(save("--keep", "7d"), 0)
+        cluster.run("trim", "--before", "-1h", "--dry-run", check=7)  # waits until the leader has logged the jump
+        self.run_with("shared", "restart")
+        cluster.run("trim", "--before", "-1h", "--dry-run", check=7)
+        self.assertEqual(save("--keep", "7d"), 0)
+        until(lambda: save("--keep", "1s"), "the expiry of the first backup")
 
     def test_downtime_with_one_wrong_clock(self):
         cluster = self.cluster
