@@ -164,7 +164,7 @@ bool Loop::turn(Handler& handler, Instant until) {
     Instant now = impl.clock.now();
     bool idle = !impl.has_queued_events() && impl.clock.deadline() > now;
     if (idle && until > now) {
-        impl.clock.arm();
+        impl.clock.arm();  // only here, because libfaketime loses a timer that is armed for a past time
         if (until == kNever)
             context.run_one();
         else
@@ -195,7 +195,6 @@ bool Loop::turn(Handler& handler, Instant until) {
         if (impl.heap_trimmer.should_trim(now, Chunk::live_bytes() + impl.network.tls_bytes())) trim_heap();
         impl.clock.wake_at(impl.heap_trimmer.next_check_at());
     }
-    impl.clock.arm();
     if (impl.wait_set != nullptr) impl.mirror_waits();
     return has_events;
 }
