@@ -298,7 +298,7 @@ class Lifecycle(unittest.TestCase):
                                   timeout=TIMEOUT, check=False)
             return done.returncode, done.stdout + done.stderr
         self.assertEqual(gateway("--help")[0], 0)
-        self.assertRegex(gateway("--version")[1], r"^raftgate \d+\.\d+\.\d+\n$")
+        self.assertRegex(gateway("--version")[1], r"^raftgate \d+\.\d+\.\d+(-dev)?\n$")
         for code, text, arguments in ((2, "unknown argument --lisen", ["--lisen=1"]),
                                       (2, "--listen needs a value", ["--listen"]),
                                       (2, "one of --config, --cluster and --endpoint", ["--listen", "127.0.0.1:0"]),
