@@ -104,6 +104,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         membership/new_member.cpp
         membership/placement.cpp
         membership/readdress.cpp
+        membership/survivor.cpp
         records/exec_consumer.cpp
         records/input_files.cpp
         records/read_options.cpp
