@@ -39,11 +39,10 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
         {"client_connections", connections.own_used, own_limit(connections)},
         {"tails", tails.total_used, tails.limit},
         {"client_tails", tails.own_used, own_limit(tails)}};
-    // Idleness is measured in log time, which only the leader advances.
+    // Only the leader measures idleness.
     if (replica_.core().role() == raft::Role::leader) {
         all.push_back({"producers", count_active_producers(), tables.producers_max});
-        all.push_back({"kafka_producers", state_.count_active_proxied(ages_.idle_before(tables.proxied_idle_ms)),
-                       tables.proxied_max});
+        all.push_back({"kafka_producers", count_active_proxied(), tables.proxied_max});
     }
     return all;
 }
@@ -53,10 +52,19 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
 uint64_t LimitMonitor::count_active_producers() const {
     if (context_.now < producers_counted_at_ + kProducerCountInterval) return active_producers_;
     producers_counted_at_ = context_.now;
-    const LogTime idle_before = ages_.idle_before(state_.limits().producer_idle_ms);
+    const IdleLimit idle = ages_.idle_limit(state_.limits().producer_idle_ms);
     active_producers_ = 0;
-    for (const auto& [id, producer] : state_.all_producers()) active_producers_ += producer.last_used_ms >= idle_before;
+    for (const auto& [id, producer] : state_.all_producers()) active_producers_ += !idle.covers(producer);
     return active_producers_;
+}
+
+/// Like count_active_producers(). This count visits every producer only while log time stands still.
+uint64_t LimitMonitor::count_active_proxied() const {
+    const IdleLimit idle = ages_.idle_limit(state_.limits().proxied_idle_ms);
+    if (idle.upto != Index{} && context_.now < proxied_counted_at_ + kProducerCountInterval) return active_proxied_;
+    proxied_counted_at_ = context_.now;
+    active_proxied_ = state_.count_active_proxied(idle);
+    return active_proxied_;
 }
 
 /// Returns the use of the limit that causes the rejection `limit`, or std::nullopt if no limit causes it.

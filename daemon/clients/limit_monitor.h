@@ -23,6 +23,7 @@ public:
 
 private:
     uint64_t count_active_producers() const;
+    uint64_t count_active_proxied() const;
     std::optional<uint64_t> usage_of(RetentionResult::Rejection limit) const;
     LimitUsage describe(std::string_view name, RetentionResult::Rejection limit, uint64_t max) const;
 
@@ -36,8 +37,8 @@ private:
         uint64_t used;
     };
     std::map<RetentionResult::Rejection, Refusal> refusals_;
-    mutable Instant producers_counted_at_ = kDistantPast;
-    mutable uint64_t active_producers_ = 0;
+    mutable Instant producers_counted_at_ = kDistantPast, proxied_counted_at_ = kDistantPast;
+    mutable uint64_t active_producers_ = 0, active_proxied_ = 0;
 };
 
 }  // namespace raftd::daemon

@@ -179,7 +179,7 @@ void ProducerService::open_proxied(const Requester& from, const pb::Request& req
     command.set_is_gateway_only(true);
     if (is_new && table_.producer_count(true) >= state_.producers_max(true)) {
         const uint64_t victim =
-            state_.find_idle_proxied(ages_.idle_before(state_.limits().proxied_idle_ms),
+            state_.find_idle_proxied(ages_.idle_limit(state_.limits().proxied_idle_ms),
                                      [this](uint64_t id) { return !table_.has_unapplied_entry(id); });
         // A client would retry `unavailable` until its timeout, and the wait can be much longer.
         if (victim == 0)
@@ -196,28 +196,29 @@ bool ProducerService::plan_evictions(const std::string& client, pb::Command& com
     uint64_t limit = state_.limits().producers_max;
     if (table_.producer_count() < limit) return true;
     size_t needed = table_.producer_count() - limit + 1;
-    const LogTime idle_before = ages_.idle_before(state_.limits().producer_idle_ms);
-    if (const uint64_t own = needed == 1 ? pick_own_victim(client, idle_before) : 0; own != 0) {
+    const IdleLimit idle = ages_.idle_limit(state_.limits().producer_idle_ms);
+    if (const uint64_t own = needed == 1 ? pick_own_victim(client, idle) : 0; own != 0) {
         command.add_evict(own);
         return true;
     }
-    // Scanning all producers is expensive, so cache the result: either a list of idle producers, or the
-    // earliest last use of any producer.
+    // Scanning all producers is expensive, so cache the result: either a list of idle producers, or a
+    // limit that covers none.
     const auto evictions = [&] { return static_cast<size_t>(command.evict_size()); };
+    const bool may_find_idle = idle.before > none_idle_.before || idle.upto > none_idle_.upto;
     for (bool scanned = false; evictions() < needed; idle_.pop_back()) {
-        if (idle_.empty() && (scanned || idle_before <= earliest_use_)) break;
+        if (idle_.empty() && (scanned || !may_find_idle)) break;
         if (idle_.empty()) {
-            idle_ = state_.idle_producers(idle_before, kIdleScanCount);
+            idle_ = state_.idle_producers(idle, kIdleScanCount);
             std::reverse(idle_.begin(), idle_.end());
             scanned = true;
         }
         if (idle_.empty()) {
-            earliest_use_ = state_.earliest_use();
+            none_idle_ = {state_.earliest_use(), idle.upto};
             break;
         }
         const Producer* producer = state_.find(idle_.back());
-        const bool idle = producer != nullptr && producer->last_used_ms < idle_before;
-        if (idle && !table_.has_unapplied_entry(producer->id)) command.add_evict(producer->id);
+        const bool is_idle = producer != nullptr && idle.covers(*producer);
+        if (is_idle && !table_.has_unapplied_entry(producer->id)) command.add_evict(producer->id);
     }
     if (evictions() == 0 && needed == 1)
         if (uint64_t id = pick_over_quota_victim(client)) command.add_evict(id);
@@ -226,13 +227,13 @@ bool ProducerService::plan_evictions(const std::string& client, pb::Command& com
 
 /// Returns the id of an idle producer of `client` if the client is over its quota (a tenth of the table), and
 /// 0 otherwise.
-uint64_t ProducerService::pick_own_victim(const std::string& client, LogTime idle_before) const {
+uint64_t ProducerService::pick_own_victim(const std::string& client, const IdleLimit& idle) const {
     const auto own = owned_counts_.find(client);
     if (own == owned_counts_.end() || own->second <= std::max(state_.limits().producers_max / 10, kProducerQuotaMin))
         return 0;
     for (const auto& [id, owner] : owners_) {
         const Producer* producer = owner == client && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
-        if (producer != nullptr && producer->last_used_ms < idle_before) return id;
+        if (producer != nullptr && idle.covers(*producer)) return id;
     }
     return 0;
 }
@@ -251,7 +252,7 @@ uint64_t ProducerService::pick_over_quota_victim(const std::string& client) cons
     for (const auto& [id, owner] : owners_) {
         const Producer* producer =
             owner == largest->first && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
-        if (producer != nullptr && (victim == nullptr || producer->last_used_ms < victim->last_used_ms))
+        if (producer != nullptr && (victim == nullptr || producer->last_used_index() < victim->last_used_index()))
             victim = producer;
     }
     return victim == nullptr ? 0 : victim->id;

@@ -64,7 +64,7 @@ private:
     /// Adds to `command` the evictions that make room for one new producer of `client`. Returns false if too
     /// few producers can be evicted.
     bool plan_evictions(const std::string& client, pb::Command& command);
-    uint64_t pick_own_victim(const std::string& client, LogTime idle_before) const;
+    uint64_t pick_own_victim(const std::string& client, const IdleLimit& idle) const;
     uint64_t pick_over_quota_victim(const std::string& client) const;
     std::optional<EntryHeader> propose(const Requester& from, const pb::Command& command);
     void send_result(const Requester& to, const ApplyResult& effects) const;
@@ -89,7 +89,7 @@ private:
     std::map<uint64_t, std::string> owners_;        // client by id of each producer registered in this term
     std::map<std::string, uint64_t> owned_counts_;  // entries in owners_ per client
     std::vector<uint64_t> idle_;                    // result of the last scan, longest idle last
-    LogTime earliest_use_{};                        // no producer was last used before this time
+    IdleLimit none_idle_;                           // a limit that covers no producer
     Instant refused_at_ = kDistantPast;             // last refusal because the table was full
 };
 

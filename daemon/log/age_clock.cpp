@@ -46,8 +46,26 @@ LogTime AgeClock::expired_before(uint64_t age_ms) const {
     return history().expired_before(trusted_time(), age_ms);
 }
 
-LogTime AgeClock::idle_before(uint64_t age_ms) const {
-    return std::max(expired_before(age_ms), replica_.read_clock(context_).measured_before(age_ms));
+IdleLimit AgeClock::idle_limit(uint64_t age_ms) const {
+    IdleLimit idle{std::max(expired_before(age_ms), replica_.read_clock(context_).measured_before(age_ms))};
+    if (!can_judge() || history().status() != HistoryStatus::ahead) return idle;
+    for (const Progress& progress : progress_)
+        if (elapsed_ms_since(progress.at) >= age_ms) idle.upto = progress.index;
+    return idle;
+}
+
+uint64_t AgeClock::elapsed_ms_since(Instant at) const {
+    return static_cast<uint64_t>((context_.now - at).ns / 1'000'000);
+}
+
+/// While log time stands still, only the order of the entries tells when a producer was used. Followers also keep this
+/// record, so that an election does not restart the wait.
+void AgeClock::record_progress() {
+    if (history().status() == HistoryStatus::in_sync) return progress_.clear();
+    if (!progress_.empty() && context_.now < progress_.back().at + kClockCheckInterval) return;
+    progress_.push_back({context_.now, state_.applied()});
+    const uint64_t longest_ms = std::max(state_.limits().producer_idle_ms, state_.limits().proxied_idle_ms);
+    while (progress_.size() > 1 && elapsed_ms_since(progress_[1].at) >= longest_ms) progress_.pop_front();
 }
 
 WallTime AgeClock::trusted_time() const {
@@ -75,7 +93,7 @@ Result<void> AgeClock::check_reliable_at(WallTime time) const {
 
 uint64_t AgeClock::boundary_wait_ms() const {
     const ArchiveBounds& archives = state_.archives();
-    const auto measured_ms = static_cast<uint64_t>((context_.now - archive_ended_at_).ns / 1'000'000);
+    const uint64_t measured_ms = elapsed_ms_since(archive_ended_at_);
     const LogTime now =
         std::max(replica_.read_clock(context_).time(), archives.marks().back().timestamp_ms + measured_ms);
     return std::max(archives.next_boundary_ms(), now) - now;
@@ -97,6 +115,7 @@ void AgeClock::begin_turn() {
 
 void AgeClock::end_turn() {
     next_check_at_ = context_.now + kClockCheckInterval;
+    record_progress();
     if (history().opened_at() != opened_at_) {
         opened_at_ = history().opened_at();
         opened_seen_at_ = context_.now;

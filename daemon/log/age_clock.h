@@ -5,6 +5,7 @@
 // between. Loop thread only. See also snapshot/state/clock_history.h and docs/decisions/0008-log-time.md.
 #pragma once
 
+#include <deque>
 #include <string>
 #include <vector>
 
@@ -23,9 +24,9 @@ public:
     /// Returns a log time such that every entry with an earlier timestamp is older than `age_ms`. Returns 0 on a
     /// follower and while the clocks are in doubt. The caller must log the result of its decision.
     LogTime expired_before(uint64_t age_ms) const;
-    /// Returns expired_before(), or a later time if this leader has measured `age_ms` with its monotonic clock. One
-    /// wrong clock thus cannot fill the table of producers. Do not use this function for records.
-    LogTime idle_before(uint64_t age_ms) const;
+    /// Returns which producers have been unused for `age_ms`, by expired_before() or by this leader's monotonic clock.
+    /// Wrong clocks thus cannot fill the table of producers. Do not use this function for records.
+    IdleLimit idle_limit(uint64_t age_ms) const;
     /// Returns the latest time that this member has reason to trust, for snapshot::ClockHistory::expired_before().
     WallTime trusted_time() const;
     /// Fails with `conflict` if the timestamps around `time` are too unreliable to delete records by them. Fails with
@@ -42,11 +43,19 @@ public:
     void add_alarms(std::vector<std::string>& alarms) const override;
 
 private:
+    /// The entries up to `index` were applied no later than `at`.
+    struct Progress {
+        Instant at{};
+        Index index{};
+    };
+
     const snapshot::ClockHistory& history() const { return state_.clock_history(); }
     bool is_current_leader() const;
     bool can_judge() const;
     bool is_history_outdated() const;
     void settle();
+    uint64_t elapsed_ms_since(Instant at) const;
+    void record_progress();
     bool is_delayed(uint64_t age_ms) const;
 
     Replica& replica_;
@@ -56,6 +65,7 @@ private:
     Instant opened_seen_at_{};  // when this member first saw that value
     EntryId settled_by_{};      // the last note that this member proposed to settle a period
     Instant next_check_at_{};
+    std::deque<Progress> progress_;  // oldest first; empty while log time follows the clocks
     std::optional<ClockSkew> logged_skew_;
 };
 

@@ -244,9 +244,10 @@ snapshot::StoreBatch Applier::with_identity(snapshot::StoreBatch content) const 
 }
 
 /// Simulator only: checks that no producer is evicted before its idle timeout. The check is skipped if the
-/// limits also allow evicting producers that exceed a client's quota.
+/// limits also allow evicting producers that exceed a client's quota, and while log time stands still.
 void Applier::check_evictions(const EntryHeader& header, ByteView body) const {
     if (state_.limits().producers_max > kProducerQuotaMin) return;
+    if (state_.clock_history().status() == snapshot::ClockHistory::Status::ahead) return;
     const pb::Command command = decode_command(body);
     for (uint64_t id : command.evict()) {
         const Producer* producer = state_.find(id);

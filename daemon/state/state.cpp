@@ -467,32 +467,39 @@ const Producer* State::find(std::string_view name, bool is_proxied) const {
     return found == by_name_[is_proxied].end() ? nullptr : found->second;
 }
 
-uint64_t State::find_idle_proxied(LogTime idle_before, const std::function<bool(uint64_t id)>& is_eligible) const {
+uint64_t State::find_idle_proxied(const IdleLimit& idle, const std::function<bool(uint64_t id)>& is_eligible) const {
     for (const auto& [second, ids] : proxied_by_use_) {
-        if (second >= second_of(idle_before)) break;
+        if (second >= second_of(idle.before)) break;
         if (const auto id = std::ranges::find_if(ids, is_eligible); id != ids.end()) return *id;
+    }
+    for (const auto& [id, producer] : producers_[true]) {
+        if (Index{id} > idle.upto) break;
+        if (idle.covers(producer) && is_eligible(id)) return id;
     }
     return 0;
 }
 
-uint64_t State::count_active_proxied(LogTime idle_before) const {
+uint64_t State::count_active_proxied(const IdleLimit& idle) const {
     uint64_t count = 0;
-    for (auto at = proxied_by_use_.rbegin(); at != proxied_by_use_.rend() && at->first >= second_of(idle_before); ++at)
+    if (idle.upto != Index{}) {
+        for (const auto& [id, producer] : producers_[true]) count += !idle.covers(producer);
+        return count;
+    }
+    for (auto at = proxied_by_use_.rbegin(); at != proxied_by_use_.rend() && at->first >= second_of(idle.before); ++at)
         count += at->second.size();
     return count;
 }
 
-std::vector<uint64_t> State::idle_producers(LogTime idle_before, size_t count) const {
+std::vector<uint64_t> State::idle_producers(const IdleLimit& idle, size_t count) const {
     struct Idle {
         bool named;
-        LogTime used_ms;
+        Index used_index;
         uint64_t id;
         auto operator<=>(const Idle&) const = default;
     };
     std::vector<Idle> candidates;
     for (const auto& [id, producer] : all_producers())
-        if (producer.last_used_ms < idle_before)
-            candidates.push_back({!producer.name.empty(), producer.last_used_ms, id});
+        if (idle.covers(producer)) candidates.push_back({!producer.name.empty(), producer.last_used_index(), id});
     const size_t limit = std::min(count, candidates.size());
     std::partial_sort(candidates.begin(), candidates.begin() + static_cast<std::ptrdiff_t>(limit), candidates.end());
     std::vector<uint64_t> ids;

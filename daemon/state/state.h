@@ -5,6 +5,7 @@
 // daemon/state/producer_table.h.
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <map>
 #include <optional>
@@ -50,7 +51,7 @@ struct StateLimits {
     uint64_t results_each_max = 1024;  // batch results retained per producer
     /// The number of batch results retained in total, in addition to the latest result of each producer.
     uint64_t results_total_max = 512u << 10;
-    /// How long a producer must be idle, in log time, before it may be evicted. Clients retry appends this
+    /// How long a producer must be idle before it may be evicted. Clients retry appends this
     /// long.
     uint64_t producer_idle_ms = 10'000;
     ArchiveLimits archive{};
@@ -118,6 +119,19 @@ struct Producer {
         const uint64_t back = last_sequence - sequence;  // wraps around if sequence > last_sequence
         return sequence != 0 && back < results.size() ? &results[results.size() - 1 - back] : nullptr;
     }
+    /// Returns the index of the producer's latest entry. The result of the latest batch is always retained.
+    Index last_used_index() const {
+        return Index{std::max(opened_index, results.empty() ? uint64_t{0} : results[results.size() - 1].index)};
+    }
+};
+
+/// Tells which producers are idle. See AgeClock::idle_limit().
+struct IdleLimit {
+    LogTime before{};  // a producer is idle if it was last used before this time,
+    Index upto{};      // or no later than in this entry, which is 0 unless log time stands still
+    bool covers(const Producer& producer) const {
+        return producer.last_used_ms < before || (upto != Index{} && producer.last_used_index() <= upto);
+    }
 };
 
 /// The effects of applying an entry, used to respond to the waiting request and to log events.
@@ -179,19 +193,19 @@ public:
     size_t producer_count(bool is_proxied = false) const { return producers_[is_proxied].size(); }
     /// Returns the limit on producer_count().
     uint64_t producers_max(bool is_proxied) const { return is_proxied ? limits_.proxied_max : limits_.producers_max; }
-    /// Returns the proxied producer that has been unused longest among those that `is_eligible` accepts, or 0 if that
-    /// producer may have been used at `idle_before` or later.
-    uint64_t find_idle_proxied(LogTime idle_before, const std::function<bool(uint64_t id)>& is_eligible) const;
-    /// Returns the number of proxied producers that may have been used at `idle_before` or later. The cost is
-    /// proportional to the seconds in which they were last used.
-    uint64_t count_active_proxied(LogTime idle_before) const;
+    /// Returns an idle proxied producer that `is_eligible` accepts, or 0 if there is none. Prefers the earliest
+    /// timestamp.
+    uint64_t find_idle_proxied(const IdleLimit& idle, const std::function<bool(uint64_t id)>& is_eligible) const;
+    /// Returns the number of proxied producers that may not be idle. The cost is proportional to the seconds in
+    /// which they were last used, or to the number of all proxied producers if `idle.upto` is set.
+    uint64_t count_active_proxied(const IdleLimit& idle) const;
     const EvictedProducers& evicted_producers() const { return evicted_; }
     uint64_t result_count() const { return result_count_; }  // batch results of ordinary producers
     /// Returns all producers except the proxied ones, keyed by ID.
     const std::map<uint64_t, Producer>& all_producers() const { return producers_[false]; }
-    /// Returns the IDs of up to `count` ordinary producers that were last used before `idle_before`. Unnamed
-    /// producers come first, and each group is ordered by longest idle time.
-    std::vector<uint64_t> idle_producers(LogTime idle_before, size_t count) const;
+    /// Returns the IDs of up to `count` idle ordinary producers. Unnamed producers come first, and each group is
+    /// ordered by longest idle time.
+    std::vector<uint64_t> idle_producers(const IdleLimit& idle, size_t count) const;
     /// Returns the earliest last use of an ordinary producer, or kEndOfTime if there is none.
     LogTime earliest_use() const;
     /// Returns true if the coordinator of `commit` has not been fenced. Otherwise applying

@@ -305,5 +305,23 @@ TEST(SimKafkaLimits, NewProducerWaitsUntilAnotherHasBeenIdleLongEnough) {
     EXPECT_EQ(produce(0), Appended(none, 0));
 }
 
+TEST(SimKafkaLimits, ProducerBecomesIdleWhileLogTimeStandsStill) {
+    sim::ClusterOptions options;
+    options.state.proxied_max = 1;
+    options.state.proxied_idle_ms = 20'000;
+    KafkaWorld world(1, options);
+    const auto produce = [&](int16_t epoch) {
+        return outcome(world.connect().produce("t", make_batch({"x"}, 0, epoch)));
+    };
+    for (const uint32_t member : world.cluster.machines())
+        world.cluster.clock(member).set_wall_offset(world.kernel.now(), -3'600'000);
+    world.run_for(seconds(5));
+    EXPECT_EQ(produce(0), Appended(none, 0));
+    world.run_for(seconds(15));
+    EXPECT_EQ(produce(1).first, request_timed_out);
+    world.run_for(seconds(8));
+    EXPECT_EQ(produce(1), Appended(none, 1));
+}
+
 }  // namespace
 }  // namespace raftd::gateway::kafka

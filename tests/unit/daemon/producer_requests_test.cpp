@@ -160,6 +160,22 @@ TEST_F(ProducerRequestsTest, LeaderClockJumpDoesNotMakeProducersIdle) {
     EXPECT_EQ(rpc_error(open_request("other")), Errc::unavailable);
 }
 
+TEST_F(ProducerRequestsTest, ProducersBecomeIdleWhileLogTimeStandsStill) {
+    harness.options.state_limits.producers_max = 2;
+    harness.options.state_limits.producer_idle_ms = 5000;
+    lead();
+    harness.clock.set_wall_offset(harness.kernel.now(), -3'600'000);
+    harness.run_for(seconds(10));
+    const pb::ProducerResponse busy = rpc_ok(open_request("busy")), idle = rpc_ok(open_request("idle"));
+    harness.run_for(seconds(4));
+    EXPECT_EQ(rpc_error(open_request("third")), Errc::unavailable) << "no producer is idle";
+    append(busy, 1);
+    harness.run_for(seconds(4));
+    rpc_ok(open_request("third"));
+    EXPECT_EQ(rpc_ok(query_request("", idle.id(), 0)).id(), 0u);
+    EXPECT_EQ(rpc_error(open_request("fourth")), Errc::unavailable) << "the append was a use";
+}
+
 // A retry with the old id is rejected, but the record count and sequence number are kept under the name.
 TEST_F(ProducerRequestsTest, EvictedProducerResumesByName) {
     harness.options.state_limits.producers_max = 1;

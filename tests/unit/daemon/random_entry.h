@@ -59,7 +59,7 @@ inline LoggedEntry random_entry(StateLog& log, const State& state, Random& rando
         case 0:
             return log.open_producer(random.below(2) == 0 ? "" : "n" + std::to_string(random.below(5)),
                                      random.below(3) == 0
-                                         ? state.idle_producers(log.time_before(state.limits().producer_idle_ms), 3)
+                                         ? state.idle_producers({log.time_before(state.limits().producer_idle_ms)}, 3)
                                          : std::vector<uint64_t>{});
         case 1: return log.open_producer({}, {}, id);
         case 2: return id == 0 ? log.open_producer() : log.close_producer(id, epoch);

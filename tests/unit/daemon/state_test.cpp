@@ -243,11 +243,11 @@ TEST(State, OrdersIdleProducersUnnamedFirstThenByLogTime) {
     fixture(fixture.log.batch(first, 1, 1));
     fixture.log.now_ms = 1050;
     uint64_t fresh = fixture.open_producer();
-    EXPECT_TRUE(fixture.state.idle_producers(LogTime{1000}, 10).empty());
-    EXPECT_EQ(fixture.state.idle_producers(LogTime{1021}, 10), (std::vector<uint64_t>{second, first, named}));
-    EXPECT_EQ(fixture.state.idle_producers(LogTime{1021}, 1), (std::vector<uint64_t>{second}));
-    EXPECT_EQ(fixture.state.idle_producers(LogTime{9000}, 10), (std::vector<uint64_t>{second, first, fresh, named}));
-    EXPECT_TRUE(fixture.state.idle_producers(LogTime{}, 10).empty());
+    EXPECT_TRUE(fixture.state.idle_producers({LogTime{1000}}, 10).empty());
+    EXPECT_EQ(fixture.state.idle_producers({LogTime{1021}}, 10), (std::vector<uint64_t>{second, first, named}));
+    EXPECT_EQ(fixture.state.idle_producers({LogTime{1021}}, 1), (std::vector<uint64_t>{second}));
+    EXPECT_EQ(fixture.state.idle_producers({LogTime{9000}}, 10), (std::vector<uint64_t>{second, first, fresh, named}));
+    EXPECT_TRUE(fixture.state.idle_producers({LogTime{}}, 10).empty());
 }
 
 TEST(State, KeepsAllUsedIdsAndLatestConfigurations) {
@@ -464,8 +464,8 @@ TEST(State, MemoryOfProxiedProducersStaysWithinItsBound) {
     store.write(state.encode()).value();
     const State loaded = reload_state(limits, store);
     EXPECT_EQ(loaded.digest(), state.digest());
-    EXPECT_EQ(loaded.count_active_proxied(log.time_before(limits.proxied_idle_ms)), 300u);
-    EXPECT_EQ(loaded.find_idle_proxied(log.time_before(limits.proxied_idle_ms), [](uint64_t) { return true; }), 1u);
+    EXPECT_EQ(loaded.count_active_proxied({log.time_before(limits.proxied_idle_ms)}), 300u);
+    EXPECT_EQ(loaded.find_idle_proxied({log.time_before(limits.proxied_idle_ms)}, [](uint64_t) { return true; }), 1u);
 }
 
 // A forged backup could otherwise make the next evicted name get a number that is already in use.
