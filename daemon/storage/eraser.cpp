@@ -114,10 +114,16 @@ void Eraser::on_applied(const EntryHeader& header, const ApplyResult& effects) {
 }
 
 void Eraser::begin_turn() {
-    if (const LogTime ms = replica_.buffer().end().timestamp_ms; std::exchange(newest_ms_, ms) != ms)
-        newest_seen_at_ = context_.now;
+    if (replica_.buffer().end().id() != end_.id()) {
+        end_ = replica_.buffer().end();
+        end_seen_at_ = context_.now;
+    }
     // A round that comes with a loaded or installed state may stand for earlier rounds, whose time has run out.
     begin_round(false);
+    if (state_.keeping().record().death_ms != LogTime{})
+        death_seen_at_ = std::min(death_seen_at_, context_.now);
+    else if (!round_)
+        death_seen_at_ = kNever;
     if (!round_) return;
     compaction_.request_boundary(std::nullopt);
     // During a divergence, an operator may need the records to find the cause.
@@ -134,7 +140,9 @@ void Eraser::begin_round(bool can_wait) {
     const snapshot::KeepRecord& record = state_.keeping().record();
     if (round_ || record.purged_upto <= erased_) return;
     const uint64_t delay_ms = state_.limits().keep.erase_delay_ms;
-    round_ = {record, can_wait ? record.purged_death_ms + delay_ms + delay_ms / 2 : LogTime{}, context_.now};
+    round_ = {record, can_wait ? record.purged_death_ms + delay_ms + delay_ms / 2 : LogTime{}, context_.now,
+              death_seen_at_};
+    death_seen_at_ = kNever;
     if (!can_wait) catching_up_since_ = context_.now;
 }
 
@@ -218,12 +226,18 @@ void Eraser::retry_later(std::string_view reason) {
 }
 
 bool Eraser::is_forced() const {
+    // Log time may stand still.
+    if (has_elapsed(round_->started_at, state_.limits().keep.erase_delay_ms / 2)) return true;
     return state_.keeping().record().erase_requested > erased_ || log_time_ms() >= round_->force_at_ms;
+}
+
+bool Eraser::has_elapsed(Instant since, uint64_t ms) const {
+    return since != kNever && context_.now - since > milliseconds(static_cast<int64_t>(ms));
 }
 
 /// Estimates the log time. An error only shifts the erasure of records that are already deleted.
 LogTime Eraser::log_time_ms() const {
-    return newest_ms_ + static_cast<uint64_t>((context_.now - newest_seen_at_).ns / 1'000'000);
+    return end_.timestamp_ms + static_cast<uint64_t>((context_.now - end_seen_at_).ns / 1'000'000);
 }
 
 void Eraser::add_alarms(std::vector<std::string>& alarms) const {
@@ -234,7 +248,8 @@ void Eraser::add_alarms(std::vector<std::string>& alarms) const {
     };
     if (context_.now < catching_up_since_ + milliseconds(static_cast<int64_t>(std::min(delay_ms, kCatchUpMsMax))))
         return;
-    if (is_overdue(record.death_ms) ||
+    const Instant seen_at = round_ ? std::min(round_->death_seen_at, death_seen_at_) : death_seen_at_;
+    if (is_overdue(record.death_ms) || has_elapsed(seen_at, 2 * delay_ms) ||
         (round_ && (is_overdue(round_->record.purged_death_ms) || is_overdue(record.purged_death_ms))))
         alarms.push_back(format_alarm(AlarmKind::erasure_overdue));
 }

@@ -40,6 +40,7 @@ private:
         snapshot::KeepRecord record;
         LogTime force_at_ms{};  // the log time from which step 3 is forced
         Instant started_at{};
+        Instant death_seen_at = kNever;      // see death_seen_at_
         bool has_stale_marks = false;        // step 1 is complete
         bool is_snapshot_dir_clean = false;  // step 2 is complete
         uint32_t failures = 0;
@@ -54,6 +55,7 @@ private:
     void finish_round();
     void retry_later(std::string_view reason);
     bool is_forced() const;
+    bool has_elapsed(Instant since, uint64_t ms) const;
     LogTime log_time_ms() const;
 
     const Replica& replica_;
@@ -70,8 +72,10 @@ private:
     bool is_job_running_ = false;
     Instant retry_at_{};
     Instant catching_up_since_;  // the alarm waits for a member that has just learned of old rounds
-    LogTime newest_ms_{};        // the timestamp of the last entry
-    Instant newest_seen_at_{};
+    LogPoint end_{};             // the end of the log
+    Instant end_seen_at_{};
+    /// When this member saw the first deletion that no round of its own covers. Log time may have stood still since.
+    Instant death_seen_at_ = kNever;
 };
 
 }  // namespace raftd::daemon

@@ -93,6 +93,10 @@ void Keeper::end_turn() {
         abandon_copy();
         pass_.reset();
         plan_ = {.term = term, .compaction = {.as_of = state_.applied()}};
+        // If log time is ahead of the clock, a new leader cannot tell how long a deletion has waited for its erasure.
+        const LogClock& clock = replica_.read_clock(context_);
+        if (keeping().record().death_ms > log_time_if_in_sync(clock.own_clock()) + clock.skew_max_ms())
+            plan_.round_at = context_.now;
     }
     if (term == Term{} || context_.now < next_check_at_) return;
     next_check_at_ = context_.now + kKeepCheckInterval;

@@ -119,6 +119,31 @@ TEST_F(SimEraser, IdleClusterMeetsDeadlineAndRemembersIt) {
     EXPECT_FALSE(is_overdue(1));
 }
 
+struct SimEraserWithLogTimeAhead : SimEraser {
+    void SetUp() override {
+        SimEraser::SetUp();
+        stop_appending();
+        for (uint32_t member : cluster.machines()) cluster.clock(member).set_wall_offset(kernel.now(), -3'600'000);
+        run_for(kEraseDelay * 3);
+    }
+};
+
+TEST_F(SimEraserWithLogTimeAhead, MeetsDeadlineWithoutAlarm) {
+    trim();
+    run_for(seconds(2));
+    for (uint32_t member : cluster.machines()) EXPECT_TRUE(has_secret(member) && !is_overdue(member));
+    expect_erased(kEraseDelay * 2 - seconds(2));
+}
+
+TEST_F(SimEraserWithLogTimeAhead, RestartsDoNotPostponeErasure) {
+    trim();
+    for (int i = 0; i < 3; ++i) {
+        run_for(kEraseDelay / 2);
+        for (uint32_t member : cluster.machines()) restart(member);
+    }
+    expect_erased(kEraseDelay - seconds(1));
+}
+
 struct SimBusyEraser : SimEraser {
     SimBusyEraser() : SimEraser(128u << 10) {}
 };
