@@ -40,7 +40,11 @@ void ClockHistory::open(const EntryHeader& header, LogTime previous, const pb::C
         merge_with_next(periods_.size() - 2);
         ++head_.note_count;
     }
-    if (periods_.size() > kPeriodsMax) merge_with_next(cheapest_merge());
+    if (periods_.size() <= kPeriodsMax) return;
+    // As in expired_before(), a jump back must not cancel a later jump ahead.
+    const size_t at = cheapest_merge();
+    periods_[at].jump_ms = std::max<int64_t>(periods_[at].jump_ms, 0);
+    merge_with_next(at);
 }
 
 void ClockHistory::settle(const EntryHeader& header, const pb::ClockNote& note) {
@@ -53,7 +57,7 @@ void ClockHistory::settle(const EntryHeader& header, const pb::ClockNote& note) 
     last.jump_ms = limit_jump(last.jump_ms + limit_jump(settled.jump_ms()));
 }
 
-/// A merge can only delay expiry, because the entries between the two periods count as written at the end.
+/// Adds up the jumps. The entries between the two periods then count as written at the end, which delays their expiry.
 void ClockHistory::merge_with_next(size_t at) {
     const Period first = periods_[at], second = periods_[at + 1];
     periods_[at] = {std::min(first.from, second.from), second.until, limit_jump(first.jump_ms + second.jump_ms)};

@@ -64,6 +64,25 @@ TEST_F(ClockHistoryTest, StaysBoundedAndStillExpiresRecords) {
     }
 }
 
+// The clocks were corrected while the members were stopped, so the history has only the jump back.
+TEST_F(ClockHistoryTest, MergedJumpBackDoesNotCancelLaterJumpAhead) {
+    log.now_ms = 1000 * kHistoryDayMs;
+    const LogTime written{log.now_ms};
+    open();
+    pb::ClockNote back;
+    back.mutable_settle()->set_wall_ms(log.now_ms - 400 * kHistoryDayMs);
+    back.mutable_settle()->set_jump_ms(-400 * static_cast<int64_t>(kHistoryDayMs));
+    add(back);
+    log.now_ms += 1000;
+    jump(30 * kHistoryDayMs);
+    for (size_t i = 0; i < ClockHistory::kPeriodsMax; ++i) {
+        log.now_ms += 100 * kHistoryDayMs;
+        jump(2000);
+    }
+    const uint64_t true_age_ms = ClockHistory::kPeriodsMax * 100 * kHistoryDayMs;
+    EXPECT_LT(expired_before(true_age_ms + kHistoryDayMs), written);
+}
+
 TEST_F(ClockHistoryTest, RejectsInvalidEncodings) {
     jump(5000);
     const std::string valid = history().encode();
