@@ -201,10 +201,12 @@ void RetentionRequests::describe_keeping(pb::RetentionInfo& info) const {
     info.set_erase_index(raw(std::max(record.last_death, record.erase_requested)));
     // Both entries advance when a round is repeated. Other requests for erasure do not keep a client waiting.
     info.set_repeated_erase_index(raw(std::min(record.erase_requested, record.compaction_outdated)));
+    // The leader does not wait for a log time that is ahead of its clock.
+    const LogTime death_ms = std::min(record.death_ms, log_time_if_in_sync(context_.wall_time()));
     if (record.erase_requested > record.purged_upto)
         info.set_erase_start_ms(info.time_ms());
     else if (record.death_ms != LogTime{})
-        info.set_erase_start_ms(raw(record.death_ms) + state_.limits().keep.erase_delay_ms);
+        info.set_erase_start_ms(raw(death_ms) + state_.limits().keep.erase_delay_ms);
 }
 
 }  // namespace raftd::daemon

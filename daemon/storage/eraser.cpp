@@ -226,9 +226,9 @@ void Eraser::retry_later(std::string_view reason) {
 }
 
 bool Eraser::is_forced() const {
-    // Log time may stand still.
-    if (has_elapsed(round_->started_at, state_.limits().keep.erase_delay_ms / 2)) return true;
-    return state_.keeping().record().erase_requested > erased_ || log_time_ms() >= round_->force_at_ms;
+    const uint64_t wait_ms = state_.limits().keep.erase_delay_ms / 2;  // applies if log time stands still
+    const bool is_due = log_time_ms() >= round_->force_at_ms || has_elapsed(round_->started_at, wait_ms);
+    return state_.keeping().record().erase_requested > erased_ || is_due;
 }
 
 bool Eraser::has_elapsed(Instant since, uint64_t ms) const {
@@ -248,10 +248,11 @@ void Eraser::add_alarms(std::vector<std::string>& alarms) const {
     };
     if (context_.now < catching_up_since_ + milliseconds(static_cast<int64_t>(std::min(delay_ms, kCatchUpMsMax))))
         return;
-    const Instant seen_at = round_ ? std::min(round_->death_seen_at, death_seen_at_) : death_seen_at_;
-    if (is_overdue(record.death_ms) || has_elapsed(seen_at, 2 * delay_ms) ||
-        (round_ && (is_overdue(round_->record.purged_death_ms) || is_overdue(record.purged_death_ms))))
-        alarms.push_back(format_alarm(AlarmKind::erasure_overdue));
+    const bool is_start_overdue = is_overdue(record.death_ms) || has_elapsed(death_seen_at_, 2 * delay_ms);
+    const bool is_round_overdue =
+        round_ && (is_overdue(round_->record.purged_death_ms) || is_overdue(record.purged_death_ms) ||
+                   has_elapsed(round_->death_seen_at, 2 * delay_ms));
+    if (is_start_overdue || is_round_overdue) alarms.push_back(format_alarm(AlarmKind::erasure_overdue));
 }
 
 }  // namespace raftd::daemon
