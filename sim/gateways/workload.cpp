@@ -42,14 +42,12 @@ private:
     void separate(uint32_t gateway, const std::vector<uint32_t>& hosts, Duration duration);
     std::vector<uint32_t> client_hosts() const;
     void delete_topics();
-    void catch_up_clocks();
     void check_election();
     void check_rolling_restart();
     std::string replace_token(Duration duration);
     void send_token_changes();
 
     Cluster& cluster_;
-    const bool has_few_producer_slots_;
     Random random_;
     GatewayFleet fleet_;
     GatewayChecker checker_;
@@ -62,7 +60,6 @@ private:
 GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& knobs, std::set<std::string> skipped)
     : SimActor(context),
       cluster_(cluster),
-      has_few_producer_slots_(knobs.few_producers),
       random_(context.kernel.random.next()),
       fleet_(context, cluster, knobs.rate_spread),
       checker_(context, cluster, knobs.rate_spread, std::move(skipped)),
@@ -245,19 +242,7 @@ std::string GatewayWorkload::Impl::wait_for(Duration timeout, const std::functio
         if (std::string problem = describe_problem(); problem.empty() || kernel_.now() >= deadline) return problem;
 }
 
-/// Skips the wait until the clocks have reached the log's time. Producers do not expire during that wait, which can be
-/// long after a sole voter's clock was ahead, so a full table would refuse new producers.
-void GatewayWorkload::Impl::catch_up_clocks() {
-    for (const uint32_t member : cluster_.machines()) {
-        ClockModel& clock = cluster_.clock(member);
-        const int64_t offset_ms = static_cast<int64_t>(cluster_.checker().committed_time_ms()) - kWallStartMs -
-                                  clock.local_time(kernel_.now()).ns / 1'000'000;
-        if (offset_ms > clock.wall_offset_ms + 10'000) clock.set_wall_offset(kernel_.now(), offset_ms);
-    }
-}
-
 void GatewayWorkload::Impl::check_progress(const std::string& situation) {
-    if (has_few_producer_slots_) catch_up_clocks();
     trace_.print(kernel_.now(), "!", "expects progress " + situation);
     const std::string stall = wait_for(kGatewayProgressTimeout, [this, since = kernel_.now()]() -> std::string {
         for (const auto& client : clients_)
