@@ -76,6 +76,7 @@ class Clocks(unittest.TestCase):
         self.await_policy_check()
         self.assertEqual(self.records(), ["spare2", "old", "ahead"])
         self.assertEqual(self.records("--topic", "audit"), ["kept"])
+        self.assertNotIn("starts at", cluster.run("retention", "show").stdout, "erasure does not wait for 400 days")
 
         cluster.run("retention", "set", "--age", "1s", "--yes")
         until(lambda: self.records() == ["ahead"], "the expiry of the records from before the jump")
