@@ -386,8 +386,11 @@ bool is_unclaimed_directory(const std::string& dir, const std::vector<MemberSpec
 /// Returns true if the member of the invalid `block` is known to be in the cluster. `valid` has the other members.
 /// The block's name proves nothing, because it may be the mistake.
 bool is_in_cluster(const Block& block, const std::vector<MemberSpec>& valid, const std::string& path) {
-    for (const std::string& dir : {(*block.table)["data"].value_or(std::string()), block.name})
-        if (is_unclaimed_directory(dir, valid, path)) return true;
+    const std::string data = (*block.table)["data"].value_or(std::string());
+    if (is_unclaimed_directory(data, valid, path)) return true;
+    // A new member with its own directory may have the name of a removed member, whose directory was kept.
+    const bool looks_new = block.id == 0 && !data.empty();
+    if (!looks_new && is_unclaimed_directory(block.name, valid, path)) return true;
     const NodeId id{static_cast<uint64_t>(block.id)};
     if (block.id <= 0 || std::ranges::count(valid, id, &MemberSpec::id) != 0) return false;
     // The cluster assigns IDs in increasing order.

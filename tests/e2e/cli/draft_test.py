@@ -72,6 +72,9 @@ class Drafts(unittest.TestCase):
             with self.subTest(rest):
                 self.file.write_text(self.good + second + rest)
                 self.assertNotIn("is ignored", self.cluster.run("status", check=2).stderr)
+        # The same directory is no evidence against a draft that reuses the name of a removed member.
+        self.file.write_text(self.good + MISSPELLED.replace("n9", "n2") + 'data = "n2-2"\n')
+        self.assertIn("is ignored", self.cluster.run("status").stderr)
 
     @long_tier
     def test_stop_finds_a_directory_elsewhere_after_a_syntax_error(self):
