@@ -227,8 +227,8 @@ Error describe_replacement(std::string_view path, std::optional<ClusterId> succe
                  fmt::format("the member in {} must not run, because a recovery has replaced its cluster{}", path,
                              successor ? " with cluster " + to_hex(*successor) : ""),
                  "keep a copy of that directory, which may have records that the new cluster lacks; then join the new "
-                 "cluster with a blank volume or with raftctl member add. To keep the old cluster instead, follow "
-                 "\"Undo a recovery\" in running.md");
+                 "cluster with a blank volume, or run `member add` in the new cluster's directory. To keep the old "
+                 "cluster instead, follow \"Undo a recovery\" in running.md");
 }
 
 }  // namespace raftd::snapshot
