@@ -293,9 +293,11 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
                                  reject.message().empty() ? "did not report its cluster ID" : reject.message());
         case pb::HelloReject::TLS_REQUIRED: return mark_rejected(link, Errc::denied, reject.message());
         case pb::HelloReject::VERSION:
-            if (reject.version() < proto::kProtocolVersion)
-                return mark_rejected(link, Errc::too_new,
-                                     "runs version 0.3.0 or earlier, which this client does not support");
+            if (reject.version() < proto::kProtocolVersion) {
+                mark_rejected(link, Errc::too_new, "runs version 0.3.0 or earlier, which this client does not support");
+                link.reason = Reason::too_old;
+                return;
+            }
             return mark_rejected(link, Errc::too_new, "refused the handshake: the client " + reject.message());
         case pb::HelloReject::WRONG_NODE:
             link.id = NodeId{};
