@@ -90,7 +90,6 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         local/exit_reason.cpp
         local/launch.cpp
         local/local_member.cpp
-        local/member_history.cpp
         local/preflight.cpp
         local/stop_members.cpp
         local/supervision.cpp

@@ -16,8 +16,6 @@ raftd_add_library(raftd_view PCH raftd_daemon_pch
         record_json.cpp
         records.cpp
         text.cpp
-        timeline/event_order.cpp
-        timeline/incident.cpp
         timeline/page.cpp
         top.cpp
     LINK raftd_proto raftd_conf fmt::fmt)

@@ -1,15 +1,6 @@
 #include "view/events.h"
 
-#include "view/location.h"
-
 namespace raftd::view {
-
-std::optional<EventEntry> parse_event_entry(const std::string& member, const std::string& line) {
-    const LogRecord record = LogRecord::parse(line);
-    const auto ms = parse_time_ms(record.time);
-    if (!ms || record.event.empty()) return std::nullopt;
-    return EventEntry{*ms, member, record.event_text()};
-}
 
 Json to_json(const EventEntry& entry) {
     const LogRecord record = LogRecord::parse_event(entry.line);

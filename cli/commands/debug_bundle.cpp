@@ -81,13 +81,6 @@ std::string capture_command(const Context& context, const std::vector<std::strin
     return fmt::format("{}exit code {}\n", capture.text(), static_cast<int>(exit));
 }
 
-/// Returns the HTML page from `raftctl events --html`, without any notes, or an empty string on failure.
-std::string capture_events_page(Context context) {
-    context.quiet = true;
-    OutputCapture page;
-    return context.raftctl->run(context, {"events", "--html", "-"}) == ExitCode::success ? page.text() : "";
-}
-
 std::string collect_versions(const Context& context, const ClusterView& view) {
     OutputCapture capture;
     context.raftctl->run(context, {"version"});
@@ -106,7 +99,6 @@ void add_command_outputs(const Context& context, bool is_local, Bundle& bundle) 
     bundle.add("status.json", capture_command(as_json, {"status"}));
     bundle.add("why.txt", capture_command(context, {"why"}));
     bundle.add("events.txt", capture_command(context, {"events", "-n", "2000"}));
-    if (const std::string page = capture_events_page(context); !page.empty()) bundle.add("events.html", page);
     bundle.add("feature.txt", capture_command(context, {"feature", "show"}));
     bundle.add("retention.txt", capture_command(context, {"retention", "show"}));
     if (!is_local) return;

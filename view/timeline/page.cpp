@@ -95,10 +95,8 @@ public:
         json_.key("steps").write_values(int{timeline_.uses_step_time});
         json_.key("end").write_values(to_us(timeline_.end));
         json_.key("messagesGone").write_values(timeline_.dropped_messages);
-        json_.key("beginMs").write_values(timeline_.begin_ms).key("names").open('[');
+        json_.key("names").open('[');
         for (const std::string& name : timeline_.names) json_.write_values(name);
-        json_.close(']').key("notes").open('[');
-        for (const std::string& note : info.notes) json_.write_values(note);
         json_.close(']');
         json_.key("genesis").write_values(timeline_.genesis);
         write_events();

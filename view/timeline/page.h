@@ -3,7 +3,6 @@
 #pragma once
 
 #include <string>
-#include <vector>
 
 #include "view/timeline/timeline.h"
 
@@ -11,10 +10,9 @@ namespace raftd::view {
 
 /// The descriptive text of a timeline page.
 struct PageInfo {
-    std::string title;                 // the kind of run or the state of the cluster, in a few words
-    std::string description{};         // a longer description, shown as a tooltip
-    std::string command;               // the command that reproduces the run or the page
-    std::vector<std::string> notes{};  // sentences about the sources and limits of the data
+    std::string title;          // the kind of run, in a few words
+    std::string description{};  // a longer description, shown as a tooltip
+    std::string command;        // the command that reproduces the run
 };
 
 /// Returns a self-contained HTML document that displays `timeline`.

@@ -1,6 +1,5 @@
 // The history of a cluster: leaders, commits and faults. The simulator fills it in from the Raft cores that
-// it runs (sim/history/history.h), and incident.h from the less detailed events of real members. page.h
-// renders it.
+// it runs (sim/history/history.h), and page.h renders it.
 #pragma once
 
 #include <cstdint>
@@ -13,7 +12,7 @@
 
 namespace raftd::view {
 
-/// The recorded history of a simulated run or a real incident. Nodes are numbered from 1.
+/// The recorded history of a simulated run. Nodes are numbered from 1.
 struct Timeline {
     /// The type of an event. The order must match kKinds in page.html.
     enum class Kind : uint8_t {
@@ -43,7 +42,7 @@ struct Timeline {
         uint64_t term = 0;
         std::string text;             // human-readable description
         std::string cause{};          // empty if unknown
-        std::string raw{};            // the trace line (raft/text.h) or log line
+        std::string raw{};            // the trace line (raft/text.h)
         std::string scenario_line{};  // the equivalent scenario command (tests/simulated/scenarios/raft/README.md)
     };
     /// A member's Raft role, extended with states that Raft does not model, such as `down` and `paused`.
@@ -121,7 +120,6 @@ struct Timeline {
     std::vector<std::string> names;  // names[0] is the name of node 1
     /// True for scenarios, which have no clock. Each step then counts as one millisecond.
     bool uses_step_time = false;
-    int64_t begin_ms = 0;           // the wall-clock time of instant 0, or 0 for a simulated cluster
     std::string genesis;            // the initial configuration
     Instant end{};                  // the end of the observed period
     uint64_t dropped_messages = 0;  // the number of old messages that were discarded

@@ -120,7 +120,7 @@ class Bundle(unittest.TestCase):
             cluster.run("stop", "n3")
             files = self.bundle(cluster, "one.tar")
             self.assertLessEqual({"versions.txt", "metrics.txt", "status.txt", "status.json", "why.txt", "events.txt",
-                                  "events.html", "config.txt", "doctor.txt", "cluster.toml", "n1.dump.txt",
+                                  "config.txt", "doctor.txt", "cluster.toml", "n1.dump.txt",
                                   "n2.dump.txt", "n3.raftd.toml", "n3.raftd.log", "n3.files.txt",
                                   "n1.blackbox-1700000000.bin"}, set(files))
             self.assertNotIn("n3.dump.txt", files)

@@ -249,7 +249,7 @@ class Quiet(unittest.TestCase):
                          "snapshot save ../backup.tar", "trim --before 2 --yes", "retention set --age 8d",
                          "cursor set audit 2", "cursor delete audit", "checkpoint put cluster.toml --upto 2",
                          "checkpoint get ../state", "feature raise", "fault clear n1", "debug bundle ../bundle.tar",
-                         "events --html ../page.html", "wait healthy", "stop", "snapshot restore ../backup.tar ../new",
+                         "wait healthy", "stop", "snapshot restore ../backup.tar ../new",
                          "recover --force-new-cluster n1 --yes", "tls init", "tls renew", "destroy --yes")
 
 

@@ -12,7 +12,6 @@ raftd_add_unit_tests(cli LONG BATCH_SIZE 20
         environment_test.cpp
         flags_test.cpp
         fsck_test.cpp
-        incident_test.cpp
         member_edit_test.cpp
         membership_test.cpp
         recover_test.cpp
