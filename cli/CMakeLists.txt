@@ -20,7 +20,6 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         commands/append.cpp
         commands/append_resolve.cpp
         commands/bench.cpp
-        commands/bench_failover.cpp
         commands/checkpoint.cpp
         commands/completion.cpp
         commands/config.cpp

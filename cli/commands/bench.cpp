@@ -15,8 +15,6 @@
 #include "conf/units.h"
 
 namespace raftd::cli {
-void add_bench_failover(Command& bench);
-
 namespace {
 
 struct BenchAppendOptions {
@@ -277,7 +275,7 @@ Result<ExitCode> bench_tail(const Context& context, const BenchTailOptions& opti
 void add_bench(Command& raftctl) {
     Command& bench = raftctl.add_subcommand(
         {.name = "bench",
-         .arguments = "append|tail|failover",
+         .arguments = "append|tail",
          .group = "diagnostics",
          .summary = "benchmark the cluster from this client",
          .examples = "raftctl bench append --in-flight 64\nraftctl bench append --rate 1000 -o json"});
@@ -313,7 +311,6 @@ void add_bench(Command& raftctl) {
     BenchTailOptions& tail_options = tail.set_handler(bench_tail);
     tail.add_flag("--stale", tail_options.stale, "read the member's local copy without contacting the leader");
     tail.add_string("--member MEMBER", tail_options.node, "read from this member");
-    add_bench_failover(bench);
 }
 
 }  // namespace raftd::cli

@@ -123,7 +123,7 @@ class DryRun(unittest.TestCase):
             edited = file.read_text().replace("priority = 4", "priority = 5")
             file.write_text(edited)
             for line in ("member apply", "member replace n1 --local", "member remove n1", "trim --before 2",
-                         "retention set --records 1", "cursor set audit 2", "cursor delete audit", "bench failover",
+                         "retention set --records 1", "cursor set audit 2", "cursor delete audit",
                          "checkpoint put cluster.toml --upto 1 --trim"):
                 cluster.run(*line.split(), "--dry-run", "--yes", check=False if "remove" in line else 0)
                 self.assertEqual(self.read_last_index(cluster), last_index, line)
