@@ -27,7 +27,6 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         commands/debug.cpp
         commands/debug_bundle.cpp
         commands/debug_metrics.cpp
-        commands/debug_state.cpp
         commands/destroy.cpp
         commands/doctor.cpp
         commands/events.cpp

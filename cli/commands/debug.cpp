@@ -16,7 +16,6 @@ namespace raftd::cli {
 
 void add_debug_metrics(Command& debug);
 void add_debug_bundle(Command& debug);
-void add_debug_state(Command& debug);
 
 namespace {
 
@@ -94,7 +93,7 @@ Result<ExitCode> debug_dump(const Context& context, const DebugDumpOptions& opti
 
 void add_debug(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "debug",
-                                               .arguments = "metrics|bundle|dump|wal|state",
+                                               .arguments = "metrics|bundle|dump|wal",
                                                .group = "diagnostics",
                                                .summary = "inspect a member or its files",
                                                .examples = "raftctl debug metrics\nraftctl debug bundle"});
@@ -111,7 +110,6 @@ void add_debug(Command& raftctl) {
     wal.add_string("FILE", wal.set_handler(debug_wal).file,
                    "a segment file, or a member name or data directory to list all of its segments")
         .required();
-    add_debug_state(command);
 }
 
 }  // namespace raftd::cli

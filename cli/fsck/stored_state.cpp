@@ -2,6 +2,7 @@
 
 #include "base/format.h"
 #include "cli/framework/command.h"
+#include "proto/control.pb.h"
 
 namespace raftd::cli {
 namespace {
@@ -9,13 +10,9 @@ namespace {
 /// Decodes one key-value pair into `state`. Returns false if the key is unknown or the value is malformed.
 bool decode_state_entry(StoredState& state, std::string_view key, std::string_view value) {
     if (key == snapshot::kStateHeaderKey) {
-        const auto header = snapshot::decode_state_header(value);
-        if (!header) return false;
-        state.header = *header;
-    } else if (auto id = snapshot::parse_state_key(key, snapshot::kProducerKeys)) {
-        const auto producer = snapshot::decode_producer_record(value);
-        if (!producer) return false;
-        state.producers.push_back({*id, producer->record, std::string(producer->name)});
+        if (!snapshot::decode_state_header(value)) return false;
+    } else if (snapshot::parse_state_key(key, snapshot::kProducerKeys)) {
+        if (!snapshot::decode_producer_record(value)) return false;
     } else if (snapshot::parse_state_key(key, snapshot::kEvictedProducerKeys)) {
         if (!snapshot::decode_evicted_producer(value)) return false;
     } else if (snapshot::parse_results_key(key)) {
@@ -32,25 +29,20 @@ bool decode_state_entry(StoredState& state, std::string_view key, std::string_vi
         return value.size() > sizeof(Lsn);
     } else if (key == snapshot::kDeletedTopicsKey || key.starts_with(snapshot::kCursorLossPrefix)) {
         return value.size() >= sizeof(Index) + sizeof(Lsn);
-    } else if (auto used = snapshot::parse_state_key(key, snapshot::kUsedIdKeys)) {
-        state.used_ids.push_back(*used);
-    } else if (auto index = snapshot::parse_state_key(key, snapshot::kConfigKeys)) {
-        state.configs.push_back(*index);
-    } else if (auto first = snapshot::parse_state_key(key, snapshot::kArchiveMarkKeys)) {
-        const auto mark = snapshot::decode_archive_mark(value);
-        if (!mark) return false;
-        state.marks.emplace_back(*first, *mark);
+    } else if (snapshot::parse_state_key(key, snapshot::kUsedIdKeys) ||
+               snapshot::parse_state_key(key, snapshot::kConfigKeys)) {
+        return true;
+    } else if (snapshot::parse_state_key(key, snapshot::kArchiveMarkKeys)) {
+        if (!snapshot::decode_archive_mark(value)) return false;
     } else if (key == snapshot::kRetentionKey) {
         if (!snapshot::decode_retention_record(value)) return false;
-    } else if (auto cursor = snapshot::parse_cursor_key(key)) {
+    } else if (snapshot::parse_cursor_key(key)) {
         if (!snapshot::decode_cursor_record(value)) return false;
-        state.cursors.emplace_back(cursor->topic, cursor->name);
-    } else if (auto checkpoint_id = snapshot::parse_state_key(key, snapshot::kCheckpointKeys)) {
+    } else if (snapshot::parse_state_key(key, snapshot::kCheckpointKeys)) {
         if (!snapshot::decode_checkpoint_record(value)) return false;
-        state.checkpoints.push_back(*checkpoint_id);
     } else {
         return key == snapshot::kGatewaysKey &&
-               state.gateways.ParseFromArray(value.data(), static_cast<int>(value.size()));
+               pb::GatewayState().ParseFromArray(value.data(), static_cast<int>(value.size()));
     }
     return true;
 }

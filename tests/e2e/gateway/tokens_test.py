@@ -91,7 +91,6 @@ class Tokens(unittest.TestCase):
             self.assertEqual([status(cluster.dir, token) for token in tokens], [401, 200])
             self.assertEqual(names(cluster.dir), ["bob"])
             cluster.run("stop")
-            self.assertIn("1 gateway, 0 stored groups, 1 token", cluster.run("debug", "state", "n1").stdout)
             cluster.run("fsck")
 
     def test_a_paused_gateway_does_not_reject_a_new_token(self):

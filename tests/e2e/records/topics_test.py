@@ -275,10 +275,11 @@ class Topics(unittest.TestCase):
             self.assertEqual([c.get("position") for c in objects(cluster, "cursor", "list")], [None, 7])
             cluster.run("snapshot", "take")
             cluster.run("stop")
-            self.assertIn("\n2 topics\n", cluster.run("debug", "state", "n1").stdout)
-            state = document(cluster, "debug", "state", "n1")
-            self.assertEqual(state["topic_count"], 2)
-            self.assertCountEqual(state["cursors"], [{"name": "c"}, {"name": "c", "topic": "a"}])
+            cluster.run("fsck", "n1")
+            cluster.run("start")
+            self.assertEqual([topic["name"] for topic in objects(cluster, "topic", "list")], ["a", "b"])
+            self.assertEqual([(c["name"], c.get("topic")) for c in objects(cluster, "cursor", "list")],
+                             [("c", None), ("c", "a")])
 
     @long_tier
     def test_deletion_ends_readers_and_writers_but_keeps_records(self):

@@ -112,7 +112,7 @@ class MemberNames(unittest.TestCase):
             cluster.run("snapshot", "take")
             cluster.run("stop")
             self.assertIn("raftctl fsck n1", cluster.run("snapshot", "verify", "n1", check=2).stderr)
-            for line in ("fsck n1", "fsck n1/data",  "snapshot inspect n1", "debug state n1",
+            for line in ("fsck n1", "fsck n1/data", "snapshot inspect n1",
                          "debug wal n1", "recover --force-new-cluster n1 --dry-run",
                          "snapshot restore n1 new --dry-run"):
                 with self.subTest(line):

@@ -107,8 +107,8 @@ class KeptFiles(unittest.TestCase):
             cluster.run("snapshot", "take")
             self.assertEqual(len(listed(cluster, "n1")), 1)
             self.assertEqual(read_audit(cluster), AUDIT)
+            self.assertTrue(document(cluster, "retention", "show")["expiry_paused"])
             cluster.run("stop")
-            self.assertTrue(document(cluster, "debug", "state", "n1")["expiry_paused"])
             self.assertIn("1 kept file", cluster.run("fsck", "n1").stdout)
 
     @long_tier

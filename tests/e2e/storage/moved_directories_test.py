@@ -235,7 +235,7 @@ class MovedDirectories(unittest.TestCase):
             cluster.run("append", "two")
             cluster.kill("n1")
             ports = f"--base-port {BASE_PORT + 70}"
-            for command in ("fsck demo/n1/data", "debug state demo/n1/data", "--cluster demo fsck",
+            for command in ("fsck demo/n1/data", "--cluster demo fsck",
                             f"snapshot restore demo/n1/data restored --yes {ports}",
                             "recover --force-new-cluster demo/n1/data --into recovered --yes"):
                 done = subprocess.run([*namespace, "sh", "-c", f"mount --bind -o ro demo demo && raftctl {command}"],

@@ -1,13 +1,12 @@
 """Tests that the state store is only a cache. If the store is missing, outdated, corrupt or another member's, the
 member still starts, rebuilds the state from the log, and ends up with the same state as the others."""
 
-import json
 import os
 import random
 import shutil
 import unittest
 
-from tests.harness.cluster import Cluster, Load, main, raftctl, until
+from tests.harness.cluster import Cluster, Load, main, until
 
 
 def dumped(cluster, name):
@@ -109,30 +108,6 @@ class State(unittest.TestCase):
                 os.link(other, state / name)
             cluster.run("start")
             self.assertEqual(other.read_bytes(), b"another file")
-
-    def test_debug_state_reads_the_store_of_a_stopped_member(self):
-        with Cluster(1) as cluster:
-            data = cluster.dir / "n1" / "data"
-            self.write(cluster)
-            live = dumped(cluster, "n1")
-            refused = raftctl("debug", "state", data, check=7)
-            self.assertIn("in use", refused.stderr)
-            self.assertIn("debug dump", refused.stderr)
-            cluster.run("stop")
-            found = json.loads(raftctl("debug", "state", data, "-o", "json").stdout)
-            self.assertGreaterEqual(found["mark"]["index"], int(live["state_applied"]))
-            self.assertEqual(found["used_ids"], [{"id": 1}])
-            self.assertEqual(str(found["feature_level"]), live["state_feature_level"])
-            self.assertIn("applied through entry", raftctl("debug", "state", data).stdout)
-
-            corrupt(data / "state", 2)
-            self.assertIn("start the member", raftctl("debug", "state", data, check=8).stderr)
-            shutil.rmtree(data / "state")
-            self.assertIn("no replicated state", raftctl("debug", "state", data, check=6).stderr)
-            self.assertFalse((data / "state").exists())
-            raftctl("debug", "state", cluster.work / "nowhere", check=6)
-            cluster.run("start")
-            self.expect_equal(cluster)
 
 
 if __name__ == "__main__":
