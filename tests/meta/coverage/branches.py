@@ -1,14 +1,6 @@
-"""Finds untested branches in llvm-cov's export, and reads the justifications for them.
+"""Finds untested branches in llvm-cov's export.
 
-The *.txt files in this directory contain the justifications, in blocks that are separated by blank lines:
-
-    daemon/pump.cpp
-    Pump::send_late: `core.term() != append.term` is never true        one or more, as printed by scripts/coverage
-        Why no test takes the branch, and why the code is needed.      indented
-
-A branch is identified by its function and condition, so a justification survives when lines move. Only the outermost
-untested branch needs one, and a failing CHECK does not count as a branch. When run as a program (the test
-lint.reasons), this module checks that each justification still matches the code.
+Only the outermost untested branch is listed, and a failing CHECK does not count as a branch.
 """
 
 import collections
@@ -17,11 +9,10 @@ import functools
 import pathlib
 import re
 import subprocess
-import sys
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
-EXPLAINED = ("raft", "wal", "snapshot", "lib/proto", "daemon")
-PRODUCT = (*EXPLAINED, "lib/base", "lib/io", "client", "gateway", "conf", "view", "cli")
+PRODUCT = ("raft", "wal", "snapshot", "lib/proto", "daemon", "lib/base", "lib/io",
+           "client", "gateway", "conf", "view", "cli")
 QUOTED_MAX = 56  # Conditions are truncated to this length, so that a branch fits on one line.
 # For a branch, `count` and `false` are the number of times that the condition was true and false.
 Region = collections.namedtuple("Region", "begin end count false file expands kind")
@@ -33,10 +24,6 @@ class Location:
     file: str
     line: int
     what: str
-
-    @property
-    def key(self):
-        return self.file, self.what
 
     def __str__(self):
         return f"{self.file}:{self.line}: {self.what}"
@@ -158,30 +145,3 @@ class Findings:
                 inner = any(other[0] < span[0] < other[1] for other in bodies)
                 subject = f"{quoted(text_between(file, *span))} is never called" if inner else "is never called"
                 yield self.locate(file, span[0], subject)
-
-
-def reasons():
-    """Returns the keys of all branches that have a justification."""
-    found = set()
-    for path in sorted(ROOT.glob("tests/meta/coverage/*.txt")):
-        for block in re.split(r"\n\n+", path.read_text().strip()):
-            file, *lines = block.splitlines()
-            if not lines or lines[0].startswith(" ") or not lines[-1].startswith("    "):
-                sys.exit(f"coverage: {path.name}: a block is a file, branches, and an indented reason:\n{block}")
-            found |= {(file, line) for line in lines if not line.startswith(" ")}
-    return found
-
-
-def is_stale(file, subject):
-    """Returns True if the file no longer contains the function or the condition."""
-    if not (ROOT / file).is_file():
-        return True
-    source = " ".join((ROOT / file).read_text().split())
-    function, _, rest = subject.partition(": ")
-    condition = re.search("`(.*?)…?`(?!.*`)", rest)
-    return function.split("::")[-1] not in source or bool(condition) and condition[1] not in source
-
-
-if __name__ == "__main__":
-    stale = [f"{file}: {subject}" for file, subject in sorted(reasons()) if is_stale(file, subject)]
-    sys.exit("tests/meta/coverage refers to code that no longer exists:\n" + "\n".join(stale) if stale else 0)

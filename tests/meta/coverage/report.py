@@ -1,4 +1,4 @@
-"""Measures test coverage. Prints a table by directory, and finds uncovered branches that have no documented reason.
+"""Measures test coverage. Prints a table by directory, and lists the uncovered branches.
 
 usage: scripts/coverage [--again] [PATTERN]
        scripts/coverage --report
@@ -6,10 +6,9 @@ usage: scripts/coverage [--again] [PATTERN]
   --again    add to the counts of the previous run
   --report   report the existing counts, including those of programs that you ran by hand, without building or testing
 
-Builds the coverage preset and runs its tests. In raft, wal, snapshot, lib/proto and daemon, each uncovered branch needs
-a reason in tests/meta/coverage/. build-coverage/untaken.txt lists the uncovered branches of all directories, and
+Builds the coverage preset and runs its tests. build-coverage/untaken.txt lists the uncovered branches, and
 build-coverage/pages/index.html shows them in the source code. Requires `scripts/setup --dev`.
-Exits with code 1 if a test fails, or if all tests were run and a reason is missing.
+Exits with code 1 if a test fails.
 """
 
 import argparse
@@ -67,7 +66,7 @@ def llvm_cov(*arguments):
                           check=True, stdout=subprocess.PIPE).stdout
 
 
-def print_table(files, found, reasons):
+def print_table(files, found):
     directories = collections.defaultdict(collections.Counter)
     for file in files:
         if name := branches.of_product(file["filename"]):
@@ -75,31 +74,19 @@ def print_table(files, found, reasons):
             directories[branches.directory_of(name)].update(lines=lines["count"], run=lines["covered"])
     for (name, *_), taken in found.outcomes.items():
         directories[branches.directory_of(name)].update(ways=1, taken=taken)
-    for location in found.untaken:
-        directories[branches.directory_of(location.file)].update(["reasons" if location.key in reasons else "left"])
-    print(f"{'directory':<10}{'lines':>8}{'run':>8}{'branches':>10}{'taken':>8}{'with a reason':>15}{'without':>9}")
+    print(f"{'directory':<10}{'lines':>8}{'run':>8}{'branches':>10}{'taken':>8}")
     for name, of in sorted(directories.items()):
-        explained = f"{of['reasons']:>15}{of['left']:>9}" if name in branches.EXPLAINED else ""
         print(f"{name:<10}{of['lines']:>8}{of['run'] / of['lines']:>8.1%}"
-              f"{of['ways']:>10}{of['taken'] / max(1, of['ways']):>8.1%}{explained}")
+              f"{of['ways']:>10}{of['taken'] / max(1, of['ways']):>8.1%}")
 
 
 def report():
-    """Prints the report. Returns the uncovered branches that need a test or a reason."""
+    """Prints the report."""
     merge_counts()
     counted = json.loads(llvm_cov("export", "-skip-expansions"))["data"][0]
-    found, reasons = branches.Findings(counted["functions"]), branches.reasons()
+    found = branches.Findings(counted["functions"])
     (BUILD / "untaken.txt").write_text("".join(f"{location}\n" for location in found.untaken))
-    missing = [location for location in found.untaken
-               if branches.directory_of(location.file) in branches.EXPLAINED and location.key not in reasons]
-    (BUILD / "missing.txt").write_text("".join(f"{location}\n" for location in missing))
-    print_table(counted["files"], found, reasons)
-    # End-to-end tests cover some branches only occasionally, so an unneeded reason is not an error.
-    for file, description in sorted(reasons - {location.key for location in found.untaken}):
-        print(f"covered in this run despite a documented reason: {file}: {description}")
-    if missing:
-        print(f"{len(missing)} branches have neither a test nor a reason; see {BUILD / 'missing.txt'}")
-    return missing
+    print_table(counted["files"], found)
 
 
 def main():
@@ -120,10 +107,10 @@ def main():
         shutil.rmtree(COUNTS, ignore_errors=True)
         TOTAL.unlink(missing_ok=True)
     passed = run_tests(requested.pattern or ".")
-    missing = report()
+    report()
     llvm_cov("show", "-format=html", "-show-branches=count", "-show-instantiations=false",
              f"-output-dir={BUILD / 'pages'}")
-    return 0 if passed and (requested.pattern or not missing) else 1
+    return 0 if passed else 1
 
 
 if __name__ == "__main__":

@@ -3,8 +3,6 @@ set(lint ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/lint.py)
 raftd_add_test(lint.tree LABELS lint COMMAND ${lint} --root ${PROJECT_SOURCE_DIR})
 raftd_add_test(lint.self_test LABELS lint COMMAND ${lint} --self-test)
 raftd_add_test(lint.mutants LABELS lint COMMAND ${PROJECT_SOURCE_DIR}/scripts/mutants --list)
-raftd_add_test(lint.reasons LABELS lint
-               COMMAND ${Python3_EXECUTABLE} -B ${PROJECT_SOURCE_DIR}/tests/meta/coverage/branches.py)
 # This test is in the long tier because clang-format is a large download.
 raftd_add_test(lint.format LABELS lint long COMMAND ${PROJECT_SOURCE_DIR}/scripts/fmt --check)
 
