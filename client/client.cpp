@@ -177,6 +177,19 @@ void client::Internals::add_record(Batch& batch, std::string_view data, std::str
     batch.metadata_ += item;
 }
 
+uint64_t client::Internals::body_bytes_with(const Batch& batch, ByteView record, std::string_view item) {
+    const uint64_t bytes = body_bytes_for(batch.size() + 1, batch.payload_.size() + record.size());
+    if (batch.metadata_.empty() && item.empty()) return bytes;
+    std::string length;
+    put_varint(length, item.size());
+    const uint64_t earlier_items_bytes = std::max(batch.metadata_.size(), batch.size());
+    return bytes + sizeof kNoProducerTime + earlier_items_bytes + length.size() + item.size();
+}
+
+uint64_t client::Internals::memory_bytes(const Batch& batch) {
+    return batch.payload_.capacity() + batch.lengths_.capacity() * sizeof(uint32_t) + batch.metadata_.capacity();
+}
+
 client::EncodedBatch client::Internals::encode(const Batch& batch) {
     EncodedBatch encoded =
         EncodedBatch::encode_packed(batch.lengths_, as_bytes(batch.payload_), as_bytes(batch.metadata_));

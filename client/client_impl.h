@@ -42,6 +42,10 @@ struct Internals {
     static const Tail::Impl& of(const Tail& tail) { return *tail.impl_; }
     /// Adds a record with an encoded metadata item, which may be empty, to `batch`.
     static void add_record(Batch& batch, std::string_view data, std::string_view item);
+    /// Returns the size of the body of `batch` if `record` and its metadata `item` were added.
+    static uint64_t body_bytes_with(const Batch& batch, ByteView record, std::string_view item);
+    /// Returns the number of bytes that `batch` has allocated.
+    static uint64_t memory_bytes(const Batch& batch);
     /// Returns true if `batch` has a Record that names a topic.
     static bool has_topic_record(const Batch& batch) { return batch.has_topic_record_; }
     /// Returns `batch` in wire format.

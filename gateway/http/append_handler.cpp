@@ -7,6 +7,7 @@
 
 #include "base/format.h"
 #include "base/record_metadata.h"
+#include "client/client_impl.h"
 #include "gateway/backend/append_queue.h"
 #include "gateway/http/request_handler.h"
 #include "gateway/http/topic_selector.h"
@@ -30,38 +31,6 @@ constexpr Duration kBusyTimeout = seconds(300);
 
 /// A read omits larger headers (view/records.cpp).
 constexpr size_t kRecordHeadersBytesMax = 64u << 10;
-
-/// Accumulates copies of the records for one batch, because the splitter reuses its buffer.
-struct BatchBuilder {
-    std::string payload;
-    std::vector<uint32_t> lengths;
-    std::string items;  // the metadata items with their lengths; empty until a record has metadata
-
-    /// Returns the size of the batch's body if `record` and its metadata `item` were added.
-    uint64_t body_bytes_with(ByteView record, std::string_view item) const {
-        const uint64_t bytes = body_bytes_for(lengths.size() + 1, payload.size() + record.size());
-        if (items.empty() && item.empty()) return bytes;
-        std::string length;
-        put_varint(length, item.size());
-        return bytes + sizeof kNoProducerTime + std::max(items.size(), lengths.size()) + length.size() + item.size();
-    }
-    void add(ByteView record, std::string_view item) {
-        if (!items.empty() || !item.empty()) {
-            items.resize(std::max(items.size(), lengths.size()));  // an empty item for each earlier record
-            put_varint(items, item.size());
-            items += item;
-        }
-        payload += as_text(record);
-        lengths.push_back(static_cast<uint32_t>(record.size()));
-    }
-    bool empty() const { return lengths.empty(); }
-    uint64_t memory_bytes() const {
-        return payload.capacity() + lengths.capacity() * sizeof(uint32_t) + items.capacity();
-    }
-    client::EncodedBatch build() const {
-        return client::EncodedBatch::encode_packed(lengths, as_bytes(payload), as_bytes(items));
-    }
-};
 
 Framing parse_framing(const ParsedRequest& parsed) {
     if (parsed.text("format") == "jsonl") return Framing::lines;
@@ -186,10 +155,10 @@ public:
         }
         if (!status && !error_) error_ = input_error(status.error());
         is_body_complete_ = chunk.is_last;
-        if (is_body_complete_ && batch_id_ && builder_.empty() && !error_)
+        if (is_body_complete_ && batch_id_ && builder_.size() == 0 && !error_)
             error_ = bad_request("an append with `sequence` needs at least one record",
                                  "skip empty batches, and use the sequence number for the next batch");
-        if (is_body_complete_ && is_conditional_ && !has_sealed_ && builder_.empty() && !error_)
+        if (is_body_complete_ && is_conditional_ && !has_sealed_ && builder_.size() == 0 && !error_)
             error_ = bad_request("an append with `expect_lsn` or `expect_position` needs at least one record");
         if (is_body_complete_ || (!body_bytes_ && !is_atomic_)) seal_batch();
         if (is_body_complete_) splitter_.emplace(framing_, record_bytes_max_);  // frees the copy of the last record
@@ -220,7 +189,7 @@ public:
         return splitter_ ? std::min(context_.append_queue.read_deadline(), topic_.deadline()) : start_deadline_;
     }
     uint64_t buffered_bytes() const override {
-        uint64_t bytes = builder_.memory_bytes();
+        uint64_t bytes = client::Internals::memory_bytes(builder_);
         for (const Sealed& sealed : unsubmitted_)
             bytes += sizeof sealed + sealed.topic.size() + sealed.batch.frame.size();
         for (const Submitted& submitted : in_flight_) bytes += submitted.bytes;
@@ -422,7 +391,7 @@ private:
             error_ = HttpError{413, error(Errc::bad_input, Reason::too_large, std::move(message), hint)};
         };
         if (!item.empty()) {
-            const uint64_t bytes = BatchBuilder().body_bytes_with(record, item);
+            const uint64_t bytes = client::Internals::body_bytes_with(Batch(), record, item);
             const uint64_t bytes_max = std::max(batch_bytes_max_, body_bytes_for(1, record_bytes_max_));
             if (bytes > bytes_max)
                 return refuse(fmt::format(
@@ -430,7 +399,7 @@ private:
             if (RecordMetadata::decode(as_bytes(item))->headers.size() > kRecordHeadersBytesMax)
                 return refuse(fmt::format("the headers of a record exceed {} bytes", kRecordHeadersBytesMax));
         }
-        if (!builder_.empty() && builder_.body_bytes_with(record, item) > batch_bytes_max_) {
+        if (builder_.size() != 0 && client::Internals::body_bytes_with(builder_, record, item) > batch_bytes_max_) {
             if (is_atomic_)
                 return refuse(fmt::format("the records do not fit in one batch of {} bytes, including 4 bytes of "
                                           "overhead per record",
@@ -438,18 +407,19 @@ private:
                               "send fewer records per request");
             seal_batch();
         }
-        builder_.add(record, item);
+        client::Internals::add_record(builder_, as_text(record), item);
     }
 
     void seal_batch() {
-        if (builder_.empty() || error_) return;
-        unsubmitted_.push_back({builder_topic_, builder_.build()});
+        if (builder_.size() == 0 || error_) return;
+        unsubmitted_.push_back({builder_topic_, client::Internals::encode(builder_)});
         if (!std::exchange(has_sealed_, true)) {
             unsubmitted_.back().batch.expected_lsn = expected_lsn_;
             unsubmitted_.back().batch.expected_position = expected_position_;
         }
-        builder_ = {};
-        if (!body_bytes_ || is_body_complete_) builder_.payload.shrink_to_fit();  // no more data may arrive for long
+        builder_.clear();
+        // Free the buffers if no more data may arrive for long. An assignment would keep those of the strings.
+        if (!body_bytes_ || is_body_complete_) std::exchange(builder_, Batch());
     }
 
     void record_commit(const AppendReceipt& result) {
@@ -546,7 +516,7 @@ private:
     uint64_t record_bytes_max_ = 0, batch_bytes_max_ = 0;
     std::optional<view::RecordSplitter> splitter_;
     std::optional<SequencedAppender::BatchId> batch_id_;
-    BatchBuilder builder_;
+    Batch builder_;  // copies of the records, because the splitter reuses its buffer
     std::string builder_topic_ = topic_.name();
     uint64_t line_count_ = 0;  // the JSON lines that have been parsed
     std::deque<Sealed> unsubmitted_;
