@@ -430,7 +430,6 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     node_options.disk_check_interval = seconds(1);
     node_options.version = RAFTD_VERSION;
     node_options.store_factory = &store;
-    node_options.pid = static_cast<uint64_t>(::getpid());
     if (options.tls) describe_certificate(*options.tls, node_options);
     auto node = daemon::Node::open(loop.world(), node_options);
     if (!node) return report_failure(log, "start_failed", node.error());

@@ -24,9 +24,8 @@ struct NodeOptions {
     conf::NodeSettings settings;  // data_dir is the member's data directory
     /// The contents of cluster.toml, if present. The data directory must belong to this cluster.
     std::optional<conf::ClusterSpec> cluster_spec;
-    std::string peer, client;  // addresses to use until a configuration includes this member
-    std::string version;       // the program version reported in the status
-    uint64_t pid = 0;
+    std::string peer, client;                  // addresses to use until a configuration includes this member
+    std::string version;                       // the program version reported in the status
     bool accepts_joins = false;                // as leader, admit blank volumes without an operator
     std::optional<Principal> principal{};      // the identity in this member's certificate; unset without TLS
     int64_t certificates_expiry_s = 0;         // the earliest certificate expiry, in Unix time

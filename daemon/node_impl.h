@@ -52,7 +52,7 @@ struct Node::Impl {
     FileServer file_server{context, replica, peers, transfer_pin, reader, compaction, repair};
     Scrubber scrubber{context, *wal, reader, compaction, repair};
     VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, scrubber};
-    FeatureRequests feature_requests{context, replica, applier.state(), peers, clients, pending};
+    FeatureRequests feature_requests{context, applier.state(), peers, clients, pending};
     AutoTrimmer auto_trimmer{context, replica, applier.state(), ages, peers, compaction};
     Keeper keeper{context, replica, applier.state(), peers, reader, compaction, ages};
     Eraser eraser{context, replica, applier.state(), *wal, compaction, installer, repair, keeper};

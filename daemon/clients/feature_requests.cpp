@@ -70,7 +70,6 @@ void FeatureRequests::send_features(const Requester& to, bool raised) const {
         bool is_self = id == context_.dir.identity.id;
         member.set_level_max(is_self ? feature_level_max() : peers_.feature_level(id).value_or(0));
     }
-    features.set_leader(raw(replica_.core().leader()));
     features.set_raised(raised);
     daemon::send_response(clients_, to, response);
 }

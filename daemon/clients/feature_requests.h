@@ -12,9 +12,8 @@ namespace raftd::daemon {
 /// Handles the requests that show and raise the cluster's feature level.
 class FeatureRequests {
 public:
-    FeatureRequests(Context& context, const Replica& replica, const State& state, Peers& peers, Clients& clients,
-                    PendingRequests& pending)
-        : context_(context), replica_(replica), state_(state), peers_(peers), clients_(clients), pending_(pending) {}
+    FeatureRequests(Context& context, const State& state, Peers& peers, Clients& clients, PendingRequests& pending)
+        : context_(context), state_(state), peers_(peers), clients_(clients), pending_(pending) {}
 
     /// Responds with the current feature level and the highest level that each member supports.
     void handle_show(const Requester& from, const pb::Request& request);
@@ -30,7 +29,6 @@ private:
     void send_features(const Requester& to, bool raised) const;
 
     Context& context_;
-    const Replica& replica_;
     const State& state_;
     Peers& peers_;
     Clients& clients_;

@@ -351,7 +351,6 @@ void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer
 }
 
 void ProducerService::fill(pb::SequenceInfo& out, const BatchResult& result) {
-    out.set_index(result.index);
     out.set_lsn_first(result.lsn_first);
     out.set_record_count(result.record_count);
     out.set_term(result.term);
@@ -374,7 +373,6 @@ void ProducerService::fill(pb::ProducerResponse& out, const Producer& producer) 
     out.set_last_sequence(producer.last_sequence);
     out.set_records(producer.records);
     out.set_name(producer.name.substr(producer.owner != 0 ? std::min(kOwnerPrefixBytes, producer.name.size()) : 0));
-    out.set_opened_index(producer.opened_index);
     out.set_uncertain(producer.history_unknown && producer.records == 0);
 }
 

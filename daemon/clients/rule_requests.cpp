@@ -195,7 +195,6 @@ pb::RetentionRequest RetentionRequests::query_with_rules() {
 void RetentionRequests::describe_keeping(pb::RetentionInfo& info) const {
     const snapshot::KeepRecord& record = state_.keeping().record();
     info.set_is_expiry_paused(record.is_expiry_paused != 0);
-    info.set_kept_files(state_.keeping().files().size());
     for (const snapshot::ArchiveInfo& file : state_.keeping().files())
         info.set_kept_file_bytes(info.kept_file_bytes() + file.file_bytes);
     info.set_erase_index(raw(std::max(record.last_death, record.erase_requested)));

@@ -73,10 +73,8 @@ void SnapshotRequests::propose_boundary() {
 }
 
 void SnapshotRequests::fill(pb::Snapshots& snapshots, const pb::SnapshotsRequest& request) const {
-    snapshots.set_node_id(raw(context_.dir.identity.id));
     snapshots.set_name(context_.dir.identity.name);
     snapshots.set_last_error(compaction_.last_error());
-    snapshots.set_feature_level(applier_.state().feature_level());
     const LogPoint begin = reader_.base();
     snapshots.set_first_lsn(raw(begin.lsn_next));
     const auto& newest = compaction_.current();
@@ -100,7 +98,6 @@ void SnapshotRequests::fill(pb::Snapshots& snapshots, const pb::SnapshotsRequest
         to.set_bytes(archive.content_bytes);
         to.set_file_bytes(archive.file_bytes);
         to.set_hash(snapshot::to_hex(archive.hash));
-        to.set_time_ms(raw(archive.end.timestamp_ms));
     }
 }
 

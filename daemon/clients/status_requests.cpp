@@ -189,17 +189,14 @@ void StatusRequests::fill_status(pb::Status& status) const {
     const LogPoint& committed = context_.committed;
     status.set_commit_index(raw(committed.index));
     status.set_commit_lsn(raw(committed.lsn_next) - 1);
-    status.set_chain(committed.chain);
     status.set_durable_index(raw(view.durable));
     status.set_last_index(raw(view.last));
     status.set_last_term(raw(replica_.buffer().end().term));
     status.set_last_lsn(raw(replica_.buffer().end().lsn_next) - 1);
     const State& state = applier_.state();
     status.set_first_lsn(raw(std::max(reader_.base().lsn_next, state.first_lsn())));
-    status.set_first_index(raw(state.first_index()));
     status.set_cursors(state.retention().cursor_count());
     status.set_topics(state.topics().size());
-    if (const Checkpoint* newest = state.retention().latest_checkpoint()) status.set_checkpoint_upto(raw(newest->upto));
     status.set_data_bytes(retained_record_bytes(state));
     status.set_clients(clients_.count());
     status.set_tails(clients_.tail_count());
@@ -208,7 +205,6 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_uptime_ms(static_cast<uint64_t>((context_.now - context_.started_at).ns / 1'000'000));
     status.set_boot(context_.dir.boots.own.number);
     status.set_version(context_.options.version);
-    status.set_pid(context_.options.pid);
     status.set_peer(context_.self_info.peer);
     status.set_client(context_.self_info.client);
     status.set_config_index(raw(view.membership.index));
@@ -250,7 +246,6 @@ void StatusRequests::fill_install(pb::Status& status) const {
     pb::InstallStatus& install = *status.mutable_install();
     install.set_index(raw(progress->at));
     install.set_from(raw(progress->from));
-    install.set_files_left(progress->files_left);
     install.set_bytes(std::min(progress->bytes, progress->bytes_total));
     install.set_bytes_total(progress->bytes_total);
     install.set_why(progress->last_error);
@@ -281,10 +276,7 @@ void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) 
     for (const auto& follower : view.followers) {
         pb::FollowerStatus& to = *status.add_followers();
         to.set_id(raw(follower.id));
-        to.set_mode(mode_text(follower.mode));
         to.set_match_index(raw(follower.match));
-        to.set_next_index(raw(follower.next));
-        to.set_in_flight_bytes(follower.in_flight_bytes);
         to.set_heard_ago_ms(static_cast<uint64_t>((context_.now - follower.last_contact).ns / 1'000'000));
         to.set_connected(peers_.is_connected(follower.id));
         to.set_caught_up(follower.caught_up);

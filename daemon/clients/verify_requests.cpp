@@ -117,13 +117,9 @@ void VerifyRequests::on_read_done(uint64_t read_id, Index index, const wal::Read
 void VerifyRequests::fill(pb::Chain& chain) const {
     const LogPoint base = reader_.base();
     const LogPoint& committed = context_.committed;
-    chain.set_node_id(raw(context_.dir.identity.id));
-    chain.set_name(context_.dir.identity.name);
     chain.set_base_index(raw(base.index));
     chain.set_base_chain(base.chain);
-    chain.set_base_lsn_next(raw(base.lsn_next));
     chain.set_commit_index(raw(committed.index));
-    chain.set_commit_chain(committed.chain);
     chain.set_commit_lsn(raw(committed.lsn_next) - 1);
 }
 
@@ -158,8 +154,6 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
     const Scrubber::Report& report = scrubber_.report();
     pb::Response response;
     pb::VerifyProgress& verified = *response.mutable_verify_progress();
-    verified.set_node_id(raw(context_.dir.identity.id));
-    verified.set_name(context_.dir.identity.name);
     verified.set_run(report.run);
     verified.set_done(report.done);
     verified.set_entries(report.entries);

@@ -444,7 +444,7 @@ void SnapshotInstaller::cancel(std::string_view reason) {
 std::optional<SnapshotInstaller::Progress> SnapshotInstaller::progress() const {
     if (stage_ == Stage::idle || stage_ == Stage::resetting) return std::nullopt;
     const Index at = stage_ < Stage::listing ? offer_.last_included.index : manifest_->at.index;
-    Progress progress{at, offer_.from, missing_.size() + unchecked_, bytes_done_, bytes_total_, {}};
+    Progress progress{at, offer_.from, bytes_done_, bytes_total_, {}};
     if (stage_ == Stage::fetching) progress.bytes += fetcher_.file_bytes_written();
     if (stage_ == Stage::waiting || stage_ == Stage::pausing_compaction || failures_ > kTooSlowFailures)
         progress.last_error = last_error_;

@@ -40,7 +40,6 @@ public:
     struct Progress {
         Index at{};
         NodeId from{};
-        uint64_t files_left = 0;
         uint64_t bytes = 0, bytes_total = 0;  // fetched and total size of the missing files; 0 if unknown
         std::string last_error;               // why the last attempt failed, or empty
     };

@@ -310,7 +310,6 @@ daemon::NodeOptions Cluster::node_options(uint32_t number) const {
     options.simulated = true;
     options.black_box = false;  // the seed already reproduces the run
     options.version = "simulated";
-    options.pid = member.start_count;
     options.first_segment_bytes = options_.first_segment_bytes.value_or(options_.segment_bytes);
     return options;
 }

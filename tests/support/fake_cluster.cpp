@@ -269,7 +269,6 @@ void FakeCluster::on_request(FakeMember& to, io::ConnId conn, uint32_t stream, B
         if (producer != nullptr && producer->batches.contains(query.sequence())) {
             const EntryHeader& header = producer->batches.at(query.sequence());
             auto& info = *response.mutable_producer()->mutable_sequence();
-            info.set_index(header.index);
             info.set_lsn_first(header.lsn_first);
             info.set_record_count(header.record_count);
             info.set_term(header.term);

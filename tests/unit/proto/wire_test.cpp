@@ -101,7 +101,6 @@ Slice producer_response_frame() {
     response.mutable_producer()->set_last_sequence(7);
     response.mutable_producer()->set_records(7);
     response.mutable_producer()->set_name("job");
-    response.mutable_producer()->set_opened_index(20);
     return make_message_frame(FrameType::response, 1, as_bytes(response.SerializeAsString()));
 }
 
