@@ -7,6 +7,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         backup/bucket_saver.cpp
         backup/restore_source.cpp
         backup/restored_cluster.cpp
+        backup/topic_losses.cpp
         cluster/confirm.cpp
         cluster/connect.cpp
         cluster/divergence.cpp

@@ -108,7 +108,7 @@ snapshot::BackupReader BucketReader::mounted_backup() {
 }
 
 /// Returns the period of `manifest`, which must be mounted, from the first record of its snapshot on. Returns
-/// std::nullopt if the snapshot cannot be rolled back, because it is pruned or has no records.
+/// std::nullopt if the snapshot cannot be cut off, because it is pruned or has no records.
 Result<std::optional<RestorablePeriod>> BucketReader::find_archived_period(const BackupObject& manifest) {
     if (manifest.last != manifest.after) return std::optional<RestorablePeriod>();
     const RestorablePeriod period = make_period(manifest, log_end(manifest));
@@ -183,7 +183,7 @@ Result<std::optional<BucketReader::Selection>> BucketReader::try_replay(const st
 Result<BucketReader::Selection> BucketReader::select(const std::optional<RestoreTarget>& target) {
     failure_.reset();
     TRY(selection, try_replay(target, false));
-    // Otherwise the oldest snapshot after the target is rolled back, because it has lost the fewest records to trims.
+    // Otherwise the oldest snapshot after the target is cut off, because it has lost the fewest records to trims.
     for (const BackupObject& manifest : catalog_.manifests()) {
         if (selection || !target) break;
         if (manifest.last != manifest.after || !reaches_target(manifest, *target)) continue;

@@ -32,7 +32,7 @@ public:
         snapshot::BackupReader backup;
         bool has_tls = false;
         /// The restore must include the log up to `complete_at`, and needs none after `last`. If the snapshot
-        /// must be rolled back to the target, `complete_at` is 0.
+        /// must be cut off at the target, `complete_at` is 0.
         Index complete_at{}, last{};
         std::vector<std::string> warnings{};
     };

@@ -342,7 +342,7 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
         for (const auto& [pattern, rule] : topics.keeping.rules())
             if (rule != snapshot::Rule{}) retention.expiring_rules.insert(pattern.text());
         retention.has_self_kept_topics = topics.keeping.record().self_kept_topics != 0;
-        retention.incomplete_topics = std::move(topics.incomplete);
+        retention.topic_losses = std::move(topics.losses);
     }
     retention.has_had_policy = (retention.state.bytes | retention.state.age_ms | retention.state.records) != 0;
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {

@@ -11,6 +11,7 @@
 
 #include "cli/backup/bucket_reader.h"
 #include "snapshot/backup/restore.h"
+#include "snapshot/backup/restored_topics.h"
 #include "snapshot/datadir/cluster_config.h"
 #include "snapshot/state/clock_history.h"
 #include "snapshot/state/state_format.h"
@@ -77,7 +78,7 @@ struct SourceRetention {
     bool has_had_policy = false;                          // A policy was set in the snapshot or anywhere in the log.
     std::set<std::string> expiring_rules;                 // The rules with these patterns have an age limit or compact.
     bool has_self_kept_topics = false;                    // The settings of a topic may expire or compact records.
-    std::vector<std::string> incomplete_topics;           // See snapshot::RestoredTopics.
+    snapshot::TopicLosses topic_losses;                   // This is empty unless the restore ends within the archives.
     /// The last entry in the member's log that trims or expires records, or removes topics or a rule.
     std::optional<EntryHeader> last_deletion;
     uint32_t feature_level = 0;

@@ -14,6 +14,7 @@
 #include "cli/backup/backup_dir.h"
 #include "cli/backup/restored_cluster.h"
 #include "cli/backup/s3_bucket.h"
+#include "cli/backup/topic_losses.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/directories.h"
@@ -334,7 +335,7 @@ struct SuspendedRetention {
     std::string resume_command;  // empty if there was no policy
     std::map<std::string, snapshot::CursorRecord> dropped_holds;
     bool has_paused_rules = false;
-    std::vector<std::string> incomplete_topics;
+    snapshot::TopicLosses topic_losses;
 };
 
 constexpr const char* kResumeRulesCommand = "raftctl retention set --resume";
@@ -358,11 +359,9 @@ Json add_retention_json(Json json, const SuspendedRetention& retention) {
                       .add("name", name)
                       .add("lsn", hold.lsn)
                       .add("hold_max_bytes", null_if_empty(hold.hold_bytes_max)));
-    Json topics = Json::array();
-    for (const std::string& name : retention.incomplete_topics) topics.add(Json::object().add("name", name));
     json.add("resume_retention", null_if_empty(retention.resume_command)).add("dropped_holds", holds);
     json.add("resume_rules", null_if_empty(std::string(retention.has_paused_rules ? kResumeRulesCommand : "")));
-    return json.add("incomplete_topics", topics);
+    return add_topic_losses(std::move(json), retention.topic_losses);
 }
 
 /// Prints a warning even with -q, which must not hide a loss of records.
@@ -446,12 +445,9 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     suspended.had_kafka_groups = retention.has_kafka_groups;
     suspended.resume_command = format_retention_command(retention.state);
     suspended.has_paused_rules = retention.needs_pause();
-    suspended.incomplete_topics = std::move(retention.incomplete_topics);
-    if (!suspended.incomplete_topics.empty())
-        warn_about_restore(context, fmt::format("{} may lack old records that were removed after the restore point: "
-                                                "{}. An earlier backup may have these records",
-                                                format_count(suspended.incomplete_topics.size(), "topic"),
-                                                escape_unprintable(format_short_list(suspended.incomplete_topics))));
+    suspended.topic_losses = std::move(retention.topic_losses);
+    for (const std::string& warning : describe_topic_losses(suspended.topic_losses))
+        warn_about_restore(context, warning);
     return suspended;
 }
 
@@ -606,9 +602,8 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     }
     if (bucket != nullptr && source.truncation)
         print_note(context, "warning: this point is inside a snapshot, so the new cluster has no producers or cursors");
-    if (!lock && !retention.incomplete_topics.empty())
-        if (auto exit = confirm(context, LocatedCluster{}, {options.yes}, "restore these topics without such records"))
-            return *exit;
+    if (!lock && !retention.topic_losses.empty())
+        if (auto exit = confirm(context, LocatedCluster{}, {options.yes}, "restore without this data")) return *exit;
     std::optional<Result<HeldDirectory>> staging;  // another restore may create the directory again if it is deleted
     cluster.on_staging_created = [&] { staging.emplace(hold_directory(staging_dir_path(cluster.dir))); };
     auto genesis = create_restored_cluster(files, source, cluster);

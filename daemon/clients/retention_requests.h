@@ -75,9 +75,7 @@ private:
     bool check_located_time(const Requester& from, const pb::Request& request);
     bool check_topic_permission(const Requester& from, Permission needed, TopicId topic);
     bool check_cursor_permission(const Requester& from, const pb::CursorChange& params);
-    bool check_rule_state(const Requester& from, std::optional<TopicId> topic);
-    void propose_change_of(TopicId topic, const Requester& from, const pb::Command& command,
-                           std::function<void(const Requester&, bool is_rejected)> respond);
+    bool check_caught_up(const Requester& from);
     Lsn find_erasable_before(Lsn end) const;
     static pb::RetentionRequest query_with_rules();
     void describe_keeping(pb::RetentionInfo& info) const;
@@ -113,7 +111,6 @@ private:
     EntryId last_hold_;  // the last proposed entry that sets a hold
     /// The last proposed entry of each cursor that has a change in flight. All entries are from the same term.
     std::map<CursorId, EntryId> changing_cursors_;
-    std::map<TopicId, EntryId> changing_topics_;  // see propose_change_of()
 };
 
 /// Adds each rule to `info`, with the number and size of its topics, and the same for the topics that their own

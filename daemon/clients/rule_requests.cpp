@@ -58,31 +58,13 @@ void add_rule_infos(const State& state, pb::RetentionInfo& info) {
     count_topics(state, {}, kept_bytes, outlives_rule, *info.mutable_self_kept());
 }
 
-/// Returns true if this leader has applied all earlier changes of `topic`,
-/// or of the rules if that is kNoTopic. Otherwise responds with an error.
-bool RetentionRequests::check_rule_state(const Requester& from, std::optional<TopicId> topic) {
-    const bool is_current = state_.point().term == replica_.core().term();
-    const auto last = topic ? changing_topics_.find(*topic) : changing_topics_.end();
-    if (!is_current || (last != changing_topics_.end() && last->second.term == replica_.core().term())) {
-        send_error(clients_, from,
-                   error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"),
-                   context_.dir.identity.id);
-        return false;
-    }
-    return true;
-}
-
-/// Proposes a command that names the previous value of `topic`, or of a rule if that is kNoTopic. The next such command
-/// must wait until this one is applied.
-void RetentionRequests::propose_change_of(TopicId topic, const Requester& from, const pb::Command& command,
-                                          std::function<void(const Requester&, bool is_rejected)> respond) {
-    const auto entry = pending_.propose(from, command, [=, this](const Requester& to, const ApplyResult& effects) {
-        changing_topics_.erase(topic);
-        respond(to, effects.keeping->is_rejected);
-    });
-    if (!entry) return;
-    std::erase_if(changing_topics_, [&](const auto& item) { return item.second.term != Term{entry->term}; });
-    changing_topics_[topic] = id_of(*entry);
+/// Returns true if this leader has applied the entries of all earlier terms. Otherwise responds with an error.
+bool RetentionRequests::check_caught_up(const Requester& from) {
+    if (state_.point().term == replica_.core().term()) return true;
+    send_error(clients_, from,
+               error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"),
+               context_.dir.identity.id);
+    return false;
 }
 
 void RetentionRequests::handle_change_rule(const Requester& from, const pb::Request& request) {
@@ -91,7 +73,7 @@ void RetentionRequests::handle_change_rule(const Requester& from, const pb::Requ
     if (!pattern) return send_error(clients_, from, pattern.error());
     if (!pb::RuleChange::Op_IsValid(params.op()) || params.op() == pb::RuleChange::PAUSE)
         return send_error(clients_, from, error(Errc::bad_input, "this member does not support the operation"));
-    if (!check_rule_state(from, kNoTopic)) return;
+    if (!check_caught_up(from)) return;
     // A change of one rule can shorten the retention of another rule's topics, so all rules are one subject.
     if (!pending_.check_precondition(from, request, "rules", state_.keeping().record().rules_changed_by)) return;
     // Without a precondition, a client would take this refusal for that of a leader that does not know rules.
@@ -100,17 +82,8 @@ void RetentionRequests::handle_change_rule(const Requester& from, const pb::Requ
             return send_error(clients_, from, usable.error());
     pb::Command command = command_of(request);
     command.set_precondition_serial(request.precondition().serial());
-    pb::RuleChange& change = *command.mutable_request()->mutable_change_rule();
-    change.clear_previous_age_ms();
-    change.clear_previous_tombstone_ms();
-    const auto& rules = state_.keeping().rules();
-    if (const auto rule = rules.find(*pattern); rule != rules.end() && params.op() != pb::RuleChange::RESUME) {
-        change.set_previous_age_ms(rule->second.age_ms);
-        change.set_previous_tombstone_ms(rule->second.tombstone_ms);
-    }
-    record_rule_floors(state_.topics(), state_.keeping(), state_.applied(), command);
-    propose_change_of(kNoTopic, from, command, [this](const Requester& to, bool is_rejected) {
-        if (!is_rejected) return send_policy(to, query_with_rules());
+    pending_.propose(from, command, [this](const Requester& to, const ApplyResult& effects) {
+        if (!effects.keeping->is_rejected) return send_policy(to, query_with_rules());
         send_error(clients_, to,
                    error(Errc::conflict, Reason::rule_limit,
                          fmt::format("cannot add a retention rule: the cluster has {} rules, which is the limit",
@@ -124,15 +97,11 @@ void RetentionRequests::handle_trim_topic(const Requester& from, const pb::Reque
     if (request.trim_topic().before() == 0 || id == kNoTopic)
         return send_error(clients_, from, error(Errc::bad_input, "the trim needs a topic and a position above 0"));
     if (!check_topic_permission(from, Permission::admin, id)) return;
-    if (!check_not_divergent(from) || !check_located_time(from, request) || !check_rule_state(from, id)) return;
-    // A client learns only committed topic IDs, but this leader may not have applied the creation yet.
-    const std::optional<snapshot::NamedTopic> topic = state_.topics().describe(id);
-    pb::Command command = command_of(request);
-    command.mutable_request()->mutable_trim_topic()->set_previous(topic ? raw(topic->details.first_position) : 0);
-    propose_change_of(id, from, command, [this, id](const Requester& to, bool is_rejected) {
+    if (!check_not_divergent(from) || !check_located_time(from, request) || !check_caught_up(from)) return;
+    pending_.propose(from, command_of(request), [this, id](const Requester& to, const ApplyResult& effects) {
         const std::optional<snapshot::NamedTopic> trimmed = state_.topics().describe(id);
         if (!trimmed) return send_error(clients_, to, deleted_topic_error({}));
-        if (is_rejected)
+        if (effects.keeping->is_rejected)
             return send_error(clients_, to, beyond_end_error(Scope(id), trimmed->record.next_position - 1));
         pb::Response response = make_response();
         response.mutable_retained()->set_erasable_before(raw(find_erasable_before(trimmed->details.trimmed_end)));
@@ -145,8 +114,7 @@ void RetentionRequests::handle_change_settings(const Requester& from, const pb::
     if (id == kNoTopic || !pb::TopicSettings::Cleanup_IsValid(request.change_settings().settings().cleanup()))
         return send_error(clients_, from, error(Errc::bad_input, "the change needs a topic and valid settings"));
     if (!check_topic_permission(from, Permission::admin, id)) return;
-    // Like a change of a rule, the command records floors and previous values that must be current.
-    if (!check_rule_state(from, kNoTopic)) return;
+    if (!check_caught_up(from)) return;
     // Each change restarts the pass for all topics, so one client could otherwise stop compaction and erasure.
     if (keeper_.is_compaction_starved())
         return send_error(clients_, from,
@@ -155,19 +123,14 @@ void RetentionRequests::handle_change_settings(const Requester& from, const pb::
                                 "earlier changes have interrupted it repeatedly"),
                           context_.dir.identity.id);
     if (!pending_.check_precondition(from, request, fmt::format("settings {}", id))) return;
-    pb::Command command = command_of(request);
-    pb::ChangeSettings& change = *command.mutable_request()->mutable_change_settings();
-    const snapshot::NamedTopic topic = state_.topics().describe(id).value_or(snapshot::NamedTopic{});
-    change.set_name(std::string(topic.name));
-    encode_settings(topic.details.settings, *change.mutable_previous());
-    record_rule_floors(state_.topics(), state_.keeping(), state_.applied(), command);
-    propose_change_of(kNoTopic, from, command, [this](const Requester& to, bool is_rejected) {
-        is_rejected ? send_error(clients_, to, deleted_topic_error({})) : send_response(clients_, to, make_response());
+    pending_.propose(from, command_of(request), [this](const Requester& to, const ApplyResult& effects) {
+        if (effects.keeping->is_rejected) return send_error(clients_, to, deleted_topic_error({}));
+        send_response(clients_, to, make_response());
     });
 }
 
 void RetentionRequests::handle_erase(const Requester& from, const pb::Request& request) {
-    if (!check_not_divergent(from) || !check_rule_state(from, std::nullopt)) return;
+    if (!check_not_divergent(from) || !check_caught_up(from)) return;
     pending_.propose(from, command_of(request),
                      [this](const Requester& to, const ApplyResult&) { send_policy(to, {}); });
 }

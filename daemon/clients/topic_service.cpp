@@ -244,13 +244,11 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
         return pending_.read(from,
                              [this, response](const Requester& to, Index) { send_response(clients_, to, response); });
     pb::Command command;
-    *command.mutable_request()->mutable_delete_topics()->mutable_topics() = response.topics().topics();
-    // A restore derives the rules from their own commands, and their patterns could double the size of this one.
-    for (pb::TopicInfo& deleted : *command.mutable_request()->mutable_delete_topics()->mutable_topics()) {
-        deleted.clear_rule();
-        deleted.clear_policy();
+    for (const pb::TopicInfo& topic : response.topics().topics()) {
+        pb::TopicInfo& deleted = *command.mutable_request()->mutable_delete_topics()->add_topics();
+        deleted.set_id(topic.id());
+        deleted.set_name(topic.name());
     }
-    command.set_floors_index(raw(state_.applied()));
     pending_.propose(from, command, [this, response](const Requester& to, const ApplyResult&) mutable {
         response.mutable_topics()->set_total(make_response(to).topics().total());
         send_response(clients_, to, response);

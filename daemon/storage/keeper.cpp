@@ -263,7 +263,6 @@ bool Keeper::expire() {
         pb::Command command;
         command.mutable_request()->mutable_keep()->mutable_expire()->set_age_ms(age_ms);
         command.mutable_request()->mutable_keep()->mutable_expire()->set_before(raw(expiry.found));
-        record_rule_floors(state_.topics(), keeping(), state_.applied(), command);
         propose(command);
         return true;
     }

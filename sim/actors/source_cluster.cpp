@@ -1,5 +1,6 @@
 #include "sim/actors/source_cluster.h"
 
+#include "daemon/state/command.h"
 #include "sim/actors/backup.h"
 #include "sim/actors/control_client.h"
 #include "snapshot/archive_reader.h"
@@ -83,7 +84,7 @@ void SourceCluster::keep_topics(bool expires, bool compacts) {
     // Only a backup from before the trim has all entries.
     if (!run_until_backup(false)) throw Violation(FailureKind::liveness, "the source cluster did not take a snapshot");
     backup_.clear();
-    topic_operator_.reset();  // a restore cannot undo the deletion of a topic whose kept file was rewritten
+    topic_operator_.reset();  // see RetentionChecker::restore()
     pb::Request rule, topic_trim, trim;
     rule.mutable_change_rule()->set_pattern(topic_name(1));
     if (expires) rule.mutable_change_rule()->set_age_ms(static_cast<uint64_t>(kSourceLifetime.ns / 1'000'000));
@@ -149,6 +150,7 @@ Lsn SourceCluster::choose_restore_point() {
     for (EntryCursor cursor(as_bytes(entries_));;) {
         const Lsn last = point_after(*cursor.next()).lsn_next - 1;
         if (raw(last) < lsn_min) continue;
+        omitted_entries_ = entries_.substr(cursor.offset());
         entries_.resize(cursor.offset());
         return last;
     }
@@ -165,9 +167,17 @@ std::vector<RecordId> SourceCluster::records() const {
 }
 
 void SourceCluster::replay(TopicChecker& checker) const {
+    Index last{};
     for (EntryCursor cursor(as_bytes(entries_)); const EntryHeader* header = cursor.next();) {
         checker.on_created(cursor.entry());
         checker.on_committed(header->chain);
+        last = Index{header->index};
+    }
+    for (EntryCursor cursor(as_bytes(omitted_entries_)); const EntryHeader* header = cursor.next();) {
+        if (header->kind != EntryKind::command) continue;
+        const pb::Command command = daemon::decode_command(cursor.body());
+        for (const pb::TopicInfo& deleted : command.request().delete_topics().topics())
+            if (const TopicId id{deleted.id()}; checker.find(deleted.name()) == id) checker.remove(id, last);
     }
 }
 

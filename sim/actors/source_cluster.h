@@ -47,7 +47,8 @@ public:
     std::vector<RecordId> records() const;
     /// Returns the log's trim point in backup().
     Lsn first_lsn() const { return cluster_->checker().first_lsn(); }
-    /// Passes the entries up to the end of backup() to `checker` as committed.
+    /// Passes the entries up to the end of backup() to `checker` as committed. Also removes the topics that were
+    /// deleted after the restore point, because they do not come back.
     void replay(TopicChecker& checker) const;
     void replay(RetentionChecker& checker) const { checker.restore(as_bytes(entries_)); }
     /// Returns true if no append of this cluster's clients was acknowledged after shut_down(). Such an
@@ -69,8 +70,9 @@ private:
     std::vector<std::unique_ptr<SimClient>> clients_;
     std::string backup_, later_backup_;
     std::optional<TopicOperator> topic_operator_;
-    std::string entries_;  // the encoded entries up to the end of backup_
-    CommitMark settled_;   // backups and restore points must follow this point
+    std::string entries_;          // the encoded entries up to the end of backup_
+    std::string omitted_entries_;  // the entries of backup_ after the restore point, which `entries_` lacks
+    CommitMark settled_;           // backups and restore points must follow this point
     uint64_t acked_at_shutdown_ = 0;
 };
 

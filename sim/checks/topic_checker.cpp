@@ -56,10 +56,8 @@ void TopicChecker::apply_command(Index index, const std::string& body) {
         const TopicId id{deleted.id()};
         const Topic& topic = at(id);
         if (topic.deleted_at != Index{}) continue;
-        if (deleted.name() != topic.name || Position{deleted.next_position()} != topic.next_position())
-            fail_run("entry {} deletes topic {} with the wrong name or next position", index, deleted.id());
-        topics_.at(id).deleted_at = index;
-        ids_.erase(topic.name);
+        if (deleted.name() != topic.name) fail_run("entry {} deletes topic {} with the wrong name", index, id);
+        remove(id, index);
     }
     std::set<std::string> added;
     for (const std::string& name : command.request().create_topics().names())
@@ -70,6 +68,11 @@ void TopicChecker::apply_command(Index index, const std::string& body) {
         ids_[name] = id;
         ++id;
     }
+}
+
+void TopicChecker::remove(TopicId id, Index index) {
+    ids_.erase(at(id).name);
+    topics_.at(id).deleted_at = index;
 }
 
 const TopicChecker::Topic& TopicChecker::at(TopicId id) const {

@@ -52,6 +52,8 @@ public:
     void on_created(ByteView entry);
     /// Applies the entry with the chain value `chain`. Entries must be committed in log order.
     void on_committed(uint64_t chain);
+    /// Deletes the existing topic `id` as of the entry `index`. A restore does so without a command.
+    void remove(TopicId id, Index index);
 
     /// Returns the topic with `id`, even if it was deleted. Throws Violation if no committed command created it.
     const Topic& at(TopicId id) const;

@@ -6,8 +6,8 @@
 // independently. Members confirm that their results match by exchanging the genesis hash in the handshake.
 //
 // A restore turns the retention policy off and pauses the rules. A point-in-time restore also ends the log at an
-// earlier entry, rewrites the last archive and drops all producers and cursors. Topics and rules are kept as of that
-// entry (snapshot/backup/restored_topics.h). Blocks. Not thread-safe.
+// earlier entry, rewrites the last archive and drops all producers and cursors. Rules and floors are those at the end
+// of the backup (snapshot/backup/restored_topics.h). Blocks. Not thread-safe.
 #pragma once
 
 #include <functional>

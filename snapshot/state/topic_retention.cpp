@@ -162,27 +162,6 @@ KeptTopics collect_kept_topics(const TopicTable& topics, Index first, Index last
     return kept;
 }
 
-void record_rule_floors(const TopicTable& topics, const TopicRetention& keeping, Index applied, pb::Command& command) {
-    command.set_floors_index(raw(applied));
-    const auto record = [&](std::string_view prefix, const auto& is_selected) {
-        Lsn lowest{UINT64_MAX}, highest{};
-        topics.visit(prefix, [&](const NamedTopic& topic) {
-            if (!is_selected(topic)) return;
-            const TopicDetails& details = topic.details;
-            highest = std::max(highest, details.first_lsn);
-            if (details.first_lsn < details.end_lsn)
-                lowest = std::min(lowest, std::max(details.first_lsn, details.begin_lsn));
-        });
-        pb::Command::RuleFloors& floors = *command.add_rule_floors();
-        floors.set_lowest(raw(std::min(lowest, highest)));
-        floors.set_highest(raw(highest));
-    };
-    for (const auto& rule : keeping.rules())
-        record(rule.first.literal(), [&](const NamedTopic& topic) { return is_governed_by(topic, rule.first); });
-    if (keeping.record().self_kept_topics != 0)
-        record({}, [](const NamedTopic& topic) { return topic.details.rule == 0 && topic.details.is_kept(); });
-}
-
 std::string encode_kept_file(const ArchiveInfo& file) {
     const KeptFileRecord record{file.before, file.end, file.content_bytes, file.file_bytes, file.hash};
     return {reinterpret_cast<const char*>(&record), sizeof record};
@@ -394,12 +373,7 @@ void TopicRetention::note_death(const EntryHeader& header) {
 
 void TopicRetention::pause_expiry() { record_.is_expiry_paused = longest_wait_ms() != 0; }
 
-void TopicRetention::roll_back(const LogPoint& at, Index first_archived, Rules rules) {
-    rules_ = std::move(rules);
-    record_.self_kept_topics = record_.self_kept_ms = 0;
-    // The archives after the kept files are copied again, because more of their batches may be live now.
-    const Index after_files = files_.empty() ? Index{} : files_.back().last() + 1;
-    record_.uncopied = std::max(first_archived, after_files);
+void TopicRetention::cut_off(const LogPoint& at) {
     record_.compaction_outdated = std::min(record_.compaction_outdated, at.index);
     record_.files_changed = std::min(record_.files_changed, at.index);
     record_.rules_changed_by = {};  // may have a later term than the new log
@@ -408,7 +382,7 @@ void TopicRetention::roll_back(const LogPoint& at, Index first_archived, Rules r
         record_.purged_at = record_.purged_upto = record_.purged_first = {};
         record_.purged_death_ms = {};
     }
-    // The files may contain records that only a later rule has kept.
+    // Records that died after the point stay dead, and the files may still contain them.
     if (record_.last_death != Index{}) note_death(make_gap(at));
 }
 

@@ -15,7 +15,6 @@
 
 namespace raftd::pb {
 class ChangeSettings;
-class Command;
 class KeepStep;
 class RuleChange;
 class TopicSettings;
@@ -169,9 +168,9 @@ public:
     void request_erasure(Index at) { record_.erase_requested = at; }
     /// Stops expiry and compaction until change_rule() resumes them. Has no effect if nothing would be removed.
     void pause_expiry();
-    /// Returns to the earlier log point `at` and its `rules`, in a log whose archives start with the entry
-    /// `first_archived`. The caller must roll back the topics, pass each to on_creation(), and call update_activity().
-    void roll_back(const LogPoint& at, Index first_archived, Rules rules);
+    /// Removes all references to the entries after `at`, which must follow the log's trim point, for a log that ends
+    /// there. The rules and the kept files stay, and a round of erasure that came later is due again.
+    void cut_off(const LogPoint& at);
 
     uint64_t memory_bytes() const;  // estimated
     /// Returns an upper bound on memory_bytes() under `limits`.
@@ -200,9 +199,5 @@ private:
     std::vector<ArchiveInfo> files_;
     KeepRecord record_;
 };
-
-/// Records the floors of each rule's topics, as of the entry `applied`, in a `command` that changes a rule or expires
-/// records. The leader calls this function, because the commands that set those floors may be trimmed before a restore.
-void record_rule_floors(const TopicTable& topics, const TopicRetention& keeping, Index applied, pb::Command& command);
 
 }  // namespace raftd::snapshot

@@ -72,12 +72,29 @@ class KeptFiles(unittest.TestCase):
             cluster.run(*created["resume_rules"].split()[1:], "--yes")
             self.assertFalse(document(cluster, "retention", "show")["expiry_paused"])
 
+    def test_restore_to_a_point_before_a_rule_has_the_kept_records_and_names_the_losses(self):
+        with Cluster(1) as cluster:
+            records = [str(n) for n in range(101)]
+            cluster.run("append", "--topic", "debug", "noise")
+            cluster.run("append", "--topic", "gone", "noise")
+            cluster.run("append", "--topic", "audit", *records[:100])
+            cluster.run("snapshot", "take")
+            point = document(cluster, "append", "--topic", "audit", records[100])["last_lsn"]
+            cluster.run("retention", "set", "--topic", "audit", "--forever")
+            cluster.run("topic", "delete", "gone", "--yes")
+            cluster.run("trim", "--before", point, "--yes")
+            cluster.run("snapshot", "save", "../backup.tar")
+            created = start_restored(cluster, "../backup.tar", "new", "--to", point, "--yes")
+            self.assertEqual(read_audit(cluster), records)
+            self.assertEqual(created["incomplete_topics"], [{"name": "debug"}])
+            self.assertEqual(created["deleted_topics"], [{"name": "gone"}])
+
     @long_tier
-    def test_restore_undoes_a_trim_as_far_as_the_backup_has_the_records(self):
+    def test_restore_names_a_topic_that_was_trimmed_after_the_point(self):
         with Cluster(1) as cluster:
             keep_audit(cluster)
-            cluster.run("trim", "--topic", "audit", "--before", 3, "--yes")
             cluster.run("snapshot", "save", "../before.tar")
+            cluster.run("trim", "--topic", "audit", "--before", 3, "--yes")
             cluster.run("snapshot", "save", "--into", "../backup")
             old = listed(cluster, "n1")
             cluster.run("trim", "--topic", "audit", "--before", 5, "--yes")  # more than half of the file is dead
@@ -86,18 +103,19 @@ class KeptFiles(unittest.TestCase):
             saved = [path.name.split("-")[2][:32] for path in (cluster.work / "backup").glob("*.kept.zst")]
             self.assertEqual(saved, listed(cluster, "n1"))
             refused = cluster.run("snapshot", "restore", "../backup", "../partial", "--to", 8, check=False)
-            self.assertIn("1 topic may lack old records that were removed after the restore point: audit",
+            self.assertIn("2 topics may lack old records that were removed after the restore point: audit, debug",
                           refused.stderr)
             self.assertFalse(refused.returncode == 0 or (cluster.work / "partial").exists())
             created = start_restored(cluster, "../backup", "partial", "--to", 8, "--yes")
-            self.assertEqual((created["incomplete_topics"], read_audit(cluster)), ([{"name": "audit"}], AUDIT[4:]))
-            created = start_restored(cluster, "../before.tar", "complete", "--to", 8)
-            self.assertEqual((created["incomplete_topics"], read_audit(cluster)), ([], AUDIT))
+            self.assertEqual(created["incomplete_topics"], [{"name": "audit"}, {"name": "debug"}])
+            self.assertEqual(read_audit(cluster), AUDIT[4:])
+            created = start_restored(cluster, "../before.tar", "complete", "--to", 8, "--yes")
+            self.assertEqual((created["incomplete_topics"], read_audit(cluster)), ([{"name": "debug"}], AUDIT))
 
     @long_tier
     def test_recovered_member_writes_the_kept_file_that_its_log_commits(self):
         with Cluster(1) as cluster:
-            # A recovery takes only the files of the snapshot, and the next one follows five seconds after the copy.
+#A recovery takes only the files of the snapshot, and the next one follows five seconds after the copy.
             trim_past_audit(cluster)
             cluster.kill("n1")
             created = document(cluster, "recover", "--force-new-cluster", "n1/data", "--into", "../new", "--yes")

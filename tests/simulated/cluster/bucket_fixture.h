@@ -154,7 +154,7 @@ private:
         if (target) check_end(end, *target);
         const bool is_pruned = source.complete_at > source.dir.base.index;
         reached["restore of a pruned snapshot"] += is_pruned;
-        reached["restore by rollback"] += source.truncation.has_value();
+        reached["restore inside a snapshot"] += source.truncation.has_value();
         if (!starts_member) return end;
         RestoredMember member(storage, cluster.node_options(1), kernel.now());
         if (!source.truncation) check_cursors(member, source.dir.genesis, end.index);
@@ -215,8 +215,8 @@ private:
         reached["start with cursors"] += expected.retention().cursor_count() != 0;
     }
 
-    /// Requires that the member serves exactly the records that were live at the end of `source`. The simulator's
-    /// profile `restored` checks the topics after a rollback.
+    /// Requires that the member serves exactly the records that were live at the end of `source`. Inside a snapshot,
+    /// they must also be live at the snapshot's end, and the restore must name the topics of the others.
     void check_records(RestoredMember& member, const cli::RestoreSource& source) {
         const LogPoint& end = source.last;
         const std::set<Lsn> log = member.read({}, cluster.checker().topics ? &oracle : nullptr);
@@ -224,17 +224,24 @@ private:
             (!log.empty() && *log.rbegin() + 1 != end.lsn_next))
             fail_run("a member that was restored to entry {} serves {} records", end.index, log.size());
         const std::optional<RetentionChecker>& model = cluster.checker().retention;
-        if (!model || source.truncation) return;
+        if (!model) return;
+        const Index as_of = source.truncation ? source.backup->snapshot().at.index : end.index;
+        const snapshot::TopicLosses losses =
+            snapshot::restore_topics(*source.backup, source.truncation, [] { return true; }).value().losses;
         const std::set<Lsn> served = member.read("*", &oracle);
         for (Lsn lsn{1}; lsn < end.lsn_next; lsn = lsn + 1) {
             const CompactionChecker::Record& record = model->compaction().at(lsn);
             const bool may_be_compacted =
-                lsn < model->first_lsn(end.index) &&
+                lsn < model->first_lsn(as_of) &&
                 (record.expired_after_ms != 0 || (record.is_superseded && record.next < end.lsn_next));
-            if (model->is_live(lsn, end.index) ? !served.contains(lsn) && !may_be_compacted : served.contains(lsn))
+            if (model->is_live(lsn, as_of) ? !served.contains(lsn) && !may_be_compacted : served.contains(lsn))
                 fail_run("a member that was restored to entry {} wrongly serves or omits LSN {}", end.index, lsn);
-            reached["compacted record"] += model->is_live(lsn, end.index) && !served.contains(lsn);
-            reached["kept record"] += lsn < model->first_lsn(end.index) && served.contains(lsn);
+            reached["compacted record"] += model->is_live(lsn, as_of) && !served.contains(lsn);
+            reached["kept record"] += lsn < model->first_lsn(as_of) && served.contains(lsn);
+            if (!model->is_live(lsn, end.index) || model->is_live(lsn, as_of)) continue;
+            const TopicChecker::Topic& topic = model->topics().at(model->topics().locate(lsn).topic);
+            if (std::ranges::count(topic.exists_at(as_of) ? losses.incomplete : losses.deleted, topic.name) == 0)
+                fail_run("a restore to entry {} loses LSN {} without naming topic {}", end.index, lsn, topic.name);
         }
     }
 

@@ -96,16 +96,16 @@ std::vector<pb::Command> sample_commands() {
 std::vector<pb::Command> all_sample_commands() {
     std::vector<pb::Command> commands = sample_commands();
     for (const char* text :
-         {"request { change_rule { op: REMOVE pattern: 'a*' age_ms: 1 previous_age_ms: 2 } }",
-          "request { trim_topic { topic: 1 before: 2 previous: 3 } }",
+         {"request { change_rule { op: REMOVE pattern: 'a*' age_ms: 1 } }",
+          "request { trim_topic { topic: 1 before: 2 } }",
           "request { erase {} }",
           "request { keep { expire { age_ms: 1 before: 2 } } }",
           "request { keep { copy { first: 1 last: 2 file: 'f' files_changed: 3 } } }",
           "request { keep { purge { upto: 1 first_index: 2 time_ms: 3 } } }",
           "request { change_cursor { pattern: 'a*' accepted_loss: 1 } }",
           "request { take_snapshot {} } is_forced: true",
-          "request { change_rule { tombstone_ms: 1 previous_tombstone_ms: 2 } }",
-          "request { change_settings { topic: 1 name: 't' previous { cleanup: COMPACT } } }",
+          "request { change_rule { tombstone_ms: 1 } }",
+          "request { change_settings { topic: 1 } }",
           "request { create_topics { settings { retention_ms: 1 tombstone_ms: 2 compaction_lag_ms: 3 } } }",
           "request { keep { copy { compacted_as_of: 1 is_from_sources: true } } }",
           "request { keep { progress { as_of: 1 topics { id: 2 clean: 3 horizon: 4 is_swept: true } } } }",
@@ -113,9 +113,8 @@ std::vector<pb::Command> all_sample_commands() {
           "request { open_producer { is_proxied: true initial_records: 2 } } is_gateway_only: true",
           "request { commit_offsets { cursors { negative_offset: -2 metadata: 'm' } } }",
           "request { store_groups { groups { members { token_id: 1 } caller: 'c' } } }",
-          "request { delete_topics { topics { position_floor: 1 lsn_floor: 2 } } }",
           "request { change_settings { settings { cleanup: COMPACT_AND_DELETE } } }",
-          "request { change_rule {} } precondition_serial: 1 rule_floors { lowest: 2 highest: 3 } floors_index: 4",
+          "request { change_rule {} } precondition_serial: 1",
           "request { note_clock { open { steady_ms: 1 idle_ms: 2 } } }"})
         EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &commands.emplace_back())) << text;
     return commands;

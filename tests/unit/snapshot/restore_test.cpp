@@ -310,7 +310,7 @@ TEST(Restore, RejectsInvalidPolicyAndTopicTable) {
 }
 
 // If an unreadable archive were skipped, topics would keep the positions of records that the restore dropped.
-TEST(Restore, TopicRollbackReportsIoErrorsAndInterruption) {
+TEST(Restore, CutOfTopicsReportsIoErrorsAndInterruption) {
     RestoreRig rig;
     rig.make_backup();
     ASSERT_TRUE(rig.set_restore_point(rig.cluster.batch_ends.front()));

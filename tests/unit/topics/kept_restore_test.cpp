@@ -10,9 +10,10 @@ namespace {
 /// A log whose commands are built as a leader builds them, with real kept files.
 struct KeptLog : BackupSource {
     using Lsns = std::set<Lsn>;
+    using Names = std::vector<std::string>;
     struct Restored {
         daemon::State state;
-        std::vector<std::string> incomplete;
+        TopicLosses losses;
         Lsns stored;  // the records in the files that the new cluster does not delete without copying them
     };
     fakes::FaultyFiles files;
@@ -42,19 +43,13 @@ struct KeptLog : BackupSource {
     pb::Command deletion(const std::string& name) const {
         pb::Command command;
         pb::TopicInfo& info = *command.mutable_request()->mutable_delete_topics()->add_topics();
-        const TopicFloor floor = floor_of(topic(name), state.first_lsn());
-        info.set_id(raw(floor.topic)), info.set_name(name);
-        info.set_next_position(raw(topic(name).record.next_position));
-        encode_settings(topic(name).details.settings, *info.mutable_settings());
-        info.set_position_floor(raw(floor.position)), info.set_lsn_floor(raw(floor.lsn));
-        command.set_floors_index(raw(state.applied()));
+        info.set_id(raw(topic(name).record.id)), info.set_name(name);
         return command;
     }
     pb::Command topic_trim(const std::string& name, uint64_t before) const {
         pb::Command command;
         pb::TrimTopic& trim = *command.mutable_request()->mutable_trim_topic();
         trim.set_topic(raw(topic(name).record.id)), trim.set_before(before);
-        trim.set_previous(raw(topic(name).details.first_position));
         return command;
     }
     /// Returns the command that sets a rule, or that removes it if there is no age.
@@ -63,26 +58,19 @@ struct KeptLog : BackupSource {
         pb::RuleChange& change = *command.mutable_request()->mutable_change_rule();
         change.set_op(age_ms ? pb::RuleChange::SET : pb::RuleChange::REMOVE);
         change.set_pattern(pattern), change.set_age_ms(age_ms.value_or(0));
-        const auto& rules = state.keeping().rules();
-        if (const auto old = rules.find(Pattern::parse(pattern).value()); old != rules.end())
-            change.set_previous_age_ms(old->second.age_ms);
-        record_rule_floors(state.topics(), state.keeping(), state.applied(), command);
         return command;
     }
     pb::Command retention_setting(const std::string& name, uint64_t retention_ms) const {
         pb::Command command;
         pb::ChangeSettings& change = *command.mutable_request()->mutable_change_settings();
-        change.set_topic(raw(topic(name).record.id)), change.set_name(name);
+        change.set_topic(raw(topic(name).record.id));
         change.mutable_settings()->set_retention_ms(retention_ms);
-        encode_settings(topic(name).details.settings, *change.mutable_previous());
-        record_rule_floors(state.topics(), state.keeping(), state.applied(), command);
         return command;
     }
     pb::Command expiry(uint64_t age_ms, uint64_t before) const {
         pb::Command command;
         command.mutable_request()->mutable_keep()->mutable_expire()->set_age_ms(age_ms);
         command.mutable_request()->mutable_keep()->mutable_expire()->set_before(before);
-        record_rule_floors(state.topics(), state.keeping(), state.applied(), command);
         return command;
     }
     /// Replaces the kept files in a range of entries with one that has the live batches.
@@ -123,7 +111,7 @@ struct KeptLog : BackupSource {
         const std::string data = "/restored" + std::to_string(time_ms.value_or(0)), dir = data + "/snapshot";
         const SnapshotManifest manifest = restore_data_dir(files, data, *backup, plan, NodeId{7}).value().snapshot;
         Restored result{daemon::State::load(limits, StateFile::open(files, dir, manifest.state).value()).value(),
-                        restore_topics(*backup, plan.restore_point, plan.should_continue).value().incomplete,
+                        restore_topics(*backup, plan.restore_point, plan.should_continue).value().losses,
                         {}};
         EXPECT_EQ(manifest.kept, result.state.keeping().files());
         const Index needed = result.state.first_needed_index();
@@ -167,11 +155,7 @@ struct KeptLog : BackupSource {
         const auto any_trim = [&] { return topic_trim(name, 1 + random.below(raw(topic(name).record.next_position))); };
         const auto any_expiry = [&] { return expiry(1 + random.below(2), 1 + random.below(first)); };
         const std::vector<ArchiveInfo>& kept = state.keeping().files();
-        if (choice < 21) {  // two commands are in flight, so the second has outdated floors
-            const pb::Command second = choice == 19 ? deletion(name) : any_rule();
-            run(choice == 19 && random.chance(0.5) ? any_trim() : any_expiry());
-            run(second);
-        } else if (choice < 24 && has_settings && random.chance(0.6)) {
+        if (choice < 24 && has_settings && random.chance(0.6)) {
             run(retention_setting(name, random.below(3)));
         } else if (choice < 24) {
             run(any_rule());
@@ -213,45 +197,102 @@ struct KeptRestore : testing::Test, KeptLog {
         expected = select(state, audit);
         EXPECT_EQ(expected.size(), 6u);
     }
-    void expect_undone() {
+    /// Expects that a restore names `audit`, which has only its last `count` records.
+    void expect_loss(int count) {
         save();
         const Restored restored = restore(before_accident);
-        EXPECT_EQ(select(restored.state, audit), expected);
-        EXPECT_EQ(restored.state.keeping().rule_of(restored.state.topics().describe(audit).value())->second.age_ms,
-                  9000u);
-        EXPECT_TRUE(restored.incomplete.empty());
+        EXPECT_EQ(select(restored.state, audit), Lsns(std::prev(expected.end(), count), expected.end()));
+        EXPECT_EQ(restored.losses.incomplete, Names{"audit"});
+        EXPECT_TRUE(restored.state.keeping().rules() == state.keeping().rules());
     }
 };
 
-TEST_F(KeptRestore, UndoesTrimOfTopic) {
-    run(topic_trim("audit", 9));
-    expect_undone();
-}
-
-TEST_F(KeptRestore, UndoesDeletion) {
-    run(deletion("audit"));
-    expect_undone();
-}
-
-TEST_F(KeptRestore, UndoesShortenedRule) {
-    run(rule("audit", 10));
-    run(expiry(10, raw(state.first_lsn())));
-    ASSERT_TRUE(select(state, audit).empty());
-    expect_undone();
-}
-
-TEST_F(KeptRestore, UndoesRemovedRule) {
-    run(rule("audit", std::nullopt));
-    expect_undone();
-}
-
-TEST_F(KeptRestore, NamesTopicWhoseRecordsHaveLeftTheFiles) {
-    run(topic_trim("audit", 8));
-    copy(state.keeping().files().at(0).first(), state.keeping().files().at(0).last());
+TEST_F(KeptRestore, NamesNoTopicIfNothingWasRemovedSince) {
+    append("audit");
+    run(rule("other", 10));
+    run(expiry(5, raw(state.first_lsn())));
     save();
     const Restored restored = restore(before_accident);
-    EXPECT_EQ(restored.incomplete, std::vector<std::string>{"audit"});
-    EXPECT_EQ(select(restored.state, audit), Lsns(std::next(expected.begin(), 2), expected.end()));
+    EXPECT_EQ(select(restored.state, audit), expected);
+    EXPECT_TRUE(restored.losses.empty());
+}
+
+TEST_F(KeptRestore, NamesTrimmedTopic) {
+    run(topic_trim("audit", 9));
+    expect_loss(2);
+}
+
+TEST_F(KeptRestore, NamesTopicWhoseRuleWasShortened) {
+    run(rule("audit", 5));
+    run(expiry(5, raw(state.first_lsn())));
+    expect_loss(0);
+}
+
+TEST_F(KeptRestore, NamesTopicWhoseRuleWasRemoved) {
+    run(rule("audit", std::nullopt));
+    expect_loss(0);
+}
+
+TEST_F(KeptRestore, NamesDeletedTopicAndOmitsItsSuccessor) {
+    run(deletion("audit"));
+    append("audit");
+    append("temporary");
+    run(deletion("temporary"));
+    save();
+    const Restored restored = restore(before_accident);
+    EXPECT_EQ(restored.state.topics().find("audit"), nullptr);
+    EXPECT_EQ(restored.losses.deleted, Names{"audit"});
+}
+
+TEST_F(KeptRestore, TrimBeyondThePointLeavesNewRecordsLive) {
+    append("audit", 2);
+    run(topic_trim("audit", 14));
+    save();
+    const Restored restored = restore(before_accident);
+    const NamedTopic cut = restored.state.topics().describe(audit).value();
+    EXPECT_EQ(cut.record.next_position, Position{11});
+    EXPECT_EQ(floor_of(cut, restored.state.first_lsn()).position, Position{11});
+}
+
+TEST_F(KeptRestore, KeepsTheRecordsThatALaterRuleHasSavedFromATrim) {
+    append("saved", 50);
+    append("lost", 50);
+    add_archives(1);
+    append("saved");
+    const daemon::State then = clone();
+    run(rule("saved", 0));
+    apply_entry(log.trim(raw(then.point().lsn_next) - 1));
+    copy(state.first_needed_index(), state.first_index() - 1);
+    save();
+    const Restored restored = restore(raw(then.point().timestamp_ms));
+    EXPECT_EQ(select(restored.state, topic("saved").record.id).size(), 102u);
+    EXPECT_EQ(restored.losses.incomplete, Names{"lost"});
+}
+
+TEST_F(KeptRestore, NamesPartitionWhoseSettingsWereChangedThroughADeletedTopic) {
+    append("t");
+    append("t:1");
+    run(retention_setting("t", 1000));
+    trim_and_copy();
+    const uint64_t point = raw(log.end.timestamp_ms);
+    run(retention_setting("t", 0));
+    run(deletion("t"));
+    save();
+    EXPECT_EQ(restore(point).losses.incomplete, Names{"t:1"});
+}
+
+TEST_F(KeptRestore, NamesTopicThatALaterRuleHasCompacted) {
+    run(rule("table", 0));
+    append("table", 2);
+    trim_and_copy();
+    const uint64_t point = raw(log.end.timestamp_ms);
+    pb::Command compacting = rule("table", 0), pass;
+    compacting.mutable_request()->mutable_change_rule()->set_tombstone_ms(1000);
+    run(compacting);
+    pass.mutable_request()->mutable_keep()->mutable_copy()->set_compacted_as_of(raw(state.applied()));
+    run(pass);
+    save();
+    EXPECT_EQ(restore(point).losses.incomplete, Names{"table"});
 }
 
 TEST_F(KeptRestore, PausesExpiryAndRepeatsErasure) {
@@ -279,26 +320,6 @@ TEST_F(KeptRestore, RejectsManifestWithoutTheKeptFiles) {
     EXPECT_EQ(restore_topics(forged, std::nullopt, [] { return true; }).error().code, Errc::damaged);
 }
 
-// A partition's settings differ from those of its base topic if the partition is older or was changed separately.
-TEST_F(KeptRestore, UndoesOnlyTheSettingsThatHaveChanged) {
-    for (const char* name : {"t", "t:1", "t:2", "t:3"}) append(name);
-    pb::Command tombstones = retention_setting("t:1", 0);
-    tombstones.mutable_request()->mutable_change_settings()->mutable_settings()->set_tombstone_ms(5);
-    run(tombstones);
-    run(retention_setting("t", 1000));
-    run(retention_setting("t:3", 7000));
-    const daemon::State then = clone();
-    run(deletion("t:3"));
-    run(retention_setting("t", 2000));
-    run(retention_setting("t:2", 3000));
-    save();
-    const Restored restored = restore(raw(then.point().timestamp_ms));
-    then.topics().visit({}, [&](const NamedTopic& original) {
-        EXPECT_EQ(restored.state.topics().describe(original.record.id)->details.settings, original.details.settings)
-            << original.name;
-    });
-}
-
 // Adopted files may lack records that the state considers live, even if the lists of files happen to be equal.
 TEST_F(KeptRestore, RejectsManifestWithAdoptedKeptFiles) {
     save();
@@ -309,27 +330,34 @@ TEST_F(KeptRestore, RejectsManifestWithAdoptedKeptFiles) {
     EXPECT_EQ(restore_topics(adopted, std::nullopt, [] { return true; }).error().code, Errc::conflict);
 }
 
-void expect_same_topic(const KeptLog& log, const daemon::State& then, const KeptLog::Restored& restored,
-                       const NamedTopic& original) {
+void expect_cut_topic(const KeptLog& log, const daemon::State& then, const KeptLog::Restored& restored,
+                      const NamedTopic& original) {
     SCOPED_TRACE(original.name);
     const TopicId id = original.record.id;
+    const std::optional<NamedTopic> last = log.state.topics().describe(id);
+    EXPECT_EQ(std::ranges::count(restored.losses.deleted, original.name), last ? 0 : 1);
+    ASSERT_EQ(restored.state.topics().find(id) != nullptr, last.has_value());
+    if (!last) return;
     const NamedTopic topic = restored.state.topics().describe(id).value();
     EXPECT_EQ(topic.record.next_position, original.record.next_position);
-    EXPECT_EQ(topic.details.rule, original.details.rule);
-    EXPECT_EQ(topic.details.settings, original.details.settings);
+    EXPECT_EQ(topic.details.rule, last->details.rule);
+    EXPECT_EQ(topic.details.settings, last->details.settings);
+    const TopicFloor floor = floor_of(topic, restored.state.first_lsn());
+    EXPECT_TRUE(floor.position <= topic.record.next_position && floor.lsn <= then.point().lsn_next)
+        << "a new record would be dead";
     const KeptLog::Lsns live = log.select(restored.state, id), dead = log.select(restored.state, id, false);
-    KeptLog::Lsns expected = log.select(then, id);
-    if (!topic.details.is_kept()) expected.erase(expected.begin(), expected.lower_bound(restored.state.first_lsn()));
+    const KeptLog::Lsns expected = log.select(then, id), at_end = log.select(log.state, id);
+    EXPECT_EQ(live, KeptLog::Lsns(at_end.begin(), at_end.lower_bound(then.point().lsn_next)));
     EXPECT_TRUE(std::ranges::includes(expected, live)) << "a dead record is live again";
     EXPECT_TRUE(std::ranges::includes(restored.stored, live)) << "no file has a live record";
-    EXPECT_TRUE(live == expected || std::ranges::count(restored.incomplete, topic.name) == 1) << "a loss is not named";
+    EXPECT_TRUE(live == expected || std::ranges::count(restored.losses.incomplete, topic.name) == 1)
+        << "a loss is not named";
     EXPECT_TRUE(dead.empty() || *dead.rbegin() < loss_end_of(topic, restored.state.first_lsn()));
 }
 
-// The oracle is the state that the original cluster had after each step.
+// The oracles are the states that the original cluster had after each step and at the end.
 TEST_F(KeptRestore, MatchesTheStateAtEachPoint) {
     uint64_t complete = 0, incomplete = 0;
-    // Seed 94 deletes a topic with outdated floors. In seed 97, an archive has batches that its kept file omits.
     for (const uint64_t seed : {1u, 2u, 3u, 4u, 5u, 6u, 7u, 10u, 94u, 97u, 100u, 101u, 102u, 103u}) {
         KeptLog model;
         model.has_settings = seed >= 100;
@@ -347,15 +375,15 @@ TEST_F(KeptRestore, MatchesTheStateAtEachPoint) {
             if (then.point().lsn_next <= model.state.first_lsn()) continue;
             SCOPED_TRACE(testing::Message() << "seed " << seed << ", entry " << raw(then.applied()));
             const Restored restored = model.restore(item.first);
-            ASSERT_EQ(restored.state.topics().size(), then.topics().size());
-            ASSERT_TRUE(restored.state.keeping().rules() == then.keeping().rules());
-            then.topics().visit({}, [&](const NamedTopic& topic) { expect_same_topic(model, then, restored, topic); });
+            ASSERT_EQ(restored.state.topics().size() + restored.losses.deleted.size(), then.topics().size());
+            ASSERT_TRUE(restored.state.keeping().rules() == model.state.keeping().rules());
+            then.topics().visit({}, [&](const NamedTopic& topic) { expect_cut_topic(model, then, restored, topic); });
             ASSERT_FALSE(HasFailure());
-            ++(restored.incomplete.empty() ? complete : incomplete);
+            ++(restored.losses.incomplete.empty() ? complete : incomplete);
         }
     }
     EXPECT_GT(incomplete, 0u);
-    EXPECT_GT(complete, incomplete);
+    EXPECT_GT(complete, 0u);
 }
 
 }  // namespace

@@ -23,8 +23,16 @@ struct TopicState : testing::Test {
         pb::Request request;
         pb::TopicInfo& topic = *request.mutable_delete_topics()->add_topics();
         topic.set_id(raw(id)), topic.set_name(std::string(state.topics().name_of(id)));
-        topic.set_next_position(raw(state.topics().find(id)->next_position));
         cluster.apply_entry(log.add_request(request));
+    }
+    /// Returns the next positions in `then` of the topics that have not been deleted since.
+    Positions surviving_positions(const daemon::State& then) const {
+        Positions positions;
+        then.topics().visit({}, [&](const NamedTopic& topic) {
+            if (state.topics().find(topic.record.id) != nullptr)
+                positions.emplace(topic.name, raw(topic.record.next_position));
+        });
+        return positions;
     }
     /// Appends two empty records.
     void append(TopicId topic, uint64_t producer = 0, uint64_t sequence = 0) {
@@ -171,7 +179,7 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachBatch) {
         const TopicRecord* topic = state.topics().find(name);
         if (topic == nullptr) {
             set_cursor(create(name), 1);
-        } else if (random.chance(0.25)) {
+        } else if (name > "b" && random.chance(0.25)) {
             remove(topic->id);
         } else {
             append(random.chance(0.8) ? topic->id : kNoTopic, producer, ++sequence);
@@ -194,8 +202,8 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachBatch) {
         const auto restored = daemon::State::load(
             cluster.limits, StateFile::open(files, dir + "/snapshot", result.snapshot.state).value());
         ASSERT_TRUE(restored) << restored.error().message;
-        ASSERT_EQ(next_positions(*restored), next_positions(then));
-        for (const auto& [name, position] : next_positions(then)) {
+        ASSERT_EQ(next_positions(*restored), surviving_positions(then));
+        for (const auto& [name, position] : surviving_positions(then)) {
             EXPECT_EQ(restored->topics().find(name)->id, then.topics().find(name)->id);
             EXPECT_GE(restored->topics().find(name)->last_index, then.topics().find(name)->last_index);
         }
@@ -206,17 +214,17 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachBatch) {
 
 // A topic may have been created or deleted between the last batch and the time.
 TEST_F(TopicState, RestoreKeepsTopicsAsOfEachTime) {
-    std::map<uint64_t, Positions> expected;  // by time
+    std::map<uint64_t, daemon::State> expected;  // by time
     for (int step = 0; step < 40; ++step) {
         const std::string name(1, static_cast<char>('a' + step % 3));
         const TopicRecord* topic = state.topics().find(name);
         if (topic == nullptr)
             create(name);
-        else if (step % 4 == 0)
+        else if (step % 4 == 0 || name == "a")
             append(topic->id);
         else
             remove(topic->id);
-        expected.emplace(raw(log.end.timestamp_ms) + 1, next_positions(state));
+        expected.emplace(raw(log.end.timestamp_ms) + 1, daemon::State::load(cluster.limits, save()).value());
     }
     cluster.add_archives(1);
     fakes::FaultyFiles files;
@@ -233,7 +241,7 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachTime) {
         const auto restored = daemon::State::load(
             cluster.limits, StateFile::open(files, dir + "/snapshot", result.snapshot.state).value());
         ASSERT_TRUE(restored) << restored.error().message;
-        EXPECT_EQ(next_positions(*restored), then) << ms;
+        EXPECT_EQ(next_positions(*restored), surviving_positions(then)) << ms;
     }
 }
 
