@@ -95,7 +95,7 @@ struct AllClocksTest : SimFixture, testing::Test {
         start_loaded(seconds(1));
         writer->set_appending(false);
         run_for(seconds(1));
-        ControlClient admin(kernel, network, 90);
+        ControlClient admin(kernel, network, 190);
         admin.restart(cluster.names());
         pb::Request request;
         request.mutable_change_retention()->set_age_ms(300'000);

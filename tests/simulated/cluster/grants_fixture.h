@@ -67,15 +67,18 @@ struct GrantsWorld : KafkaWorld {
     /// Reads the topic `topic`, or else the topics that match `pattern`, or else the entire log.
     Tailed tail(TopicId topic, const std::string& pattern = {}) {
         const uint32_t selection = pattern.empty() ? 0 : proto::kTailPattern;
-        const proto::TailOpen open{static_cast<uint32_t>(sizeof(proto::TopicTailOpen) + pattern.size()),
+        const size_t fixed_size = pattern.empty() ? sizeof(proto::TopicTailOpen) : sizeof(proto::PatternTailOpen);
+        const proto::TailOpen open{static_cast<uint32_t>(fixed_size + pattern.size()),
                                    proto::kTailLinearizable | (topic != kNoTopic ? proto::kTailTopic : selection),
                                    proto::TailFrom::first,
                                    0,
                                    0,
                                    0,
                                    1u << 30};
-        const proto::TopicTailOpen request{{open, 0}, topic};  // for a pattern, the last field is the accepted loss
-        const std::string bytes = std::string(as_text(proto::fixed_bytes(request))) + pattern;
+        const proto::TopicTailOpen of_topic{{open, 0}, topic};
+        const proto::PatternTailOpen of_pattern{{open, 0}, Lsn{}};
+        const ByteView request = pattern.empty() ? proto::fixed_bytes(of_topic) : proto::fixed_bytes(of_pattern);
+        const std::string bytes = std::string(as_text(request)) + pattern;
         native.received.clear();
         native.send(native_conn_, proto::make_frame(proto::FrameType::tail_open, ++tail_stream_, as_bytes(bytes)));
         const auto has_type = [](const auto& frame, proto::FrameType type) {

@@ -461,7 +461,7 @@ TEST_F(NativeMatrix, TenantsAreIsolated) {
     std::set<std::string> requests{"Append", "TailOpen"};
     const google::protobuf::OneofDescriptor& body = *pb::Request::descriptor()->FindOneofByName("body");
     for (int index = 0; index < body.field_count(); ++index) requests.emplace(body.field(index)->name());
-    for (const char* only_in_commands : {"change_gateway", "keep"}) {
+    for (const char* only_in_commands : {"change_gateway", "keep", "note_clock"}) {
         EXPECT_EQ(call_leader(parse(only_in_commands + std::string("{}"))).error->code, Errc::bad_input);
         requests.erase(only_in_commands);
     }

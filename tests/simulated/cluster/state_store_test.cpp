@@ -48,10 +48,11 @@ TEST_F(StateTest, ShutdownPersistsCompleteState) {
     uint32_t member = follower();
     cluster.stop(member);
     Index applied{};
-    run_until([&] {
-        if (cluster.is_up(member)) applied = state(member).applied();
-        return !cluster.is_up(member);
-    });
+    // The member can apply an entry and exit within one step of run_until().
+    for (const Instant end = kernel.now() + seconds(1); cluster.is_up(member); run_for(microseconds(10))) {
+        ASSERT_LT(kernel.now(), end);
+        applied = state(member).applied();
+    }
     EXPECT_GT(applied, Index{100});
     run_for(milliseconds(1));
     EXPECT_EQ(start_and_get_applied(member), applied);

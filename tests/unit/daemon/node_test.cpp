@@ -27,12 +27,15 @@ TEST(NodeStart, UsesClusterTomlAddressesUnlessLogIsNewer) {
     conf::ClusterSpec file;
     for (uint64_t id : {2, 9}) {
         conf::MemberSpec& member = file.members.emplace_back();
+        member.name = "n" + std::to_string(id);
         member.id = NodeId{id}, member.peer = "there:7001", member.client = "there:7002";
     }
     file.config_index = 4;
     EXPECT_TRUE(daemon::address_hints_of(file, config).empty());
     file.config_index = 5;
     EXPECT_EQ(daemon::address_hints_of(file, config).size(), 1u) << "9 is not a member";
+    file.members.front().name = "draft";
+    EXPECT_TRUE(daemon::address_hints_of(file, config).empty()) << "a draft with a copied ID must not move a member";
 }
 
 // This happens after `raftctl member add` has created the data directory and before the membership entry

@@ -105,7 +105,7 @@ struct PermissionsTest : testing::Test {
 
 TEST_F(PermissionsTest, EachRequestRequiresDocumentedPermission) {
     auto requests = all_request_types();
-    for (const char* name : {"change_gateway", "keep"}) requests.erase(name);  // these exist only in commands
+    for (const char* name : {"change_gateway", "keep", "note_clock"}) requests.erase(name);  // only in commands
     const auto documented = documented_permissions();
     ASSERT_GE(requests.size(), 25u);
     start();

@@ -105,7 +105,7 @@ TEST_F(TopicState, AppliesAllOfAGroupsCommitOrNothing) {
     EXPECT_EQ(commit(coordinator, {{kNoTopic, 1}, {orders, 1}}), Rejection::held);
     cluster.limits.retention.offsets_max = 1;
     state = std::move(daemon::State::load(cluster.limits, save()).value());
-    EXPECT_EQ(commit(coordinator, {{orders, 1}, {users, 1}}), Rejection::full);
+    EXPECT_EQ(commit(coordinator, {{orders, 1}, {users, 1}}), Rejection::offsets_full);
     EXPECT_EQ(state.retention().find_cursor(orders, "kafka/g")->position, Position{7});
     EXPECT_EQ(commit(coordinator, {{orders, 2}}), Rejection::none);
     EXPECT_EQ(commit(coordinator - 1, {{orders, 3}}), std::nullopt);
