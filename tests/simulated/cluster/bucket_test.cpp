@@ -303,7 +303,7 @@ TEST_F(BucketBackup, BucketStaysBoundedIfEverySnapshotIsPruned) {
     admin.call(request).value();
     size_t steady_size = 0;
     for (int round = 0; round < 24; ++round) {
-        for (int i = 0; i < 2; ++i) append(35), follow().value();
+        for (int i = 0; i < 2; ++i) append(36), follow().value();
         append_and_follow(0);
         open_reader()->verify().value();
         if (round == 11) steady_size = objects.size();
