@@ -33,8 +33,8 @@ def tail(cluster, topic, *flags):
 
 
 def next_positions(cluster):
-    return {topic["name"]: topic["next_position"] for topic in objects(cluster, "topic", "list")
-}
+    return {topic["name"]: topic["next_position"] for topic in objects(cluster, "topic", "list")}
+
 
 def interleave(cluster, rounds, record_bytes=1):
     """Appends three records per round to each of the topics a and b, and to no topic."""
@@ -225,8 +225,7 @@ class Topics(unittest.TestCase):
             self.assertEqual(document(cluster, "get", 12), sixth)
             self.assertEqual(list(document(cluster, "get", 1)), ["schema", "lsn", "timestamp_ms", "data"])
             self.assertEqual(document(cluster, "tail", "--from", 12, "--to", 12)["records"],
-                             [{
-    key: value for key, value in sixth.items() if key != "schema"}])
+                             [{key: value for key, value in sixth.items() if key != "schema"}])
             start, end = (f"@{record['timestamp_ms'] / 1000:.3f}" for record in (sixth, eighth))
             for flags, first, last in (("", 3, 12), ("-n 2", 11, 12), ("-n 0", 1, 0), ("--from 4 --to 5", 4, 5),
                                        ("--to 5 -n 2", 4, 5), ("--from 2 --count 2", 2, 3), ("--stale -n 1", 12, 12),
@@ -429,7 +428,7 @@ class Topics(unittest.TestCase):
                 cluster.run("fsck", "n1")
                 archive = archives(cluster, "n1")[0]
                 intact = archive.read_bytes()
-#The topic rows end at the 8 - byte header of the frame whose size is in the footer.
+                # The topic rows end at the 8-byte header of the frame whose size is in the footer.
                 flip(archive, len(intact) - struct.unpack("<Q", intact[-16:-8])[0] - 8 - 20)
                 self.assertIn(archive.name, cluster.run("fsck", "n1", check=8).stdout)
                 cluster.run("start", "n1")
@@ -477,10 +476,8 @@ class Topics(unittest.TestCase):
                      (["snapshot", "restore", "backup"], [], at_end),
                      (["snapshot", "restore", "backup.tar"], ["--to", point, "--yes"], at_point),
                      (["snapshot", "restore", "backup"], ["--to", point, "--yes"], at_point),
-                     (["snapshot", "restore", "early.tar"], ["--to", point], {
-        "a" : 4, "b" : 4, "reused" : 3, "trimmed" : 3}),
-                     (["recover", "--force-new-cluster", "demo/n1/data", "--into"], ["--yes"], {
-        **at_end, "a" : 8}))
+                     (["snapshot", "restore", "early.tar"], ["--to", point], {"a": 4, "b": 4, "reused": 3, "trimmed": 3}),
+                     (["recover", "--force-new-cluster", "demo/n1/data", "--into"], ["--yes"], {**at_end, "a": 8}))
             for number, (command, flags, expected) in enumerate(cases):
                 with self.subTest(command=command, flags=flags):
                     cluster.dir = cluster.work / f"new{number}"

@@ -115,7 +115,7 @@ class KeptFiles(unittest.TestCase):
     @long_tier
     def test_recovered_member_writes_the_kept_file_that_its_log_commits(self):
         with Cluster(1) as cluster:
-#A recovery takes only the files of the snapshot, and the next one follows five seconds after the copy.
+            # A recovery takes only the files of the snapshot, and the next one follows five seconds after the copy.
             trim_past_audit(cluster)
             cluster.kill("n1")
             created = document(cluster, "recover", "--force-new-cluster", "n1/data", "--into", "../new", "--yes")
