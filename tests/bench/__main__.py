@@ -13,6 +13,7 @@ append was faster than a sync.
 
 Subcommands, each with its own --help:
   restart     measure how long a member takes to rebuild its state after a restart
+  failover    measure how long appends pause when the leader is killed, hangs or transfers leadership
   state       measure how long applying entries blocks the event loop, with every table at its limit
   scale       compare a member that has a very long log with one that has an empty log, or measure many archives
   build       measure full and incremental build times
@@ -33,15 +34,15 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.bench import (appends, build_time, kafka_clients, python_client, readers, restart, retention, s3, scale,
-                         state, topics, transports)
+from tests.bench import (appends, build_time, failover, kafka_clients, python_client, readers, restart, retention, s3,
+                         scale, state, topics, transports)
 from tests.bench.common import ROOT, fail
 from tests.harness.cluster import ENVIRONMENT
 
 # Each module defines PROGRAMS (the targets to build), add_arguments(), measure() and report().
 SUBCOMMANDS = {"restart": restart, "scale": scale, "build": build_time, "readers": readers, "topics": topics,
                "kafka": kafka_clients, "state": state, "retention": retention, "python": python_client,
-               "s3": s3, "transports": transports}
+               "s3": s3, "transports": transports, "failover": failover}
 
 
 def find_programs(names, directory):
