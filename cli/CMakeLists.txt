@@ -116,7 +116,7 @@ raftd_add_library(raftd_cli PCH raftd_daemon_pch
         tls/authority.cpp
         tls/permission_flags.cpp
         tls/tls_files.cpp
-    LINK raftd_client_admin raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raftd_raft raftd_asio
+    LINK raftd_client_admin raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raftd_asio
          raftd_bootstrap raftd_proto fmt::fmt OpenSSL::Crypto)
 target_link_libraries(raftd_cli PRIVATE CLI11::CLI11 PkgConfig::ZSTD)
 target_compile_options(raftd_cli PRIVATE ${RAFTD_COLD_OPTIONS})

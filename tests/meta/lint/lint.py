@@ -37,7 +37,7 @@ LAYERS = {
             "base"],
     "view": ["conf", "proto", "base"],
     "gateway": ["view", "client", "conf", "proto", "io", "base"],
-    "cli": ["daemon/bootstrap", "view", "client", "proto", "io", "io/asio", "conf", "snapshot", "wal", "raft", "base"],
+    "cli": ["daemon/bootstrap", "view", "client", "proto", "io", "io/asio", "conf", "snapshot", "wal", "base"],
 }
 # For each large layer: its subdirectories from lowest to highest, and the top-level headers that they may include.
 SUBDIRECTORIES = {
