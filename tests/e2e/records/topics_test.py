@@ -476,7 +476,8 @@ class Topics(unittest.TestCase):
                      (["snapshot", "restore", "backup"], [], at_end),
                      (["snapshot", "restore", "backup.tar"], ["--to", point, "--yes"], at_point),
                      (["snapshot", "restore", "backup"], ["--to", point, "--yes"], at_point),
-                     (["snapshot", "restore", "early.tar"], ["--to", point], {"a": 4, "b": 4, "reused": 3, "trimmed": 3}),
+                     (["snapshot", "restore", "early.tar"], ["--to", point],
+                      {"a": 4, "b": 4, "reused": 3, "trimmed": 3}),
                      (["recover", "--force-new-cluster", "demo/n1/data", "--into"], ["--yes"], {**at_end, "a": 8}))
             for number, (command, flags, expected) in enumerate(cases):
                 with self.subTest(command=command, flags=flags):
