@@ -92,6 +92,8 @@ class Tokens(unittest.TestCase):
             self.assertEqual(names(cluster.dir), ["bob"])
             cluster.run("stop")
             cluster.run("fsck")
+            cluster.run("start", "--wait", "ready")
+            self.assertEqual(names(cluster.dir), ["bob"])
 
     def test_a_paused_gateway_does_not_reject_a_new_token(self):
         """With this --timeout, raftctl also gives up on its first attempt and has to repeat the request."""
