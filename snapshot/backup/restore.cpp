@@ -15,6 +15,8 @@
 namespace raftd::snapshot {
 namespace {
 
+constexpr const char* kEarlierBackupHint = "choose a later point, or restore an earlier backup";
+
 constexpr uint64_t kCopyBufferBytes = 1u << 20;
 
 /// Returns the position after the archive's last entry within `target`, or std::nullopt if there is no such
@@ -35,11 +37,14 @@ Result<void> check_range(const BackupReader& backup, const RestoreTarget& target
     const uint64_t next = raw(backup.snapshot().at.lsn_next);
     if (target.by != RestoreTarget::By::lsn) return {};
     if (target.value >= next)
-        return error(Errc::not_found, fmt::format("record {} is beyond the end of the backup; the last record is {}",
-                                                  target.value, next - 1));
+        return error(
+            Errc::not_found,
+            fmt::format("record {} is beyond the end of the backup; the last record is {}", target.value, next - 1),
+            "restore a later backup, or omit --to");
     if (target.value < raw(first))
         return error(Errc::not_found,
-                     fmt::format("record {} was trimmed; the first record in the backup is {}", target.value, first));
+                     fmt::format("record {} was trimmed; the first record in the backup is {}", target.value, first),
+                     kEarlierBackupHint);
     return {};
 }
 
@@ -219,7 +224,8 @@ Result<RestorePoint> find_restore_point(const BackupReader& backup, const Restor
     return error(
         Errc::not_found,
         fmt::format("no complete batch ends at or before the restore target; the first record in the backup is {}",
-                    first));
+                    first),
+        kEarlierBackupHint);
 }
 
 Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir, const BackupReader& backup,

@@ -84,6 +84,8 @@ class KeptFiles(unittest.TestCase):
             cluster.run("topic", "delete", "gone", "--yes")
             cluster.run("trim", "--before", point, "--yes")
             cluster.run("snapshot", "save", "../backup.tar")
+            refused = cluster.run("snapshot", "restore", "../backup.tar", "../new", "--to", point - 1, check=6)
+            self.assertIn("restore an earlier backup", refused.stderr)
             created = start_restored(cluster, "../backup.tar", "new", "--to", point, "--yes")
             self.assertEqual(read_audit(cluster), records)
             self.assertEqual(created["incomplete_topics"], [{"name": "debug"}])
