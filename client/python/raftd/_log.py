@@ -707,6 +707,8 @@ class Log(RetentionMethods):
         if isinstance(at, str):  # All attempts must set the same position in the same topic.
             topic, number, newest = self._locate(at, False, None, topic)
             at = number or newest + 1
+            if advance and isinstance(topic, Pattern):  # The lookup must not let an advance pass a deletion.
+                topic = Pattern(topic.name, topic.accepted_loss)
         self._change_cursor(self._get_producer().gateways, "PUT", name,
                             {key_of(topic): at, **query, **topic_query(topic)})
 
