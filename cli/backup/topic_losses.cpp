@@ -16,7 +16,7 @@ view::Json topic_names_to_json(const std::vector<std::string>& names) {
 }  // namespace
 
 std::vector<std::string> describe_topic_losses(const snapshot::TopicLosses& losses) {
-    constexpr const char* kAdvice = "restore an earlier backup, or from a bucket a point within an earlier save";
+    constexpr const char* kAdvice = "restore an earlier backup";
     std::vector<std::string> warnings;
     if (!losses.incomplete.empty())
         warnings.push_back(

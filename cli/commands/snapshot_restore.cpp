@@ -603,7 +603,7 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     if (bucket != nullptr && source.truncation)
         print_note(context, "warning: this point is inside a snapshot, so the new cluster has no producers or cursors");
     if (!lock && !retention.topic_losses.empty())
-        if (auto exit = confirm(context, LocatedCluster{}, {options.yes}, "restore without this data")) return *exit;
+        if (auto exit = confirm(context, LocatedCluster{}, {options.yes}, "omit the data named above")) return *exit;
     std::optional<Result<HeldDirectory>> staging;  // another restore may create the directory again if it is deleted
     cluster.on_staging_created = [&] { staging.emplace(hold_directory(staging_dir_path(cluster.dir))); };
     auto genesis = create_restored_cluster(files, source, cluster);
