@@ -130,10 +130,9 @@ class Clocks(unittest.TestCase):
         self.assertIn("warning: the members' clocks", preview.stderr)
 
         cluster.run("topic", "delete", "orders", "--yes")
-        cluster.run("snapshot", "save", cluster.work / "backup.tar")
         cluster.run("stop")
-        restored = cluster.run("snapshot", "restore", cluster.work / "backup.tar", cluster.work / "fresh", "--to",
-                               f"@{noted_s}")
+        restored = cluster.run("snapshot", "restore", cluster.dir / "n1", cluster.work / "fresh", "--to", f"@{noted_s}",
+                               "--yes")
         self.assertIn("clocks jumped or disagreed", restored.stderr)
         raftctl("start", cwd=cluster.work / "fresh")
         self.assertEqual(raftctl("tail", "--topic", "orders", cwd=cluster.work / "fresh").stdout, "first\n")
