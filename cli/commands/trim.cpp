@@ -207,18 +207,29 @@ ExitCode finish_with_erasure(const Context& context, ClusterConnection& connecti
                                            "the trim succeeded, but "));
 }
 
+/// Returns `given`, which the user wrote as `text`. A relative time counts back from log time instead if that is
+/// earlier, so that a fast clock on this machine does not delete records that are too young.
+Result<ParsedLocation> limit_by_log_time(Client& client, const ParsedLocation& given, const std::string& text) {
+    if (!given.is_relative) return given;
+    TRY(estimate, client::Admin(client).estimate_trim({}));
+    TRY(by_log_time, parse_location(text, static_cast<int64_t>(estimate.time_ms)));
+    return by_log_time.time_ms() < given.time_ms() ? by_log_time : given;
+}
+
 Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     if (options.before.empty()) return run_erase(context, options);
-    TRY(location, parse_location_argument(options.before));
+    TRY(given, parse_location_argument(options.before));
     TRY(connection, connect(context));
     Client& client = connection.client;
     if (options.erase) TRY_VOID(check_may_erase(client));
     const auto scope = find_scope(context, client, options.topic);
     if (!scope) return fail_with_cluster(context, connection, scope.error());
-    const auto position = resolve_location(context, client, *scope, location, options.before);
+    const auto location = limit_by_log_time(client, given, options.before);
+    if (!location) return fail_with_cluster(context, connection, location.error());
+    const auto position = resolve_location(context, client, *scope, *location, options.before);
     if (!position) return fail_with_cluster(context, connection, position.error());
     const Result<void> reliable =
-        location.time_ms() ? client::Admin(client).check_time(*location.time_ms()) : Result<void>();
+        location->time_ms() ? client::Admin(client).check_time(*location->time_ms()) : Result<void>();
     if (!reliable) return fail_with_cluster(context, connection, reliable.error());
     const Lsn before = as_lsn(*position);
     const auto effect =

@@ -81,6 +81,15 @@ class Clocks(unittest.TestCase):
         cluster.run("retention", "set", "--age", "1s", "--yes")
         until(lambda: self.records() == ["ahead"], "the expiry of the records from before the jump")
 
+    def test_fast_clock_of_the_client_trims_nothing_early(self):
+        cluster = self.cluster
+        cluster.run("start")
+        cluster.run("append", "--topic", "orders", "young")
+        self.set_clock("fast", 2 * 3600)
+        for scope in ([], ["--topic", "orders"]):
+            self.run_with("fast", "trim", "--before", "-1h", "--yes", *scope)
+            self.assertEqual(self.records("--topic", "orders"), ["young"])
+
     def test_jump_expires_no_backup(self):
         def save(*flags):
             done = self.run_with("shared", "snapshot", "save", "--into", LOCATION, "-o", "json", *flags)
