@@ -40,7 +40,8 @@ Result<void> BackupFile::open(bool force) {
     int err = 0;
     const io::FileId existing = files_->open(path_, io::OpenMode::read, err);
     if (existing != io::kNoFile) files_->close(existing);
-    if ((existing != io::kNoFile || err != ENOENT) && !force) return already_exists_error();
+    if (existing != io::kNoFile && !force) return already_exists_error();
+    if (existing == io::kNoFile && err != ENOENT && !force) return file_error("create", path_, err);
     force_ = force;
     file_ = files_->open(temp_path_, io::OpenMode::create_new, err);
     if (file_ == io::kNoFile) return file_error("create", temp_path_, err);

@@ -137,7 +137,8 @@ fs::path follow_links(const fs::path& path) {
 
 Result<void> check_writable_dir(const fs::path& dir, uint64_t bytes) {
     const ScopedImpersonation as_owner(dir);
-    if (::eaccess(dir.c_str(), W_OK | X_OK) != 0) {
+    const fs::path with_slash = dir / "";  // a file then fails with ENOTDIR instead of EACCES
+    if (::eaccess(with_slash.c_str(), W_OK | X_OK) != 0) {
         if (errno != ENOENT) return file_access_error("write to", dir, errno);
         return error(Errc::not_found, fmt::format("directory {} does not exist", dir.string()),
                      "mkdir -p " + shell_quote(dir.string()));

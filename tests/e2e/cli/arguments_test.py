@@ -39,6 +39,10 @@ class Arguments(unittest.TestCase):
         for time in ("02:30+02:00", "02:30+01:00", "01:59:59", "03:00"):
             self.assertEqual(self.cluster.run("tail", "--to", f"@2037-10-25T{time}").stdout, "a\n")
 
+    def test_an_unusable_output_path_is_reported_with_its_cause(self):
+        for path, cause in (("x" * 300, "File name too long"), (self.backup / "x", "Not a directory")):
+            self.assertIn(cause, self.cluster.run("snapshot", "save", path, check=False).stderr)
+
     def test_common_mistakes_have_hints(self):
         (self.cluster.dir / "short.tar").write_bytes(self.backup.read_bytes()[:2000])
         (self.cluster.dir / "bad.toml").write_text("[[")

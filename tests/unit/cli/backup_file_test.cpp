@@ -244,7 +244,7 @@ TEST(BackupFile, ReportsEveryFailedOrShortWrite) {
     files.short_write_at = 3;
     EXPECT_TRUE(save_test_backup(files, sample_backup_files(), true).error().message.ends_with(std::strerror(ENOSPC)));
     files.fails_at = 1;  // a file that cannot be opened may still exist
-    EXPECT_EQ(save_test_backup(files, sample_backup_files()).error().code, Errc::conflict);
+    EXPECT_EQ(save_test_backup(files, sample_backup_files()).error().code, Errc::io);
     EXPECT_TRUE(files.content("/backup/save") == complete);
 }
 
