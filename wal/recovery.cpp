@@ -109,6 +109,7 @@ Result<void> Recovery::read_file_headers() {
     if (all_files_.empty())
         return error_in_file(
             Errc::damaged, {options_.dir, {}, "the data directory has an identity file but no log segments"},
+            "if this directory is on a separate disk, mount that disk; "
             "if init was interrupted and this member never ran, remove its data directory and run init "
             "again; otherwise restore the directory or run raftctl member replace NAME --local");
     std::sort(all_files_.begin(), all_files_.end(),

@@ -106,6 +106,22 @@ std::string describe_destroy_loss(const LocatedCluster& cluster, const std::vect
     return text;
 }
 
+/// Names each directory in which data of `member` will remain, with the reason.
+std::vector<std::string> describe_kept_data(const LocatedCluster& cluster, const LocalMember& member) {
+    if (!is_inside_dir(cluster.dir, member.data_dir))
+        return {fmt::format("{} because it is outside {}", member.data_dir, cluster.dir)};
+    std::vector<std::string> kept;
+    std::error_code ec;
+    for (const char* name : {"wal", "snapshot", "state"}) {
+        const fs::path link = fs::path(member.data_dir) / name;
+        if (!fs::is_symlink(link, ec)) continue;
+        const fs::path target = fs::weakly_canonical(link.parent_path() / fs::read_symlink(link, ec), ec);
+        kept.push_back(
+            fmt::format("{} because {} only links to it", escape_unprintable(target.string()), link.string()));
+    }
+    return kept;
+}
+
 /// Removes the log, the snapshot and the state store, but not the files that other programs have put among them.
 void remove_data_subdirs(const fs::path& data_dir) {
     const ScopedImpersonation as_owner(data_dir);
@@ -188,10 +204,8 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
         remove_certificates(dir);
     for (const LocalMember& member : members) {
         const bool is_inside = is_inside_dir(cluster.dir, member.data_dir);
-        if (!is_inside)
-            print_note(context,
-                       fmt::format("kept {} because it is outside {}; remove it manually if no other cluster uses it",
-                                   member.data_dir, cluster.dir));
+        for (const std::string& kept : describe_kept_data(cluster, member))
+            print_note(context, "kept " + kept + "; remove it manually if no other cluster uses it");
         remove_member(member, is_inside, locks.at(static_cast<size_t>(&member - members.data())));
     }
     remove_file(cluster.file);

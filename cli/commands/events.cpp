@@ -32,9 +32,11 @@ public:
     EventReader(const LocatedCluster& cluster, const EventsOptions& options) : cluster_(cluster), options_(options) {}
 
     /// Returns the events that are new since the previous call, in order for each member. Fails with
-    /// Errc::unreachable if no member responds.
+    /// Errc::unreachable if no member responds, and with Errc::conflict if another cluster has taken all addresses.
     Result<std::vector<EventEntry>> read() {
         std::vector<std::string> endpoints = refresh_endpoints();
+        if (!view_.members.empty() && std::ranges::all_of(view_.members, &MemberView::is_wrong_cluster))
+            return error(Errc::conflict, "the addresses of the members belong to another cluster", "raftctl status");
         std::vector<EventEntry> entries;
         bool has_response = false;
         for (const std::string& endpoint : endpoints) has_response |= read_member(endpoint, entries);
@@ -143,10 +145,11 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
     bool has_reader = print_events(context, *initial, skip);
     while (options.follow && has_reader) {
         if (!sleep_while_following(kEventsPollInterval)) break;
-        if (auto more = reader.read()) {
-            sort_by_time(*more);
-            has_reader = print_events(context, *more, 0);
-        }
+        auto more = reader.read();
+        if (!more && more.error().code == Errc::conflict) return more.error();
+        if (!more) continue;
+        sort_by_time(*more);
+        has_reader = print_events(context, *more, 0);
     }
     return finish_output(is_interrupted() ? ExitCode::interrupted : ExitCode::success);
 }

@@ -184,6 +184,33 @@ class MovedDirectories(unittest.TestCase):
                 cluster.run("start")
                 self.assertEqual(cluster.records("n1"), [(1, "one")])
 
+    @long_tier
+    def test_hints_and_destroy_know_of_a_log_on_another_disk(self):
+        with Cluster(1, start=False, gateways=0) as cluster:
+            link, target = cluster.dir / "n1/data/wal", cluster.work / "disk"
+            link.rename(cluster.work / "unmounted")
+            link.symlink_to(target)
+            self.assertIn("mount that disk", cluster.run("start", check=1).stderr)
+            (cluster.work / "unmounted").rename(target)
+            self.assertIn(f"kept {target.resolve()} ", cluster.run("destroy", "--yes").stderr)
+            self.assertTrue(list(target.iterdir()))
+
+    @long_tier
+    def test_following_events_ends_when_the_cluster_is_replaced(self):
+        with Cluster(1, gateways=0) as cluster:
+            with subprocess.Popen(["raftctl", "events", "-f", "--cluster", cluster.dir], env=ENVIRONMENT, text=True,
+                                  cwd=cluster.work, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+                try:
+                    self.assertTrue(process.stdout.readline())
+                    cluster.run("stop")
+                    shutil.rmtree(cluster.dir)
+                    raftctl("init", cluster.dir, "--nodes", 1, "--base-port", BASE_PORT, cwd=cluster.work)
+                    cluster.run("start")
+                    self.assertIn("belong to another cluster", process.communicate(timeout=TIMEOUT)[1])
+                    self.assertEqual(process.returncode, 7)
+                finally:
+                    process.kill()
+
     def replace_under_load(self, creates_replacement, is_deleted, delay):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:  # many segments, archives and removals
