@@ -37,7 +37,8 @@ void SimClient::start() {
     options.exactly_once = random_.chance(load_.producer_chance) || is_named_;
     options.automatic_batching = options.seed % 2 == 0;
     session_ = std::make_unique<client::Session>(machine_->io().network, machine_->io().clock, options);
-    if (load_.topics != 0) topic_reader_.emplace(*session_, oracle_, coverage_, load_.expects_corruption);
+    if (load_.topics != 0)
+        topic_reader_.emplace(*session_, 100 + number_, oracle_, coverage_, load_.expects_corruption);
     machine_->set_handler(this);
     restart_pending_ = had_producer_ = false;
     producer_id_ = producer_epoch_ = 0;

@@ -26,7 +26,8 @@ PatternReader::PatternReader(SimContext& context, Cluster& cluster, ClientOracle
       random_(context.kernel.random.next()),
       expects_corruption_(expects_corruption),
       cursor_name_(fmt::format("projection{}", host)),
-      cursor_pattern_(random_pattern(random_)) {
+      cursor_pattern_(random_pattern(random_)),
+      table_(host) {
     kernel_.schedule_in(kPatternPoll, actor_, 0, 0);
 }
 

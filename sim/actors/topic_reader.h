@@ -14,9 +14,15 @@ std::string random_topic_name(Random& random, uint32_t count);
 /// Runs one tail of a topic at a time and throws Violation if the tail differs from the committed log (P11).
 class TopicReader {
 public:
-    /// `session` must outlive the reader. If `expects_corruption` is true, a tail may fail with Errc::damaged.
-    TopicReader(client::Session& session, ClientOracle& oracle, Coverage& coverage, bool expects_corruption)
-        : session_(session), oracle_(oracle), coverage_(coverage), expects_corruption_(expects_corruption) {}
+    /// `session` runs on the network host `host` and must outlive the reader. If `expects_corruption` is true, a tail
+    /// may fail with Errc::damaged.
+    TopicReader(client::Session& session, uint32_t host, ClientOracle& oracle, Coverage& coverage,
+                bool expects_corruption)
+        : session_(session),
+          oracle_(oracle),
+          coverage_(coverage),
+          expects_corruption_(expects_corruption),
+          table_(host) {}
 
     /// Returns options for reading the topic `name` from a random start, with a random end and consistency.
     client::TailRequest random_options(Random& random, const std::string& name) const;

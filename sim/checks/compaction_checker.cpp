@@ -40,9 +40,19 @@ void CompactionChecker::allow_removal(const TopicChecker::Topic& topic, const De
     }
 }
 
+void CompactionChecker::on_sent_by_removed(uint32_t host, ByteView entries, uint64_t now_ms) {
+    EntryCursor cursor(entries);
+    while (const EntryHeader* header = cursor.next()) sent_by_removed_ms_[{host, Index{header->index}}] = now_ms;
+}
+
+bool CompactionChecker::was_sent_by_removed(uint32_t host, Lsn lsn, uint64_t since_ms) const {
+    const auto sent = sent_by_removed_ms_.find({host, at(lsn).index});
+    return sent != sent_by_removed_ms_.end() && sent->second >= since_ms;
+}
+
 void ReplayedTable::apply(const CompactionChecker& model, Lsn lsn, uint64_t opened_ms) {
     const CompactionChecker::Record& record = model.at(lsn);
-    if (record.is_tombstone)
+    if (record.is_tombstone || model.was_sent_by_removed(host_, lsn, opened_ms))
         values_.erase(record.key);
     else if (record.key != 0)
         values_[record.key] = {lsn, opened_ms};

@@ -40,6 +40,10 @@ public:
     /// Marks the records of `topic` in the entries from `first` to `last` that may be removed at the log time `now_ms`.
     void allow_removal(const TopicChecker::Topic& topic, const Demands& demands, Index first, Index last,
                        uint64_t now_ms);
+    /// Records that a member that was already removed sent `entries` to the client `host` at the log time `now_ms`.
+    void on_sent_by_removed(uint32_t host, ByteView entries, uint64_t now_ms);
+    /// Returns true if a removed member has sent the record `lsn` to `host` at or after the log time `since_ms`.
+    bool was_sent_by_removed(uint32_t host, Lsn lsn, uint64_t since_ms) const;
     /// Returns the record `lsn`, which must be committed.
     const Record& at(Lsn lsn) const { return records_.at(raw(lsn)); }
 
@@ -47,11 +51,16 @@ private:
     std::vector<Record> records_;                            // by LSN
     std::map<std::pair<TopicId, std::string>, Lsn> newest_;  // by key
     Lsn first_{1};
+    std::map<std::pair<uint32_t, Index>, uint64_t> sent_by_removed_ms_;  // the latest time, by client host and entry
 };
 
-/// The table that one reader builds from all its tails, whichever members serve them.
+/// The table that one reader builds from all its tails, whichever members serve them. It omits the values that
+/// came from a removed member, because tombstones do not wait for such a member (a limit of P15).
 class ReplayedTable {
 public:
+    /// Creates the table of the reader on the network host `host`.
+    explicit ReplayedTable(uint32_t host) : host_(host) {}
+
     /// Applies the record `lsn` from a tail that was opened at the log time `opened_ms`.
     void apply(const CompactionChecker& model, Lsn lsn, uint64_t opened_ms);
     /// Returns true if a tail may omit the record `lsn` at the log time `now_ms`. Throws Violation if the table would
@@ -63,6 +72,7 @@ private:
         Lsn lsn;
         uint64_t opened_ms;
     };
+    uint32_t host_;
     std::map<uint32_t, Value> values_;  // by key
 };
 

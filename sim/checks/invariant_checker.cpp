@@ -499,6 +499,16 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass, const 
     if (on_request && static_cast<FrameType>(header.type) == FrameType::request) on_request(from, payload);
     if (from == 0 || from >= members_.size()) return;
     switch (static_cast<FrameType>(header.type)) {
+        case FrameType::tail_data: {
+            const TrackedConfig& current = configs.at(configs.committed());
+            const bool is_removed =
+                NodeId{from} <= current.id_max && !ConfigChecker::is_member(current.config.membership, NodeId{from});
+            // The entries follow the fixed part in every kind of tail.
+            if (retention && is_removed)
+                retention->compaction().on_sent_by_removed(to, payload.subspan(proto::fixed_size(payload)),
+                                                           committed_time_ms());
+            break;
+        }
         case FrameType::hello_reject: {
             pb::HelloReject reject;
             const ByteView message = proto::extract_message(payload);

@@ -33,6 +33,7 @@ public:
 
     const TopicChecker& topics() const { return topics_; }
     const CompactionChecker& compaction() const { return compaction_; }
+    CompactionChecker& compaction() { return compaction_; }
     /// Returns the index of the last committed entry.
     Index committed() const { return log_.applied(); }
     /// Returns the log's trim point as of the entry `at`.
