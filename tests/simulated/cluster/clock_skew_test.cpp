@@ -97,12 +97,15 @@ struct AllClocksTest : SimFixture, testing::Test {
         run_for(seconds(1));
         ControlClient admin(kernel, network, 190);
         admin.restart(cluster.committed_addresses());
-        pb::Request request;
-        request.mutable_change_retention()->set_age_ms(300'000);
-        admin.send(request);
-        run_until([&] { return !admin.is_pending(); });
-        const pb::Response response = admin.take_response().value();
-        ASSERT_FALSE(response.has_error()) << response.error().message();
+        pb::Request policy, snapshot;
+        policy.mutable_change_retention()->set_age_ms(300'000);
+        snapshot.mutable_take_snapshot();  // Only the records of a complete archive can expire by themselves.
+        for (const pb::Request& request : {policy, snapshot}) {
+            admin.send(request);
+            run_until([&] { return !admin.is_pending(); });
+            const pb::Response response = admin.take_response().value();
+            ASSERT_FALSE(response.has_error()) << response.error().message();
+        }
     }
     void jump_clock(uint32_t member) { cluster.clock(member).set_wall_offset(kernel.now(), kYearMs); }
     void expect_timely_expiry() {

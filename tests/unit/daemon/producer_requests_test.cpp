@@ -158,6 +158,8 @@ TEST_F(ProducerRequestsTest, LeaderClockJumpDoesNotMakeProducersIdle) {
     append(rpc_ok(open_request("job")), 1);
     harness.clock.set_wall_offset(harness.kernel.now(), 3'600'000);
     EXPECT_EQ(rpc_error(open_request("other")), Errc::unavailable);
+    harness.run_for(seconds(5));
+    EXPECT_EQ(rpc_error(open_request("other")), Errc::unavailable) << "after the leader has logged the jump";
 }
 
 TEST_F(ProducerRequestsTest, ProducersBecomeIdleWhileLogTimeStandsStill) {
