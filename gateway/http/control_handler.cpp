@@ -227,7 +227,10 @@ public:
           usage_(context.quotas, caller),
           leader_call_(context.session.open_leader_call()),
           deadline_(context.clock.now() + context.timeout) {}
-    ~ControlHandler() override { context_.session.close(leader_call_); }
+    ~ControlHandler() override {
+        context_.session.close(leader_call_);
+        if (time_query_) context_.session.close(*time_query_->call);
+    }
 
     bool run(Instant now) override {
         if (is_detached_) return leader_call_.has_response() || now >= deadline_;
@@ -308,11 +311,30 @@ private:
         return request_.flag("first") ? "first" : request_.text("before");
     }
 
-    /// Returns the time that the position of a trim stands for, if any.
-    std::optional<uint64_t> trim_time_ms() const {
+    /// Returns the location that the position of a trim stands for.
+    view::ParsedLocation trim_location() const {
         const std::string text = request_.text(request_.has("located_from") ? "located_from" : "before");
-        const Location location = *view::parse_location(text, unix_ms(context_.clock.wall()));
-        return location.time_ms();
+        return *view::parse_location(text, unix_ms(context_.clock.wall()));
+    }
+
+    /// Fails if a trim counts back from this gateway's clock although that clock is ahead of log time, because the trim
+    /// would delete records that are too young. Returns std::nullopt while the leader has not responded.
+    std::optional<Result<void>> check_own_clock() {
+        constexpr uint64_t kAheadMsMax = 10'000;  // the default of clock_skew_max
+        if (request_.route->operation != Operation::trim || !trim_location().is_relative) return Result<void>();
+        if (!time_query_) {
+            time_query_ = {&context_.session.open_leader_call(), log_time_if_in_sync(context_.clock.wall())};
+            pb::Request request;
+            request.mutable_retention();
+            time_query_->call->start(request.SerializeAsString());
+        }
+        const std::optional<client::LeaderResponse> response = time_query_->call->take_response();
+        if (!response) return std::nullopt;
+        if (response->error) return Result<void>(*response->error);
+        if (time_query_->sent_at <= LogTime{response->message->retained().time_ms()} + kAheadMsMax)
+            return Result<void>();
+        return Result<void>(error(Errc::conflict, "cannot rely on a relative time: the gateway's clock is ahead",
+                                  "correct the gateway's clock, or give an absolute time or a number"));
     }
 
     /// Returns the position of location_text(), or 0 if that is empty. Returns std::nullopt while a lookup is in
@@ -320,6 +342,9 @@ private:
     std::optional<Result<Position>> locate() {
         if (location_text().empty()) return Position{};
         if (!lookup_) {
+            const std::optional<Result<void>> clock = check_own_clock();
+            if (!clock) return std::nullopt;
+            if (!*clock) return clock->error();
             const Location location = *view::parse_location(location_text(), unix_ms(context_.clock.wall()));
             const bool needs_check = topic_.scope().is_pattern() && request_.number("expect_lsn") == 0;
             if (location.number() && !needs_check) return *location.number();
@@ -353,7 +378,8 @@ private:
             case Operation::set_rule: return start_change(rule_change_request(request_, pb::RuleChange::SET));
             case Operation::delete_rule: return start_change(rule_change_request(request_, pb::RuleChange::REMOVE));
             case Operation::resume_rules: return start_change(rule_change_request(request_, pb::RuleChange::RESUME));
-            case Operation::trim: return start_change(trim_request(topic_.scope(), position_, trim_time_ms()));
+            case Operation::trim:
+                return start_change(trim_request(topic_.scope(), position_, trim_location().time_ms()));
             case Operation::erase: return start_change(erase_request());
             default:
                 if (request_.flag("advance") && (request_.flag("hold") || request_.has("hold_max")))
@@ -718,9 +744,14 @@ private:
     bool has_followed_up_ = false;          // the first of two responses from the leader has been handled
     uint64_t last_sequence_ = 0;            // from that first response
     std::optional<LocationLookup> lookup_;  // for position_
-    Position position_{};                   // the result of locate()
-    Lsn accepted_loss_{};                   // for a pattern, the losses that precede position_
-    Index as_of_{};                         // for a pattern, of the read that has found position_
+    struct TimeQuery {
+        client::LeaderCall* call;
+        LogTime sent_at;  // by the gateway's clock
+    };
+    std::optional<TimeQuery> time_query_;  // for check_own_clock()
+    Position position_{};                  // the result of locate()
+    Lsn accepted_loss_{};                  // for a pattern, the losses that precede position_
+    Index as_of_{};                        // for a pattern, of the read that has found position_
     std::optional<view::GroupListing> groups_;
     bool has_tried_name_ = false;
     bool is_detached_ = false;

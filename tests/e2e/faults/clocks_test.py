@@ -10,7 +10,7 @@ import unittest
 import unittest.mock
 
 from client.python import raftd
-from tests.harness.cluster import ENVIRONMENT, Cluster, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, Cluster, main, raftctl, until
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, erase_all, wait_for_uptime
 
@@ -31,12 +31,15 @@ class Clocks(unittest.TestCase):
         file.write_text(f"{offset_s:+}\n")
         os.replace(file, self.cluster.work / clock)
 
+    def variables(self, clock):
+        """Returns the environment variables with which a process uses the clock `clock`."""
+        return {"LD_PRELOAD": self.library, "FAKETIME_TIMESTAMP_FILE": str(self.cluster.work / clock),
+                "FAKETIME_NO_CACHE": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1",
+                "FAKETIME_FORCE_MONOTONIC_FIX": "0", "ASAN_OPTIONS": "verify_asan_link_order=0"}
+
     def run_with(self, clock, *arguments):
         """Runs raftctl, whose members then use the clock `clock`."""
-        variables = {"LD_PRELOAD": self.library, "FAKETIME_TIMESTAMP_FILE": str(self.cluster.work / clock),
-                     "FAKETIME_NO_CACHE": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1",
-                     "FAKETIME_FORCE_MONOTONIC_FIX": "0", "ASAN_OPTIONS": "verify_asan_link_order=0"}
-        with unittest.mock.patch.dict(ENVIRONMENT, variables):
+        with unittest.mock.patch.dict(ENVIRONMENT, self.variables(clock)):
             return self.cluster.run(*arguments)
 
     def records(self, *arguments):
@@ -89,6 +92,25 @@ class Clocks(unittest.TestCase):
         for scope in ([], ["--topic", "orders"]):
             self.run_with("fast", "trim", "--before", "-1h", "--yes", *scope)
             self.assertEqual(self.records("--topic", "orders"), ["young"])
+
+    def test_gateway_with_a_fast_clock_refuses_a_relative_trim(self):
+        cluster = self.cluster
+        cluster.run("start")
+        cluster.run("append", "young")
+        self.set_clock("fast", 2 * 3600)
+        address = f"127.0.0.1:{BASE_PORT + 299}"
+        gateway = self.enterContext(subprocess.Popen(["raftgate", "--cluster", cluster.dir, "--listen", address],
+                                                     env=ENVIRONMENT | self.variables("fast"),
+                                                     stderr=subprocess.DEVNULL))
+        self.addCleanup(gateway.kill)
+        with raftd.Log(f"http://{address}") as log, self.assertRaisesRegex(raftd.Refused, "clock is ahead"):
+            log.trim("-1h")
+        response = subprocess.run(["curl", "-s", "-X", "POST", f"http://{address}/v1/trim?before=-1h"],
+                                  capture_output=True, text=True, check=True)
+        self.assertIn("clock is ahead", response.stdout)
+        with raftd.Log(cluster.url()) as log:
+            self.assertEqual(log.trim("-1h").first_lsn, 1)
+        self.assertEqual(self.records(), ["young"])
 
     def test_jump_expires_no_backup(self):
         def save(*flags):
