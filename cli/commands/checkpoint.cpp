@@ -246,6 +246,8 @@ Result<ExitCode> checkpoint_get(const Context& context, const CheckpointOptions&
     if (context.output != Output::text && options.file == "-")
         return error(Errc::bad_input, "cannot write both the checkpoint and JSON to standard output",
                      "raftctl checkpoint get state.bin -o json");
+    if (options.force && options.file == "-")
+        return error(Errc::bad_input, "--force requires FILE", "raftctl checkpoint get state.bin --force");
     std::error_code ec;
     if (options.file != "-")  // fail before downloading anything
         TRY_VOID(resolve_output_file(options.file));
