@@ -220,20 +220,22 @@ Result<void> Client::set_cursor(std::string_view name, Location next, const Curs
     TRY_VOID(check_cursor_change(name, options.topic, next, options.expected));
     if (options.must_not_exist && options.expected)
         return error(Errc::bad_input, "must_not_exist cannot be combined with expected");
-    if (options.hold && !options.topic.is_log())
+    const bool sets_hold = options.hold.value_or(false);
+    if (sets_hold && !options.topic.is_log())
         return error(Errc::bad_input, "the cursor of a topic or a pattern cannot have a hold");
     if (!options.topic.is_pattern() && (options.accepted_loss != Lsn{} || options.as_of != Index{}))
         return error(Errc::bad_input, "accepted_loss and as_of apply only to a pattern");
-    if (options.hold_bytes_max && (!options.hold || *options.hold_bytes_max == 0))
+    if (options.hold_bytes_max && (!sets_hold || *options.hold_bytes_max == 0))
         return error(Errc::bad_input, "hold_bytes_max must be positive and requires hold");
     // If the topic is replaced between these two calls, the leader rejects the change.
     TRY(scope, resolve_scope(*this, options.topic));
-    const bool is_first_hold = options.hold && next == Location::first();
+    const bool is_first_hold = sets_hold && next == Location::first();
     TRY(start, is_first_hold ? client::find_hold_start(*this) : client::find_start(*this, next, options.topic));
     start.accepted_loss = std::max(start.accepted_loss, options.accepted_loss);
     start.as_of = std::max(start.as_of, options.as_of);
     pb::CursorChange change = make_cursor_change(pb::CursorChange::SET, scope, name, start);
-    change.set_hold(options.hold);
+    change.set_keeps_hold(scope.is_log() && !options.hold.has_value());
+    change.set_hold(sets_hold);
     change.set_hold_bytes_max(options.hold_bytes_max.value_or(0));
     if (options.must_not_exist) return change_cursor(*impl_, std::move(change), Position{});
     return change_cursor(*impl_, std::move(change), options.expected ? options.expected->number() : std::nullopt);

@@ -147,8 +147,10 @@ Result<std::string> preview_cursor_change(Client& client, const Cursor& cursor) 
     return preview_hold_release(client, cursor.name, first_held);
 }
 
-/// Stores `cursor`. Fails with Reason::trimmed or Reason::beyond_end if its position is outside `scope`.
-Result<void> store_cursor(Client& client, const CursorFlags& options, const Scope& scope, const Cursor& cursor) {
+/// Stores `cursor`, with `hold` as CursorOptions::hold. Fails with Reason::trimmed or Reason::beyond_end if its
+/// position is outside `scope`.
+Result<void> store_cursor(Client& client, const CursorFlags& options, const Scope& scope, const Cursor& cursor,
+                          std::optional<bool> hold) {
     if (scope.is_topic()) {  // the leader does not know which positions of a topic were trimmed
         TRY(found, client::find_record(client, scope, cursor.position));
         if (found.available != cursor.position)
@@ -156,7 +158,7 @@ Result<void> store_cursor(Client& client, const CursorFlags& options, const Scop
                          fmt::format("the requested position was trimmed; the oldest available position is {}",
                                      found.available));
     }
-    CursorOptions change{.hold = cursor.hold,
+    CursorOptions change{.hold = hold,
                          .hold_bytes_max = cursor.hold_bytes_max,
                          .must_not_exist = options.expected() == Position{},
                          .topic = scope,
@@ -255,19 +257,26 @@ Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) 
     cursor.accepted_loss = accepted->accepted_loss;
     cursor.as_of = accepted->as_of;
     const std::optional<std::string> skipped = describe_skipped(options, previous, cursor);
+    // Even if the policy would delete nothing now, it will later.
+    const bool releases_hold = previous && previous->hold && !cursor.hold;
+    if (releases_hold && loss)
+        *loss += fmt::format("{}release the hold of cursor {} (repeat --hold or --hold-max to keep it)",
+                             loss->empty() ? "" : ", and ", cursor.name);
     // A dry run reports skipped records, although they need no confirmation because they stay in the log.
     if (options.confirm.dry_run && loss && skipped)
         *loss += fmt::format("{}make cursor {} skip {}", loss->empty() ? "" : ", and ", cursor.name, *skipped);
     if (auto exit = confirm(with_resolved_location(context, options.next, *position), connection, options.confirm, loss,
                             cursor_to_brief_json(cursor)))
         return *exit;
-    if (const auto stored = store_cursor(client, options, *scope, cursor); !stored)
+    std::optional<bool> hold;  // A hold that the preview has not seen stays.
+    if (cursor.hold || releases_hold) hold = cursor.hold;
+    if (const auto stored = store_cursor(client, options, *scope, cursor, hold); !stored)
         return fail_with_cluster(context, connection,
                                  with_nearest_hint(client, options, *scope, cursor, stored.error()));
     if (skipped) print_note(context, fmt::format("cursor {} skipped {}", cursor.name, *skipped));
     if (!previous && scope->is_log()) warn_of_topic_cursor(context, client, cursor.name);
     if (scope->is_pattern()) warn_of_loss(context, client, *scope, cursor.name);
-    if (previous && previous->hold && !cursor.hold)
+    if (releases_hold)
         print_note(context, fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
                                         cursor.name, previous->position));
     print_result(context, cursor_to_brief_json(cursor));

@@ -437,9 +437,25 @@ bool RetentionRequests::check_cursor_permission(const Requester& from, const pb:
     return !needs_admin || check_permission(clients_, from, Permission::admin);
 }
 
+/// Handles `request` as if it repeated the hold that the cursor will have when the request is applied.
+void RetentionRequests::change_cursor_with_its_hold(const Requester& from, pb::Request request) {
+    pb::CursorChange& params = *request.mutable_change_cursor();
+    if (params.op() != pb::CursorChange::SET || params.hold() || params.hold_bytes_max() != 0)
+        return send_error(clients_, from,
+                          error(Errc::bad_input, "keeps_hold requires SET and cannot be combined with a hold"));
+    const state::Cursor cursor = cursor_or_default(state_, params);
+    const bool is_hold_known = cursor.hold ? has_applied_all_changes(id_of_cursor(params)) : has_applied_all_holds();
+    if (!is_hold_known) return send_error(clients_, from, not_applied_error());
+    params.clear_keeps_hold();
+    params.set_hold(cursor.hold);
+    params.set_hold_bytes_max(cursor.hold_bytes_max);
+    handle_change_cursor(from, request);
+}
+
 void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Request& request) {
     const pb::CursorChange& params = request.change_cursor();
     if (!check_cursor_permission(from, params)) return;
+    if (params.keeps_hold()) return change_cursor_with_its_hold(from, request);
     const ClientConn& conn = *clients_.find(from.conn);
     const bool is_admin = conn.can_administer() && from.permissions().admin;
     if (const Result<void> valid = check_cursor_change(params); !valid)

@@ -92,6 +92,7 @@ private:
     bool check_located_time(const Requester& from, const pb::Request& request);
     bool check_topic_permission(const Requester& from, Permission needed, TopicId topic);
     bool check_cursor_permission(const Requester& from, const pb::CursorChange& params);
+    void change_cursor_with_its_hold(const Requester& from, pb::Request request);
     void find_topic_trim(const Requester& from, TopicId id, Position before);
     void propose_topic_trim(const Requester& from, TopicId id, const TopicCut& cut);
     Error explain_invalid_trim(TopicId id, Position before) const;

@@ -21,6 +21,7 @@ namespace {
 constexpr size_t kListedGroupsMax = 2000;
 
 bool sets_hold(const ParsedRequest& parsed) { return parsed.flag("hold") || parsed.has("hold_max"); }
+bool changes_hold(const ParsedRequest& parsed) { return parsed.has("hold") || parsed.has("hold_max"); }
 
 /// Unlike raftctl, also reports `accepted_loss` and `as_of`, which a client needs to advance the cursor of a pattern.
 view::Json to_json(const pb::CursorInfo& cursor) {
@@ -87,6 +88,7 @@ pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scop
     change.set_accepted_loss(std::max(raw(accepted_loss), parsed.number("accepted_loss")));
     change.set_as_of(std::max(raw(as_of), parsed.number("as_of")));
     change.set_lsn(raw(position));
+    change.set_keeps_hold(change.op() == pb::CursorChange::SET && scope.is_log() && !changes_hold(parsed));
     change.set_hold(sets_hold(parsed));
     change.set_hold_bytes_max(conf::parse_bytes(parsed.text("hold_max")).value_or(0));
     const std::string expected = std::string("expect_") + scope.key();
@@ -267,7 +269,7 @@ private:
             case Operation::list_cursors: send(cursors_request({}, topic_.id(), request_.text("page"))); break;
             case Operation::get_cursor: send(cursors_request(request_.path_param, topic_.id())); break;
             default:
-                if (request_.flag("advance") && sets_hold(request_))
+                if (request_.flag("advance") && changes_hold(request_))
                     return bad_request("`advance` leaves the hold unchanged, so it cannot be combined with a hold");
                 return start_change(cursor_change_request(request_, topic_.scope(), position_, accepted_loss_, as_of_));
         }

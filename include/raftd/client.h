@@ -356,8 +356,9 @@ struct ConsumeOptions {
 
 /// Settings for Client::set_cursor().
 struct CursorOptions {
-    /// If true, the records at and after the cursor are not trimmed. If false, an existing hold is released.
-    bool hold = false;
+    /// If true, the records at and after the cursor are not trimmed. If false, an existing hold is released. If not
+    /// set, an existing hold moves with the cursor and keeps its limit.
+    std::optional<bool> hold = {};
     /// If set, the hold expires once it retains more than this many bytes. Must be positive, and requires `hold`.
     std::optional<uint64_t> hold_bytes_max = {};
     /// If set, the cursor must exist and be at this number (compare-and-set). The other forms are invalid.
@@ -512,12 +513,12 @@ public:
     [[nodiscard]] Result<Cursor> cursor(std::string_view name, const Scope& topic = {});
     /// Returns the cursors of the topic or pattern `topic`, or all cursors if there is none, using a linearizable read.
     [[nodiscard]] Result<std::vector<Cursor>> cursors(const Scope& topic = {});
-    /// Creates the cursor `name` or moves it in either direction, so that locate(`next`) is the next record to read,
-    /// and sets its hold. Fails with `not_found` if `next` was trimmed or is beyond the end, with `unavailable` if the
-    /// cursor limit is reached, and with `conflict` and Reason::cursor_moved if a condition in `options` is false. The
-    /// cursor of a topic or a pattern accepts a trimmed position, and reading from it then fails. If `next` is
-    /// Location::first() or a time, the cursor of a pattern accepts the losses so far. A hold must not precede
-    /// RetentionInfo::gapless_lsn, which is where Location::first() puts it.
+    /// Creates the cursor `name` or moves it in either direction, so that locate(`next`) is the next record to read.
+    /// Fails with `not_found` if `next` was trimmed or is beyond the end, with `unavailable` if the cursor limit is
+    /// reached, and with `conflict` and Reason::cursor_moved if a condition in `options` is false. The cursor of a
+    /// topic or a pattern accepts a trimmed position, and reading from it then fails. If `next` is Location::first() or
+    /// a time, the cursor of a pattern accepts the losses so far. A hold must not precede RetentionInfo::gapless_lsn,
+    /// which is what Location::first() means if CursorOptions::hold is true.
     [[nodiscard]] Result<void> set_cursor(std::string_view name, Location next, const CursorOptions& options = {});
     /// Creates the cursor `name` of `topic` or of the entire log, or moves it forward to locate(`next`). Never moves
     /// the cursor back and does not change its hold. Fails with `not_found` if `next` is beyond the end, or if it was

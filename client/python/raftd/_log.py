@@ -741,7 +741,7 @@ class Log(CheckpointMethods, RetentionMethods):
         return Cursor(name, *map(found.get, ("lsn", "hold", "lag_records", "lag_seconds", "trimmed", "topic",
                                              "position", "accepted_loss", "as_of")))
 
-    def set_cursor(self, name: str, at: int | str | None = None, advance: bool = False, hold: bool = False, *,
+    def set_cursor(self, name: str, at: int | str | None = None, advance: bool = False, hold: bool | None = None, *,
                    expect_lsn: int | None = None, topic: str | Topic | None = None,
                    expect_position: int | None = None, lsn: int | None = None) -> None:
         """Creates the cursor `name` or moves it to the location `at`, the next record to read.
@@ -751,8 +751,8 @@ class Log(CheckpointMethods, RetentionMethods):
 
         Args:
             advance: If True, the cursor never moves back and keeps its current hold.
-            hold: If True, the cluster keeps all records from `at` on. Otherwise an existing hold is removed.
-                With a hold, `first` is the LSN from which the log has no gaps.
+            hold: If True, the cluster keeps all records from `at` on, and `first` is the LSN from which the log has no
+                gaps. False releases a hold. By default, a hold moves with the cursor and keeps its limit.
             expect_lsn: If set, the change succeeds only if the cursor is at this LSN (compare-and-set). With 0, the
                 change succeeds only if the cursor does not exist.
             topic: If set, the cursor belongs to this topic, and cannot have a hold. A trimmed position is accepted,
@@ -765,14 +765,15 @@ class Log(CheckpointMethods, RetentionMethods):
             Error: With the code `unknown_outcome` if the change may have taken effect.
         """
         at = choose_location(at, lsn, topic)
-        if advance and hold:
-            raise ValueError("advance=True leaves the hold unchanged, so it cannot be combined with hold=True")
+        if advance and hold is not None:
+            raise ValueError(f"advance=True leaves the hold unchanged, so it cannot be combined with hold={hold}")
         if topic is not None and hold:
             raise ValueError("only a cursor of the entire log can have a hold; omit topic")
         if key_of(topic) != "lsn" and expect_lsn is not None:
             raise ValueError("the cursor of a topic stores a position; pass expect_position instead of expect_lsn")
-        query = {**condition_query(topic, expect_lsn, expect_position),
-                 **{flag: "true" for flag, is_set in (("advance", advance), ("hold", hold)) if is_set}}
+        query = condition_query(topic, expect_lsn, expect_position) | ({"advance": "true"} if advance else {})
+        if hold is not None:
+            query["hold"] = "true" if hold else "false"
         if isinstance(at, str):  # All attempts must set the same position in the same topic.
             topic, number, newest = self._locate(at, False, None, topic)
             at = max(number or newest + 1, self._get("/v1/retention")["gapless_lsn"] if hold else 0)

@@ -10,7 +10,7 @@ import shutil
 import subprocess
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 from tests.harness.terminal import run_on_tty
 
 
@@ -88,6 +88,19 @@ class Records(unittest.TestCase):
                                  f"this would make cursor c skip 5 unread records ({unit} 3 to 7)\n")
                 self.assertEqual(move(8), f"cursor c skipped 5 unread records ({unit} 3 to 7)\n")
                 self.assertEqual(move(8) + move(2), "")
+
+    @long_tier
+    def test_releasing_a_hold_needs_confirmation_although_nothing_is_deleted_yet(self):
+        with Cluster(1) as cluster:
+            def has_hold():
+                return json.loads(cluster.run("cursor", "get", "audit", "-o", "json").stdout)["hold"]
+
+            cluster.run("append", "a", "b")
+            cluster.run("cursor", "set", "audit", 2, "--hold")
+            self.assertIn("release the hold of cursor audit", cluster.run("cursor", "set", "audit", 1, check=2).stderr)
+            self.assertTrue(has_hold())
+            cluster.run("cursor", "set", "audit", 1, "--yes")
+            self.assertFalse(has_hold())
 
     def test_hold_limit_that_releases_records_needs_confirmation(self):
         with Cluster(1) as cluster:

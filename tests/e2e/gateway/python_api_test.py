@@ -124,6 +124,16 @@ class Api(OneMember):
         self.assertEqual((log.cursor("held"), log.cursor_info("held").has_hold), (first + 250, True))
         log.delete_cursor("held")
 
+    def test_moving_a_cursor_keeps_its_hold(self):
+        log, first = self.prepare("kept", 2)
+        self.addCleanup(log.delete_cursor, "kept")
+        log.set_cursor("kept", first, hold=True)
+        log.set_cursor("kept", first + 1)
+        self.assertEqual((log.cursor("kept"), log.cursor_info("kept").has_hold), (first + 1, True))
+        self.assertRaises(ValueError, log.set_cursor, "kept", first, advance=True, hold=False)
+        log.set_cursor("kept", first, hold=False)
+        self.assertFalse(log.cursor_info("kept").has_hold)
+
     def test_a_slow_consumer_commits_between_records_that_arrived_together(self):
         (log, first), cursors = self.prepare("slow", 3), []
         with unittest.mock.patch.object(raftd._consumer, "_COMMIT_S", 0):

@@ -63,7 +63,7 @@ class Retention(unittest.TestCase):
         self.assertEqual(self.document("cursor", "list")["cursors"], [])
         self.run_("cursor", "get", "audit", check=6)
         self.run_("cursor", "set", "audit", 5, "--hold")
-        self.run_("cursor", "set", "audit", 22, check=6)
+        self.run_("cursor", "set", "audit", 22, "--hold", check=6)
         done = self.run_("trim", "--yes", "--before", 11, check=7)
         self.assertIn("cursor audit", done.stderr)
         self.assertEqual(self.run_("tail", "-n", "all").stdout, numbers(5, 20))
@@ -71,7 +71,7 @@ class Retention(unittest.TestCase):
         self.cluster.kill(self.cluster.wait_leader())
         listed = self.document("cursor", "list")["cursors"]
         self.assertEqual([(c["name"], c["lsn"], c["hold"]) for c in listed], [("audit", 5, True)])
-        self.run_("cursor", "set", "audit", 8)
+        self.run_("cursor", "set", "audit", 8, "--yes")
         self.run_("trim", "--yes", "--before", 11)
         self.assertIn("available LSN is 11", self.run_("cursor", "set", "audit", 10, check=6).stderr)
         self.run_("cursor", "delete", "audit")

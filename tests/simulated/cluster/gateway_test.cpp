@@ -227,6 +227,7 @@ TEST(SimGateway, CursorCompareAndSet) {
     for (const std::string invalid : {"", "x", "-1", "1x", "99999999999999999999"})
         EXPECT_EQ(put("lsn=1&expect_lsn=" + invalid).status, 400) << invalid;
     EXPECT_EQ(put("lsn=1&advance&hold").status, 400);
+    EXPECT_EQ(put("lsn=1&advance&hold=false").status, 400);
     EXPECT_EQ(put("lsn=1&expect_lsn=0").status, 204);
     const fakes::FakeResponse mismatch = put("lsn=2&expect_lsn=0");
     EXPECT_EQ(mismatch.status, 412);

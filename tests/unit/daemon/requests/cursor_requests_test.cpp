@@ -52,6 +52,28 @@ TEST_F(CursorRequestsTest, ConditionDoesNotEnterTheLog) {
               state::command_of(parse_request(set_request(4))).SerializeAsString());
 }
 
+TEST_F(CursorRequestsTest, MoveKeepsTheHoldAndItsLimit) {
+    const std::string move = "change_cursor { name: 'c' lsn: 3 keeps_hold: true }";
+    start_as_leader();
+    append(5);
+    EXPECT_TRUE(rpc(move).has_retained());
+    EXPECT_FALSE(cursor().hold());
+    rpc("change_cursor { name: 'c' lsn: 1 hold: true hold_bytes_max: 1000000 }");
+    EXPECT_TRUE(rpc(move).has_retained());
+    EXPECT_EQ(cursor().lsn(), 3u);
+    EXPECT_TRUE(cursor().hold());
+    EXPECT_EQ(cursor().hold_bytes_max(), 1'000'000u);
+    EXPECT_TRUE(is_error(rpc("change_cursor { name: 'c' op: REMOVE keeps_hold: true }"), Errc::bad_input, "SET"));
+}
+
+TEST_F(CursorRequestsTest, MoveWaitsForAHoldInFlight) {
+    start_as_leader();
+    append(5);
+    hold_acks(true);
+    harness.send_request(parse_request("change_cursor { name: 'c' lsn: 1 hold: true }"));
+    EXPECT_TRUE(is_error(rpc("change_cursor { name: 'c' lsn: 3 keeps_hold: true }"), Errc::unavailable, "not applied"));
+}
+
 TEST_F(CursorRequestsTest, ComparisonWaitsForChangeInFlight) {
     start_as_leader();
     append(5);
