@@ -584,8 +584,9 @@ std::optional<Result<Position>> ControlHandler::look_up(const std::string& text)
         const Location location = *view::parse_location(text, unix_ms(context_.clock.wall()));
         const bool needs_check = topic_.scope().is_pattern() && request_.number("expect_lsn") == 0;
         if (location.number() && !needs_check) return *location.number();
+        const bool is_first_hold = sets_hold(request_) && location == Location::first();
         lookup_.emplace(context_.session, usage_, topic_.scope(), location,
-                        sets_hold(request_) ? LogStart::gapless_lsn : LogStart::trim_point);
+                        is_first_hold ? LogStart::gapless_lsn : LogStart::trim_point);
     }
     return lookup_->poll();
 }

@@ -776,7 +776,7 @@ class Log(CheckpointMethods, RetentionMethods):
             query["hold"] = "true" if hold else "false"
         if isinstance(at, str):  # All attempts must set the same position in the same topic.
             topic, number, newest = self._locate(at, False, None, topic)
-            at = max(number or newest + 1, self._get("/v1/retention")["gapless_lsn"] if hold else 0)
+            at = self._get("/v1/retention")["gapless_lsn"] if hold and at == "first" else number or newest + 1
             if advance and isinstance(topic, Pattern):  # The lookup must not let an advance pass a deletion.
                 topic = Pattern(topic.name, topic.accepted_loss)
         self._change_cursor(self._get_producer().gateways, "PUT", name,
