@@ -28,6 +28,7 @@ void send_error(io::Http& http, io::HttpId id, const HttpError& http_error) {
 }
 
 HttpError to_http_error(const Error& error) {
+    if (error.reason == Reason::cursor_limit) return {409, error};  // clients retry 503, but waiting frees no slot
     switch (error.code) {
         case Errc::bad_input: return {400, error};
         case Errc::denied: return {403, error};

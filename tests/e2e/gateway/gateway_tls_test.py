@@ -270,7 +270,7 @@ class FullCursorTable(unittest.TestCase):
             self.assertEqual(len(cluster.run("cursor", "list", "-o", "jsonl").stdout.splitlines()), 9900)
             self.assertEqual(site.curl("/v1/cursors/c?topic=t&position=2", *put)[0], 204)
             status, body = site.curl("/v1/cursors/new?lsn=1", *put)
-            self.assertEqual(status, 503)
+            self.assertEqual(status, 409)
             self.assertIn('"cursor_limit"', body)
             self.assertIn("all cursor slots are in use: the cluster has 9900 cursors", body)
 

@@ -338,7 +338,7 @@ An error response has the body `{"schema":1,"error":{"code":…,"message":…,"h
 | 409 | `conflict` | another checkpoint for the same or a later LSN exists |
 | 409 | `conflict` | records cannot be trimmed or erased, because a member's data has diverged |
 | 409 | `conflict` | the cursor belongs to another pattern |
-| 409 | `topic_limit`, `rule_limit` | the cluster cannot hold more topics or retention rules |
+| 409 | `topic_limit`, `rule_limit`, `cursor_limit` | the cluster cannot hold more topics, retention rules or cursors |
 | 409 | `wrong_cluster` | `Last-Event-ID`, `key`, `receipt` or `precondition` was issued before a restore |
 | 410 | `trimmed` | the record was trimmed; `first_lsn` or `first_position` gives the oldest available record |
 | 410 | `trimmed` | the LSN `gap_lsn` is in a [gap](#gaps), or a hold or checkpoint would precede `gapless_lsn` |
@@ -354,7 +354,6 @@ An error response has the body `{"schema":1,"error":{"code":…,"message":…,"h
 | 424 | `unknown_outcome` | the request may have taken effect, and repeating it is **not safe** |
 | 429, 503, 507 | `busy`, `unavailable`, `disk_full` | **the request had no effect**; retry after `Retry-After` |
 | 502 | `failed`, `damaged` | a member sent an invalid response, or the stored data is corrupt |
-| 503 | `cursor_limit` | the cluster cannot hold more cursors; delete one before you retry |
 | 504 | `unknown_outcome` | the request may have taken effect, and repeating it is safe |
 )";
 
