@@ -2,6 +2,7 @@
 behavior, which client/consumer.cpp shares."""
 
 import collections
+import concurrent.futures
 import contextlib
 import dataclasses
 import math
@@ -13,6 +14,16 @@ from ._topics import Pattern, is_name, is_pattern, key_of, position_of, topic_qu
 from ._types import Error, Refused, Topic
 
 _COMMIT_RECORDS, _COMMIT_S = 100, 1.0
+
+
+def _check_result(result):
+    """Raises TypeError if the result of a handler suggests that the record has not been processed."""
+    if result is False:
+        raise TypeError("the handler returned False; raise an exception to report a failure, or else return None")
+    if isinstance(result, (types.GeneratorType, types.AsyncGeneratorType)):
+        raise TypeError("the handler returned a generator, whose body has not run")
+    if isinstance(result, concurrent.futures.Future):
+        raise TypeError("the handler returned a Future; wait for its result in the handler")
 
 
 class Consumer:
@@ -33,8 +44,8 @@ class Consumer:
 
     def mark_processed(self, record, result):
         """Advances past `record`, for which the handler returned `result`."""
-        if isinstance(result, (types.GeneratorType, types.AsyncGeneratorType)):
-            raise TypeError("the handler returned a generator, whose body has not run")
+        if result is not None:
+            _check_result(result)
         self._next = getattr(record, self._key) + 1
         self._records_left -= 1
 

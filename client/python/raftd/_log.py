@@ -664,8 +664,8 @@ class Log(CheckpointMethods, RetentionMethods):
         Args:
             cursor: The cursor's name. If the cursor does not exist, it is created at 1 if `topic` is set, or else at
                 the first available record.
-            handler: The function that processes a record. It must raise an exception to report a failure, because
-                its return value is ignored.
+            handler: The function that processes a record. It must raise an exception to report a failure.
+                Returning False, a generator or a Future causes a TypeError. Any other return value is ignored.
             follow: Whether to wait for new records, for a topic that does not exist yet, and through outages, until
                 close() is called. If False, the consumer returns after the record that was last when it started.
             skip_trimmed: Whether to continue at the oldest available record if the next record was trimmed. The

@@ -1,6 +1,7 @@
 """Tests the Python client's reads, consumers, checkpoints, argument checks and asyncio interface."""
 
 import asyncio
+import concurrent.futures
 import hashlib
 import pickle
 import socket
@@ -119,6 +120,9 @@ class Api(OneMember):
         self.assertRaises(KeyError, log.consume, "held", handle)
         self.assertRaisesRegex(TypeError, "AsyncLog", log.consume, "held", lambda _: asyncio.sleep(0))
         self.assertRaisesRegex(TypeError, "generator", log.consume, "held", lambda record: (yield record))
+        self.assertRaisesRegex(TypeError, "False", log.consume, "held", lambda _: False, follow=False)
+        self.assertRaisesRegex(TypeError, "Future", log.consume, "held", lambda _: concurrent.futures.Future(),
+                               follow=False)
         log.consume("held", seen.append, follow=False)
         self.assertEqual([record.lsn for record in seen], list(range(first + 204, first + 250)))
         self.assertEqual((log.cursor("held"), log.cursor_info("held").has_hold), (first + 250, True))
