@@ -57,7 +57,7 @@ struct AppendFlags {
 constexpr size_t kInputBufferBytes = 256u << 10;
 constexpr uint64_t kSummaryRecordsMin = 1000;  // smaller runs print no summary; the LSNs suffice
 constexpr Duration kAppendProgressInterval = seconds(1);
-/// Once standard output has been closed, the command stops reading after the input has been idle this long.
+/// Once standard output has been closed, the command fails after the input has been idle this long.
 constexpr Duration kClosedOutputIdleTimeout = seconds(1);
 
 /// The range of a producer's sequence numbers whose outcome is unknown.
@@ -113,7 +113,7 @@ public:
             append_stream(STDIN_FILENO, "standard input");
         else
             for (const std::string& file : options_.files) append_file(file);
-        const bool has_read_all_input = !should_stop() && !input_error_ && !input_abandoned_;
+        const bool has_read_all_input = !should_stop() && !input_error_;
         if (skipper_.remaining() > 0 && has_read_all_input)
             on_input_mismatch(error(
                 Errc::bad_input, fmt::format("the input ends after {}; it does not match the input of the previous run",
@@ -318,7 +318,7 @@ private:
     }
 
     void append_file(const std::string& path) {
-        if (should_stop() || input_error_ || input_abandoned_) return;
+        if (should_stop() || input_error_) return;
         if (path == "-") return append_stream(STDIN_FILENO, "standard input");
         int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
         if (file < 0) return on_input_error(os_error(Errc::bad_input, "cannot read " + path, errno));
@@ -333,8 +333,11 @@ private:
         while (!should_stop() && !input_error_) {
             const bool ready = poll_once(input_fd);
             if (ready || client_.pending_appends() > 0) last_activity = admin_.now();
-            if (output_closed_ && admin_.now() > last_activity + kClosedOutputIdleTimeout) input_abandoned_ = true;
-            if (input_abandoned_) return;
+            if (output_closed_ && admin_.now() > last_activity + kClosedOutputIdleTimeout)
+                return on_input_error(
+                    error(Errc::closed,
+                          fmt::format("stopped waiting for the rest of {}, because standard output was closed", name),
+                          "to discard the output, redirect it to /dev/null"));
             if (!ready && skipper_.remaining() > 0) report_short_input(admin_.now() - last_activity);
             if (!ready) continue;
             ssize_t count = ::read(input_fd, buffer.data(), buffer.size());
@@ -545,9 +548,8 @@ private:
     RecordDecoder decoder_;
     Batcher batcher_;
     std::string output_;
-    bool output_failed_ = false;    // cannot print LSNs; appending continues anyway
-    bool output_closed_ = false;    // the reader closed standard output
-    bool input_abandoned_ = false;  // the input then went idle, so stop reading it
+    bool output_failed_ = false;  // cannot print LSNs; appending continues anyway
+    bool output_closed_ = false;  // the reader closed standard output
     uint64_t input_bytes_, bytes_read_ = 0, input_records_ = 0;
     Instant last_progress_at_ = admin_.now(), next_warning_at_ = last_progress_at_ + seconds(1);
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;

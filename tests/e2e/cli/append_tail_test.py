@@ -286,12 +286,13 @@ class Messages(unittest.TestCase):
             (cluster.work / "second").write_text("three\n")
             command = ["raftctl", "append", "--file", "-", "--file", cluster.work / "second"]
             with subprocess.Popen(command, cwd=cluster.dir, env=ENVIRONMENT, stdin=subprocess.PIPE,
-                                  stdout=subprocess.PIPE) as append:
+                                  stdout=subprocess.PIPE, stderr=subprocess.PIPE) as append:
                 append.stdin.write(b"one\ntwo-ha")
                 append.stdin.flush()
                 self.assertEqual(append.stdout.readline(), b"1\n")
                 append.stdout.close()
-                self.assertEqual(append.wait(TIMEOUT), 0)
+                self.assertEqual(append.wait(TIMEOUT), 1, "a part of the input was not appended")
+                self.assertIn(b"1 record was appended, ending at LSN 1", append.stderr.read())
             self.assertEqual(cluster.records("n1"), [(1, "one")])
 
     def test_empty_log_is_reported(self):

@@ -67,6 +67,10 @@ class ClosedOutput(unittest.TestCase):
                     read = reader.read if kind is pipe else reader.recv
                     self.assertTrue(read(5))
                     reader.close()
+                    if command == ["append"]:  # more input might have followed
+                        self.assertEqual(process.wait(TIMEOUT), 1)
+                        self.assertIn(b"because standard output was closed", process.stderr.read())
+                        continue
                     self.assertEqual(process.wait(TIMEOUT), 0)
                     self.assertEqual(process.stderr.read(), b"")
 
