@@ -43,8 +43,12 @@ void warn_if_quorum_lost(const Context& context, const LocatedCluster& cluster) 
     if (const std::string step = next_step_hint(view, cluster); !step.empty()) print_hint(context, step);
 }
 
+bool has_process(const LocalMember& member) {
+    return running_pid(member) != 0 || running_pid(gateway_process_of(member)) != 0;
+}
+
 /// Returns the local members selected by `names`. Also searches the member directories on disk, because a
-/// named member may have been removed from cluster.toml, or the file may list the wrong directory.
+/// running member may be missing from cluster.toml, or the file may list the wrong directory.
 Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster, std::vector<std::string> names) {
     const std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
     const auto is_listed_correctly = [&](const std::string& name) {
@@ -58,7 +62,8 @@ Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster, 
     for (const LocalMember& member : on_disk) {
         const auto match = std::ranges::find(names, member.spec.name);
         const bool listed = conf::find_member(*cluster.spec, member.spec.name) != nullptr;
-        if ((stop_all ? !listed : match == names.end()) || is_listed_correctly(member.spec.name)) continue;
+        const bool is_selected = stop_all ? listed || has_process(member) : match != names.end();
+        if (!is_selected || is_listed_correctly(member.spec.name)) continue;
         if (!stop_all) names.erase(match);
         others.push_back(member);
     }

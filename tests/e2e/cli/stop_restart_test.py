@@ -8,7 +8,7 @@ import socket
 import subprocess
 import unittest
 
-from tests.harness.cluster import Cluster, ENVIRONMENT, Load, TIMEOUT, main, raftctl, until, verify
+from tests.harness.cluster import Cluster, ENVIRONMENT, Load, TIMEOUT, long_tier, main, raftctl, until, verify
 
 
 def hints_of(done):
@@ -146,6 +146,17 @@ class Restart(unittest.TestCase):
 
 
 class Destroy(unittest.TestCase):
+    @long_tier
+    def test_a_member_that_an_outdated_file_omits_is_not_left_running(self):
+        with Cluster(1, gateways=0) as cluster:
+            old = (cluster.dir / "cluster.toml").read_text()
+            cluster.run("member", "add", "n2", "--local", "--learner")
+            (cluster.dir / "cluster.toml").write_text(old)
+            cluster.run("stop", "n1")
+            self.assertIn("n2 is still running", cluster.run("destroy", "--yes", check=7).stderr)
+            self.assertEqual(json.loads(cluster.run("stop", "-o", "json").stdout)["stopped"], ["n2"])
+            cluster.run("destroy", "--yes")
+
     def test_keeps_and_reports_former_member_directory(self):
         with Cluster(2) as cluster:
             cluster.run("member", "remove", "n2", "--yes")
