@@ -47,13 +47,15 @@ Result<std::vector<OptionalLock>> lock_members(const std::vector<LocalMember>& m
     return locks;
 }
 
-/// Checks that every data directory can be located and removed, to avoid leaving a half-deleted cluster.
+/// Checks that every data directory can be located and removed, to avoid leaving a half-deleted cluster, and that it
+/// has the data that cluster.toml describes.
 Result<void> check_removable(const LocatedCluster& cluster, const std::vector<LocalMember>& members) {
     TRY_VOID(check_writable_dir(cluster.dir));
     std::error_code ec;
     for (const LocalMember& member : members) {
         if (fs::exists(member.config_file(), ec))
             if (auto settings = conf::load_node_settings(member.config_file()); !settings) return settings.error();
+        TRY_VOID(check_data_owner(cluster, member));
         TRY_VOID(check_writable_dir(member.dir));
         for (const char* subdir : {"", "wal", "snapshot", "state"})
             if (const fs::path dir = fs::path(member.data_dir) / subdir; fs::exists(dir, ec))

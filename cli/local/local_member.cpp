@@ -244,6 +244,13 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
     return {};
 }
 
+Result<void> check_data_owner(const LocatedCluster& cluster, const LocalMember& member) {
+    const auto text = conf::read_text_file(member.data_dir + "/identity.toml");
+    const auto identity = text ? snapshot::parse_identity(*text) : text.error();
+    if (!identity) return {};
+    return snapshot::check_owner(*identity, member.data_dir, cluster.spec->id, member.spec.name);
+}
+
 Result<void> check_accessible(const std::vector<LocalMember>& members) {
     for (const LocalMember& member : members)
         if (::eaccess(member.data_dir.c_str(), R_OK | X_OK) != 0 && errno == EACCES)

@@ -46,6 +46,10 @@ std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster);
 /// or not created yet. Fails with bad_input and names the setting to correct.
 Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<std::string>& names);
 
+/// Fails with conflict if the data directory of `member` belongs to another cluster or member. Accepts a directory
+/// whose identity is missing or unreadable.
+Result<void> check_data_owner(const LocatedCluster& cluster, const LocalMember& member);
+
 /// Prints a warning for each member that cluster.toml places on this machine but whose directory is missing.
 void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster);
 

@@ -214,6 +214,14 @@ class Clusters(unittest.TestCase):
                 cluster.run("start")
                 self.assertEqual(cluster.records("n1"), [(1, "one")])
 
+    @long_tier
+    def test_destroy_refuses_data_that_belongs_to_another_cluster(self):
+        with Cluster(1, start=False) as cluster:
+            raftctl("init", "scratch", "--nodes", 1, cwd=cluster.work)
+            shutil.copy(cluster.work / "scratch" / "cluster.toml", cluster.dir)
+            self.assertIn("belongs to member n1 of cluster demo", cluster.run("destroy", "--yes", check=7).stderr)
+            self.assertTrue((cluster.dir / "n1" / "data" / "identity.toml").exists())
+
     def test_environment_variable_cannot_redirect_destructive_commands(self):
         with Cluster(1) as prod, Cluster(1, start=False) as other:
             prod.run("append", "one", "two")
