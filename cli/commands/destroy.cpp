@@ -110,10 +110,16 @@ std::string describe_destroy_loss(const LocatedCluster& cluster, const std::vect
 
 /// Names each directory in which data of `member` will remain, with the reason.
 std::vector<std::string> describe_kept_data(const LocatedCluster& cluster, const LocalMember& member) {
-    if (!is_inside_dir(cluster.dir, member.data_dir))
-        return {fmt::format("{} because it is outside {}", member.data_dir, cluster.dir)};
     std::vector<std::string> kept;
     std::error_code ec;
+    const auto keep_outside = [&](const std::string& dir) {
+        kept.push_back(fmt::format("{} because it is outside {}", dir, cluster.dir));
+    };
+    if (!is_inside_dir(cluster.dir, member.dir)) keep_outside(fs::weakly_canonical(member.dir, ec).string());
+    if (!is_inside_dir(cluster.dir, member.data_dir)) {
+        if (kept.empty() || !is_inside_dir(member.dir, member.data_dir)) keep_outside(member.data_dir);
+        return kept;
+    }
     for (const char* name : {"wal", "snapshot", "state"}) {
         const fs::path link = fs::path(member.data_dir) / name;
         if (!fs::is_symlink(link, ec)) continue;
@@ -147,11 +153,19 @@ void remove_data(const std::string& data_dir) {
         remove_file(fs::path(data_dir) / name);
 }
 
-void remove_member(const LocalMember& member, bool with_data, OptionalLock& lock) {
+/// Removes those files of `member` that are inside the cluster directory.
+void remove_member(const LocatedCluster& cluster, const LocalMember& member, OptionalLock& lock) {
+    const bool with_data = is_inside_dir(cluster.dir, member.data_dir);
     if (with_data) remove_data(member.data_dir);
     lock.reset();  // some file systems cannot remove a directory that contains an open file
     if (with_data) remove_file(member.data_dir);
     std::error_code ec;
+    if (!is_inside_dir(cluster.dir, member.dir)) {
+        const bool is_own_link =
+            fs::is_symlink(member.dir, ec) && is_inside_dir(cluster.dir, fs::path(member.dir).parent_path());
+        if (is_own_link) remove_file(member.dir);
+        return;
+    }
     if (const fs::path link = fs::path(member.dir) / "data"; fs::is_symlink(link, ec)) remove_file(link);
     for (const char* name : {"raftd.toml", "raftd.log", "raftd.log.1", "raftd.pid", "raftgate.log", "raftgate.log.1",
                              "raftgate.pid", "gateway.toml"})
@@ -204,12 +218,11 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
     const bool is_whole_cluster = members.size() == cluster.spec->members.size();
     for (const fs::path& dir :
          is_whole_cluster ? all_tls_dirs(cluster.dir, *cluster.spec) : member_tls_dirs(cluster.dir, *cluster.spec))
-        remove_certificates(dir);
+        if (is_inside_dir(cluster.dir, dir.parent_path())) remove_certificates(dir);
     for (const LocalMember& member : members) {
-        const bool is_inside = is_inside_dir(cluster.dir, member.data_dir);
         for (const std::string& kept : describe_kept_data(cluster, member))
             print_note(context, "kept " + kept + "; remove it manually if no other cluster uses it");
-        remove_member(member, is_inside, locks.at(static_cast<size_t>(&member - members.data())));
+        remove_member(cluster, member, locks.at(static_cast<size_t>(&member - members.data())));
     }
     remove_file(cluster.file);
     if (fs::exists(fs::symlink_status(cluster.file, ec))) return error(Errc::io, "cannot remove " + cluster.file);

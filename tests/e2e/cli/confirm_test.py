@@ -222,6 +222,21 @@ class Clusters(unittest.TestCase):
             self.assertIn("belongs to member n1 of cluster demo", cluster.run("destroy", "--yes", check=7).stderr)
             self.assertTrue((cluster.dir / "n1" / "data" / "identity.toml").exists())
 
+    @long_tier
+    def test_destroy_in_a_copy_spares_a_member_directory_elsewhere(self):
+        for mode in ("link", "path"):
+            with self.subTest(mode), Cluster(1, start=False, flags=("--tls",)) as cluster:
+                member, file = cluster.dir / "n1", cluster.dir / "cluster.toml"
+                if mode == "link":
+                    member.symlink_to(member.rename(cluster.work / "disk"))
+                else:
+                    file.write_text(file.read_text().replace('data = "n1"', f'data = "{member}"'))
+                copy = shutil.copytree(cluster.dir, cluster.work / "copy", symlinks=True)
+                before = sorted(member.resolve().rglob("*"))
+                done = raftctl("destroy", "--yes", cwd=copy)
+                self.assertEqual(sorted(member.resolve().rglob("*")), before)
+                self.assertIn(f"kept {member.resolve()} because it is outside", done.stderr)
+
     def test_environment_variable_cannot_redirect_destructive_commands(self):
         with Cluster(1) as prod, Cluster(1, start=False) as other:
             prod.run("append", "one", "two")
