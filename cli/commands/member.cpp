@@ -224,6 +224,12 @@ Result<ExitCode> member_replace(const Context& context, const MemberAddOptions& 
         if (old == nullptr) return no_such_member_error(list, options.name);
         const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
         if (options.peer.empty() && listed != nullptr && !listed->data.empty()) {
+            if (!options.prepare_dir.empty())
+                return error(
+                    Errc::bad_input,
+                    fmt::format("{} is on this machine, so --prepare-dir requires its address on the other machine",
+                                options.name),
+                    "add --peer HOST:PORT, or omit --prepare-dir to replace the member on this machine");
             member.data = listed->data;
         } else if (options.peer.empty() && !options.local) {
             member.peer = old->peer();

@@ -104,6 +104,7 @@ class IgnoredInput(unittest.TestCase):
         cases += [("snapshot restore none ../new --config cluster.toml --base-port 2000", "cannot be used together"),
                   ("recover --force-new-cluster n1 --base-port 2000", "requires --nodes"),
                   ("bench append --rate 1 --in-flight 2 --duration 1ms", "cannot be used together"),
+                  ("member replace n1 --prepare-dir ../new --yes", "--prepare-dir requires"),
                   ("checkpoint get --force", "--force requires FILE"),
                   ("member list --toml -o json", "--toml cannot be used")]
         for line, message in cases:
