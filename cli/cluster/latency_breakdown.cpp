@@ -54,7 +54,7 @@ std::vector<std::optional<pb::Times>> LatencyBreakdown::query_members() const {
     pb::Request request;
     request.mutable_times();
     std::vector<std::optional<pb::Times>> readings;
-    for (const MemberResponse& reply : query_each(addresses, request, kLatencyQueryTimeout)) {
+    for (const MemberResponse& reply : query_each(addresses, request, kLatencyQueryTimeout, std::nullopt)) {
         readings.emplace_back();
         if (reply.response && reply.response->has_times()) readings.back() = reply.response->times();
     }

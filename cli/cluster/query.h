@@ -33,7 +33,7 @@ Result<void> check_status_allowed();
 /// `cluster_id` is set, a member of another cluster counts as a failure. Endpoints that timed out within the
 /// last 10 seconds are queried after the others and are given at most 250 ms.
 std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints, const pb::Request& request,
-                                       Duration timeout, std::optional<ClusterId> cluster_id = {});
+                                       Duration timeout, std::optional<ClusterId> cluster_id);
 /// Makes query_each() give the full timeout again to the endpoints that have timed out.
 void forget_timeouts();
 /// Requests the status of the member at `endpoint` through query_each(), and returns the response or failure.

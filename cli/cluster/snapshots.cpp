@@ -70,11 +70,12 @@ std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endp
     return replies;
 }
 
-Result<std::vector<pb::Archive>> query_kept_files(const std::string& endpoint, Duration timeout) {
+Result<std::vector<pb::Archive>> query_kept_files(const std::string& endpoint, Duration timeout,
+                                                  std::optional<ClusterId> cluster_id) {
     for (std::vector<pb::Archive> files;;) {
         pb::Request request = make_snapshots_request(files.empty() ? 0 : files.back().last() + 1);
         request.mutable_snapshots()->set_kept(true);
-        const MemberResponse reply = query_each({endpoint}, request, timeout).front();
+        const MemberResponse reply = query_each({endpoint}, request, timeout, cluster_id).front();
         if (!reply.response || !reply.response->has_snapshots())
             return error(Errc::unavailable, endpoint + ": " + describe_query_failure(reply, "invalid response"));
         const auto& page = reply.response->snapshots().archives();

@@ -13,9 +13,10 @@ namespace raftd::cli {
 /// Returns each member's snapshot and its list of archives, starting with the archive that contains entry
 /// `from`. Members send the list in pages, which this function fetches and merges.
 std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endpoints, uint64_t from, Duration timeout,
-                                            std::optional<ClusterId> cluster_id = {});
+                                            std::optional<ClusterId> cluster_id);
 /// Returns the kept files of the snapshot of the member at `endpoint`. Errors: unavailable.
-Result<std::vector<pb::Archive>> query_kept_files(const std::string& endpoint, Duration timeout);
+Result<std::vector<pb::Archive>> query_kept_files(const std::string& endpoint, Duration timeout,
+                                                  std::optional<ClusterId> cluster_id);
 /// Returns the text that follows a number of archives, such as ", 2 kept files". Returns an empty string for 0.
 std::string format_kept_count(uint64_t kept_files);
 /// Returns why `reply` lacks the requested data, or `fallback` if the member responded without an error.

@@ -71,7 +71,8 @@ Result<ExitCode> debug_dump(const Context& context, const DebugDumpOptions& opti
     TRY(address, find_client_address(context, cluster, options.node));
     pb::Request request;
     request.mutable_dump();
-    MemberResponse reply = std::move(query_each({address}, request, context.timeout).front());
+    MemberResponse reply =
+        std::move(query_each({address}, request, context.timeout, known_cluster_id(cluster)).front());
     if (is_interrupted()) return ExitCode::interrupted;
     if (!reply.response)
         return fail(context,

@@ -85,7 +85,8 @@ Result<ExitCode> run_fault(const Context& context, const FaultOptions& options) 
     TRY(request, make_fault_request(options));
     TRY(cluster, find_cluster(context));
     TRY(address, find_client_address(context, cluster, options.node));
-    MemberResponse reply = std::move(query_each({address}, request, context.timeout).front());
+    MemberResponse reply =
+        std::move(query_each({address}, request, context.timeout, known_cluster_id(cluster)).front());
     if (is_interrupted()) return ExitCode::interrupted;
     if (!reply.response)
         return fail(context,

@@ -53,10 +53,11 @@ Result<std::vector<MemberSnapshots>> select_snapshot_members(const Context& cont
 
 /// Refreshes `members`, omitting archives before index `from`. Returns true if every member that responds has
 /// a snapshot at `index` or later.
-bool poll_snapshots(std::vector<MemberSnapshots>& members, uint64_t index, uint64_t from, Duration timeout) {
+bool poll_snapshots(const LocatedCluster& cluster, std::vector<MemberSnapshots>& members, uint64_t index, uint64_t from,
+                    Duration timeout) {
     std::vector<std::string> endpoints;
     for (const MemberSnapshots& member : members) endpoints.push_back(member.client);
-    const std::vector<MemberResponse> replies = query_snapshots(endpoints, from, timeout);
+    const std::vector<MemberResponse> replies = query_snapshots(endpoints, from, timeout, known_cluster_id(cluster));
     bool all_reached = true;
     for (size_t i = 0; i < members.size(); ++i) {
         MemberSnapshots& member = members[i];
@@ -202,7 +203,7 @@ Result<ExitCode> snapshot_take(const Context& context, const SnapshotTakeOptions
         return member.snapshots && member.snapshots->index() < index;
     };
     Deadline deadline(context.timeout);
-    while (!poll_snapshots(members, index, index, query_timeout)) {
+    while (!poll_snapshots(cluster, members, index, index, query_timeout)) {
         deadline.restart_on_progress(snapshot_progress(members));
         const bool is_blocked = std::ranges::all_of(members, [&](const MemberSnapshots& member) {
             return !is_pending(member) || unwritable.contains(member.name);
@@ -222,7 +223,7 @@ Result<ExitCode> snapshot_take(const Context& context, const SnapshotTakeOptions
                                  is_blocked ? reasons : " after " + format_duration(context.timeout)),
                      "raftctl why");
     }
-    poll_snapshots(members, index, 0, query_timeout);  // fetch the full archive lists for the comparison
+    poll_snapshots(cluster, members, index, 0, query_timeout);  // fetch the full archive lists for the comparison
     return finish_snapshot_take(context, members, !options.nodes.empty());
 }
 
@@ -236,13 +237,13 @@ Result<ExitCode> snapshot_list(const Context& context, const SnapshotListOptions
     const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     if (auto first = find_responsive_endpoint(endpoints, cluster_id, context.timeout)) endpoints = {*first};
     std::vector<EndpointAttempt> tried;
-    for (MemberResponse& reply : query_snapshots(endpoints, 0, context.timeout)) {
+    for (MemberResponse& reply : query_snapshots(endpoints, 0, context.timeout, cluster_id)) {
         if (!reply.response || !reply.response->has_snapshots()) {
             tried.push_back({reply.endpoint, describe_query_failure(reply, "does not support snapshots")});
             continue;
         }
         const pb::Snapshots& snapshots = reply.response->snapshots();
-        TRY(kept, snapshots.kept_files() != 0 ? query_kept_files(reply.endpoint, context.timeout)
+        TRY(kept, snapshots.kept_files() != 0 ? query_kept_files(reply.endpoint, context.timeout, cluster_id)
                                               : std::vector<pb::Archive>());
         print_result(context, snapshots_to_json(snapshots, kept), format_snapshot_files(snapshots, kept));
         if (snapshots.archives().empty()) print_note(context, snapshots.name() + " has no snapshot yet");

@@ -7,7 +7,7 @@ import signal
 import subprocess
 import unittest
 
-from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
 from tests.harness.directories import copy_directory
 from tests.harness.terminal import run_on_tty
 
@@ -240,6 +240,24 @@ class Mistakes(unittest.TestCase):
                              "correct the id (or the addresses )?in cluster.toml")
         self.assert_all_run(cluster)
         self.assertIn("its addresses belong to another cluster", cluster.run("status", check=7).stdout)
+
+
+class OtherCluster(unittest.TestCase):
+    @long_tier
+    def test_another_cluster_at_the_address_of_a_member_is_not_taken_for_it(self):
+        with Cluster(1, gateways=0) as cluster:
+            cluster.run("append", "one")
+            cluster.run("member", "add", "n2", "--local", "--learner")
+            cluster.run("stop", "n2")
+            peer = re.findall(r'peer = "(.*)"', (cluster.dir / "cluster.toml").read_text())[1]
+            raftctl("init", "other", "--member", f"z={peer}", "--no-http", cwd=cluster.work)
+            for line in ("start", "append two", "snapshot take"):
+                raftctl(*line.split(), cwd=cluster.work / "other")
+            for line in ("snapshot take", "snapshot list n2", "debug dump n2", "fault show n2"):
+                with self.subTest(line):
+                    done = cluster.run(*line.split(), "-o", "json", check=False)
+                    self.assertNotEqual(done.returncode, 0, done.stdout)
+                    self.assertIn("but this is cluster", done.stdout)
 
 
 class Add(unittest.TestCase):
