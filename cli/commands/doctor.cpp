@@ -223,13 +223,15 @@ void examine_clock(DoctorFindings& findings) {
                      "(run timedatectl set-ntp true)"});
 }
 
-void examine_member(const LocalMember& member, DoctorFindings& findings) {
+void examine_member(const LocatedCluster& cluster, const LocalMember& member, DoctorFindings& findings) {
     auto settings = conf::load_node_settings(member.config_file());
     if (!settings) return findings.push_back({Verdict::bad, member.spec.name, settings.error().message});
     bool has_identity = ::access((member.data_dir + "/identity.toml").c_str(), R_OK) == 0;
     if (!has_identity)
         findings.push_back(
             {Verdict::bad, member.spec.name, "the data directory is missing or incomplete: " + member.data_dir});
+    if (const auto checked = check_data_owner(cluster, member); !checked)
+        findings.push_back({Verdict::bad, member.spec.name, checked.error().message + "; " + checked.error().hint});
     examine_ports(member, *settings, findings);
     examine_disk(member, *settings, findings);
     examine_sync(member, *settings, findings);
@@ -316,6 +318,7 @@ void print_doctor_findings(const Context& context, const DoctorFindings& finding
 Result<ExitCode> run_doctor(const Context& context) {
     TRY(cluster, find_local_cluster(context));
     TRY(members, local_members(cluster, {}));
+    warn_of_missing_dirs(context, cluster);
     DoctorFindings findings;
     auto daemon = find_daemon();
     findings.push_back({daemon ? Verdict::good : Verdict::bad, "raftd", daemon ? *daemon : daemon.error().message});
@@ -323,7 +326,7 @@ Result<ExitCode> run_doctor(const Context& context) {
     examine_certificates(cluster, findings);
     examine_addresses(cluster, members, findings);
     for (const LocalMember& member : members) {
-        examine_member(member, findings);
+        examine_member(cluster, member, findings);
         examine_gateway(cluster, member, findings);
     }
     examine_cluster(cluster, findings);

@@ -260,6 +260,19 @@ class OtherCluster(unittest.TestCase):
                     self.assertIn("but this is cluster", done.stdout)
 
 
+class Checks(unittest.TestCase):
+    @long_tier
+    def test_a_missing_or_misplaced_directory_is_reported(self):
+        with Cluster(2, start=False) as cluster:
+            shutil.rmtree(cluster.dir / "n1" / "data")
+            (cluster.dir / "n2" / "data").rename(cluster.dir / "n1" / "data")
+            shutil.rmtree(cluster.dir / "n2")
+            doctor = cluster.run("doctor", check=1)
+            self.assertRegex(doctor.stdout, "bad +n1: .*belongs to member n2")
+            for done in (doctor, cluster.run("fsck", check=False)):
+                self.assertIn("the data directory n2 for member n2 is missing", done.stderr)
+
+
 class Add(unittest.TestCase):
     def test_add_requires_local_or_peer(self):
         with Cluster(1) as cluster:
