@@ -232,13 +232,15 @@ void add_config(Command& raftctl) {
                                                .examples = "raftctl config check\nraftctl config show n1/raftd.toml"});
     Command& check = command.add_subcommand({.name = "check",
                                              .summary = "report every problem with its file, line and column",
-                                             .examples = "raftctl config check\nraftctl config check n1/raftd.toml"});
+                                             .examples = "raftctl config check\nraftctl config check n1/raftd.toml",
+                                             .is_local = true});
     check.add_string("FILE", check.set_handler(config_check).files,
                      "files to check; default: cluster.toml and each raftd.toml and gateway.toml on this machine");
     Command& show =
         command.add_subcommand({.name = "show",
                                 .summary = "show every setting with its value, default and origin",
-                                .examples = "raftctl config show\nraftctl config show n1/raftd.toml -o json"});
+                                .examples = "raftctl config show\nraftctl config show n1/raftd.toml -o json",
+                                .is_local = true});
     show.add_string("FILE", show.set_handler(config_show).files,
                     "files to show; default: each raftd.toml on this machine");
 }

@@ -345,7 +345,8 @@ void add_doctor(Command& raftctl) {
         .add_subcommand({.name = "doctor",
                          .group = "diagnostics",
                          .summary = "check this machine's disks, ports, limits and settings",
-                         .examples = "raftctl doctor\nraftctl doctor -o json"})
+                         .examples = "raftctl doctor\nraftctl doctor -o json",
+                         .is_local = true})
         .set_handler(run_doctor);
 }
 

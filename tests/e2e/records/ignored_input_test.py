@@ -97,7 +97,8 @@ class IgnoredInput(unittest.TestCase):
     def test_raftctl_refuses_flags_without_an_effect(self):
         local = ("init ../new", "start", "stop", "restart", "destroy", "logs", "fsck", "tls init", "tls renew",
                  "tls client u --permissions read", "tls gateway n1", "snapshot inspect", "snapshot verify none",
-                 "snapshot restore none ../new", "recover --force-new-cluster n1")
+                 "snapshot restore none ../new", "recover --force-new-cluster n1", "doctor", "config check",
+                 "config show")
         cases = [(line + " --endpoint 127.0.0.1:1", "cannot use --endpoint") for line in local]
         cases += [(f"init ../new --member a=127.0.0.1:7101 {flag}", "cannot be used together")
                   for flag in ("--learners 1", "--host 127.0.0.2", "--base-port 2000")]
