@@ -137,7 +137,8 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
                 return error(Errc::bad_input,
                              "gateway addresses are stored in cluster.toml, but no cluster.toml was found that lists " +
                                  options.name,
-                             "run the command in the cluster's directory after running raftctl member apply --rebase");
+                             "run the command in the cluster's directory after running raftctl member apply --rebase "
+                             "cluster.toml");
             member.http = options.http;
             member.kafka = options.kafka;
             TRY_VOID(check_listener_flags(cluster, *listed, member, conf::has_gateway(*listed)));

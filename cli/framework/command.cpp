@@ -85,17 +85,28 @@ bool is_color_enabled(const Context& context, int fd) {
     return isatty(fd) == 1 && term != nullptr && std::strcmp(term, "dumb") != 0;
 }
 
+/// Returns the flags that direct the command `words` to the user's cluster, each followed by a space.
+static std::string format_target_flags(const Context& context, const std::string& words) {
+    std::string flags;
+    if (!context.cluster.empty()) flags += "--cluster " + shell_quote(context.cluster) + " ";
+    if (context.endpoints.empty() || context.raftctl == nullptr || !context.raftctl->accepts_endpoint(words))
+        return flags;
+    flags += "--endpoint " + shell_quote(fmt::format("{}", fmt::join(context.endpoints, ","))) + " ";
+    if (!context.credentials.empty()) flags += "--credentials " + shell_quote(context.credentials) + " ";
+    return flags;
+}
+
 std::string add_cluster_flag(const Context& context, const std::string& hint) {
     // lint: allow message-text. Only shell syntax is matched.
     constexpr std::string_view kProgram = "raftctl ";
-    if (context.cluster.empty() || hint.find("--cluster") != std::string::npos || hint.find("cd ") != std::string::npos)
-        return hint;
+    for (const char* target : {"--cluster", "--endpoint", "cd "})
+        if (hint.find(target) != std::string::npos) return hint;
     std::string result;
     for (size_t pos = 0; pos < hint.size();) {
         const size_t match = hint.find(kProgram, pos);
         const size_t end = match == std::string::npos ? hint.size() : match + kProgram.size();
         result.append(hint, pos, end - pos);
-        if (match != std::string::npos) result += "--cluster " + shell_quote(context.cluster) + " ";
+        if (match != std::string::npos) result += format_target_flags(context, hint.substr(end));
         pos = end;
     }
     return result;

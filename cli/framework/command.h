@@ -66,10 +66,10 @@ ExitCode fail_interruptible(const Context& context, const Error& error);
 void record_endpoint_result(const std::string& endpoint, std::string result);
 /// Prints `line` to standard error unless -q was given. The caller adds any `warning:` prefix.
 void print_note(const Context& context, std::string_view line);
-/// Adds the user's --cluster flag to each raftctl command in `hint`, so that the commands work when pasted.
+/// Adds the user's --cluster flag to each raftctl command in `hint`, so that the commands work when pasted. Also adds
+/// --endpoint, together with --credentials, to each command that accepts it.
 std::string add_cluster_flag(const Context& context, const std::string& hint);
-/// Prints `hint` with the prefix "hint: " to standard error unless -q was given. If --cluster was given, adds
-/// that flag to each raftctl command in the hint.
+/// Prints `hint` with the prefix "hint: " to standard error unless -q was given. Applies add_cluster_flag().
 void print_hint(const Context& context, const std::string& hint);
 /// Prints a progress line to standard error if is_progress_enabled(). On a terminal, the next output
 /// overwrites the line.

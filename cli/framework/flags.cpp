@@ -281,6 +281,18 @@ const Command* Command::find_subcommand(const std::string& name) const {
     return nullptr;
 }
 
+bool Command::accepts_endpoint(const std::string& words) {
+    if (prepare_nested_run_) std::exchange(prepare_nested_run_, {})();
+    const Command* command = this;
+    std::istringstream split(words);
+    for (std::string word; split >> word;) {
+        const Command* next = command->find_subcommand(word.substr(0, word.find_first_of(";,)")));
+        if (next == nullptr) break;
+        command = next;
+    }
+    return command != this && !command->help_.is_local;
+}
+
 const Command& Command::selected() const {
     const auto parsed = app_->get_subcommands();
     return parsed.empty() ? *this : find_subcommand(parsed.front()->get_name())->selected();

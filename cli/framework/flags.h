@@ -151,7 +151,10 @@ public:
     /// Reports a usage error, with a suggestion if possible, if `args` is invalid. Commands may call this to
     /// run other commands, as `restart` does with `stop` and `start`.
     ExitCode run(const Context& context, const std::vector<std::string>& args);
-    /// Sets a function that is called once, if a handler calls run() to execute another command.
+    /// Returns true if `words`, the text after `raftctl`, begins with a command that accepts --endpoint. Call this only
+    /// on the root command.
+    bool accepts_endpoint(const std::string& words);
+    /// Sets a function that is called once, if a handler needs another command, as in a call of run().
     void before_nested_run(std::function<void()> prepare) { prepare_nested_run_ = std::move(prepare); }
 
     const CommandHelp& help() const { return help_; }

@@ -359,7 +359,7 @@ private:
         return error(
             Errc::unavailable,
             fmt::format("{} is not listening at {} yet, so it keeps its old address", member.name, member.client),
-            fmt::format("on its machine: raftctl member apply --rebase; set its address in cluster.toml; "
+            fmt::format("on its machine: raftctl member apply --rebase cluster.toml; set its address in that file; "
                         "raftctl restart {}; then rerun the same command on this machine",
                         member.name));
     }

@@ -135,7 +135,7 @@ class TailFlags(unittest.TestCase):
             with self.subTest(line):
                 code = {"checkpoint put": 6, "debug bundle": 1}.get(" ".join(line.split()[:2]), 2)
                 done = self.cluster.run(*line.split(), "--endpoint", "127.0.0.1:1", check=code)
-                self.assertNotIn("127.0.0.1", done.stderr)
+                self.assertNotIn("127.0.0.1", done.stderr.split("hint: ")[0])
 
     def test_unresolvable_host_is_reported(self):
         for command in ("append x", "tail", "get 1", "status"):

@@ -172,6 +172,15 @@ class Clusters(unittest.TestCase):
             hint = other.run("--cluster", cluster.dir, "destroy", check=7).stderr.split("hint: ")[1]
             self.assertEqual(hint.count(f"raftctl --cluster {cluster.dir}"), hint.count("raftctl"))
 
+    @long_tier
+    def test_hint_repeats_endpoint_flag(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "one")
+            endpoint = cluster.status()["members"][0]["client"]
+            done = raftctl("append", "--endpoint", endpoint, "--expect-lsn", 1, "two", cwd=cluster.work, check=7)
+            program, *words = done.stderr.split("hint: ")[1].split()
+            self.assertEqual((program, raftctl(*words, cwd=cluster.work).stdout), ("raftctl", "one\n"))
+
     def test_local_commands_reject_ambiguous_cluster(self):
         with Cluster(1, start=False) as cluster:
             raftctl("init", "prod", "--nodes", 1, cwd=cluster.work)
