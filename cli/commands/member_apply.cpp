@@ -28,6 +28,7 @@ struct MemberFileOptions {
 struct DesiredState {
     LocatedCluster cluster;
     std::string path;
+    bool is_named = false;  // the command line gives `path`
     conf::ClusterSpec spec;
     pb::MemberList list;
     MemberEdit edit;
@@ -57,12 +58,19 @@ void add_gateway_changes(DesiredState& desired, const conf::ListenerKey& key) {
     }
 }
 
+/// Returns the advice for a file that is out of date.
+std::string rebase_hint(const DesiredState& desired) {
+    return fmt::format("run raftctl member apply --rebase{} to update the file with the current members",
+                       desired.is_named ? " " + shell_quote(desired.path) : "");
+}
+
 Result<DesiredState> load_desired_state(const Context& context, LocatedCluster located, const std::string& file,
                                         bool rebase = false) {
     DesiredState desired;
     desired.cluster = std::move(located);
     LocatedCluster& cluster = desired.cluster;
     desired.path = file.empty() ? cluster.file : file;
+    desired.is_named = !file.empty();
     if (desired.path.empty())
         return error(
             Errc::bad_input,
@@ -87,7 +95,7 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
     if (!edit && desired.spec.config_index < desired.list.config_index())
         return wrap_error(edit.error(), edit.error().code,
                           fmt::format("{} is out of date: {}", desired.path, edit.error().message),
-                          "run raftctl member apply --rebase to update the file with the current members");
+                          rebase_hint(desired));
     TRY(diff, std::move(edit));
     desired.edit = std::move(diff);
     for (const conf::ListenerKey& key : conf::kListenerKeys) add_gateway_changes(desired, key);
@@ -111,8 +119,7 @@ Result<void> check_file_not_stale(const Context& context, const DesiredState& de
         Errc::conflict,
         fmt::format("{} is out of date: {}; nothing was changed. Applying the file would make these changes:{}",
                     desired.path, fmt::join(reverted, ", "), effects),
-        "run raftctl member apply --rebase to update the file with the current members, then repeat your "
-        "edit");
+        rebase_hint(desired) + ", then repeat your edit");
 }
 
 /// Prints the contents that --rebase would give the file.

@@ -276,6 +276,15 @@ class Apply(unittest.TestCase):
             self.assertEqual(raftctl("member", "diff", cwd=cluster.work).stdout, "")
 
     @long_tier
+    def test_the_hint_for_an_outdated_file_updates_that_file(self):
+        with Cluster(1) as cluster:
+            wanted = shutil.copy(cluster.dir / "cluster.toml", cluster.dir / "wanted.toml")
+            cluster.run("member", "set", "n1", "--priority", "4")
+            output = cluster.run("member", "apply", wanted, "--yes", check=7).stderr
+            cluster.run(*re.search("hint: run raftctl (.*) to update", output)[1].split())
+            cluster.run("member", "apply", wanted, "--yes")
+
+    @long_tier
     def test_a_file_of_another_cluster_is_rejected(self):
         with Cluster(1) as cluster:
             before = members(cluster)
