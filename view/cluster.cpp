@@ -149,19 +149,23 @@ bool is_corrupt_log_alarm(std::string_view alarm) {
     return name == alarm_name(AlarmKind::corrupt) && file.starts_with("wal/");
 }
 
-/// Returns true if the member must install a snapshot before it can accept entries. A member that repairs its files
-/// with a snapshot that it has already applied continues to accept entries, unless its log has a hole.
-bool needs_snapshot(const MemberView& member) {
-    if (!member.status || !member.status->has_install()) return false;
-    const pb::Status& status = *member.status;
-    return status.install().index() > status.applied_index() ||
-           std::ranges::any_of(status.alarms(), is_corrupt_log_alarm);
+/// Returns true if the member's log has a hole, after which it acknowledges no entries. The alarm alone does not show
+/// that, because a scrub also raises it for corruption outside of the entries.
+bool has_hole(const MemberView& member) {
+    return member.status && member.status->is_log_blocked() &&
+           std::ranges::any_of(member.status->alarms(), is_corrupt_log_alarm);
+}
+
+/// Returns true if the member must repair its log or install a snapshot before it can accept entries. A member that
+/// repairs its files with a snapshot that it has already applied continues to accept entries.
+bool lacks_entries(const MemberView& member) {
+    return has_hole(member) || (member.status && member.status->install().index() > member.status->applied_index());
 }
 
 /// Returns true if the member would acknowledge an entry now. A member that is low on space does so while entries fit.
 bool can_acknowledge(const MemberView& member) {
     if (is_working(member)) return true;
-    if (!member.is_connected || needs_snapshot(member)) return false;
+    if (!member.is_connected || lacks_entries(member)) return false;
     return find_write_alarm(member)->kind == AlarmKind::disk_full && !member.status->is_log_blocked();
 }
 
@@ -170,6 +174,7 @@ std::string find_stall_cause(const ClusterView& view) {
     for (const MemberView& member : view.members) {
         if (!member.is_voter || !member.is_connected || can_acknowledge(member)) continue;
         if (const AlarmInfo* alarm = find_write_alarm(member)) return std::string(alarm_name(alarm->kind));
+        if (!member.status->has_install()) return std::string(alarm_name(AlarmKind::corrupt));
     }
     return kSnapshotInstallCause;
 }
@@ -320,7 +325,7 @@ const AlarmInfo* find_write_alarm(const MemberView& member) {
 }
 
 bool is_working(const MemberView& member) {
-    return member.is_connected && !needs_snapshot(member) && find_write_alarm(member) == nullptr;
+    return member.is_connected && !lacks_entries(member) && find_write_alarm(member) == nullptr;
 }
 
 std::optional<uint64_t> count_failures_tolerated(const ClusterView& view) {
@@ -416,6 +421,7 @@ std::string describe_refusal(const ClusterView& view) {
         default: break;
     }
     if (view.refusal_name == kSnapshotInstallCause) return "the quorum needs a voter that is fetching a snapshot";
+    if (view.refusal_name == alarm_name(AlarmKind::corrupt)) return "the quorum needs a voter whose log is corrupt";
     const std::string members = describe_write_failures(view, view.refusal_name);
     if (!members.empty()) return members;
     const AlarmInfo* alarm = find_alarm(view.refusal_name);

@@ -143,8 +143,8 @@ bool is_stopped(const MemberView& member);
 /// Returns the first alarm that prevents the member from writing, or null if there is none or the member did
 /// not respond.
 const AlarmInfo* find_write_alarm(const MemberView& member);
-/// Returns true if the member is connected to the leader, and is not known to have a write alarm or to need a
-/// snapshot to catch up.
+/// Returns true if the member is connected to the leader, and is not known to have a write alarm, to have a hole
+/// in its log, or to need a snapshot to catch up.
 bool is_working(const MemberView& member);
 /// Returns how many more voters, whichever they are, can fail before appends stop, or std::nullopt without a leader.
 std::optional<uint64_t> count_failures_tolerated(const ClusterView& view);

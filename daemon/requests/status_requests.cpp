@@ -309,7 +309,7 @@ void StatusRequests::fill_disk(pb::Status& status) const {
     status.set_disk_free_bytes(disk_.free_bytes());
     status.set_disk_available_bytes(disk_.capacity());
     status.set_is_in_disk_reserve(disk_.is_short_of(proto::DiskUse::progress));
-    status.set_is_log_blocked(disk_.is_stalled() || !wal_.can_accept_entries());
+    status.set_is_log_blocked(disk_.is_stalled() || !wal_.can_accept_entries() || !wal_.holes().empty());
     if (const std::optional<Duration> time_left = forecast_.time_until_full())
         status.set_disk_full_seconds(static_cast<uint64_t>(time_left->ns / 1'000'000'000));
 }

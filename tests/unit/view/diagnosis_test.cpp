@@ -294,7 +294,21 @@ TEST(Diagnosis, AppendsStallIfTheQuorumNeedsAVoterThatCannotWrite) {
     status.add_alarms("corrupt snapshot/1-9-ab.zst");
     EXPECT_EQ(refusal_with(installing), "") << "the snapshot only repairs its files";
     status.add_alarms("corrupt wal/2.wal");
+    status.set_is_log_blocked(true);
     EXPECT_EQ(refusal_with(installing), "snapshot_install") << "it accepts no entries after a hole";
+}
+
+TEST(Diagnosis, AVoterWithAHoleCountsAsFailed) {
+    MemberResponse leader = status_from(1, "leader");
+    MemberResponse second = status_from(2, "follower", {"corrupt wal/2.wal"});
+    EXPECT_EQ(count_failures_tolerated(view_of({leader, second, status_from(3, "follower")})), 1u)
+        << "its entries are intact";
+    second.response->mutable_status()->set_is_log_blocked(true);
+    EXPECT_EQ(count_failures_tolerated(view_of({leader, second, status_from(3, "follower")})), 0u);
+    follower_status(leader, 1).set_connected(false);
+    const ClusterView stalled = view_of({leader, second, failure_from(3)});
+    EXPECT_EQ(stalled.refusal_name, "corrupt");
+    EXPECT_EQ(describe_refusal(stalled), "the quorum needs a voter whose log is corrupt");
 }
 
 TEST(Notes, CountVotersThatCannotWriteAndBothHalvesOfAJointConfiguration) {

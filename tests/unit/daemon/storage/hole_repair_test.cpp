@@ -94,6 +94,16 @@ void expect_no_hole(FakeSources& sources) {
     EXPECT_EQ(sources.node().log_end(), end);
 }
 
+// Otherwise `raftctl status` would count a member that acknowledges nothing toward the quorum.
+TEST(HoleRepair, StatusReportsABlockedLog) {
+    FakeSources sources;
+    sources.edit_reply = [](HoleReply& reply) { reply.times = 0; };
+    start_with_hole(sources);
+    pb::Request request;
+    request.mutable_status();
+    EXPECT_TRUE(sources.harness.rpc(request).status().is_log_blocked());
+}
+
 // One member lacks the entries. The other may still have them, so n1 must not exit.
 TEST(HoleRepair, InvalidReplyDoesNotProveLoss) {
     const std::vector<FakeSources::ReplyEditor> edits{
