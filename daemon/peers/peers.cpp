@@ -357,17 +357,17 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
     auto unknown_count = static_cast<size_t>(std::ranges::count_if(peers_, is_unknown));
     if (find(remote->id) == nullptr && unknown_count >= kUnknownPeersMax)
         return refuse(conn, {HandshakeError::Code::busy, "too many connections from unknown members", ""});
-    // A new boot of a member that is still connected indicates a copy of its data directory, which must not
-    // displace the original. If the member's machine lost power instead, the old link fails within seconds.
+    // A new boot of a member that is still connected may be a copy of its data directory, which must not
+    // displace the original. If the member was killed or lost power instead, the old link fails within seconds.
     if (const Peer* existing = find(remote->id);
         existing != nullptr && existing->connected && is_new_boot(context_, *remote))
         return refuse(conn,
                       {HandshakeError::Code::busy,
-                       fmt::format("{} is already running and connected: this process was started from a "
-                                   "copy of its data directory",
+                       fmt::format("another process of {} is still connected: either it has just stopped, or the "
+                                   "new process runs on a copy of its data directory",
                                    existing->name),
-                       "stop one of the two processes; to test with a copy, create a separate cluster with "
-                       "raftctl snapshot restore"},
+                       "if both processes are running, stop one; to test with a copy, create a separate cluster "
+                       "with raftctl snapshot restore"},
                       remote->id);
     Peer& peer = find_or_add(remote->id);
     // The newer connection wins. If both sides dial at once, the member with the higher ID wins instead.

@@ -224,6 +224,16 @@ TEST_F(PlainPeers, RejectsCopyOfThisMember) {
     expect_cluster_unaffected();
 }
 
+// A member that is killed and started can connect before its old link fails, so n1 cannot know that it is a copy.
+TEST_F(PlainPeers, NewBootOfConnectedMemberMayBeARestart) {
+    NodeHarness::FakePeer restarted = make_peer2();
+    ++restarted.boot.number;
+    const pb::HelloReject reject = reject_for(restarted);
+    EXPECT_NE(reject.message().find("either it has just stopped, or"), std::string::npos) << reject.message();
+    EXPECT_TRUE(reject.hint().starts_with("if both processes are running")) << reject.hint();
+    expect_cluster_unaffected();
+}
+
 TEST_F(PlainPeers, RejectsNewerProtocolVersion) {
     NodeHarness::FakePeer later;
     harness.open_connection(later);
