@@ -1,6 +1,7 @@
 #include "cli/cluster/token_table.h"
 
 #include "cli/framework/deadline.h"
+#include "cli/local/local_member.h"
 #include "proto/errors.h"
 
 namespace raftd::cli {
@@ -46,6 +47,21 @@ Result<pb::TokenTable> query_tokens(const Context& context, const LocatedCluster
     TRY(response, query_leader(context, cluster, request));
     if (!response.has_tokens()) return decode_error(response.error());
     return std::move(*response.mutable_tokens());
+}
+
+std::vector<uint64_t> query_revoked_keys(const LocatedCluster& cluster) {
+    std::vector<std::string> endpoints;
+    for (const conf::MemberSpec& member : cluster.spec->members)
+        if (!member.client.empty()) endpoints.push_back(member.client);
+    if (const auto local = local_members(cluster, {}))
+        for (const LocalMember& member : *local) endpoints.push_back(member.admin_endpoint());
+    pb::Request request;
+    request.mutable_status()->set_with_metrics(true);
+    pb::Status newest;
+    for (const MemberResponse& reply : query_each(endpoints, request, kChangeQueryTimeout, cluster.spec->id))
+        if (reply.has_status() && reply.response->status().applied_index() > newest.applied_index())
+            newest = reply.response->status();
+    return {newest.revoked_keys().begin(), newest.revoked_keys().end()};
 }
 
 Result<TokenChange> change_tokens(const Context& context, const LocatedCluster& cluster, const TokenPlanner& plan) {

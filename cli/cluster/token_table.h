@@ -11,6 +11,11 @@ namespace raftd::cli {
 /// Returns the table, with a linearizable read. Errors: any error of query_leader() or of the leader.
 Result<pb::TokenTable> query_tokens(const Context& context, const LocatedCluster& cluster);
 
+/// Returns the revoked keys that the most advanced responding member knows, or none if no member responds. Needs no
+/// leader. Also asks the local admin sockets, because raftctl's own certificate may be revoked. Requires
+/// `cluster.spec`.
+std::vector<uint64_t> query_revoked_keys(const LocatedCluster& cluster);
+
 /// Returns the changes that `table` still lacks, which are empty if it has all of them.
 using TokenPlanner = std::function<Result<pb::ChangeTokens>(const pb::TokenTable& table)>;
 /// A committed change of the table.

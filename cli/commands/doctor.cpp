@@ -15,6 +15,7 @@
 #include "base/uuid.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
+#include "cli/cluster/token_table.h"
 #include "cli/files/disk_probe.h"
 #include "cli/files/ports.h"
 #include "cli/framework/flags.h"
@@ -239,7 +240,9 @@ void examine_member(const LocatedCluster& cluster, const LocalMember& member, Do
 }
 
 void examine_certificates(const LocatedCluster& cluster, DoctorFindings& findings) {
-    const auto certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
+    std::vector<CertificateFile> certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
+    if (certificates.empty()) return;
+    mark_revoked(certificates, query_revoked_keys(cluster));
     const size_t before = findings.size();
     std::string first_expiry;
     for (const CertificateFile& certificate : certificates) {
@@ -263,7 +266,7 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
                                             certificate.info->remaining_s > 0 ? "expires" : "expired", expiry,
                                             renewal_hint(certificate))});
     }
-    if (!certificates.empty() && findings.size() == before)
+    if (findings.size() == before)
         findings.push_back(
             {Verdict::good, "tls",
              fmt::format("{} certificates; the earliest expires on {}", certificates.size(), first_expiry)});

@@ -1,9 +1,10 @@
 // `raftctl tls`: manages the cluster's certificates. The commands here work only on local files. Only `tls show`
-// contacts a member, to list the tokens.
+// contacts the members, for the tokens and the revoked keys.
 #include <algorithm>
 
 #include "base/format.h"
 #include "cli/cluster/confirm.h"
+#include "cli/cluster/token_table.h"
 #include "cli/framework/flags.h"
 #include "cli/local/local_member.h"
 #include "cli/local/supervision.h"
@@ -264,10 +265,11 @@ void print_tokens(const conf::Tokens& tokens) {
 
 Result<ExitCode> tls_show(const Context& context) {
     TRY(cluster, load_cluster_file(context));
-    const auto certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
+    std::vector<CertificateFile> certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
     if (certificates.empty())
         return error(Errc::not_found, cluster.spec->name + " has no certificates on this machine", "raftctl tls init");
-    const conf::Tokens tokens = load_shown_tokens(context);
+    const conf::Tokens tokens = load_shown_tokens(context);  // also loads raftctl's credentials
+    mark_revoked(certificates, query_revoked_keys(cluster));
     Json list = Json::array(), token_list = Json::array();
     for (const CertificateFile& certificate : certificates) list.add(certificate_to_json(cluster, certificate));
     for (const conf::Token& token : tokens)

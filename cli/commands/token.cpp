@@ -114,7 +114,7 @@ conf::Tokens load_shown_tokens(Context context) {
     context.timeout = std::min(context.timeout, kChangeQueryTimeout);
     const auto cluster = find_cluster(context);
     if (!cluster || !cluster->spec || is_election_impossible(*cluster)) {
-        print_note(context, "tokens are listed only while the cluster is running");
+        print_note(context, "tokens and revocations are shown only while the cluster is running");
         return {};
     }
     const auto table = query_tokens(context, *cluster);

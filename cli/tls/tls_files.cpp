@@ -517,8 +517,18 @@ std::vector<CertificateFile> list_cluster_certificates(const fs::path& cluster_d
     return certificates;
 }
 
+void mark_revoked(std::vector<CertificateFile>& certificates, const std::vector<uint64_t>& revoked_keys) {
+    for (CertificateFile& certificate : certificates) {
+        if (!certificate.info || std::ranges::count(revoked_keys, certificate.info->key_id) == 0) continue;
+        certificate.is_revoked = true;
+        certificate.problem = "its key is revoked";
+    }
+}
+
 std::string renewal_hint(const CertificateFile& certificate) {
-    if (certificate.file.ends_with(".crt")) return "get a new certificate from its CA and replace the files";
+    if (certificate.file.ends_with(".crt"))
+        return fmt::format("get a new certificate{} from its CA and replace the files",
+                           certificate.is_revoked ? " with a new key" : "");
     const fs::path dir = fs::path(certificate.file).parent_path();
     const auto principal = certificate.info ? parse_principal(certificate.info->uri) : std::nullopt;
     if (principal && !certificate.info->hosts.empty() && dir.filename().string().ends_with(kUserTlsDirSuffix)) {
@@ -530,7 +540,8 @@ std::string renewal_hint(const CertificateFile& certificate) {
     if (principal && dir.filename().string().ends_with(kUserTlsDirSuffix))
         return fmt::format("rm -r {} && raftctl tls client {} {}", shell_quote(dir.string()), principal->name,
                            format_permission_flags(principal->permissions));
-    if (dir.filename() != kCaDir) return "raftctl tls renew";
+    // A renewal keeps the key, so a revoked certificate must be deleted.
+    if (dir.filename() != kCaDir && !certificate.is_revoked) return "raftctl tls renew";
     return fmt::format("rm {}.* && raftctl tls init",
                        shell_quote(certificate.file.substr(0, certificate.file.rfind('.'))));
 }

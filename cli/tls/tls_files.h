@@ -135,7 +135,10 @@ struct CertificateFile {
     Result<CertificateInfo> info;
     bool is_key_exposed = false;  // the key file is accessible to other users
     std::string problem = {};     // why peers would reject this well-formed certificate; empty if none
+    bool is_revoked = false;      // set by mark_revoked(), together with `problem`
 };
+/// Marks the `certificates` whose Principal::key_id is one of `revoked_keys`.
+void mark_revoked(std::vector<CertificateFile>& certificates, const std::vector<uint64_t>& revoked_keys);
 /// Returns one entry for each certificate in `dirs`, skipping copies of CA certificates. Also verifies their
 /// signatures if the first directory is tls/authority.
 std::vector<CertificateFile> list_certificates(const std::vector<std::filesystem::path>& dirs);

@@ -105,6 +105,23 @@ class OwnCa(unittest.TestCase):
             subprocess.run(["bash", "-c", hint], cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, check=True)
             cluster.run("append", "x")
 
+    def test_revoked_certificates_are_marked_and_their_hints_work(self):
+        def errors():
+            shown = json.loads(cluster.run("tls", "show", "-o", "json").stdout)["certificates"]
+            return {item["file"]: item["error"] for item in shown if "error" in item}
+
+        with Cluster(1, flags=["--tls"]) as cluster:
+            issue(cluster, "app-tls")
+            for name, directory in (("app", "app-tls"), ("admin", "tls")):
+                revoke(cluster, name)
+                file = f"{directory}/client.pem"
+                self.assertEqual(errors(), {file: "its key is revoked"})
+                self.assertRegex(cluster.run("doctor", check=1).stdout, rf"(?m)^bad +tls: .*/{file}: .* is revoked")
+                hint = re.search(r"hint: (.*)", cluster.run("tls", "show").stderr)[1]
+                subprocess.run(["bash", "-c", hint], cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, check=True)
+                self.assertEqual(errors(), {})
+                cluster.run("--credentials", directory, "append", "x")
+
     def test_a_revocation_on_a_full_disk_survives_a_crash(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             issue(cluster, "stolen")
