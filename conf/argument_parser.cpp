@@ -1,6 +1,7 @@
 #include "conf/argument_parser.h"
 
 #include <CLI/CLI.hpp>
+#include <cerrno>
 #include <cstdio>
 
 namespace raftd::conf {
@@ -66,7 +67,10 @@ Result<bool> ArgumentParser::parse(int argc, char** argv) {
     else if (const auto unknown = app_->remaining(); !unknown.empty())
         return error(Errc::bad_input, "unknown argument " + unknown[0].substr(0, unknown[0].find('=')),
                      program + " --help");
-    return !wants_help && !wants_version;
+    if (!wants_help && !wants_version) return true;
+    if (std::fflush(stdout) != 0 || std::ferror(stdout) != 0)
+        return os_error(Errc::io, "cannot write to standard output", errno);
+    return false;
 }
 
 }  // namespace raftd::conf

@@ -33,7 +33,8 @@ public:
     void add_string(const std::string& name, std::string& target, const std::string& description);
 
     /// Parses the arguments. Call this function once. Returns false if it printed the help or the version, in
-    /// which case the program should exit with 0. Fails with Errc::bad_input if an argument is invalid.
+    /// which case the program should exit with 0. Fails with Errc::bad_input if an argument is invalid, and with
+    /// Errc::io if the help or the version cannot be written.
     Result<bool> parse(int argc, char** argv);
 
 private:

@@ -474,8 +474,12 @@ int main(int argc, char** argv) {
     });
     raftd::Arguments arguments;
     const auto should_run = raftd::parse_arguments(argc, argv, arguments);
-    if (!should_run)
-        return raftd::print_error(should_run.error().message, should_run.error().hint, raftd::ExitCode::usage);
+    if (!should_run) {
+        const raftd::Error& failure = should_run.error();
+        const bool is_write_error = failure.code == raftd::Errc::io;
+        return raftd::print_error(failure.message, failure.hint,
+                                  is_write_error ? raftd::ExitCode::no_resources : raftd::ExitCode::usage);
+    }
     const int code = *should_run ? raftd::run(arguments) : 0;
     raftd::crash_context.log = nullptr;
     return code;

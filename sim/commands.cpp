@@ -16,7 +16,6 @@ namespace raftd::sim {
 namespace {
 
 constexpr int kExitNotReached = 5;
-constexpr int kExitWriteFailed = 1;
 
 /// Prints a line to stdout. Unlike fmt::print(), does not throw if the write fails.
 template <class... Args>

@@ -11,6 +11,7 @@ namespace raftd::sim {
 /// The Git commit and the version that raftsim was built from. Defined in sim/revision.cpp.
 extern const char *const kRevision, *const kVersion;
 
+inline constexpr int kExitWriteFailed = 1;
 inline constexpr int kExitUsage = 64;
 
 /// The parsed command line of raftsim. Each field corresponds to a flag that `raftsim --help` describes.

@@ -121,7 +121,12 @@ int main(int argc, char** argv) {
     using namespace raftd::sim;
     CommandLine command;
     const auto should_run = parse_arguments(argc, argv, command);
-    if (should_run) return *should_run ? run_command(std::move(command), real_seconds) : 0;
-    std::fprintf(stderr, "raftsim: %s; see raftsim --help\n", should_run.error().message.c_str());
-    return kExitUsage;
+    if (!should_run && should_run.error().code == raftd::Errc::bad_input) {
+        std::fprintf(stderr, "raftsim: %s; see raftsim --help\n", should_run.error().message.c_str());
+        return kExitUsage;
+    }
+    const int code = should_run && *should_run ? run_command(std::move(command), real_seconds) : 0;
+    if (code != 0 || (std::fflush(stdout) == 0 && std::ferror(stdout) == 0)) return code;
+    std::fprintf(stderr, "raftsim: cannot write to standard output\n");
+    return kExitWriteFailed;
 }

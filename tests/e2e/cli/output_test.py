@@ -288,5 +288,16 @@ class JsonDocuments(unittest.TestCase):
         self.assertEqual((done.returncode, done.stderr.split("hint: ")[1]), (1, "raise the limit: ulimit -n 1024\n"))
 
 
+@long_tier
+class OtherPrograms(unittest.TestCase):
+    def test_output_that_cannot_be_written_is_an_error(self):
+        commands = [f"{program} {flag}" for program in ("raftd", "raftgate", "raftsim") for flag in ("-V", "--help")]
+        for command in (*commands, "raftsim --profile quiet --nodes 1 --time 1"):
+            with self.subTest(command):
+                code, _, errors = shell(f"{command} >/dev/full", "/")
+                self.assertEqual(code, 1)
+                self.assertIn("cannot write to standard output", errors)
+
+
 if __name__ == "__main__":
     main()
