@@ -34,7 +34,7 @@ bool has_admin_socket(const LocalMember& member) {
     return std::filesystem::exists(member.data_dir + "/admin.sock", ec);
 }
 
-Result<std::string> check_live(const LocalMember& member) {
+Result<std::string> check_live(const LocatedCluster& cluster, const LocalMember& member) {
     const std::string& name = member.spec.name;
     // The member listens only after it has read its log.
     if (has_admin_socket(member)) {
@@ -46,6 +46,9 @@ Result<std::string> check_live(const LocalMember& member) {
     const pid_t pid = running_pid(member);
     if (pid > 0 && is_paused(pid)) return probe_failure(name + " is paused");
     if (pid == 0 && !is_supervised(member.dir)) return probe_failure(name + " is not running");
+    // A member does not create its socket again if that is deleted.
+    if (pid != 0 && query_status(member.spec.client, kLeaderProbeTimeout, cluster.spec->id).has_status())
+        return name + " is responding, but not on admin.sock, which only a restart creates";
     return name + " is starting or stopping";
 }
 
@@ -125,7 +128,7 @@ Result<std::string> probe_member(Context context, const ProbeOptions& options) {
     TRY(members,
         local_members(*cluster, name == nullptr ? std::vector<std::string>() : std::vector<std::string>{name}));
     if (members.size() > 1) return probe_failure(cluster->dir + " has several local members", "name one of them");
-    if (!options.checks_readiness) return check_live(members.front());
+    if (!options.checks_readiness) return check_live(*cluster, members.front());
     std::optional<uint64_t> target;
     for (const Deadline deadline(kMemberProbeTimeout);;)
         if (auto result = check_ready_once(*cluster, members.front(), deadline, target);

@@ -117,6 +117,15 @@ class MovedDirectories(unittest.TestCase):
             wait_for_exit(pids)
 
     @long_tier
+    def test_probes_report_a_deleted_admin_socket(self):
+        with Cluster(1) as cluster:
+            (cluster.dir / "n1/data/admin.sock").unlink()
+            until(lambda: cluster.run("probe", "ready", check=False).returncode == 0, "n1 is ready")
+            until(lambda: "but not on admin.sock" in cluster.run("probe", "live").stdout, "the missing socket is named")
+            cluster.run("restart")
+            self.assertEqual(cluster.run("probe", "live").stdout, "live: n1 is responding\n")
+
+    @long_tier
     def test_stop_signals_neither_the_original_of_a_copy_nor_another_lock_holder(self):
         with Cluster(1) as cluster:
             pids, copy = pids_of(cluster), cluster.work / "copy"
