@@ -57,6 +57,7 @@ bool can_listen_remotely(const std::string& member_dir) {
 
 /// Adds the gateway's URL and the address that it advertises for its first Kafka listener.
 void add_addresses(const LocalMember& member, GatewayAddresses& addresses) {
+    addresses.members.push_back(member.spec.name);
     addresses.urls.push_back(gateway_url(member));
     const auto settings = conf::load_member_gateway(member.dir, member.spec);
     if (!settings || settings->kafka.empty()) return;
@@ -265,10 +266,14 @@ GatewayAddresses start_gateways(const Context& context, const LocatedCluster& cl
     return addresses;
 }
 
-void print_gateway_addresses(const Context& context, const GatewayAddresses& addresses) {
-    if (!addresses.urls.empty()) print_note(context, fmt::format("also over HTTP: {}", fmt::join(addresses.urls, " ")));
+void print_gateway_addresses(const Context& context, const LocatedCluster& cluster, const GatewayAddresses& addresses) {
+    if (addresses.members.empty()) return;
+    const bool is_complete =
+        std::ssize(addresses.members) == std::ranges::count_if(cluster.spec->members, conf::has_gateway);
+    const std::string scope = is_complete ? "" : fmt::format(" on {}", fmt::join(addresses.members, ", "));
+    print_note(context, fmt::format("also over HTTP{}: {}", scope, fmt::join(addresses.urls, " ")));
     if (!addresses.kafka_brokers.empty())
-        print_note(context, fmt::format("Kafka brokers: {}", fmt::join(addresses.kafka_brokers, ",")));
+        print_note(context, fmt::format("Kafka brokers{}: {}", scope, fmt::join(addresses.kafka_brokers, ",")));
 }
 
 void print_kafka_warnings(const Context& context, const ClusterView& view) {
@@ -300,7 +305,7 @@ void reconcile_gateways(const Context& context, LocatedCluster cluster, const st
         }
     }
     if (!started.urls.empty() || !names.empty()) wait_for_gateways(context, cluster, names);
-    print_gateway_addresses(context, started);
+    print_gateway_addresses(context, cluster, started);
 }
 
 Result<std::vector<std::string>> stop_gateways(const Context& context, const std::vector<LocalMember>& members,

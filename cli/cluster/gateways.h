@@ -11,6 +11,7 @@ namespace raftd::cli {
 
 /// The addresses at which clients reach a set of gateways.
 struct GatewayAddresses {
+    std::vector<std::string> members;  // the names of the gateways' members
     std::vector<std::string> urls;
     std::vector<std::string> kafka_brokers;  // HOST:PORT
 };
@@ -32,8 +33,9 @@ ClusterView wait_for_gateways(const Context& context, const LocatedCluster& clus
                               const std::vector<std::string>& names);
 /// Calls wait_for_gateways() for all local gateways if cluster.toml has a `kafka` address.
 void wait_for_kafka(const Context& context, const LocatedCluster& cluster);
-/// Prints one note with the URLs and one with the Kafka brokers, omitting a list that is empty.
-void print_gateway_addresses(const Context& context, const GatewayAddresses& addresses);
+/// Prints one note with the URLs and one with the Kafka brokers, omitting a list that is empty. The notes name
+/// the members unless they cover all gateways in `cluster.spec`.
+void print_gateway_addresses(const Context& context, const LocatedCluster& cluster, const GatewayAddresses& addresses);
 /// Prints a warning for each problem that affects Kafka clients.
 void print_kafka_warnings(const Context& context, const ClusterView& view);
 /// Issues a missing certificate for the member's gateway and stops a gateway that is still running, so that `raftctl

@@ -355,7 +355,7 @@ ExitCode fail_start(const Context& context, const StartPlan& plan, const std::ve
         !plan.running.empty() ||
         std::ranges::any_of(launched, [](const LaunchedProcess& daemon) { return !daemon.exit_code; });
     if (is_any_running && !is_interrupted())
-        print_gateway_addresses(context, start_planned_gateways(context, plan, names));
+        print_gateway_addresses(context, plan.cluster, start_planned_gateways(context, plan, names));
     return fail_interruptible(context, failure);
 }
 
@@ -373,7 +373,7 @@ Result<ExitCode> run_start(const Context& context, const StartOptions& options) 
     if (!responded) return fail_start(context, plan, launched, options.nodes, responded.error());
     if (options.wait == StartWait::none) {
         const GatewayAddresses gateways = start_planned_gateways(context, plan, options.nodes);
-        print_gateway_addresses(context, gateways);
+        print_gateway_addresses(context, plan.cluster, gateways);
         print_result(context, started_to_json(plan, launched, nullptr, gateways));
         return finish_output(ExitCode::success);
     }
@@ -386,7 +386,7 @@ Result<ExitCode> run_start(const Context& context, const StartOptions& options) 
         *view = wait_for_gateways(context, plan.cluster, options.nodes);
     if (is_interrupted()) return ExitCode::interrupted;
     if (context.output == Output::text) print_note(context, format_summary(*view));
-    print_gateway_addresses(context, gateways);
+    print_gateway_addresses(context, plan.cluster, gateways);
     print_kafka_warnings(context, *view);
     print_result(context, started_to_json(plan, launched, &*view, gateways));
     return finish_output(ExitCode::success);

@@ -187,5 +187,13 @@ class Destroy(unittest.TestCase):
             raftctl("status", cwd=cluster.dir, check=6)
 
 
+@long_tier
+class Addresses(unittest.TestCase):
+    def test_an_incomplete_list_names_its_members(self):
+        with Cluster(2, flags=["--kafka"], gateways=2) as cluster:
+            self.assertRegex(cluster.run("restart", "n1").stderr, r"HTTP on n1: \S+\nKafka brokers on n1: [^,]+\n")
+            self.assertRegex(cluster.run("start").stderr, r"HTTP: \S+ \S+\nKafka brokers: \S+,\S+\n")
+
+
 if __name__ == "__main__":
     main()

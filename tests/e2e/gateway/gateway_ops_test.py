@@ -140,7 +140,7 @@ class Changes(unittest.TestCase):
             raftctl("init", "remote", "--member", "a=10.0.0.1:7101", "--kafka", "--tls", cwd=cluster.work)
             self.assertEqual(addresses(cluster.work / "remote", "kafka"), {"a": "10.0.0.1:7351"})
             self.assertEqual(json.loads(cluster.run("start", "-o", "json").stdout)["kafka"], [first])
-            self.assertIn(f"Kafka brokers: {second}\n", cluster.run("member", "add", "n2", "--local").stderr)
+            self.assertIn(f"Kafka brokers on n2: {second}\n", cluster.run("member", "add", "n2", "--local").stderr)
             cluster.run("member", "set", "n2", "--priority", 3)
             self.assertEqual(addresses(cluster.dir, "kafka"), {"n1": first, "n2": second})
             self.assertIn(second, cluster.run("member", "list", "--toml").stdout)

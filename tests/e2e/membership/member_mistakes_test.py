@@ -86,7 +86,7 @@ class Mistakes(unittest.TestCase):
             shutil.rmtree(cluster.dir / name / "data")
         started = cluster.run("start", check=1).stderr
         self.assertIn("n1 started", started)
-        self.assertIn("also over HTTP: ", started)
+        self.assertIn("also over HTTP", started)
         for name in ("n2", "n3"):
             self.assertNotIn(f"{name} started", started)
             self.assertIn(f"{name} exited during startup", started)
