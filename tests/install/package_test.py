@@ -249,6 +249,17 @@ def check_removal(members):
     system.run("test", "-e", f"{HOME}/n1/data/identity.toml")
 
 
+def check_links(package, directory):
+    """Checks that the installed pages can reach each other and the examples."""
+    subprocess.run(["dpkg-deb", "-x", package, directory], check=True)
+    installed = pathlib.Path(directory, "usr/share/doc/raftd")
+    for page in (TREE / "README.md", *(TREE / "docs").rglob("*.md")):
+        for link in re.findall(r"\]\(([\w./-]+)[#)]", page.read_text()):
+            target = (page.parent / link).resolve()
+            if target.is_relative_to(TREE / "docs") or target.is_relative_to(TREE / "examples"):
+                assert (installed / target.relative_to(TREE)).exists(), f"{page.name} links to the missing {link}"
+
+
 def main():
     missing = [tool for tool in ("dh", "lowdown", "lintian", "systemd-analyze") if shutil.which(tool) is None]
     if missing:
@@ -269,6 +280,7 @@ def main():
         assert len(debug_files) == 4, f"expected one file for each program: {debug_files}"
         for path in debug_files:
             assert b".debug_line" in subprocess.check_output(["readelf", "-SW", path]), f"no line numbers in {path}"
+        check_links(next(path for path in packages if path.name.startswith("raftd_")), f"{directory}/files")
         step("lintian")
         output = subprocess.run(["lintian", "--fail-on", "error,warning", "--allow-root", *packages], text=True,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
