@@ -226,7 +226,8 @@ ClusterView wait_for_gateways(const Context& context, const LocatedCluster& clus
                               const std::vector<std::string>& names) {
     const Deadline deadline(context.timeout), grace(kRegistrationGracePeriod);
     while (true) {
-        ClusterView view = observe_while_waiting(cluster, deadline);
+        // The caller reports this view, so a slow member needs the full timeout from the first query on.
+        ClusterView view = observe(cluster, kChangeQueryTimeout);
         check_gateways(cluster, view, kGatewayCheckTimeout);
         if (!cluster.spec) return view;
         std::vector<const GatewayView*> required;

@@ -57,10 +57,11 @@ Result<ExitCode> run_transfer_leader(const Context& context, const TransferOptio
         to = target->id();
     } else if (to == 0) {  // The view may have caught an election, or a delayed heartbeat.
         poll_briefly_until(cluster, [&](const ClusterView& current, const DownPredicate&) {
-            to = choose_successor(current, *list);
-            return to != 0;
+            return choose_successor(current, *list) != 0;
         });
+        forget_timeouts();  // a slow member has missed the brief queries
         view = observe(cluster, kTransferQueryTimeout);
+        to = choose_successor(view, *list);
     }
     if (is_interrupted()) return ExitCode::interrupted;
     if (to == 0 && view.leader == nullptr) return error(Errc::unavailable, "no leader is responding", "raftctl why");

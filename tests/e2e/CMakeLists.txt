@@ -5,7 +5,7 @@
 set(long_programs bounded catch_up chaos churn clocks confluent_kafka dashboard disk_fault examples failed_disk
     full_disk greedy_queries incidents ipv6 kafka kafka_clients kafka_frameworks kafka_limits kafka_net kafka_requests
     kv large_frames mixed net notes power_loss proxy python_combining python_retention python_sharing python_topics
-    recipes revocation run_hang run_retention running s3_follow s3_kill timeline tokens topic_counters)
+    recipes revocation run_hang run_retention running s3_follow s3_kill slow_member timeline tokens topic_counters)
 
 function(raftd_e2e_test name module labels)
     raftd_add_test(e2e.${name} LABELS ${labels} COMMAND ${Python3_EXECUTABLE} -B -m ${module})
@@ -49,7 +49,7 @@ function(raftd_e2e_programs directory)
 endfunction()
 
 raftd_e2e_programs(cli append_tail arguments completion config confirm debug draft follow help init output run run_hang
-    run_retention running start status stop_restart timeline transcript why)
+    run_retention running slow_member start status stop_restart timeline transcript why)
 raftd_e2e_programs(records checkpoint consumer data exactly_once ignored_input keys kv lag locations partitions
     patterns retention tail time topic_retention topics)
 raftd_e2e_programs(membership apply churn feature member member_change member_layout member_limits

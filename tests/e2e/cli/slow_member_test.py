@@ -1,0 +1,61 @@
+"""Tests that commands wait for a member that needs more than 500 ms to respond, as on a busy machine or behind a slow
+link. They would otherwise report a working member as down."""
+
+import contextlib
+import json
+import select
+import socket
+import socketserver
+import threading
+import time
+import unittest
+
+from tests.harness.cluster import BASE_PORT, Cluster, main
+
+ADVERTISED, ACTUAL = ("127.0.0.1", BASE_PORT + 100), ("127.0.0.1", BASE_PORT + 150)
+DELAY = 0.6  # seconds
+PATIENT = ("--timeout", "30s")
+
+
+class DelayedConnection(socketserver.BaseRequestHandler):
+    def handle(self):
+        time.sleep(DELAY)
+        with contextlib.suppress(OSError), socket.create_connection(ACTUAL) as member:
+            other_end = {self.request: member, member: self.request}
+            while True:
+                for end in select.select(list(other_end), [], [])[0]:
+                    data = end.recv(65536)
+                    if not data:
+                        return
+                    other_end[end].sendall(data)
+
+
+class SlowProxy(socketserver.ThreadingTCPServer):
+    allow_reuse_address = daemon_threads = True
+    request_queue_size = 64
+
+
+class SlowMember(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(1, start=False, flags=["--tls"]))
+        self.cluster.configure("n1", "listen", client=f"{ACTUAL[0]}:{ACTUAL[1]}")
+        proxy = self.enterContext(SlowProxy(ADVERTISED, DelayedConnection))
+        threading.Thread(target=proxy.serve_forever).start()
+        self.addCleanup(proxy.shutdown)
+        self.started = self.cluster.run("start", *PATIENT).stderr
+
+    def test_start_and_rolling_restart_report_the_leader(self):
+        self.assertIn("leader n1", self.started)
+        self.assertIn("leader n1", self.cluster.run("restart", "--rolling", *PATIENT).stderr)
+
+    def test_a_revocation_is_confirmed(self):
+        self.cluster.run("tls", "client", "app", "--permissions", "read")
+        result = json.loads(self.cluster.run("tls", "revoke", "app", "-o", "json", *PATIENT).stdout)
+        self.assertNotIn("n1", result["unconfirmed"])
+
+    def test_transfer_leader_finds_the_leader(self):
+        self.assertIn("no other voter can take over", self.cluster.run("transfer-leader", *PATIENT, check=4).stderr)
+
+
+if __name__ == "__main__":
+    main()
