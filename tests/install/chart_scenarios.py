@@ -69,6 +69,15 @@ INVALID_VALUES = {
     f"{PLAIN},{MONITORED},networkPolicy.enabled=true,networkPolicy.clients[0].ipBlock.cidr=::/0": "lock out",
     f"{PLAIN},{SHOP_ONLY}": "no effect without networkPolicy.enabled",
     f"{PLAIN},networkPolicy.enabled=true,{SHOP_ONLY} --set '{EXTERNAL}'": "add an ipBlock",
+    f"{WITH_TLS},hosts[0]=a.test": "hosts has no effect without unencrypted=true",
+    f"{PLAIN},tls.signingSecretName=a": "no effect without tls.secretName",
+    f"{PLAIN},kafka.external.serviceType=NodePort": "no effect without kafka.external.addresses",
+    f"{PLAIN},podMonitor.interval=30s": "no effect without podMonitor.enabled",
+    f"{PLAIN},podMonitor.labels.a=b": "no effect without podMonitor.enabled",
+    f"{WITH_TLS},podMonitor.tlsSecretName=a": "no effect without podMonitor.enabled",
+    f"{PLAIN},prometheusRule.labels.a=b": "no effect without prometheusRule.enabled",
+    f"{PLAIN},networkPolicy.prometheus[0].ipBlock.cidr=::/0": "no effect without networkPolicy.enabled",
+    f"{WITH_S3},backup.keep=7d": "no effect without backup.into",
 }
 
 

@@ -261,4 +261,30 @@ envFrom:
 {{- else if (.Values.prometheusRule).enabled }}
   {{- fail "prometheusRule.enabled requires podMonitor.enabled, whose labels the rules select" }}
 {{- end }}
+{{- include "raftd.rejectUnused" . }}
+{{- end }}
+
+{{/* Rejects the values that have no effect because their feature is off. A value is unset if it is empty or has the
+default that follows its name here. */}}
+{{- define "raftd.rejectUnused" -}}
+{{- $features := list
+  (list "unencrypted=true" .Values.unencrypted "hosts")
+  (list "tls.secretName" .Values.tls.secretName "tls.signingSecretName")
+  (list "kafka.external.addresses" .Values.kafka.external.addresses "kafka.external.annotations kafka.external.serviceType=LoadBalancer")
+  (list "podMonitor.enabled=true" (.Values.podMonitor).enabled "podMonitor.labels podMonitor.interval=15s podMonitor.tlsSecretName")
+  (list "prometheusRule.enabled=true" (.Values.prometheusRule).enabled "prometheusRule.labels prometheusRule.runbookBaseUrl")
+  (list "networkPolicy.enabled=true" (.Values.networkPolicy).enabled "networkPolicy.prometheus")
+  (list "backup.into" .Values.backup.into "backup.keep backup.hold backup.sse backup.storageClass backup.tlsSecretName") }}
+{{- range $feature := $features }}
+  {{- range $option := splitList " " (last $feature) }}
+    {{- $parts := split "=" $option }}
+    {{- $value := $.Values }}
+    {{- range splitList "." $parts._0 }}
+      {{- $value = index ($value | default dict) . }}
+    {{- end }}
+    {{- if and $value (not (index $feature 1)) (ne (toString $value) (toString $parts._1)) }}
+      {{- fail (printf "%s has no effect without %s; set that, or remove the value from the output of `helm get values` and pass the rest with --values instead of --reuse-values" $parts._0 (first $feature)) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- end }}
