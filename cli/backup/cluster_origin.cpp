@@ -82,7 +82,8 @@ Result<void> ClusterOrigin::report(const SaverProgress& progress) {
         warn("retention has removed records before they were saved; the backup continues from a new snapshot");
     had_gap_ = progress.has_gap;
     if (report.has_followed() && printed_lsn_ != report.followed().lsn()) print_restorable(report.followed());
-    tell_members(report);
+    if (may_report_) send_report(report);
+    if (!may_report_ && progress.restorable) report_stored(*progress.restorable);
     if (options_.hold.empty() || !progress.saved_lsn_next) return {};
     return move_hold(*progress.saved_lsn_next);
 }
@@ -95,10 +96,21 @@ void ClusterOrigin::report_stored(const PointEvidence&) {
 
 bool ClusterOrigin::is_ending() const { return is_interrupted() || !settings_; }
 
-void ClusterOrigin::tell_members(const pb::EndBackup& report) {
+void ClusterOrigin::send_report(const pb::EndBackup& report) {
+    for (const MemberResponse& reply : tell_members(report)) {
+        if (!reply.response || !reply.response->has_error()) continue;
+        const Error failure = decode_error(reply.response->error());
+        if (failure.code != Errc::denied) continue;
+        may_report_ = false;
+        return warn("raftctl status and the alerts will not show this saver: " + failure.message +
+                    "; to monitor the saver, restart it with a certificate that has the admin permission");
+    }
+}
+
+std::vector<MemberResponse> ClusterOrigin::tell_members(const pb::EndBackup& report) {
     pb::Request request;
     *request.mutable_end_backup() = report;
-    query_each(cluster_.endpoints, request, kFirstBackupTimeout, known_cluster_id(cluster_));
+    return query_each(cluster_.endpoints, request, kFirstBackupTimeout, known_cluster_id(cluster_));
 }
 
 void ClusterOrigin::warn(const std::string& warning) {

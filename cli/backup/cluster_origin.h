@@ -43,7 +43,8 @@ public:
 
     Result<void> report(const SaverProgress& progress) override;
 
-    /// Tells the members that a single save has completed. A failure does not affect the backup.
+    /// Tells the members only that a backup was stored, which needs no admin permission.
+    /// A failure does not affect the backup.
     void report_stored(const PointEvidence& evidence);
 
     /// Prints a warning even with -q, unless it repeats the previous one and nothing has been saved since.
@@ -62,7 +63,9 @@ private:
     Result<pb::LogEntries> query_entries(Index after);
     /// Returns true if the command is about to end, for a reason that is no problem of the backup.
     bool is_ending() const;
-    void tell_members(const pb::EndBackup& report);
+    /// Sends a saver's report. After a denial, warns and clears `may_report_`, because members log every denial.
+    void send_report(const pb::EndBackup& report);
+    std::vector<MemberResponse> tell_members(const pb::EndBackup& report);
 
     /// Chooses the leader, or else the member that has committed the most.
     Result<void> connect();
@@ -81,7 +84,7 @@ private:
     Result<void> settings_;
     std::optional<MemberConnection> reader_;
     std::optional<BackupSession> session_;
-    bool has_tls_ = false, had_gap_ = false;
+    bool has_tls_ = false, had_gap_ = false, may_report_ = true;
     Index requested_snapshot_{};
     Lsn gapless_lsn_{}, held_lsn_{};
     Duration longest_uptime_{};

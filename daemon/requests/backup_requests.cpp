@@ -79,6 +79,8 @@ void BackupRequests::handle_request(const Requester& from, const pb::Request& re
         const pb::ReadBackup& params = request.read_backup();
         enqueue(params.id(), conn, {stream, params.file(), params.bytes_max(), params.offset()});
     } else {
+        // A report decides what the status says and whether an alert pages, and the member cannot verify it.
+        if (request.end_backup().saver() != 0 && !check_permission(clients_, from, Permission::admin)) return;
         if (find(request.end_backup().id(), conn.id) != nullptr) end(request.end_backup().id(), "done");
         on_report(request.end_backup());
         pb::Response response;
@@ -90,8 +92,8 @@ void BackupRequests::handle_request(const Requester& from, const pb::Request& re
 void BackupRequests::on_report(const pb::EndBackup& report) {
     const auto now_ms = raw(context_.wall_time());
     if (report.is_stored()) last_stored_ms_ = now_ms;
-    if (report.has_gap()) gap_alarm_until_ = context_.now + kGapAlarmTime;
     if (report.saver() == 0) return;
+    if (report.has_gap()) gap_alarm_until_ = context_.now + kGapAlarmTime;
     // A silent saver is remembered only until another one reports, which is usually its successor.
     std::erase_if(savers_,
                   [&](const Saver& each) { return each.id == report.saver() || !is_recent(each.reported_at); });

@@ -112,6 +112,7 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kBeginBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
     {ControlRequest::kListBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
     {ControlRequest::kReadBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
+    // The handler also requires the admin permission for a saver's report.
     {ControlRequest::kEndBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
     {ControlRequest::kReadEntries, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_read_entries>},
     {ControlRequest::kChain, Permission::read, RunsOn::any, dispatch<&VerifyRequests::handle_chain>},

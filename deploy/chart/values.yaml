@@ -121,7 +121,7 @@ backup:
   # The server-side encryption (AES256, aws:kms or aws:kms=KEY) and the storage class. The defaults are the bucket's.
   sse: ""
   storageClass: ""
-  # A Secret like tls.secretName, for a client in tls.clients. By default, the pod has the members' certificate.
+  # A Secret like tls.secretName, for an `admin` in tls.clients. By default, the pod has the members' certificate.
   tlsSecretName: ""
   resources:
     requests:

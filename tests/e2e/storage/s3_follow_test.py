@@ -168,7 +168,7 @@ class Follow(unittest.TestCase):
                 cluster.run("start")
                 saver.wait_for(append(cluster, "d"))
 
-    def test_read_only_certificate_suffices_except_for_a_hold(self):
+    def test_read_only_certificate_suffices_except_for_a_hold_and_the_status(self):
         with Cluster(1, flags=["--tls"], gateways=0) as cluster:
             append(cluster, "a")
             cluster.run("tls", "client", "saver", "--permissions", "read", "--into", cluster.work / "saver")
@@ -178,10 +178,14 @@ class Follow(unittest.TestCase):
                 saver.wait_for(1)
                 append(cluster, "b")
                 self.assertEqual(saver.stop(), 2)
+                self.assertNotIn("backup", cluster.status())
+                self.assertEqual(saver.errors().count("will not show this saver"), 1)
+            self.assertRegex(cluster.run("debug", "metrics").stdout, r"(?m)^raftd_backup_timestamp_seconds.* [1-9]\S*$")
             with Saver(cluster, "--endpoint", endpoint, cwd=cluster.work) as saver:
                 self.assertEqual(saver.wait(), 9)
             with Saver(cluster, *remote, "--hold", "backup", cwd=cluster.work) as saver:
-                until(lambda: "cannot move the hold" in cluster.run("status").stdout, "the problem")
+                until(lambda: "cannot move the hold" in saver.errors(), "the warning")
+                saver.wait_for(2)
                 self.assertEqual(saver.stop(), 2)
             cluster.run("stop")
             cluster.dir = cluster.work  # outside of the cluster, only the backup tells that it used TLS

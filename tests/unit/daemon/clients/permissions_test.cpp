@@ -151,6 +151,25 @@ TEST_F(PermissionsTest, DenialNamesClientAndPermission) {
     EXPECT_NE(error.hint(), "");
 }
 
+// Otherwise a reader could hide a failing backup, or invent one.
+TEST_F(PermissionsTest, OnlyAdminReportsAsASaver) {
+    start();
+    pb::Request report, status;
+    report.mutable_end_backup()->set_problem("forged");
+    report.mutable_end_backup()->set_has_gap(true);
+    status.mutable_status();
+    harness.reconnect_client(make_principal(kReadAppend));
+    EXPECT_TRUE(harness.rpc(report).has_backup_ended());
+    report.mutable_end_backup()->set_saver(1);
+    EXPECT_EQ(static_cast<Errc>(harness.rpc(report).error().code()), Errc::denied);
+    const pb::Status unchanged = harness.rpc(status).status();
+    EXPECT_FALSE(unchanged.has_backup());
+    EXPECT_EQ(std::ranges::count(unchanged.alarms(), "backup_gap"), 0);
+    harness.reconnect_client(make_principal(Permissions::all()));
+    EXPECT_TRUE(harness.rpc(report).has_backup_ended());
+    EXPECT_EQ(harness.rpc(status).status().backup().problem(), "forged");
+}
+
 // A crafted request can take a second to parse, during which a leader sends no heartbeats.
 TEST_F(PermissionsTest, LargeRequestsAreParsedForAdminsOnly) {
     start();
