@@ -310,16 +310,34 @@ Result<void> BucketReader::verify_snapshot(const BackupObject& manifest, std::se
     return {};
 }
 
+/// Verifies the log that continues `manifest`, which must be mounted. A saver repairs a log object under another name,
+/// so a corrupt object only causes a warning if other objects have its entries.
+Result<void> BucketReader::verify_log(const BackupObject& manifest, std::vector<std::string>& warnings) {
+    const Index last = log_end(manifest).last;
+    LogPoint verified = mounted_->current.snapshot->at;
+    const auto advance = [&](ByteView entries) {
+        for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) verified = point_after(*header);
+        return Result<void>();
+    };
+    for (;;) {
+        const size_t lost = lost_.size();
+        const Result<void> result = read_log(verified, last, advance);
+        if (result || lost_.size() == lost || log_end(manifest).last < last) return result;
+        warnings.push_back(result.error().message + "; other objects have its entries, so you can delete it");
+    }
+}
+
 // The oldest objects come first, because a saver may delete them soon.
-Result<void> BucketReader::verify() {
+Result<std::vector<std::string>> BucketReader::verify() {
     std::set<std::string> verified;
+    std::vector<std::string> warnings;
     std::string damage = find_log_gap(catalog_.manifests().front().after);
     Index log_verified{};
     for (const BackupObject& manifest : catalog_.manifests()) {
         Result<void> result = verify_snapshot(manifest, verified);
         if (result && log_end(manifest).last > log_verified) {
             const Index last = log_end(manifest).last;
-            result = read_log(mounted_->current.snapshot->at, last, [](ByteView) { return Result<void>(); });
+            result = verify_log(manifest, warnings);
             if (result) log_verified = last;
         }
         if (result) continue;
@@ -331,7 +349,8 @@ Result<void> BucketReader::verify() {
         const bool has_expired = !stored.front() && &manifest != &catalog_.manifests().back();
         if (damage.empty() && !has_expired) damage = cause.message;
     }
-    return damage.empty() ? Result<void>() : unrestorable_error(std::nullopt, damage);
+    if (!damage.empty()) return unrestorable_error(std::nullopt, damage);
+    return warnings;
 }
 
 std::optional<std::string> BucketReader::find_gap_warning() {

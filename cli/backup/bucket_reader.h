@@ -48,9 +48,9 @@ public:
     Result<Selection> select(const std::optional<snapshot::RestoreTarget>& target);
     /// Calls `visit` with the verified entries after `point` up to the entry `last`. Errors: damaged.
     Result<void> read_log(LogPoint point, Index last, const EntryVisitor& visit);
-    /// Downloads and verifies every snapshot and the log, but skips the snapshots that expire meanwhile. Errors:
-    /// damaged, naming the newest restorable point.
-    Result<void> verify();
+    /// Downloads and verifies every snapshot and the log, but skips the snapshots that expire meanwhile. Returns a
+    /// warning for each corrupt log object that others replace. Errors: damaged, naming the newest restorable point.
+    Result<std::vector<std::string>> verify();
 
     /// Returns the LSN after the last record that a saver has reported as restorable.
     Lsn end_lsn_next() const { return end_lsn_next_; }
@@ -77,6 +77,7 @@ private:
     Result<std::optional<Selection>> try_replay(const std::optional<snapshot::RestoreTarget>& target,
                                                 bool accepts_last_lsn);
     Result<void> verify_snapshot(const BackupObject& manifest, std::set<std::string>& verified);
+    Result<void> verify_log(const BackupObject& manifest, std::vector<std::string>& warnings);
     std::string find_log_gap(const std::optional<snapshot::RestoreTarget>& target) const;
     std::string find_log_gap(Index from) const;
     Result<void> check_not_expired();

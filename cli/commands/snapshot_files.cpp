@@ -208,11 +208,17 @@ Json period_to_json(const RestorablePeriod& period) {
         .add("last_time_ms", period.last_time_ms);
 }
 
+Result<void> verify_bucket(const Context& context, BucketReader& reader) {
+    TRY(warnings, reader.verify());
+    for (const std::string& warning : warnings) print_note(context, "warning: " + warning);
+    return {};
+}
+
 Result<ExitCode> inspect_bucket(const Context& context, const std::string& location, bool verify_contents) {
     TRY(bucket, open_s3_bucket(location));
     TRY(reader, BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
-    Result<void> checked = verify_contents ? reader->verify() : Result<void>();
+    Result<void> checked = verify_contents ? verify_bucket(context, *reader) : Result<void>();
     if (!checked && checked.error().code != Errc::damaged) return checked.error();
     TRY(periods, reader->periods());
     if (const auto warning = reader->find_gap_warning()) print_note(context, "warning: " + *warning);

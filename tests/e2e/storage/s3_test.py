@@ -191,6 +191,21 @@ class Commands(unittest.TestCase):
             self.assertEqual(start_restored(cluster), dict(enumerate("abcd", 1)))
 
     @long_tier
+    def test_verify_only_warns_of_a_log_object_that_the_saver_has_replaced(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            save(cluster)
+            for record in "bc":
+                with Saver(cluster) as saver:
+                    saver.wait_for(append(cluster, record))
+            self.server.corrupt(corrupt := min(self.server.list("demo/log/")))
+            self.assertIn(corrupt, cluster.run("snapshot", "verify", LOCATION, check=8).stderr)
+            with Saver(cluster) as saver:
+                saver.wait_for(3)
+            self.assertIn(corrupt, cluster.run("snapshot", "verify", LOCATION).stderr)
+            self.assertEqual(start_restored(cluster), dict(enumerate("abc", 1)))
+
+    @long_tier
     def test_running_saver_deletes_what_expires_after_its_start(self):
         with Cluster(1, gateways=0) as cluster:
             append(cluster, "a")

@@ -81,6 +81,29 @@ TEST_F(BucketBackup, SaverReplacesLostParts) {
     EXPECT_EQ(restore().value().index, committed());
 }
 
+// The replacement also has the later entries, so it has another name, and the corrupt object stays.
+TEST_F(BucketBackup, VerifyOnlyWarnsOfALogObjectThatWasReplaced) {
+    options.snapshot_interval = seconds(3600);
+    append(3);
+    save().value();
+    for (int i = 0; i < 3; ++i) {
+        append(1);
+        follow().value();
+    }
+    const std::vector<BackupObject> log = stored(StoredKind::log);
+    ASSERT_EQ(log.size(), 3u);
+    objects.at(log[1].info.name)[0] ^= 1;
+    EXPECT_EQ(code_of(open_reader()->verify()), Errc::damaged);
+    follow_for(options.check_interval * 2).value();
+    const std::vector<std::string> warnings = open_reader()->verify().value();
+    ASSERT_EQ(warnings.size(), 1u);
+    EXPECT_NE(warnings.front().find(log[1].info.name), std::string::npos);
+    EXPECT_EQ(restore().value().index, committed());
+    for (const BackupObject& object : stored(StoredKind::log))
+        if (object.after == log[1].after) objects.at(object.info.name) = std::string(object.info.bytes, 'x');
+    EXPECT_EQ(code_of(open_reader()->verify()), Errc::damaged);
+}
+
 TEST_F(BucketBackup, InvalidNamesAreIgnoredAndNeverDeleted) {
     options.keep = seconds(1);
     append_and_follow(70);
