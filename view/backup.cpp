@@ -9,8 +9,8 @@ namespace raftd::view {
 namespace {
 
 constexpr const char* kSaverHint =
-    "check that raftctl snapshot save --follow is running, and read its output; if you have removed it, restart the "
-    "members one at a time";
+    "check that raftctl snapshot save --follow is running, and read its output; if you have removed it, delete its "
+    "hold with raftctl cursor delete NAME, or restart the members one at a time if it had no hold";
 constexpr const char* kRetryHint = "the saver is running and retries by itself; if the problem lasts, read its output";
 
 std::string format_backup_age(uint64_t ms) { return format_duration(milliseconds(static_cast<int64_t>(ms))); }

@@ -66,6 +66,7 @@ Result<void> ClusterOrigin::report(const SaverProgress& progress) {
     if (is_ending()) return {};
     pb::EndBackup report;
     report.set_saver(saver_id_);
+    report.set_hold(options_.hold);
     report.set_has_gap(progress.has_gap);
     if (progress.restorable) {
         report.mutable_followed()->set_index(raw(progress.restorable->end().index));

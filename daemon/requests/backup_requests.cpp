@@ -98,14 +98,21 @@ void BackupRequests::on_report(const pb::EndBackup& report) {
     std::erase_if(savers_,
                   [&](const Saver& each) { return each.id == report.saver() || !is_recent(each.reported_at); });
     if (savers_.size() == kSaversMax) savers_.pop_front();
-    savers_.push_back(
-        {report.saver(), context_.now, sanitize_problem(report.problem()), sanitize_problem(report.hint())});
+    savers_.push_back({report.saver(), context_.now, sanitize_problem(report.problem()),
+                       sanitize_problem(report.hint()), report.hold()});
     if (!report.has_followed() || report.evidence_age_ms() >= count_millis(kReportLifetime)) return;
     // The limits keep a wrong report from hiding the lag.
     const pb::BackupPoint& point = report.followed();
     savers_.back().followed = {std::min(point.index(), raw(replica_.core().last())), std::min(point.time_ms(), now_ms),
                                std::min(point.lsn(), raw(replica_.buffer().end().lsn_next) - 1),
                                context_.now - milliseconds(static_cast<int64_t>(report.evidence_age_ms()))};
+}
+
+/// Only an operator deletes a hold, which shows that a silent saver was stopped on purpose. A saver that still reports
+/// may not have set its hold yet.
+bool BackupRequests::was_removed(const Saver& saver) const {
+    if (is_recent(saver.reported_at) || saver.hold.empty()) return false;
+    return state_.retention().find_cursor(TopicId{}, saver.hold) == nullptr;
 }
 
 void BackupRequests::add_alarms(std::vector<std::string>& alarms) const {
@@ -367,6 +374,7 @@ void BackupRequests::send_chunk(const Backup& backup, uint32_t stream, ByteView 
 }
 
 void BackupRequests::end_turn() {
+    std::erase_if(savers_, [this](const Saver& saver) { return was_removed(saver); });
     for (auto at = backups_.begin(); at != backups_.end();) {
         auto& [id, backup] = *at++;
         if (clients_.find(backup.conn) == nullptr)

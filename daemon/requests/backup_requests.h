@@ -63,7 +63,8 @@ public:
     void handle_request(const Requester& from, const pb::Request& request);
     /// Responds with the committed entries after an index. At most kBackupsMax such reads are in progress.
     void handle_read_entries(const Requester& from, const pb::Request& request);
-    /// Aborts backups that timed out or lost their connection, and starts the next read of the others.
+    /// Aborts backups that timed out or lost their connection, and starts the next read of the others. Forgets the
+    /// savers that were removed.
     void end_turn() override;
     Instant deadline() const override;
     void add_alarms(std::vector<std::string>& alarms) const override;
@@ -115,12 +116,14 @@ private:
         uint64_t id = 0;
         Instant reported_at{};
         std::string problem, hint;
+        std::string hold;  // the name of its cursor, or empty
         std::optional<Followed> followed{};
     };
     void begin(const Requester& from, const pb::BeginBackup& params);
     std::optional<Error> find_obstacle(const pb::BeginBackup& params) const;
     void on_report(const pb::EndBackup& report);
     bool is_recent(Instant time) const { return context_.now - time < kReportLifetime; }
+    bool was_removed(const Saver& saver) const;
     void on_manifest_encoded(Backup& backup, Job& job);
     void enqueue(uint64_t id, const ClientConn& conn, const FileRead& read);
     void read_next(uint64_t id, Backup& backup);

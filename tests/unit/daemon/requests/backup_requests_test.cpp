@@ -146,6 +146,28 @@ TEST_F(BackupRequestsTest, ActiveBackupExpiresAtMaximumDuration) {
     EXPECT_TRUE(has_ended());
 }
 
+TEST_F(BackupRequestsTest, ForgetsASilentSaverOnlyWhenItsOwnHoldIsDeleted) {
+    const auto change_cursor = [&](const std::string& fields) {
+        ASSERT_FALSE(rpc("change_cursor { " + fields + " }").has_error());
+        run_turn();
+    };
+    const auto has_backup_after_silence = [&] {
+        harness.run_for(daemon::BackupRequests::kReportLifetime + seconds(1));
+        run_turn();
+        return status().has_backup();
+    };
+    rpc("end_backup { saver: 1 hold: 'backup' }");
+    EXPECT_TRUE(status().has_backup()) << "the first report precedes the hold";
+    change_cursor("name: 'backup' lsn: 1 hold: true");
+    change_cursor("name: 'other' lsn: 1 hold: true");
+    change_cursor("op: REMOVE name: 'other'");
+    EXPECT_TRUE(has_backup_after_silence());
+    change_cursor("op: REMOVE name: 'backup'");
+    EXPECT_FALSE(status().has_backup());
+    rpc("end_backup { saver: 2 }");
+    EXPECT_TRUE(has_backup_after_silence());
+}
+
 // The state file's hash can be checked only at the last chunk, so it must be carried from chunk to chunk.
 TEST_F(BackupRequestsTest, DetectsStateFileCorruptionAtLastChunk) {
     take_snapshot();
