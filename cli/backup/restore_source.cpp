@@ -153,6 +153,17 @@ bool is_deletion(const pb::Request& request, const state::ApplyResult& effects) 
     return request.has_change_settings() || request.change_rule().op() == pb::RuleChange::REMOVE;
 }
 
+/// Returns `refusal`, which refers to later records, unless the source has no record after its gaps.
+Error explain_early_target(const RestoreSource& source, Error refusal) {
+    const bool has_only_gaps = source.gapless_lsn > Lsn{1} && source.gapless_lsn >= source.last.lsn_next;
+    if (refusal.code != Errc::not_found || !has_only_gaps) return refusal;
+    return error(Errc::not_found,
+                 fmt::format("--to cannot cut off any record, because records up to the last one (LSN {}) may have "
+                             "been trimmed, compacted or erased",
+                             raw(source.last.lsn_next) - 1),
+                 "omit --to for the newest point, or restore an earlier backup");
+}
+
 }  // namespace
 
 Result<RestoreSource> open_backup_source(io::Files& files, const std::string& path) {
@@ -275,10 +286,11 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
         return Result<void>();
     }));
     if (last_kept && last_kept->lsn_next <= source.first_lsn && source.bucket == nullptr)
-        return error(Errc::not_found,
-                     fmt::format("no complete batch ends at or before the restore target; the first record in the "
-                                 "member's log is {}",
-                                 source.first_lsn));
+        return explain_early_target(
+            source, error(Errc::not_found,
+                          fmt::format("no complete batch ends at or before the restore target; the first record in the "
+                                      "member's log is {}",
+                                      source.first_lsn)));
     const Index last = last_kept ? last_kept->index : Index{};
     if (source.backup && last < source.backup->snapshot().cleaning.as_of)
         return snapshot::files_ahead_of_log_error(*source.backup);
@@ -286,9 +298,10 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
         source.last = *last_kept;
         return {};
     }
-    TRY(truncation, snapshot::find_restore_point(*source.backup, upto));
-    source.truncation = truncation;
-    source.last = truncation.at;
+    const Result<snapshot::RestorePoint> truncation = snapshot::find_restore_point(*source.backup, upto);
+    if (!truncation) return explain_early_target(source, truncation.error());
+    source.truncation = *truncation;
+    source.last = truncation->at;
     source.has_log = false;
     return {};
 }

@@ -206,6 +206,19 @@ class Commands(unittest.TestCase):
             self.assertEqual(start_restored(cluster), dict(enumerate("abc", 1)))
 
     @long_tier
+    def test_restore_after_an_erasure_suggests_only_a_point_that_exists(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a", "b")
+            erase_all(cluster)
+            save(cluster)
+            cluster.run("snapshot", "save", "../backup.tar")
+            cluster.run("stop")
+            for source in LOCATION, "../backup.tar", "n1/data":
+                refused = cluster.run("snapshot", "restore", source, "../new", "--to", 1, "--dry-run", check=6).stderr
+                self.assertIn("omit --to for the newest point", refused, source)
+                cluster.run("snapshot", "restore", source, "../new", "--dry-run")
+
+    @long_tier
     def test_running_saver_deletes_what_expires_after_its_start(self):
         with Cluster(1, gateways=0) as cluster:
             append(cluster, "a")
