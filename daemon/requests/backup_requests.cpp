@@ -101,11 +101,20 @@ void BackupRequests::on_report(const pb::EndBackup& report) {
     savers_.push_back({report.saver(), context_.now, sanitize_problem(report.problem()),
                        sanitize_problem(report.hint()), report.hold()});
     if (!report.has_followed() || report.evidence_age_ms() >= count_millis(kReportLifetime)) return;
-    // The limits keep a wrong report from hiding the lag.
     const pb::BackupPoint& point = report.followed();
-    savers_.back().followed = {std::min(point.index(), raw(replica_.core().last())), std::min(point.time_ms(), now_ms),
+    // A saver that reads from a follower cannot tell that it has caught up, but the leader can.
+    const bool is_caught_up = has_current_commit() && point.index() >= raw(context_.committed.index);
+    const uint64_t complete_until_ms = is_caught_up ? now_ms : std::min(point.time_ms(), now_ms);
+    // The limits keep a wrong report from hiding the lag.
+    savers_.back().followed = {std::min(point.index(), raw(replica_.core().last())), complete_until_ms,
                                std::min(point.lsn(), raw(replica_.buffer().end().lsn_next) - 1),
                                context_.now - milliseconds(static_cast<int64_t>(report.evidence_age_ms()))};
+}
+
+/// Returns true if this member leads, and has committed an entry of its term.
+bool BackupRequests::has_current_commit() const {
+    const raft::Core& core = replica_.core();
+    return core.role() == raft::Role::leader && context_.committed.term == core.term();
 }
 
 /// Only an operator deletes a hold, which shows that a silent saver was stopped on purpose. A saver that still reports
@@ -149,12 +158,11 @@ void BackupRequests::handle_read_entries(const Requester& from, const pb::Reques
     std::optional<Shares::Claim> slot = entry_read_slots_.try_claim(from.client());
     if (!slot || context_.world.network.send_capacity(from.conn) == 0)
         return send_error(clients_, from, error(Errc::unavailable, "too many backups are reading the log"));
-    const raft::Core& core = replica_.core();
     pb::Response response;
     pb::LogEntries& log = *response.mutable_log_entries();
     log.set_commit_index(raw(context_.committed.index));
     log.set_commit_chain(context_.committed.chain);
-    log.set_is_leader(core.role() == raft::Role::leader && context_.committed.term == core.term());
+    log.set_is_leader(has_current_commit());
     log.set_time_ms(raw(context_.wall_time()));
     log.set_clock_history(state_.clock_history().encode());
     log.set_trusted_time_ms(raw(ages_.trusted_time()));

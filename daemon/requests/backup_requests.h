@@ -123,6 +123,7 @@ private:
     std::optional<Error> find_obstacle(const pb::BeginBackup& params) const;
     void on_report(const pb::EndBackup& report);
     bool is_recent(Instant time) const { return context_.now - time < kReportLifetime; }
+    bool has_current_commit() const;
     bool was_removed(const Saver& saver) const;
     void on_manifest_encoded(Backup& backup, Job& job);
     void enqueue(uint64_t id, const ClientConn& conn, const FileRead& read);

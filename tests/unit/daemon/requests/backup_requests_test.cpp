@@ -146,6 +146,17 @@ TEST_F(BackupRequestsTest, ActiveBackupExpiresAtMaximumDuration) {
     EXPECT_TRUE(has_ended());
 }
 
+// A saver that reads from a follower reports only the time of its last entry.
+TEST_F(BackupRequestsTest, IdleTimeBeforeAnAppendIsNoLag) {
+    const std::string report =
+        "end_backup { saver: 1 followed { time_ms: 1 index: " + std::to_string(raw(last())) + " } }";
+    rpc(report);
+    append(1);
+    EXPECT_LT(status().backup().lag_ms(), 60'000u);
+    rpc(report);
+    EXPECT_GT(status().backup().lag_ms(), 60'000u);
+}
+
 TEST_F(BackupRequestsTest, ForgetsASilentSaverOnlyWhenItsOwnHoldIsDeleted) {
     const auto change_cursor = [&](const std::string& fields) {
         ASSERT_FALSE(rpc("change_cursor { " + fields + " }").has_error());
