@@ -84,8 +84,9 @@ std::string format_duration(Duration duration) {
 }
 std::string format_bytes(uint64_t bytes) { return format_with_unit(bytes, kSizeUnits); }
 
-// The maximum length of a DNS name. A longer host would not fit into a configuration entry.
-constexpr size_t kHostBytesMax = 253;
+// An address must fit into a configuration entry, so both of its parts have a limit.
+constexpr size_t kHostBytesMax = 253;  // the maximum length of a DNS name
+constexpr size_t kPortDigitsMax = 5;   // including leading zeros
 
 /// Returns true if `host` is an IPv6 address, optionally with a zone, as in fe80::1%eth0.
 static bool is_ipv6(std::string_view host) {
@@ -103,6 +104,7 @@ std::optional<HostPort> parse_host_port(std::string_view text) {
     if (host.size() > kHostBytesMax || host.find_first_of("\"'/\\[]@,") != std::string_view::npos ||
         std::ranges::any_of(host, [](char c) { return static_cast<unsigned char>(c) <= ' ' || c == 0x7f; }))
         return std::nullopt;
+    if (port_text.size() > kPortDigitsMax) return std::nullopt;
     uint16_t port = 0;
     auto [end, ec] = std::from_chars(port_text.data(), port_text.data() + port_text.size(), port);
     if (ec != std::errc{} || end != port_text.data() + port_text.size() || port == 0) return std::nullopt;

@@ -49,6 +49,8 @@ TEST(HostPort, RejectsMalformedAddresses) {
         EXPECT_FALSE(parse_host_port(bad)) << bad;
     EXPECT_TRUE(parse_host_port(std::string(253, 'a') + ":1"));
     EXPECT_FALSE(parse_host_port(std::string(254, 'a') + ":1"));
+    EXPECT_TRUE(parse_host_port("a:65535"));
+    EXPECT_FALSE(parse_host_port("a:065535"));
 }
 
 TEST(ClosestMatch, MatchesTyposButNotUnrelatedWords) {
