@@ -165,6 +165,8 @@ void RetentionRequests::handle_change_settings(const Requester& from, const pb::
     if (id == kNoTopic || !pb::TopicSettings::Cleanup_IsValid(request.change_settings().settings().cleanup()))
         return send_error(clients_, from, error(Errc::bad_input, "the change needs a topic and valid settings"));
     if (!check_topic_permission(from, Permission::admin, id)) return;
+    // The change also applies to the topic's partitions. A grant for `t` covers the name `t:1`, but not `t:1:1`.
+    if (!check_permission(clients_, from, Permission::admin, partition_name(state_.topics().name_of(id), 1))) return;
     if (request.change_settings().only_validates())
         return pending_.read(from, [this, request](const Requester& to, Index) {
             Result<void> allowed = check_settings(state_, to.permissions(), request.change_settings());

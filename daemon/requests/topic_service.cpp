@@ -57,10 +57,13 @@ void extend_to(Position next_position, Lsn log_end, pb::TopicInfo& info) {
     info.set_end_lsn(raw(log_end));
 }
 
-void add_partitions(pb::Response& response, const state::State& state, std::string_view name) {
+/// Omits hidden partitions: a grant for `t` covers the name `t:1`, but not its partition `t:1:1`.
+void add_partitions(pb::Response& response, const state::State& state, std::string_view name,
+                    const Permissions& permissions) {
     for (uint64_t partition = 1; partition < kTopicsPerCommandMax; ++partition) {
-        const state::TopicRecord* topic = state.topics().find(partition_name(name, partition));
-        if (topic == nullptr) return;
+        const std::string full_name = partition_name(name, partition);
+        const state::TopicRecord* topic = state.topics().find(full_name);
+        if (topic == nullptr || is_hidden(permissions, full_name)) return;
         add_topic_info(response, state, topic->id);
     }
 }
@@ -341,7 +344,7 @@ void TopicService::send_named(const Requester& to, const pb::GetTopics& query, b
         }
         if (const state::TopicRecord* topic = state_.topics().find(name)) {
             add_named_topic(response, state_, topic->id);
-            if (query.with_partitions()) add_partitions(response, state_, name);
+            if (query.with_partitions()) add_partitions(response, state_, name, to.permissions());
         } else if (needs_suggestion) {
             needs_suggestion = false;
             response.mutable_topics()->set_closest(find_closest_topic(state_.topics(), name, to.permissions()));

@@ -156,6 +156,23 @@ TEST_F(TopicRequests, AppendPermissionAllowsLookupButRevealsNoOtherName) {
     EXPECT_EQ(rpc("get_topics { limit: 5000 }").topics().topics_size(), 1000);
 }
 
+TEST_F(TopicRequests, ExactGrantDoesNotReachThePartitionsOfAPartition) {
+    start_as_leader();
+    const TopicId base = create("t"), partition = create("t:1"), foreign = create("t:1:1");
+    const auto change_of = [](TopicId topic) {
+        return fmt::format("change_settings {{ topic: {} settings {{ retention_ms: 60000 }} }}", topic);
+    };
+    EXPECT_EQ(names_from("get_topics { names: 't:1' with_partitions: true }"), "t:1 t:1:1 ");
+    const Permissions grant = parse_permissions("admin:t").value();
+    harness.reconnect_client({.cluster = harness.genesis.cluster_id, .permissions = grant, .name = "team"});
+    EXPECT_EQ(names_from("get_topics { names: 't' with_partitions: true }"), "t t:1 ");
+    EXPECT_EQ(names_from("get_topics { names: 't:1' with_partitions: true }"), "t:1 ");
+    EXPECT_TRUE(is_error(rpc(change_of(partition)), Errc::denied, "admin"));
+    EXPECT_TRUE(rpc(change_of(base)).has_retained());
+    EXPECT_TRUE(harness.node().state().topics().describe(partition)->details.has_own_age());
+    EXPECT_FALSE(harness.node().state().topics().describe(foreign)->details.has_own_age());
+}
+
 TEST_F(TopicRequests, PositionsAndConditionsIncludeUncommittedBatches) {
     start_as_leader();
     const TopicId orders = create("orders"), users = create("users");
