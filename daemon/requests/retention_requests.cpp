@@ -473,7 +473,9 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
         const uint64_t changing = std::min(changing_cursors_.size(), pending_.change_count());
         if (count + changing >= limit) return send_error(clients_, from, busy_error());
     }
-    if (conn.principal && !is_admin && !has_applied_all_holds()) return send_error(clients_, from, not_applied_error());
+    // A gateway's caller can lack the admin permission even in a cluster without TLS.
+    const bool may_change_holds = conn.caller->permissions.admin && from.permissions().admin;
+    if (!may_change_holds && !has_applied_all_holds()) return send_error(clients_, from, not_applied_error());
     // Compare first, because a request that changes nothing must not invalidate other clients' preconditions.
     if (!check_expected_position(from, request)) return;
     const state::ChangeId last_change = state_.retention().cursor_changed_by(TopicId{params.topic()}, params.name());

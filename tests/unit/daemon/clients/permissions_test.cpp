@@ -252,6 +252,20 @@ TEST_F(PermissionsTest, InFlightHoldCannotBeBypassed) {
     EXPECT_TRUE(harness.node().state().retention().cursors().at("backup").hold);
 }
 
+TEST_F(PermissionsTest, InFlightHoldCannotBeBypassedThroughAGatewayWithoutTls) {
+    start();
+    harness.run_for(milliseconds(2));
+    const pb::Request hold = cursor_request(pb::CursorChange::SET, "backup", true);
+    harness.deliver(harness.client(), message_frame(proto::FrameType::request, 9999, hold), false);
+    pb::Request release = cursor_request(pb::CursorChange::SET, "backup", false);
+    release.set_caller("reader");
+    release.set_caller_permissions("read");
+    EXPECT_EQ(static_cast<Errc>(harness.rpc(release).error().code()), Errc::unavailable);
+    ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.contains(9999); }));
+    EXPECT_EQ(static_cast<Errc>(harness.rpc(release).error().code()), Errc::denied);
+    EXPECT_TRUE(harness.node().state().retention().cursors().at("backup").hold);
+}
+
 TEST_F(PermissionsTest, RejectsForeignOrMemberCertificateAsClient) {
     start();
     Principal foreign = make_principal(Permissions::all());
