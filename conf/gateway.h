@@ -27,8 +27,8 @@ struct KafkaListenerSettings {
 
 /// The contents of gateway.toml. The `caller_` limits apply to each caller separately.
 struct GatewaySettings {
-    std::vector<std::string> hosts = {};     // accepted in the Host header, and as the host of a CORS origin
-    std::vector<std::string> origins = {};   // further CORS origins, such as "https://app.example.org"
+    std::vector<std::string> hosts = {};     // accepted in the Host header
+    std::vector<std::string> origins = {};   // CORS origins, such as "https://app.example.org"
     std::string certificate = {}, key = {};  // PEM files to present instead of gate.pem; both or neither
     std::string signing_secret_file = {};    // has the secret that is used instead of the one in gate.key
     uint64_t memory_bytes_max = 256u << 20;

@@ -246,7 +246,7 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
         retry_unverified_at_ = std::min(retry_unverified_at_, arrived_at + kTokenWaitMax);
         return;
     }
-    const bool is_cors_allowed = is_allowed_origin(request.header("origin"), settings_.hosts, settings_.origins);
+    const bool is_cors_allowed = is_allowed_origin(request.header("origin"), settings_.origins);
     http_.open(id, request, parsed.route, is_cors_allowed);
     const bool is_event_stream = accepts_event_stream(request, parsed.route);
     const bool is_resumed = !request.header("last-event-id").empty();

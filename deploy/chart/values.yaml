@@ -33,6 +33,7 @@ tls:
 # Runs without TLS. Anyone who can reach the pods then has all permissions.
 unencrypted: false
 # Without TLS, the DNS names that HTTP clients may use in addition to those of the Service, such as that of an Ingress.
+# Other web pages on these hosts get no access.
 hosts: []
 
 kafka:

@@ -201,12 +201,8 @@ std::string_view strip_authority(std::string_view target) {
     return path_offset == target.size() ? "/" : target.substr(path_offset);
 }
 
-bool is_allowed_origin(std::string_view origin, std::span<const std::string> hosts,
-                       std::span<const std::string> origins) {
-    const std::string_view authority = extract_authority(origin);
-    if (authority.empty()) return false;
-    return is_allowed_host(extract_host(authority), hosts) ||
-           std::ranges::any_of(origins, [&](const std::string& allowed) { return to_lower(allowed) == origin; });
+bool is_allowed_origin(std::string_view origin, std::span<const std::string> origins) {
+    return std::ranges::any_of(origins, [&](const std::string& allowed) { return to_lower(allowed) == origin; });
 }
 
 std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, const conf::GatewaySettings& settings) {
@@ -220,7 +216,7 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, c
                                     "add the name to `hosts` in gateway.toml (in a container, to RAFTD_GATEWAY_HOSTS), "
                                     "or pass --host NAME")};
     const std::string_view origin = request.header("origin");
-    if (is_allowed_origin(origin, settings.hosts, settings.origins)) return std::nullopt;
+    if (is_allowed_origin(origin, settings.origins)) return std::nullopt;
     // An image or a link on another site causes a GET without an Origin header. A producer query is not a
     // safe GET, because resolving a batch can fence its producer.
     const std::string_view site = request.header("sec-fetch-site");
@@ -231,6 +227,9 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, c
     if ((request.method == "GET" && !is_producer_query) || origin.empty()) return std::nullopt;
     const std::string_view origin_authority = extract_authority(origin);
     if (!origin_authority.empty() && origin_authority == authority) return std::nullopt;
+    // A reverse proxy can replace the Host header. Only the browser can then tell the proxy's pages from those on
+    // another port of its host. The name must still be allowed, because DNS rebinding also yields `same-origin`.
+    if (site == "same-origin" && is_allowed_host(extract_host(origin_authority), settings.hosts)) return std::nullopt;
     return HttpError{
         403, error(Errc::denied, fmt::format("cross-origin writes from {} are not allowed", origin.substr(0, 200)),
                    "add the origin to `origins` in gateway.toml")};

@@ -19,10 +19,8 @@ namespace raftd::gateway {
 /// `settings.hosts` and, with the unencrypted exposure, IP addresses, names without a dot and `settings.own_hosts`.
 /// Returns std::nullopt if the request is allowed, and an error with status 400, 403 or 421 otherwise.
 std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, const conf::GatewaySettings& settings);
-/// Returns true if pages of `origin` may send requests and read the responses. That is the case if the origin
-/// is in `origins` or its host is in `hosts`.
-bool is_allowed_origin(std::string_view origin, std::span<const std::string> hosts,
-                       std::span<const std::string> origins);
+/// Returns true if `origin` is in `origins`, so that its pages may send cross-origin requests and read the responses.
+bool is_allowed_origin(std::string_view origin, std::span<const std::string> origins);
 
 /// Authenticates the caller of a gateway that uses TLS, and checks that both the caller and the gateway have
 /// the permission that the route requires. Returns an error if the request is rejected. Otherwise returns

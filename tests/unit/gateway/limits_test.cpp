@@ -456,14 +456,14 @@ TEST_F(GatewayLimits, HealthChecksNeedNoHost) {
 }
 
 TEST_F(GatewayLimits, OnlyAllowedOriginsCanReadResponses) {
-    settings.origins = {"http://localhost:3000"};
+    settings.origins = {"http://localhost:3000", "https://app.example.org"};
     start();
     const std::string header = "Access-Control-Allow-Origin";
     const auto preflight = [&](const std::string& origin) {
         return wait_for_response(http.send_request(
             "OPTIONS", "/v1/cursors/c", {}, {{"origin", origin}, {"access-control-request-headers", "authorization"}}));
     };
-    for (const char* origin : {"http://localhost:3000", "https://log.example.org"}) {
+    for (const char* origin : {"http://localhost:3000", "https://app.example.org"}) {
         EXPECT_EQ(wait_for_response(http.send_request("POST", "/v1/records", "x", {{"origin", origin}})).header(header),
                   origin);
         EXPECT_EQ(get("/v1/records", {{"origin", origin}}).header(header), origin);
@@ -471,7 +471,9 @@ TEST_F(GatewayLimits, OnlyAllowedOriginsCanReadResponses) {
         EXPECT_EQ(get("/v1/producers/job", {{"origin", origin}, {"sec-fetch-site", "cross-site"}}).status, 404);
         EXPECT_EQ(preflight(origin).header("Access-Control-Allow-Headers"), "authorization");
     }
-    for (const char* origin : {"http://localhost:3001", "https://log.example.org.evil.test", "null"}) {
+    ASSERT_EQ(settings.hosts, std::vector<std::string>{"log.example.org"});
+    for (const char* origin : {"http://localhost:3001", "https://app.example.org.evil.test", "null",
+                               "https://log.example.org", "http://log.example.org:3000"}) {
         EXPECT_EQ(get("/v1/records", {{"origin", origin}}).header(header), "");
         EXPECT_EQ(preflight(origin).status, 403);
     }

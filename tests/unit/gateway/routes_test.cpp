@@ -109,13 +109,30 @@ TEST(HostCheck, AcceptsOnlyAllowedHostsAndOrigins) {
          {"example.org", "localhost.example.org", "10.0.0.1:7301", "", "127.0.0.1.example.org", "[::2]"})
         EXPECT_EQ(status("GET", host), 421) << host;
     EXPECT_EQ(status("POST", "localhost:7301", "http://localhost:7301"), 200);
-    EXPECT_EQ(status("POST", "localhost:7301", "https://log.example.org"), 200);
     EXPECT_EQ(status("GET", "localhost:7301", "https://example.org"),
               200);  // the browser hides the response from the page
     for (const char* origin : {"https://example.org", "null", "http://localhost:3000", "http://localhost:73011"})
         EXPECT_EQ(status("POST", "localhost:7301", origin), 403) << origin;
     EXPECT_EQ(strip_authority("http://localhost:7301/v1/why?lsn=1"), "/v1/why?lsn=1");
     EXPECT_EQ(strip_authority("http://localhost"), "/");
+}
+
+// The proxy has replaced the Host header. Browsers omit Sec-Fetch-Site if the URL is not secure.
+TEST(HostCheck, OnlyTheProxysOwnPagesCanWriteThroughIt) {
+    const auto status = [](const std::string& method, const std::string& origin, const std::string& site) {
+        io::HttpRequest request{.method = method,
+                                .target = "/",
+                                .headers = {{"host", "127.0.0.1:7301"}, {"origin", origin}},
+                                .body_bytes = 0};
+        if (!site.empty()) request.headers.emplace_back("sec-fetch-site", site);
+        const auto rejection = check_host_and_origin(request, {.hosts = {"log.example.org"}});
+        return rejection ? rejection->status : 200;
+    };
+    EXPECT_EQ(status("GET", "http://log.example.org:8080", ""), 200) << "the dashboard only reads";
+    EXPECT_EQ(status("POST", "https://log.example.org", "same-origin"), 200);
+    EXPECT_EQ(status("POST", "https://log.example.org:3000", "same-site"), 403);
+    EXPECT_EQ(status("POST", "http://log.example.org:3000", ""), 403);
+    EXPECT_EQ(status("POST", "https://rebound.test", "same-origin"), 403);
 }
 
 TEST(HostCheck, RequiresExactlyOneHostHeader) {
