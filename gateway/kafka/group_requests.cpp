@@ -173,11 +173,13 @@ pb::CommitOffsets::Cursor to_cursor(TopicId topic, const Commit& commit) {
     return cursor;
 }
 
-/// Applies `changes` after the group's earlier commits, and then calls `then` with the first error.
+/// Applies `changes` after the group's earlier commits, and then calls `then` with the first error. The changes can
+/// take several commands, so those of the topics before `failed_from` have been applied in any case.
 void commit_cursors(Exchange& exchange, const std::string& group, const Coordinator::CommitTicket& ticket,
-                    CursorChanges changes, std::function<void(ErrorCode)> then) {
-    if (changes.empty()) return then(ErrorCode::none);
-    await_turn(exchange, group, ticket, then, [=, &exchange, changes = std::move(changes)]() mutable {
+                    CursorChanges changes, std::function<void(ErrorCode, TopicId failed_from)> then) {
+    if (changes.empty()) return then(ErrorCode::none, kNoTopic);
+    const auto fail = [then, first = changes.begin()->first](ErrorCode error) { then(error, first); };
+    await_turn(exchange, group, ticket, fail, [=, &exchange, changes = std::move(changes)]() mutable {
         pb::Request request;
         pb::CommitOffsets& commit = *request.mutable_commit_offsets();
         commit.set_name(cursor_name(group));
@@ -192,7 +194,7 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
         }
         exchange.query(exchange.on_behalf(request),
                        [=, &exchange, changes = std::move(changes)](const QueryResult& result) mutable {
-                           if (!result) return then(commit_error(exchange, result.error()));
+                           if (!result) return fail(commit_error(exchange, result.error()));
                            commit_cursors(exchange, group, ticket, std::move(changes), then);
                        });
     });
@@ -228,11 +230,11 @@ void visit_cursors(Exchange& exchange, const std::string& group, std::function<u
                    });
 }
 
-/// Responds to OffsetCommit with `error` for every partition that has no error of its own.
-void respond_to_commit(Exchange& exchange, OffsetCommitResponse response, ErrorCode error) {
+/// Responds to `request` with `error` for every partition.
+void refuse_commit(Exchange& exchange, const OffsetCommitRequest& request, ErrorCode error) {
+    OffsetCommitResponse response{mirror_topics<OffsetCommitResponse>(request.topics)};
     for (auto& topic : response.topics)
-        for (OffsetCommitResponse::Partition& partition : topic.partitions)
-            if (partition.error == ErrorCode::none) partition.error = error;
+        for (OffsetCommitResponse::Partition& partition : topic.partitions) partition.error = error;
     exchange.respond(std::move(response));
 }
 
@@ -248,8 +250,10 @@ void reassign(Exchange& exchange, const MemberIdentity& sender, const std::strin
 /// `assignment_index` is the result of Group::assignment_index_of() at the arrival of the request.
 void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, std::optional<Index> assignment_index,
                     const Coordinator::CommitTicket& ticket, const Result<TopicListing>& listing) {
-    OffsetCommitResponse response{mirror_topics<OffsetCommitResponse>(request.topics)};
-    if (!listing) return respond_to_commit(exchange, response, commit_error(exchange, listing.error()));
+    if (!listing) return refuse_commit(exchange, request, commit_error(exchange, listing.error()));
+    const auto response = std::make_shared<OffsetCommitResponse>();
+    response->topics = mirror_topics<OffsetCommitResponse>(request.topics);
+    const auto undecided = std::make_shared<std::vector<std::pair<TopicId, ErrorCode*>>>();  // points into `response`
     const uint64_t metadata_bytes_max =
         std::min(kCommitMetadataBytesMax,
                  exchange.backend.session.pool().lowest_limits().batch_bytes_max - kCommitOverheadBytes);
@@ -259,7 +263,7 @@ void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, std:
         for (size_t p = 0; p < request.topics[t].partitions.size(); ++p) {
             const auto& [index, offset, metadata] = request.topics[t].partitions[p];
             const TopicListing::Partition* found = listing->find(request.topics[t].name, index);
-            ErrorCode& error = response.topics[t].partitions[p].error;
+            ErrorCode& error = response->topics[t].partitions[p].error;
             if (!exchange.may(Permission::read, request.topics[t].name))
                 error = ErrorCode::topic_authorization_failed;
             else if (found == nullptr)
@@ -270,11 +274,16 @@ void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, std:
                 error = ErrorCode::offset_metadata_too_large;
             else
                 changes[found->id] = {offset, metadata.value_or("")};
+            if (error == ErrorCode::none) undecided->emplace_back(found->id, &error);
             if (error == ErrorCode::illegal_generation) newer_topic = &request.topics[t].name;
         }
     if (newer_topic != nullptr) reassign(exchange, request.sender, *newer_topic);
     commit_cursors(exchange, request.sender.group, ticket, std::move(changes),
-                   [&exchange, response](ErrorCode error) { respond_to_commit(exchange, response, error); });
+                   [&exchange, response, undecided](ErrorCode error, TopicId failed_from) {
+                       for (const auto& [topic, result] : *undecided)
+                           if (topic >= failed_from) *result = error;
+                       exchange.respond(std::move(*response));
+                   });
 }
 
 /// Adds `cursor` to `commits`, and returns the memory that this takes. Unless `adds_partitions` is true, fills in only
@@ -368,7 +377,7 @@ void remove_cursors(Exchange& exchange, const std::string& name, const Coordinat
         }
         const ErrorCode so_far = removals.empty() ? result : ErrorCode::none;
         commit_cursors(exchange, name, ticket, std::move(removals),
-                       [=, &exchange, next = (*found)->retained().next_page()](ErrorCode error) {
+                       [=, &exchange, next = (*found)->retained().next_page()](ErrorCode error, TopicId) {
                            if (error != ErrorCode::none) return then(error);
                            if (next.empty()) return then(so_far);
                            remove_cursors(exchange, name, ticket, next, so_far, then);
@@ -412,9 +421,10 @@ void delete_offsets(Exchange& exchange, const OffsetDeleteRequest& request, cons
             else
                 removals[found->id] = {kNoOffset};
         }
-    commit_cursors(exchange, request.group, ticket, std::move(removals), [&exchange, response](ErrorCode error) {
-        exchange.respond(error == ErrorCode::none ? std::move(*response) : OffsetDeleteResponse{error});
-    });
+    commit_cursors(exchange, request.group, ticket, std::move(removals),
+                   [&exchange, response](ErrorCode error, TopicId) {
+                       exchange.respond(error == ErrorCode::none ? std::move(*response) : OffsetDeleteResponse{error});
+                   });
 }
 
 /// Returns true if `states` is empty or contains `state`, in any case.
@@ -579,8 +589,7 @@ void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request) {
     Group* found = coordinator.find(request.sender.group);
     Group& group = found != nullptr ? *found : empty;
     if (error == ErrorCode::none) error = group.check_commit(request.sender, exchange.backend.clock.now());
-    if (error != ErrorCode::none)
-        return respond_to_commit(exchange, {mirror_topics<OffsetCommitResponse>(request.topics)}, error);
+    if (error != ErrorCode::none) return refuse_commit(exchange, request, error);
     const std::optional<Index> assignment_index = group.assignment_index_of(request.sender);
     const Coordinator::CommitTicket ticket = coordinator.queue_commit(request.sender.group);
     exchange.look_up(topic_names(request.topics), [=, &exchange](const Result<TopicListing>& listing) {

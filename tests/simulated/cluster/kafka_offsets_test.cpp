@@ -283,6 +283,16 @@ TEST_F(SimKafkaOffsets, MetadataIsStoredWithinItsLimits) {
     EXPECT_EQ(state(leader()).retention().metadata_bytes(), 0u);
 }
 
+// Each of these offsets takes a command of its own, and the cluster has room for the metadata of two.
+TEST_F(SimKafkaOffsets, APartlyStoredCommitReportsEachPartition) {
+    using Errors = std::vector<ErrorCode>;
+    const std::string longest(kCommitMetadataBytesMax, 'm');
+    ASSERT_EQ(commit("g", "t", {longest}), Errors{none});
+    EXPECT_EQ(commit("h", "t", {longest, longest}), (Errors{none, offset_metadata_too_large}));
+    EXPECT_EQ(client.committed("h", "t").metadata, longest);
+    EXPECT_EQ(state(leader()).retention().metadata_bytes(), 2 * longest.size());
+}
+
 // A page has three cursors here, and pages end both within a topic and between topics.
 TEST_F(SimKafkaOffsets, OffsetsHaveTheirOwnLimitAndAreListedInPages) {
     ASSERT_EQ(client.create({"wide", 10}), none);
