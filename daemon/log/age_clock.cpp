@@ -50,8 +50,9 @@ LogTime AgeClock::expired_before(uint64_t age_ms) const {
 state::IdleLimit AgeClock::idle_limit(uint64_t age_ms) const {
     state::IdleLimit idle{std::max(expired_before(age_ms), replica_.read_clock(context_).measured_before(age_ms))};
     if (!can_judge() || history().status() != HistoryStatus::ahead) return idle;
-    for (const Progress& progress : progress_)
-        if (elapsed_ms_since(progress.at) >= age_ms) idle.upto = progress.index;
+    const auto is_old = [&](const Progress& progress) { return elapsed_ms_since(progress.at) >= age_ms; };
+    const auto recent = std::ranges::partition_point(progress_, is_old);
+    if (recent != progress_.begin()) idle.upto = std::prev(recent)->index;
     return idle;
 }
 
@@ -59,14 +60,13 @@ uint64_t AgeClock::elapsed_ms_since(Instant at) const {
     return static_cast<uint64_t>((context_.now - at).ns / 1'000'000);
 }
 
-/// While log time stands still, only the order of the entries tells when a producer was used. Followers also keep this
-/// record, so that an election does not restart the wait.
+/// While log time stands still, only the order of the entries tells when a producer was used or an archive ended.
+/// Followers also keep this record, so that an election does not restart the wait.
 void AgeClock::record_progress() {
     if (history().status() == HistoryStatus::in_sync) return progress_.clear();
     if (!progress_.empty() && context_.now < progress_.back().at + kClockCheckInterval) return;
     progress_.push_back({context_.now, state_.applied()});
-    const uint64_t longest_ms = std::max(state_.limits().producer_idle_ms, state_.limits().proxied_idle_ms);
-    while (progress_.size() > 1 && elapsed_ms_since(progress_[1].at) >= longest_ms) progress_.pop_front();
+    while (progress_.size() > 1 && context_.now - progress_[1].at >= kIdleAgeMax) progress_.pop_front();
 }
 
 WallTime AgeClock::trusted_time() const {

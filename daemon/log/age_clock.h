@@ -25,14 +25,17 @@ namespace raftd::daemon {
 /// - The recorded progress is in order, and is not ahead of the applied state.
 class AgeClock final : public Component, public LogListener {
 public:
+    /// The longest age that idle_limit() can measure while log time stands still.
+    static constexpr Duration kIdleAgeMax = seconds(3600);
+
     AgeClock(Context& context, Replica& replica, const state::State& state)
         : Component(context), LogListener(context), replica_(replica), state_(state), archive_ended_at_(context.now) {}
 
     /// Returns a log time such that every entry with an earlier timestamp is older than `age_ms`. Returns 0 on a
     /// follower and while the clocks are in doubt. The caller must log the result of its decision.
     LogTime expired_before(uint64_t age_ms) const;
-    /// Returns which producers have been unused for `age_ms`, by expired_before() or by this leader's monotonic clock.
-    /// Wrong clocks thus cannot fill the table of producers. Do not use this function for records.
+    /// Returns which entries are older than `age_ms`, by expired_before() or by this leader's monotonic clock. Wrong
+    /// clocks thus cannot fill the table of producers, or the disks with dead records. No record may die by the result.
     state::IdleLimit idle_limit(uint64_t age_ms) const;
     /// Returns the latest time that this member has reason to trust, for state::ClockHistory::expired_before().
     WallTime trusted_time() const;

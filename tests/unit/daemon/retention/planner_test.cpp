@@ -1,4 +1,6 @@
 // Tests the leader's decisions about retention per topic: where it cuts a topic, and what it waits for.
+#include "daemon/log/age_clock.h"
+#include "daemon/retention/cleaner_report.h"
 #include "tests/unit/daemon/topic_fixture.h"
 
 namespace raftd::sim {
@@ -134,6 +136,32 @@ TEST_F(Planning, TombstonesWaitForEveryMemberAndThenTheLogRests) {
     const Index end = last();
     harness.run_for(seconds(60));
     EXPECT_EQ(last(), end);
+}
+
+using PlanningWithLogTimeAhead = TopicFixture;
+
+TEST_F(PlanningWithLogTimeAhead, DelaysEndAlthoughTheyExceedTheIdleTimeOfProducers) {
+    harness.options.settings.snapshot.clean_delay = seconds(5);
+    harness.options.state_limits.producer_idle_ms = 1000;
+    harness.options.state_limits.proxied_idle_ms = 1000;
+    start_as_leader();
+    const TopicId topic = create("t");
+    harness.clock.set_wall_offset(harness.kernel.now(), -3'600'000);
+    harness.run_for(seconds(10));
+    const state::State& applied = harness.node().state();
+    ASSERT_EQ(applied.clock_history().status(), state::ClockHistory::Status::ahead);
+    add(topic);
+    ASSERT_FALSE(rpc(deletion_of(topic)).has_error());
+    harness.run_for(seconds(2));
+    EXPECT_EQ(applied.gapless_lsn(), Lsn{1});
+    harness.run_for(seconds(60));
+    ASSERT_TRUE(applied.has_plan());
+    EXPECT_EQ(applied.cleaning().plan()->upto.lsn, Lsn{2});
+}
+
+TEST_F(PlanningWithLogTimeAhead, LongestDelayCanBeMeasured) {
+    const daemon::CleaningDelays longest(conf::SnapshotSettings{}.clean_delay);  // the default is also the maximum
+    EXPECT_LE(longest.open_archive, daemon::AgeClock::kIdleAgeMax);
 }
 
 }  // namespace
