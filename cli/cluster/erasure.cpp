@@ -174,10 +174,13 @@ std::string describe_erasure_outlook(ClusterConnection& connection, Lsn before) 
     const std::string promise = "the records leave the disks within a day";
     if (before == Lsn{}) return promise;
     const Result<pb::RetentionInfo> info = query_leader(connection, raw(before));
+    if (const std::optional<Error> obstacle = info ? find_erasure_obstacle(*info) : std::nullopt)
+        return fmt::format("{} ({})", obstacle->message, obstacle->hint);
+    if (info && info->is_expiry_paused())
+        return "the records may stay on disk while the rules are paused after the restore (run raftctl trim --erase, "
+               "or raftctl retention set --resume)";
     const bool are_obstacles_known = info && info->erase_before() != 0;  // the leader hides them from limited clients
-    if (!are_obstacles_known) return promise + ", unless a hold or a checkpoint keeps them";
-    const std::optional<Error> obstacle = find_erasure_obstacle(*info);
-    return obstacle ? fmt::format("{} ({})", obstacle->message, obstacle->hint) : promise;
+    return are_obstacles_known ? promise : promise + ", unless a hold or a checkpoint keeps them";
 }
 
 Result<Lsn> find_unerased_end(ClusterConnection& connection) {

@@ -7,7 +7,7 @@ import shutil
 import signal
 import unittest
 
-from tests.e2e.storage.erasure_test import erase_briefly
+from tests.e2e.storage.erasure_test import erase_briefly, search
 from tests.harness.cluster import Cluster, long_tier, main, until
 from tests.harness.corruption import archives, data_files, flip
 
@@ -82,6 +82,19 @@ class KeptFiles(unittest.TestCase):
             self.assertIn("the rules delete nothing", cluster.run("trim", "--erase").stderr)
             cluster.run(*created["resume_rules"].split()[1:], "--yes")
             self.assertFalse(document(cluster, "retention", "show")["expiry_paused"])
+
+    @long_tier
+    def test_deletion_promises_no_deadline_while_the_rules_are_paused(self):
+        with Cluster(1) as cluster:
+            cluster.run("retention", "set", "--topic", "audit", *AGE_LIMIT)
+            cluster.run("append", "--topic", "gone", "noise")
+            cluster.run("snapshot", "save", "../backup.tar")
+            start_restored(cluster, "../backup.tar", "new")
+            self.assertRegex(cluster.run("topic", "delete", "gone", "--yes").stdout,
+                             "may stay on disk while the rules are paused.*run raftctl trim --erase")
+            self.assertNotEqual(search(cluster, "n1", "noise"), [])
+            cluster.run("trim", "--erase", *PATIENT)
+            self.assertEqual(search(cluster, "n1", "noise"), [])
 
     def test_restore_to_a_point_before_a_rule_has_the_kept_records_and_names_the_losses(self):
         with Cluster(1) as cluster:
