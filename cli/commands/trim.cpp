@@ -53,16 +53,22 @@ void warn_of_paused_rules(const Context& context, Client& client) {
                    "disk; resume the rules with raftctl retention set --resume");
 }
 
-/// Notes that an erasure can leave tombstones in `only_topic`, or in any topic if that is empty.
-void note_tombstones(const Context& context, Client& client, const std::string& only_topic) {
+/// Notes what an erasure can leave in the compacted topic `only_topic`, or in any topic if that is empty.
+void note_compaction_leftovers(const Context& context, Client& client, const std::string& only_topic) {
     const auto topics = client.topics(only_topic);
     if (!topics) return print_note(context, "compacted topics may still have tombstones, which contain their keys");
-    std::vector<std::string> names;
+    std::vector<std::string> names, lags;
     for (const TopicInfo& topic : *topics) {
         const bool is_selected = only_topic.empty() || topic.name == only_topic;
         const bool has_records = topic.end_lsn != Lsn{};
-        if (is_selected && has_records && topic.has_gaps) names.push_back(topic.name);
+        if (!is_selected || !has_records || !topic.has_gaps) continue;
+        names.push_back(topic.name);
+        if (topic.policy && topic.policy->compaction_lag)
+            lags.push_back(fmt::format("{} ({})", topic.name, format_kept_age(topic.policy->compaction_lag)));
     }
+    if (!lags.empty())
+        print_note(context, "warning: superseded records stay until their successors reach the compaction lag of " +
+                                format_short_list(lags));
     if (names.empty()) return;
     print_note(context,
                fmt::format("compacted topics may still have tombstones, which contain their keys: {}; to erase "
@@ -87,7 +93,7 @@ Result<ExitCode> run_erase(const Context& context, const TrimOptions& options) {
                   kErasedSummary);
     if (erasure->erasable_before)
         print_note(context, "warning: " + describe_remaining_records(*erasure->erasable_before));
-    note_tombstones(context, connection.client, {});
+    note_compaction_leftovers(context, connection.client, {});
     warn_of_paused_rules(context, connection.client);
     return finish_output(ExitCode::success);
 }
@@ -101,10 +107,6 @@ Result<Erasure> erase_trimmed(const Context& context, ClusterConnection& connect
     TRY(topic, client::find_topic(connection.client, scope));
     const bool is_compacted = topic.policy && topic.policy->compact;
     if (is_compacted) before = std::max(before, topic.end_lsn);
-    if (is_compacted && topic.policy->compaction_lag)
-        print_note(context,
-                   "warning: superseded records stay until their successors reach the topic's compaction lag of " +
-                       format_kept_age(topic.policy->compaction_lag));
     return erase_and_wait(context, connection, before);
 }
 
@@ -115,7 +117,7 @@ ExitCode report_erasure(const Context& context, ClusterConnection& connection, c
     const std::optional<Lsn> erasable_before = erasure->erasable_before;
     json.add("erasable_before_lsn", erasable_before).add("erased", !erasable_before);
     print_summary(context, json, erasable_before ? "" : kErasedSummary);
-    note_tombstones(context, connection.client, topic);
+    note_compaction_leftovers(context, connection.client, topic);
     warn_of_paused_rules(context, connection.client);
     if (!erasable_before) return finish_output(ExitCode::success);
     Context text_context = context;  // The JSON output must remain a single document.

@@ -54,9 +54,9 @@ def put_checkpoint(stream, upto, size, sha256, data):
     return frame(40, stream, struct.pack("<I", 4 + len(message)) + message)
 
 
-def create_topic(stream, name, cleanup=0, retention_ms=0, texts=()):
+def create_topic(stream, name, cleanup=0, retention_ms=0, texts=(), compaction_lag_ms=0):
     """Returns a request that creates a topic with its own settings. `texts` has pairs of a name and a value."""
-    settings = b"\x08" + varint(cleanup) + b"\x10" + varint(retention_ms)
+    settings = b"\x08" + varint(cleanup) + b"\x10" + varint(retention_ms) + b"\x20" + varint(compaction_lag_ms)
     for key, value in texts:
         text = b"\x0a" + varint(len(key)) + key.encode() + b"\x12" + varint(len(value)) + value.encode()
         settings += b"\x32" + varint(len(text)) + text

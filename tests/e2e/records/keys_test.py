@@ -166,6 +166,17 @@ class Keys(unittest.TestCase):
         self.assertGreater(self.document("topic", "describe", "other")["settings"]["retention_ms"], DAY_MS)
 
     @long_tier
+    def test_erasure_warns_of_the_values_that_a_compaction_lag_keeps(self):
+        self.create_topic("t", cleanup=wire.COMPACT, compaction_lag_ms=3_600_000)
+        self.create_topic("u", cleanup=wire.COMPACT)
+        for topic in "t", "u":
+            self.append("--key", "k", "old", "new", topic=topic)
+        for flags in [], ["--topic", "t", "--before", 1]:
+            self.assertIn("reach the compaction lag of t (1 h)\n",
+                          self.run_("trim", *flags, "--erase", "--timeout", "60s").stderr)
+        self.assertEqual((self.tail(), self.tail(topic="u")), ("old\nnew\n", "new\n"))
+
+    @long_tier
     def test_trim_and_restore_account_for_the_settings_of_topics(self):
         self.create_topic("t", cleanup=wire.COMPACT)
         self.append("--key", "k", *["x" * 1000] * 100)
