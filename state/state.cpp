@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/features.h"
 #include "base/format.h"
+#include "base/kafka_numbers.h"
 #include "proto/control.pb.h"
 #include "proto/proxied_producer.h"
 #include "state/state_format.h"
@@ -67,6 +68,15 @@ void encode_results(const Producer& producer, StoreBatch& content) {
             content.keys[results_key(producer.id, sequence / kResultsPerBlock, kPositionKeys)] =
                 as_text(std::as_bytes(std::span(positions, count)));
     }
+}
+
+/// Fails if the partition after `name` exists. It would join a new topic with its old records and settings.
+Result<void> check_no_next_partition(const TopicTable& topics, std::string_view name) {
+    const auto [base, index] = partition_of(name);
+    const std::string next = partition_name(base, static_cast<uint64_t>(index) + 1);
+    if (topics.find(next) == nullptr) return {};
+    return error(Errc::conflict, Reason::topic_exists, fmt::format("topic {} already exists", next),
+                 fmt::format("delete the partitions that remain with raftctl topic delete {} --all-partitions", base));
 }
 
 }  // namespace
@@ -434,9 +444,11 @@ Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopic
             return error(Errc::conflict, Reason::topic_exists, fmt::format("topic {} already exists", name));
         if (!exists && names.insert(name).second) name_bytes += name.size();
     }
-    for (std::string_view name : names)
+    for (std::string_view name : names) {
         if (params.keeps_partition_counts() && topics_.find(base_name_of(name)) != nullptr)
             return added_partition_error(name);
+        if (params.is_exclusive()) TRY_VOID(check_no_next_partition(topics_, name));
+    }
     if (params.replication_factor() > kReplicationFactorMax)
         return error(Errc::bad_input, fmt::format("the replication factor can be at most {}", kReplicationFactorMax));
     TRY_VOID(texts_.plan_change(0, params.settings()));

@@ -210,22 +210,13 @@ Result<ExitCode> topic_describe(const Context& context, const TopicOptions& opti
     return finish_output(ExitCode::success);
 }
 
-/// Like client::create_partitioned_topic(), but also fails if the next partition exists, because that partition and its
-/// records would become part of the new topic.
-Result<std::vector<TopicInfo>> create_exact_partitions(Client& client, const std::string& name, int64_t count) {
-    const auto next = client.topic(partition_name(name, static_cast<uint64_t>(count)));
-    if (next) return error(Errc::conflict, Reason::topic_exists, fmt::format("topic {} already exists", next->name));
-    if (next.error().reason != Reason::no_topic) return next.error();
-    return client::create_partitioned_topic(client, name, count);
-}
-
 /// Creates each of `names` with `count` partitions, unless it already has that many, and returns all partitions. Never
 /// adds partitions to an existing topic, because Kafka producers would then send a key to another partition.
 Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std::vector<std::string>& names,
                                                       int64_t count) {
     std::vector<TopicInfo> topics;
     for (const std::string& name : names) {
-        auto partitions = create_exact_partitions(client, name, count);
+        auto partitions = client::create_partitioned_topic(client, name, count);
         if (!partitions && partitions.error().reason == Reason::topic_exists) {
             const Error exists = partitions.error();
             partitions = client::find_partitions(client, name);

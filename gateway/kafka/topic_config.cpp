@@ -495,8 +495,11 @@ Failure plan_edits(std::vector<ConfigEdit> edits, Unnamed unnamed, const StoredC
 
 std::vector<ConfigEntry> describe_topic_settings(const StoredConfig& config, const ClusterFacts& cluster) {
     std::vector<ConfigEntry> entries;
-    for (const Setting& setting : all_settings())
+    for (const Setting& setting : all_settings()) {
+        const bool may_differ_by_partition = config.has_mixed_settings && setting.field != nullptr;
+        if (may_differ_by_partition) continue;
         if (auto entry = describe_setting(setting, config, cluster)) entries.push_back(std::move(*entry));
+    }
     return entries;
 }
 

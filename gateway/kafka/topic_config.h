@@ -108,7 +108,7 @@ Failure plan_edits(std::vector<ConfigEdit> edits, Unnamed unnamed, const StoredC
                    const ClusterFacts& cluster, pb::TopicSettings& change);
 
 /// Returns the settings that are in force for a topic with `config`. A value has the source ConfigSource::topic only if
-/// the topic's own setting has that value.
+/// the topic's own setting has that value. Omits the settings about retention if they differ between the partitions.
 std::vector<ConfigEntry> describe_topic_settings(const StoredConfig& config, const ClusterFacts& cluster);
 /// Returns the broker's settings that are the defaults of topic settings.
 std::vector<ConfigEntry> describe_default_settings(const ClusterFacts& cluster);

@@ -30,9 +30,8 @@ class Partitions(unittest.TestCase):
         for count in (1, 4):
             self.assertIn("with 3 partitions", self.run_line(f"topic create t --partitions {count}", check=7).stderr)
         self.run_line("topic delete u --yes")
-        for count, found in ((3, "u:1"), (2, "u:2"), (1, "u:1")):
-            self.assertIn(f"{found} already exists",
-                          self.run_line(f"topic create u --partitions {count}", check=7).stderr)
+        for count in (3, 2, 1):
+            self.assertIn("u:1 already exists", self.run_line(f"topic create u --partitions {count}", check=7).stderr)
         for arguments in ("v --partitions 0", "v --partitions 1025", "v a/b --partitions 2", "t:1 --partitions 2",
                           "v" * 250 + " --partitions 2"):
             self.run_line("topic create " + arguments, check=2)

@@ -84,6 +84,22 @@ TEST_F(SimKafkaAdmin, SettingsAreStoredForAllPartitionsAndDeletedWithTheTopic) {
     EXPECT_EQ(stored("u"), state::TopicSettings{});
 }
 
+// A partition that outlives its topic keeps its settings, and would delete records that the new topic promises to keep.
+TEST_F(SimKafkaAdmin, RemainingPartitionDoesNotJoinANewTopicUnnoticed) {
+    EXPECT_EQ(client.create({"u", 2, {}, {{"retention.ms", "1000"}}}), none);
+    pb::Request deletion;
+    deletion.mutable_delete_topics()->add_topics()->set_id(raw(state(leader()).topics().find("u")->id));
+    administer(deletion);
+    for (const int32_t count : {1, 2}) EXPECT_EQ(client.create({"u", count}), topic_already_exists) << count;
+    pb::Request creation;  // not exclusive, like the creation by an append
+    creation.mutable_create_topics()->add_names("u");
+    administer(creation);
+    EXPECT_EQ(describe("u", "retention."), "");
+    EXPECT_EQ(alter("u", {{"retention.ms", "-1"}}), none);
+    EXPECT_EQ(describe("u", "retention.ms"), "retention.ms=-1*");
+    EXPECT_EQ(stored("u:1"), state::TopicSettings{UINT64_MAX});
+}
+
 TEST_F(SimKafkaAdmin, IncrementalChangesAreAtomicAndWriteOnlyWhatIsNew) {
     EXPECT_EQ(alter("t", {{"cleanup.policy", "compact", Operation::append}, {"retention.ms", "5"}}), none);
     EXPECT_EQ(describe("t", "cleanup"), "cleanup.policy=compact,delete*");
