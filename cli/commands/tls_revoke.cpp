@@ -123,6 +123,10 @@ std::vector<std::string> find_unconfirmed_gateways(const ClusterView& view, cons
     return names;
 }
 
+bool has_applied(const MemberView& member, const TokenChange& change) {
+    return member.status && member.status->applied_index() >= change.version;
+}
+
 /// Waits up to `context.timeout` for the running members to apply `change`, and returns the members and gateways that
 /// may still lack it.
 std::vector<std::string> find_unconfirmed(const Context& context, const LocatedCluster& cluster,
@@ -133,13 +137,15 @@ std::vector<std::string> find_unconfirmed(const Context& context, const LocatedC
         std::vector<std::string> names;
         bool is_waiting = view.leader == nullptr && !is_own_key;  // the leader knows the state of the gateways
         for (const MemberView& member : view.members) {
-            const bool has_applied = member.status && member.status->applied_index() >= change.version;
-            if (has_applied || (is_own_key && member.is_denied)) confirmed.insert(member.name);
+            if (has_applied(member, change) || (is_own_key && member.is_denied)) confirmed.insert(member.name);
             if (confirmed.contains(member.name)) continue;
             names.push_back(member.name);
             is_waiting |= !is_stopped(member);
         }
         if (is_waiting && deadline.wait_to_poll(kConfirmationPollInterval)) continue;
+        // A removed member receives no more entries, so waiting would not help, but it serves reads until it stops.
+        for (const MemberView& other : view.non_members)
+            if (!has_applied(other, change)) names.push_back(other.name + " (not a member)");
         if (view.members.empty()) names.emplace_back("the members");
         std::ranges::move(find_unconfirmed_gateways(view, change), std::back_inserter(names));
         return names;

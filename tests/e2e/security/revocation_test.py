@@ -93,6 +93,14 @@ class OwnCa(unittest.TestCase):
             self.assertIn("not confirmed by n3", cluster.run("tls", "revoke", "first", "-q").stderr)
             cluster.run("--credentials", "second", "append", "x")
 
+    def test_a_removed_member_that_still_runs_is_unconfirmed(self):
+        with Cluster(3, flags=["--tls"], gateways=0) as cluster:
+            issue(cluster, "stolen")
+            # Outside the cluster's directory, the command neither stops n3 nor removes it from cluster.toml.
+            raftctl("--endpoint", cluster.status()["members"][0]["client"], "--credentials", cluster.dir / "tls",
+                    "member", "remove", "n3", "--yes", cwd=cluster.work)
+            until(lambda: "n3 (not a member)" in revoke(cluster, "app")["unconfirmed"], "n3 is unconfirmed")
+
     def test_only_clients_are_revoked_and_the_operator_is_not_locked_out(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             for target in ("n1", "n1/tls/member.pem", "n1/tls/gate.pem", "tls/clients-ca.pem"):
