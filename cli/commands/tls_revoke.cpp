@@ -38,13 +38,16 @@ Error not_a_client_error(const std::string& target) {
                  "replace the CA, as described under \"Replace a compromised key\" in certificates.md");
 }
 
-/// Reads the certificate in the file or the credentials directory `path`.
+/// Reads the certificate in the file or the credentials directory `path`. Fails if there are several.
 Result<CertificateInfo> read_certificate(const std::string& path) {
     std::string file = path;
     std::error_code ec;
     for (const char* name : {"/member.pem", "/gate.pem", "/tls.crt", "/client.pem"})
         if (std::filesystem::exists(path + name, ec)) file = path + name;
     TRY(text, conf::read_text_file(file));
+    if (const size_t count = count_leaf_certificates(text); count > 1)
+        return error(Errc::bad_input, fmt::format("{} has {} certificates besides those of CAs", file, count),
+                     "put each certificate into a file of its own, and revoke one at a time");
     return parse_certificate_info(text);
 }
 

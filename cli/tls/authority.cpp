@@ -273,6 +273,15 @@ Result<CertificateInfo> parse_certificate_info(const std::string& certificate) {
     return info;
 }
 
+size_t count_leaf_certificates(const std::string& pem) {
+    const OpensslPtr<BIO> text(BIO_new_mem_buf(pem.data(), static_cast<int>(pem.size())));
+    size_t count = 0;
+    while (const OpensslPtr<X509> certificate{PEM_read_bio_X509(text.get(), nullptr, nullptr, nullptr)})
+        if (X509_check_ca(certificate.get()) == 0) ++count;
+    ERR_clear_error();  // OpenSSL reports the end of the text as an error
+    return count;
+}
+
 std::string format_expiry(const CertificateInfo& info) {
     const std::time_t time = info.expires_at_s;
     std::tm parts{};

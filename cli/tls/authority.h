@@ -70,5 +70,7 @@ struct CertificateInfo {
 std::string format_expiry(const CertificateInfo& info);
 /// Parses a PEM certificate without verifying its signature. Fails with bad_input if the text is malformed.
 Result<CertificateInfo> parse_certificate_info(const std::string& certificate);
+/// Returns the number of certificates in the PEM text `pem` that do not belong to a CA.
+size_t count_leaf_certificates(const std::string& pem);
 
 }  // namespace raftd::cli

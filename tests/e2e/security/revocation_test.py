@@ -101,6 +101,18 @@ class OwnCa(unittest.TestCase):
                     "member", "remove", "n3", "--yes", cwd=cluster.work)
             until(lambda: "n3 (not a member)" in revoke(cluster, "app")["unconfirmed"], "n3 is unconfirmed")
 
+    def test_a_file_may_have_a_chain_but_not_several_clients(self):
+        with Cluster(1, flags=["--tls"], gateways=0) as cluster:
+            def concatenate(*names):
+                (cluster.dir / "all.pem").write_text("".join((cluster.dir / name).read_text() for name in names))
+                return "all.pem"
+
+            for directory in ("first", "second"):
+                issue(cluster, directory)
+            refused = cluster.run("tls", "revoke", concatenate("first/client.pem", "second/client.pem"), check=2)
+            self.assertIn("has 2 certificates", refused.stderr)
+            self.assertEqual(len(revoke(cluster, concatenate("first/client.pem", "tls/clients-ca.pem"))["keys"]), 1)
+
     def test_only_clients_are_revoked_and_the_operator_is_not_locked_out(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             for target in ("n1", "n1/tls/member.pem", "n1/tls/gate.pem", "tls/clients-ca.pem"):
