@@ -86,7 +86,12 @@ Result<void> ClusterOrigin::report(const SaverProgress& progress) {
     if (may_report_) send_report(report);
     if (!may_report_ && progress.restorable) report_stored(*progress.restorable);
     if (options_.hold.empty() || !progress.saved_lsn_next) return {};
-    return move_hold(*progress.saved_lsn_next);
+    const Result<void> held = keep_hold(progress);
+    if (held) return {};
+    Error failure = held.error();
+    failure.message = "cannot move the hold: " + failure.message;
+    if (failure.code == Errc::bad_input) settings_ = failure;
+    return failure;
 }
 
 void ClusterOrigin::report_stored(const PointEvidence&) {
@@ -159,6 +164,54 @@ Result<void> ClusterOrigin::connect() {
     return {};
 }
 
+Result<void> ClusterOrigin::keep_hold(const SaverProgress& progress) {
+    if (held_lsn_ == Lsn{}) TRY_VOID(check_existing_cursor(progress));
+    TRY_VOID(move_hold(*progress.saved_lsn_next));
+    if (progress.problem) warn_of_lost_hold(*progress.saved_lsn_next);
+    return {};
+}
+
+Result<void> ClusterOrigin::check_existing_cursor(const SaverProgress& progress) {
+    TRY(cursor, query_hold());
+    if (!cursor) return {};
+    if (!cursor->hold())
+        return error(Errc::conflict,
+                     fmt::format("cursor {} exists without a hold, so it may belong to a consumer", options_.hold),
+                     "restart the saver with another name for --hold, or delete the cursor if nothing uses it");
+    // A cursor has no owner. It may be the hold of this backup's predecessor, for example after a restore.
+    if (!progress.restorable)
+        warn(
+            fmt::format("taking over cursor {}, which was at LSN {}; it no longer protects the records of a consumer "
+                        "or of a saver with another location",
+                        options_.hold, cursor->lsn()));
+    return {};
+}
+
+// The hold is not set again, because an operator may have removed it to free the disks.
+void ClusterOrigin::warn_of_lost_hold(Lsn saved_lsn_next) {
+    const Result<std::optional<pb::CursorInfo>> found = query_hold();
+    if (!found) return;
+    const std::optional<pb::CursorInfo>& cursor = *found;
+    if (cursor && cursor->hold() && Lsn{cursor->lsn()} <= std::max(saved_lsn_next, held_lsn_)) return;
+    warn(fmt::format("cursor {} was changed or deleted, and no longer holds the records that this saver has not saved",
+                     options_.hold));
+}
+
+Result<std::optional<pb::CursorInfo>> ClusterOrigin::query_hold() {
+    pb::Request request;
+    request.mutable_cursors()->set_name(options_.hold);
+    TRY(response, call_leader(request));
+    if (response.retained().cursors().empty()) return std::optional<pb::CursorInfo>();
+    return std::optional(response.retained().cursors(0));
+}
+
+Result<pb::Response> ClusterOrigin::call_leader(const pb::Request& request) {
+    TRY(response, send_to_leader(cluster_.endpoints, request, kFirstBackupTimeout, known_cluster_id(cluster_),
+                                 [] { return false; }));
+    if (response.has_error()) return decode_error(response.error());
+    return response;
+}
+
 Result<void> ClusterOrigin::move_hold(Lsn saved_lsn_next) {
     last_record_held_.restart_on_progress(raw(saved_lsn_next));
     const Lsn lsn = std::max(last_record_held_.has_expired() ? saved_lsn_next : saved_lsn_next - 1, gapless_lsn_);
@@ -169,14 +222,9 @@ Result<void> ClusterOrigin::move_hold(Lsn saved_lsn_next) {
     change.set_lsn(raw(lsn));
     change.set_hold(true);
     change.set_hold_bytes_max(options_.hold_bytes_max);
-    const auto response = send_to_leader(cluster_.endpoints, request, kFirstBackupTimeout, known_cluster_id(cluster_),
-                                         [] { return false; });
-    if (response && !response->has_error()) held_lsn_ = lsn;
-    if (lsn == held_lsn_) return {};
-    Error failure = response ? decode_error(response->error()) : response.error();
-    failure.message = "cannot move the hold: " + failure.message;
-    if (failure.code == Errc::bad_input) settings_ = failure;
-    return failure;
+    TRY_VOID(call_leader(request));
+    held_lsn_ = lsn;
+    return {};
 }
 
 void ClusterOrigin::print_restorable(const pb::BackupPoint& point) {

@@ -70,6 +70,17 @@ private:
     /// Chooses the leader, or else the member that has committed the most.
     Result<void> connect();
 
+    /// Moves the hold, and checks that nobody else uses its cursor. Requires `progress.saved_lsn_next`.
+    Result<void> keep_hold(const SaverProgress& progress);
+    /// Fails if the cursor exists without a hold. Warns if it has one that cannot belong to a backup in this location.
+    Result<void> check_existing_cursor(const SaverProgress& progress);
+    /// Warns if the cursor no longer holds the records from `saved_lsn_next` on.
+    void warn_of_lost_hold(Lsn saved_lsn_next);
+    /// Returns the cursor of the hold, or std::nullopt if it does not exist.
+    Result<std::optional<pb::CursorInfo>> query_hold();
+    /// Returns the leader's response, or the error that it contains.
+    Result<pb::Response> call_leader(const pb::Request& request);
+
     /// Holds the last saved record, because the entries that follow it need not have records. Releases that record if
     /// no other follows, because an idle cluster could otherwise never delete it.
     Result<void> move_hold(Lsn saved_lsn_next);

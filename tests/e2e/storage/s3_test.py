@@ -443,5 +443,50 @@ class Commands(unittest.TestCase):
         self.assertIn("does not contain", raftctl("snapshot", "inspect", "s3://backups/a:b@c", check=6).stderr)
 
 
+@long_tier
+class Holds(unittest.TestCase):
+    def setUp(self):
+        self.server = self.enterContext(StubServer())
+        self.enterContext(self.server.configured())
+        self.cluster = self.enterContext(Cluster(1, gateways=0))
+        append(self.cluster, "a", "b", "c")
+
+    def test_saver_leaves_the_cursor_of_a_consumer_alone(self):
+        self.cluster.run("cursor", "set", "reader", 1)
+        with Saver(self.cluster, "--hold", "reader") as saver:
+            saver.wait_for(3)
+            self.assertEqual(cursors(self.cluster), {"reader": 1})
+            wait_for_problem(self.cluster, "cursor reader exists without a hold")
+            self.cluster.run("cursor", "delete", "reader", "--yes")
+            until(lambda: cursors(self.cluster).get("reader", 0) >= 3, "the hold")
+
+    def test_saver_warns_only_if_it_takes_over_the_hold_of_another(self):
+        self.cluster.run("cursor", "set", "backup", 1, "--hold")
+        with Saver(self.cluster, "--hold", "backup") as saver:
+            until(lambda: cursors(self.cluster)["backup"] >= 3, "the hold moves")
+            self.assertIn("taking over cursor backup, which was at LSN 1", saver.errors())
+            saver.wait_for(3)
+        append(self.cluster, "d")
+        with Saver(self.cluster, "--hold", "backup") as saver:
+            saver.wait_for(4)
+            self.assertEqual(saver.stop(), 4)
+            self.assertNotIn("taking over", saver.errors())
+
+    def test_failing_saver_warns_if_its_hold_has_passed_it_or_is_gone(self):
+        for change in (["set", "backup", "end", "--hold"], ["delete", "backup"]):
+            self.server.is_full = False
+            with Saver(self.cluster, "--hold", "backup") as saver:
+                saved = append(self.cluster, "saved")
+                saver.wait_for(saved)
+                until(lambda: cursors(self.cluster).get("backup", 0) >= saved, "the hold")
+                self.server.is_full = True
+                append(self.cluster, "unsaved")
+
+                def has_warned():
+                    self.cluster.run("cursor", *change, "--yes", check=False)  # the saver may move its hold once more
+                    return "no longer holds the records" in saver.errors()
+                until(has_warned, "the warning")
+
+
 if __name__ == "__main__":
     main()
