@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "daemon/context.h"
 #include "proto/control.pb.h"
+#include "state/command.h"
 
 namespace raftd::daemon {
 
@@ -61,6 +62,8 @@ EntryHeader Replica::propose(Context& context, const pb::Command& command) {
 
 EntryHeader Replica::propose_at(Instant now, const pb::Command& command, LogTime time) {
     const std::string body = command.SerializeAsString();
+    // Every member would exit at such an entry, and again after each restart.
+    CHECK(state::is_supported(state::decode_command(as_bytes(body))));
     EntryHeader draft = make_batch_header(0, as_bytes(body));
     draft.kind = EntryKind::command;
     return propose(now, draft, as_bytes(body), time);
@@ -76,14 +79,16 @@ EntryHeader Replica::propose_in_place(Instant now, const Slice& header_and_body,
 
 EntryHeader Replica::propose_membership(Instant now, const Configuration& membership, LogTime time) {
     flush_proposals();  // the proposal will point to `membership`, so it cannot be batched
-    MemberInfos infos = config_history_.infos_for(membership);
-    std::vector<std::byte> body = encode_cluster_config(membership, infos);
+    const std::vector<std::byte> body = encode_cluster_config(membership, config_history_.infos_for(membership));
+    // The leader uses the configuration as its followers and its own restart will decode it.
+    std::optional<ClusterConfig> config = decode_cluster_config(buffer_.last() + 1, body);
+    CHECK(config.has_value());
     EntryHeader draft = make_batch_header(0, body);
     draft.kind = EntryKind::membership;
     EntryHeader header = propose(now, draft, body, time);
     proposals_.back().membership = &membership;
     flush_proposals();
-    config_history_.push({Index{header.index}, membership, std::move(infos)});
+    config_history_.push(std::move(*config));
     return header;
 }
 

@@ -50,12 +50,14 @@ public:
     EntryHeader propose(Instant now, const EntryHeader& draft, ByteView body, LogTime time);
     /// Proposes `command` as an entry with the next log timestamp, and returns the entry's header.
     EntryHeader propose(Context& context, const pb::Command& command);
-    /// Proposes `command` with the timestamp `time`, and returns the entry's header.
+    /// Proposes `command` with the timestamp `time`, and returns the entry's header. Aborts before it appends anything
+    /// if the encoded command does not decode to a supported one.
     EntryHeader propose_at(Instant now, const pb::Command& command, LogTime time);
     /// Proposes an entry without copying its body, and returns its completed header. `header_and_body` must
     /// start with kEntryHeaderBytes of space for the header.
     EntryHeader propose_in_place(Instant now, const Slice& header_and_body, const EntryHeader& draft, LogTime time);
-    /// Proposes a configuration entry, passes it to the core immediately, and returns its header.
+    /// Proposes a configuration entry, passes it to the core immediately, and returns its header. Aborts before it
+    /// appends anything if decode_cluster_config() refuses the entry.
     EntryHeader propose_membership(Instant now, const Configuration& membership, LogTime time);
     /// Passes all entries proposed since the last flush to the Raft core as a single event.
     void flush_proposals();

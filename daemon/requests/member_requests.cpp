@@ -72,6 +72,13 @@ void encode_member(const MemberInfo& info, const Member& member, pb::MemberInfo&
     proto::set_id(*to.mutable_incarnation(), info.incarnation);
 }
 
+/// Returns true if the members can decode a configuration entry that lists `info`.
+bool fits_into_entry(const MemberInfo& info) {
+    Configuration membership;
+    membership.current.push_back({.id = info.id});
+    return decode_cluster_config(Index{}, encode_cluster_config(membership, {{info.id, info}})).has_value();
+}
+
 /// Validates the id, name and addresses of one requested member. An address of a `current` member remains valid.
 std::optional<Error> validate_member(const MemberInfo& info, const MemberInfos& current) {
     std::string label = info.name.empty() ? fmt::format("member {}", info.id) : info.name;
@@ -79,6 +86,7 @@ std::optional<Error> validate_member(const MemberInfo& info, const MemberInfos& 
     if (!conf::is_valid_name(info.name))
         return error(Errc::bad_input, fmt::format("invalid member name `{}`", info.name),
                      "use up to 63 letters, digits, `.`, `_` and `-`, starting with a letter or digit");
+    if (!fits_into_entry(info)) return error(Errc::bad_input, label + ": an address is too long");
     for (const std::string* address : {&info.peer, &info.client}) {
         if (!conf::parse_host_port(*address))
             return error(Errc::bad_input, fmt::format("{}: `{}` is not a valid HOST:PORT address", label, *address));

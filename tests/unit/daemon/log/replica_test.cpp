@@ -69,5 +69,31 @@ TEST_F(ReplicaInstall, ProvidedPointAppliesOnlyToItsIndex) {
     EXPECT_FALSE(replica.point_at(Index{4}));
 }
 
+// An entry that the members refuse would stay in the leader's log, and stop the cluster even after a restart.
+using ReplicaProposalDeathTest = ReplicaInstall;
+
+TEST_F(ReplicaProposalDeathTest, UndecodableConfigurationIsNeverAppended) {
+    ClusterConfig config = StateLog::configuration({1});
+    config.infos.at(NodeId{1}).peer = std::string(301, 'a');
+    replica.config_history().set_proposed(config.infos);
+    const auto propose = [&] {
+        set_check_hook(nullptr);  // the simulator's hook throws
+        replica.propose_membership(now, config.membership, LogTime{1});
+    };
+    EXPECT_DEATH(propose(), "check failed: config.has_value");
+}
+
+TEST_F(ReplicaProposalDeathTest, UnsupportedCommandIsNeverAppended) {
+    pb::Command command;
+    command.mutable_request()->mutable_take_snapshot();
+    EXPECT_EQ(replica.propose_at(now, command, LogTime{1}).index, 4u);
+    command.mutable_request()->mutable_status();
+    const auto propose = [&] {
+        set_check_hook(nullptr);
+        replica.propose_at(now, command, LogTime{1});
+    };
+    EXPECT_DEATH(propose(), "check failed: state::is_supported");
+}
+
 }  // namespace
 }  // namespace raftd::daemon

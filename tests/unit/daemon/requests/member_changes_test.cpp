@@ -104,7 +104,7 @@ TEST_F(MemberChangesTest, RejectsInvalidTargetMembership) {
     EXPECT_EQ(add_error({{4, "4 n", "first:7001"}}), "invalid member name `4 n`");
     EXPECT_EQ(add_error({{4, "n4", "first"}}), "n4: `first` is not a valid HOST:PORT address");
     const std::string too_long = "first:" + std::string(300, '0') + "7001";
-    EXPECT_EQ(add_error({{4, "n4", too_long}}), "n4: `" + too_long + "` is not a valid HOST:PORT address");
+    EXPECT_EQ(add_error({{4, "n4", too_long}}), "n4: an address is too long");
     EXPECT_EQ(add_error({valid, {5, "n4", "second:7001"}}), "`n4` appears twice in the requested membership");
     EXPECT_EQ(add_error({valid, {4, "n5", "second:7001"}}), "a member ID appears twice in the requested membership");
     std::vector<NewMember> many;
