@@ -33,8 +33,9 @@ void Revocations::admit(const io::Opened& opened) {
 }
 
 void Revocations::end_turn() {
-    if (enforced_version_ == state_.gateways().tokens_version()) return;
-    enforced_version_ = state_.gateways().tokens_version();
+    const Index version{state_.gateways().contents(context_.dir.identity.cluster_id).tokens().version()};
+    if (enforced_version_ == version) return;
+    enforced_version_ = version;
     for (const auto& [id, key_id] : std::map(key_ids_)) {  // closing changes the original
         const ClientConn* conn = clients_.find(id);
         if (conn == nullptr || !is_revoked(key_id)) continue;

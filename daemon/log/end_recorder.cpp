@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/os_error.h"
+#include "proto/control.pb.h"
 #include "wal/create.h"
 #include "wal/scan.h"
 
@@ -37,7 +38,8 @@ bool EndRecorder::is_outdated() const { return current() != recorded_ && !wal_.i
 void EndRecorder::end_turn() {
     if (due_at_ == kNever && !is_writing_ && is_outdated()) due_at_ = context_.now + kDelay;
     // A revocation is recorded at once, so that it is enforced after a crash even if there is no leader.
-    if (due_at_ != kNever && !failure_ && recorded_.commit < state_.gateways().tokens_version()) due_at_ = context_.now;
+    const Index tokens_changed{state_.gateways().contents(context_.dir.identity.cluster_id).tokens().version()};
+    if (due_at_ != kNever && !failure_ && recorded_.commit < tokens_changed) due_at_ = context_.now;
     if (is_writing_ || context_.now < due_at_) return;
     due_at_ = kNever;
     if (is_outdated()) write();

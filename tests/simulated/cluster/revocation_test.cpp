@@ -33,6 +33,9 @@ struct SimRevocation : testing::Test, GrantsWorld {
         EXPECT_TRUE(proto::decode_payload(frame.bytes.view(), reject));
         return reject.code();
     }
+    bool has_applied_revocation(uint32_t member) {
+        return state(member).gateways().contents(cluster.id()).tokens().version() != 0;
+    }
     /// Returns true if the connection of `native` still serves a request.
     bool is_native_served() {
         const uint32_t stream = native.send_request(parse("status {}"));
@@ -66,13 +69,13 @@ TEST_F(SimRevocation, ALaggingMemberClosesTheConnectionWhenItCatchesUp) {
     administer(revocation(1));
     ASSERT_EQ(greet(follower, stolen), std::nullopt);
     separate(false);
-    run_until([&] { return state(follower).gateways().tokens_version() != Index{}; });
+    run_until([&] { return has_applied_revocation(follower); });
     EXPECT_FALSE(is_native_served());
 }
 
 TEST_F(SimRevocation, AMemberThatCrashedNeedsNoLeaderToRefuseTheKey) {
     administer(revocation(1));
-    run_until([&] { return state(1).gateways().tokens_version() != Index{}; });
+    run_until([&] { return has_applied_revocation(1); });
     run_for(milliseconds(300));  // less than EndRecorder::kDelay
     for (const uint32_t member : {1u, 2u, 3u}) cluster.kill(member);
     cluster.start(1);

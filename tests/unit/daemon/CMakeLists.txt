@@ -12,6 +12,7 @@ raftd_add_unit_tests(daemon LONG
         log/clock_jump_test.cpp
         log/disk_forecast_test.cpp
         log/disk_monitor_test.cpp
+        log/end_recorder_test.cpp
         log/log_buffer_test.cpp
         log/log_reader_test.cpp
         log/long_log_test.cpp
