@@ -236,8 +236,6 @@ const pb::GatewayState& GatewayRegistry::contents(ClusterId cluster) const {
     return proto::get_id(state_->cluster_id()) == cluster ? *state_ : pb::GatewayState::default_instance();
 }
 
-Index GatewayRegistry::tokens_version() const { return Index{state_->tokens().version()}; }
-
 bool GatewayRegistry::is_current_epoch(uint64_t epoch) const { return epoch != 0 && epoch == state_->table().epoch(); }
 
 // The message has no maps, so equal contents have equal encodings.

@@ -39,8 +39,6 @@ public:
 
     /// Returns the contents that are valid in `cluster`. The reference is valid until the next entry is applied.
     const pb::GatewayState& contents(ClusterId cluster) const;
-    /// Returns the index of the last change of the tokens or the revoked keys, or 0.
-    Index tokens_version() const;
     /// Returns true if there is a coordinator and `epoch` is its epoch.
     bool is_current_epoch(uint64_t epoch) const;
 
