@@ -177,8 +177,12 @@ Result<conf::MemberSpec> member_from_flags(const MemberAddOptions& options) {
 
 bool needs_new_dir(const MemberAddOptions& options) { return options.local || !options.prepare_dir.empty(); }
 
-/// Fails if the flags contradict those with which the addition of `pending` began.
+/// Fails if the flags contradict those with which the addition of `pending` began, or ask for another directory.
 Result<void> check_same_addition(const MemberAddOptions& options, const pb::MemberInfo& pending) {
+    if (!options.prepare_dir.empty())
+        return error(
+            Errc::conflict, options.name + " is already being added, so no directory was created",
+            "repeat the command without --prepare-dir, or start over with raftctl member remove " + options.name);
     const auto differs = [](const std::string& flag, const std::string& value) {
         return !flag.empty() && flag != value;
     };

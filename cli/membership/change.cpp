@@ -170,6 +170,25 @@ private:
                      "stop that member and remove its directory, then run the same command again");
     }
 
+    /// Fails if the daemon with ID `id`, which runs at the address of the new `member`, is the one to be replaced, or
+    /// if the command was only meant to create a directory.
+    Result<void> check_running_member(const conf::MemberSpec& member, NodeId id) const {
+        const pb::MemberInfo* old = find_by_name(list_, member.name);
+        const bool is_old = old != nullptr && old->id() == raw(id);
+        if (!options_.prepare_dir.empty())
+            return error(
+                Errc::conflict,
+                fmt::format("{} is already running at {}, so no directory was created", member.name, member.client),
+                is_old ? "to replace that member, stop it and then run the same command again"
+                       : "to let that member join, run the same command without --prepare-dir");
+        if (!is_old) return {};
+        return error(Errc::conflict,
+                     fmt::format("the current {} (id {}) is running at {}, so nothing was replaced", member.name, id,
+                                 member.client),
+                     "unless an earlier run has completed the replacement, stop that member and then run the same "
+                     "command with --prepare-dir DIR");
+    }
+
     /// Identifies the new remote members, and creates and starts the new local members. Returns false if the
     /// command should stop because it has created a directory for --prepare-dir.
     Result<bool> provision() {
@@ -182,11 +201,7 @@ private:
                 continue;
             }
             TRY(known_id, std::move(id));
-            if (!options_.prepare_dir.empty() && find_by_id(list_, known_id) != nullptr)
-                return error(
-                    Errc::conflict,
-                    fmt::format("{} is already running at {}, so no directory was created", member.name, member.client),
-                    "to replace that member, stop it and then run the same command again");
+            TRY_VOID(check_running_member(member, known_id));
             member.id = known_id;
         }
         if (remote_result) return *remote_result;

@@ -1,6 +1,7 @@
 """Tests that operator mistakes, such as a typo in cluster.toml or a copied, moved or lost directory, harm no healthy
 member, and that the error names the mistake and its remedy."""
 
+import json
 import re
 import shutil
 import signal
@@ -278,6 +279,38 @@ class Add(unittest.TestCase):
         with Cluster(1) as cluster:
             hint = last_hint(cluster.run("member", "add", "n2", check=2))
             self.assertIn("use --local to run the member on this machine", hint)
+
+
+@long_tier
+class SeveralMachines(unittest.TestCase):
+    """Each new member has its own directory and cluster.toml, as it would on another machine."""
+
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(1))
+
+    def members(self):
+        listed = json.loads(self.cluster.run("member", "list", "-o", "json").stdout)["members"]
+        return [(member["id"], member["name"]) for member in listed]
+
+    def start_elsewhere(self, action, name, number):
+        """Prepares and starts a member at the address with this `number`. Returns the command that lets it join."""
+        words = ["member", action, name, "--peer", f"127.0.0.1:{BASE_PORT + number}"]
+        words += ["--yes"] if action == "replace" else []
+        machine = self.cluster.work / f"machine{number}"
+        self.cluster.run(*words, "--http", "off", "--prepare-dir", machine)
+        raftctl("start", "--wait", "ready", cwd=machine)
+        return words
+
+    def test_replace_fails_if_the_old_member_runs_at_the_address(self):
+        self.cluster.run(*self.start_elsewhere("add", "n2", 1), "--learner")
+        self.assertIn("nothing was replaced", self.cluster.run("member", "replace", "n2", "--yes", check=7).stderr)
+        self.cluster.run(*self.start_elsewhere("replace", "n2", 2))
+        self.assertEqual(self.members(), [(1, "n1"), (3, "n2")])
+
+    def test_prepare_dir_never_changes_the_membership(self):
+        add = self.start_elsewhere("add", "n2", 1)
+        self.assertIn("without --prepare-dir", last_hint(self.cluster.run(*add, "--prepare-dir", "again", check=7)))
+        self.assertEqual(self.members(), [(1, "n1")])
 
 
 if __name__ == "__main__":
