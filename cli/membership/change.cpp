@@ -1,6 +1,7 @@
 #include "cli/membership/change.h"
 
 #include <algorithm>
+#include <map>
 
 #include "base/format.h"
 #include "cli/cluster/confirm.h"
@@ -189,6 +190,18 @@ private:
                      "command with --prepare-dir DIR");
     }
 
+    /// Fails if two new members have the same ID. Preparing a directory does not reserve its ID.
+    Result<void> check_distinct_ids() const {
+        std::map<NodeId, std::string> names;
+        for (const conf::MemberSpec& member : edit_.upserts)
+            if (const auto [first, is_new] = names.emplace(member.id, member.name); !is_new)
+                return error(Errc::conflict,
+                             fmt::format("{} and {} both have member ID {}; nothing was changed", first->second,
+                                         member.name, member.id),
+                             "add them one at a time with raftctl member add; the second one needs a new directory");
+        return {};
+    }
+
     /// Identifies the new remote members, and creates and starts the new local members. Returns false if the
     /// command should stop because it has created a directory for --prepare-dir.
     Result<bool> provision() {
@@ -205,6 +218,7 @@ private:
             member.id = known_id;
         }
         if (remote_result) return *remote_result;
+        TRY_VOID(check_distinct_ids());
         for (conf::MemberSpec& member : edit_.upserts) {
             if (member.data.empty() || !(is_joining(member) || is_replacement(member))) continue;
             TRY_VOID(create_local_member(context_, cluster_, list_, member));

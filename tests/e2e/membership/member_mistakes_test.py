@@ -312,6 +312,15 @@ class SeveralMachines(unittest.TestCase):
         self.assertIn("without --prepare-dir", last_hint(self.cluster.run(*add, "--prepare-dir", "again", check=7)))
         self.assertEqual(self.members(), [(1, "n1")])
 
+    def test_apply_refuses_two_directories_with_the_same_id(self):
+        with open(self.cluster.dir / "cluster.toml", "a", encoding="utf-8") as file:
+            for number, name in enumerate(("n2", "n3"), 1):
+                peer = self.start_elsewhere("add", name, number)[-1]
+                file.write(f'\n[[member]]\nname = "{name}"\npeer = "{peer}"\n')
+        done = self.cluster.run("member", "apply", "--yes", check=7)
+        self.assertEqual(self.members(), [(1, "n1")])
+        self.assertIn("n2 and n3 both have member ID 2", done.stderr)
+
 
 if __name__ == "__main__":
     main()
