@@ -67,6 +67,12 @@ public:
     }
 
 private:
+    enum class Stage : uint8_t {
+        preparing,
+        accepted,  // the leader has accepted the final step
+        settled,   // that step is complete, so only address changes can remain
+    };
+
     /// Requests a plan before anything is created or confirmed. Returns an error if the caller lacks the
     /// permission, or if the leader would refuse a removal because of impaired members.
     std::optional<Error> early_refusal() const {
@@ -310,7 +316,7 @@ private:
             pb::MemberList accepted_list = list_;
             *accepted_list.mutable_members() = request.change_members().target();
             (void)update_cluster_file(cluster_, list_, accepted_list, edit_.upserts);
-            is_accepted_ = true;
+            stage_ = Stage::accepted;
             return response;
         };
         auto final_step = [&](const pb::MemberList& current) -> Result<TargetMembers> {
@@ -318,6 +324,7 @@ private:
             return members_after_edit(current, rebased);
         };
         TRY(settled, change_members(context_, access, final_step));
+        stage_ = Stage::settled;
         record_members(settled);
         TRY_VOID(readdress_members(true));
         return true;
@@ -387,7 +394,8 @@ private:
     static Error not_readdressed_error(const conf::MemberSpec& member) {
         return error(
             Errc::unavailable,
-            fmt::format("{} is not listening at {} yet, so it keeps its old address", member.name, member.client),
+            fmt::format("{} is not listening at {} and {} yet, so it keeps its old address", member.name, member.peer,
+                        member.client),
             fmt::format("on its machine: raftctl member apply --rebase cluster.toml; set its address in that file; "
                         "raftctl restart {}; then rerun the same command on this machine",
                         member.name));
@@ -397,7 +405,8 @@ private:
     /// cluster.toml does not list that daemon and `raftctl stop` would not find it.
     ExitCode fail_midway(const Error& failure) const {
         const ExitCode exit = fail_interruptible(context_, failure);
-        if (is_accepted_) {  // the old member is needed until the change completes
+        if (stage_ == Stage::settled) return exit;  // an address change never continues in the background
+        if (stage_ == Stage::accepted) {            // the old member is needed until the change completes
             print_note(context_,
                        "the change has been accepted and will complete in the background; to check its "
                        "progress, run raftctl member list");
@@ -442,8 +451,8 @@ private:
     std::vector<conf::MemberSpec> readdressed_;  // existing members with their pending new addresses
     Impairments impaired_;                       // as observed before the change
     const ChangeOptions& options_;
-    bool is_resumed_ = false;   // an earlier run began this change
-    bool is_accepted_ = false;  // the leader has accepted the final step
+    bool is_resumed_ = false;  // an earlier run began this change
+    Stage stage_ = Stage::preparing;
 };
 
 }  // namespace

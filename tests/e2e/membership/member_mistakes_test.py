@@ -321,6 +321,13 @@ class SeveralMachines(unittest.TestCase):
         self.assertEqual(self.members(), [(1, "n1")])
         self.assertIn("n2 and n3 both have member ID 2", done.stderr)
 
+    def test_a_failed_move_is_not_promised_to_complete(self):
+        self.cluster.run(*self.start_elsewhere("add", "n2", 1), "--learner")
+        peer = f"127.0.0.1:{BASE_PORT + 2}"
+        done = self.cluster.run("member", "set", "n2", "--peer", peer, "--priority", 1, check=4)
+        self.assertNotIn("in the background", done.stderr)
+        self.assertIn(f"n2 is not listening at {peer}", done.stderr)
+
 
 if __name__ == "__main__":
     main()
