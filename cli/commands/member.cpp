@@ -1,6 +1,7 @@
 // `raftctl member`: lists the members and changes individual members by name. Each change is a shortcut for
 // editing cluster.toml and running `member apply`. See cli/membership/change.h.
 #include <algorithm>
+#include <set>
 
 #include "base/format.h"
 #include "cli/cluster/gateways.h"
@@ -59,34 +60,40 @@ Result<ExitCode> member_list(const Context& context, const MemberListOptions& op
     return finish_output(ExitCode::success);
 }
 
-/// Runs a membership change. Builds the change by calling `edit_member` with the current spec of each member
-/// in `names`.
-ExitCode change_named_members(const Context& context, const std::vector<std::string>& names,
-                              const ConfirmOptions& confirm_options,
-                              const std::function<void(MemberEdit&, conf::MemberSpec)>& edit_member) {
+/// Returns the member called `name`. Fails during a replacement, when two members have that name.
+Result<conf::MemberSpec> find_only_member(const pb::MemberList& list, const std::string& name) {
+    const pb::MemberInfo* member = find_by_name(list, name);
+    if (member == nullptr) return no_such_member_error(list, name);
+    if (std::ranges::count(list.members(), name, &pb::MemberInfo::name) == 1) return to_member_spec(*member);
+    return error(Errc::conflict, fmt::format("the replacement of {} is unfinished; nothing was changed", name),
+                 "to finish it, repeat the raftctl member replace command; to cancel it, run raftctl member apply");
+}
+
+/// Removes the named members, including the successor in an unfinished replacement.
+Result<ExitCode> member_remove(const Context& context, const MemberNamesOptions& options) {
     const EditFactory make_edit = [&](const LocatedCluster&, const pb::MemberList& list) -> Result<MemberEdit> {
         MemberEdit edit;
-        for (const std::string& name : names) {
-            const pb::MemberInfo* member = find_by_name(list, name);
-            if (member == nullptr) return no_such_member_error(list, name);
-            edit_member(edit, to_member_spec(*member));
+        for (const std::string& name : options.names) {
+            if (find_by_name(list, name) == nullptr) return no_such_member_error(list, name);
+            for (const pb::MemberInfo& member : list.members())
+                if (member.name() == name) edit.removals.insert(NodeId{member.id()});
         }
         return edit;
     };
-    return run_change(context, make_edit, {.confirm = confirm_options});
-}
-
-Result<ExitCode> member_remove(const Context& context, const MemberNamesOptions& options) {
-    return change_named_members(
-        context, options.names, options.confirm,
-        [](MemberEdit& edit, const conf::MemberSpec& member) { edit.removals.insert(member.id); });
+    return run_change(context, make_edit, {.confirm = options.confirm});
 }
 
 ExitCode change_role(const Context& context, const MemberNamesOptions& options, bool learner) {
-    return change_named_members(context, options.names, {}, [&](MemberEdit& edit, conf::MemberSpec member) {
-        member.learner = learner;
-        edit.upserts.push_back(std::move(member));
-    });
+    const EditFactory make_edit = [&](const LocatedCluster&, const pb::MemberList& list) -> Result<MemberEdit> {
+        MemberEdit edit;
+        for (const std::string& name : std::set(options.names.begin(), options.names.end())) {
+            TRY(member, find_only_member(list, name));
+            member.learner = learner;
+            edit.upserts.push_back(std::move(member));
+        }
+        return edit;
+    };
+    return run_change(context, make_edit, {});
 }
 Result<ExitCode> member_promote(const Context& context, const MemberNamesOptions& options) {
     return change_role(context, options, false);
@@ -127,9 +134,7 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
         return error(Errc::bad_input, "nothing to set: specify --peer, --client, --http, --kafka or --priority",
                      fmt::format("raftctl member set {} --priority 5", options.name));
     const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
-        const pb::MemberInfo* current = find_by_name(list, options.name);
-        if (current == nullptr) return no_such_member_error(list, options.name);
-        conf::MemberSpec member = to_member_spec(*current);
+        TRY(member, find_only_member(list, options.name));
         if (sets_listener) {
             if (is_generated(cluster.file)) return environment_decides_error("change the gateway of " + options.name);
             const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
