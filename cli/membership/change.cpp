@@ -15,6 +15,7 @@
 #include "cli/membership/member_plan.h"
 #include "cli/membership/new_member.h"
 #include "cli/membership/readdress.h"
+#include "conf/listeners.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -327,7 +328,26 @@ private:
         stage_ = Stage::settled;
         record_members(settled);
         TRY_VOID(readdress_members(true));
+        TRY_VOID(check_listeners_stored());
         return true;
+    }
+
+    /// Fails if a change of a gateway's addresses was lost, because those are stored only in cluster.toml.
+    Result<void> check_listeners_stored() const {
+        if (file_update_) return {};
+        for (const conf::MemberSpec& member : edit_.upserts) {
+            const conf::MemberSpec* listed = find_listed_member(cluster_, member.name);
+            if (listed == nullptr || find_by_id(base_, member.id) == nullptr) continue;
+            const auto is_changed = [&](const conf::ListenerKey& key) {
+                return !(member.*key.address).empty() && member.*key.address != key.value_or_off(*listed);
+            };
+            if (std::ranges::none_of(conf::kListenerKeys, is_changed)) continue;
+            const Error& cause = file_update_.error();
+            return wrap_error(cause, cause.code,
+                              fmt::format("the gateway of {} was not changed: {}", member.name, cause.message),
+                              "make cluster.toml writable, then run the same command again");
+        }
+        return {};
     }
 
     /// Writes the `current` membership to cluster.toml. A failure only prints a warning.
@@ -336,8 +356,9 @@ private:
         for (pb::MemberInfo& info : *for_file.mutable_members())
             for (const conf::MemberSpec& member : edit_.upserts)
                 if (info.id() == raw(member.id)) info.set_voter(!member.learner);
-        if (auto updated = update_cluster_file(cluster_, list_, for_file, edit_.upserts); !updated) {
-            print_note(context_, "warning: the membership changed, but " + updated.error().message);
+        file_update_ = update_cluster_file(cluster_, list_, for_file, edit_.upserts);
+        if (!file_update_) {
+            print_note(context_, "warning: the membership changed, but " + file_update_.error().message);
             print_hint(context_, "to update cluster.toml to match the cluster, run raftctl member apply --rebase");
         }
         list_ = current;
@@ -453,6 +474,7 @@ private:
     const ChangeOptions& options_;
     bool is_resumed_ = false;  // an earlier run began this change
     Stage stage_ = Stage::preparing;
+    Result<void> file_update_;  // the outcome of the latest record_members()
 };
 
 }  // namespace

@@ -328,6 +328,13 @@ class SeveralMachines(unittest.TestCase):
         self.assertNotIn("in the background", done.stderr)
         self.assertIn(f"n2 is not listening at {peer}", done.stderr)
 
+    def test_a_gateway_change_fails_if_the_file_cannot_be_written(self):
+        words = ["raftctl", "member", "set", "n1", "--http", f"127.0.0.1:{BASE_PORT + 9}"]
+        done = subprocess.run(["prlimit", "--fsize=0", *words], cwd=self.cluster.dir, env=ENVIRONMENT, text=True,
+                              capture_output=True, timeout=TIMEOUT, check=False)
+        self.assertEqual(done.returncode, 1, done.stderr)
+        self.assertIn("the gateway of n1 was not changed", done.stderr)
+
 
 if __name__ == "__main__":
     main()
