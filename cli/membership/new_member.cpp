@@ -181,8 +181,8 @@ Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterI
 Result<void> check_can_sign(const LocatedCluster& cluster) {
     if (!cluster.spec || locate_ca(cluster.dir, *cluster.spec) != CaLocation::remote) return {};
     return remote_ca_error(cluster.dir,
-                           "on that machine, run raftctl member add NAME --peer HOST:PORT --prepare-dir DIR, "
-                           "and then move DIR to this machine");
+                           "on that machine, run raftctl member add NAME --peer HOST:PORT --prepare-dir DIR "
+                           "(member replace for a current member), and then move DIR to this machine");
 }
 
 Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::MemberList& list, MemberEdit& edit) {

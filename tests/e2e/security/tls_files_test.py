@@ -226,6 +226,7 @@ class Certificates(unittest.TestCase):
         for command in (["tls", "init"], ["tls", "renew"], ["tls", "client", "x", "--permissions", "read"],
                         ["member", "replace", "n1", "--local"]):
             self.assertIn("signed on another machine", self.run_(*command, check=7).stderr, command)
+        self.assertIn("member replace", self.run_("member", "replace", "n1", "--local", check=7).stderr)
         self.assertEqual(self.files(), before)
 
     def test_doctor_reports_expiry_and_readable_keys(self):
