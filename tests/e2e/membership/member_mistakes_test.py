@@ -292,12 +292,15 @@ class SeveralMachines(unittest.TestCase):
         listed = json.loads(self.cluster.run("member", "list", "-o", "json").stdout)["members"]
         return [(member["id"], member["name"]) for member in listed]
 
-    def start_elsewhere(self, action, name, number):
+    def start_elsewhere(self, action, name, number, is_disk_full=False):
         """Prepares and starts a member at the address with this `number`. Returns the command that lets it join."""
         words = ["member", action, name, "--peer", f"127.0.0.1:{BASE_PORT + number}"]
         words += ["--yes"] if action == "replace" else []
         machine = self.cluster.work / f"machine{number}"
         self.cluster.run(*words, "--http", "off", "--prepare-dir", machine)
+        if is_disk_full:
+            settings = machine / name / "raftd.toml"
+            settings.write_text(re.sub(r"(?m)^#? ?disk_free_min = .*$", 'disk_free_min = "1TiB"', settings.read_text()))
         raftctl("start", "--wait", "ready", cwd=machine)
         return words
 
@@ -327,6 +330,15 @@ class SeveralMachines(unittest.TestCase):
         done = self.cluster.run("member", "set", "n2", "--peer", peer, "--priority", 1, check=4)
         self.assertNotIn("in the background", done.stderr)
         self.assertIn(f"n2 is not listening at {peer}", done.stderr)
+
+    def test_commands_consider_both_members_of_an_unfinished_replacement(self):
+        self.cluster.run(*self.start_elsewhere("add", "n2", 1))
+        self.cluster.run(*self.start_elsewhere("replace", "n2", 2, is_disk_full=True), check=7)
+        self.assertEqual(self.members(), [(1, "n1"), (2, "n2"), (3, "n2")])
+        for words in (("promote", "n2"), ("demote", "n2"), ("set", "n2", "--priority", 1)):
+            self.assertIn("replacement of n2 is unfinished", self.cluster.run("member", *words, check=7).stderr)
+        self.cluster.run("member", "remove", "n2", "--yes")
+        self.assertEqual(self.members(), [(1, "n1")])
 
     def test_a_gateway_change_fails_if_the_file_cannot_be_written(self):
         words = ["raftctl", "member", "set", "n1", "--http", f"127.0.0.1:{BASE_PORT + 9}"]
