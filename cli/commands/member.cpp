@@ -133,6 +133,7 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
     if (!sets_address && !sets_listener && options.priority < 0)
         return error(Errc::bad_input, "nothing to set: specify --peer, --client, --http, --kafka or --priority",
                      fmt::format("raftctl member set {} --priority 5", options.name));
+    bool is_remote_gateway = false;
     const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, find_only_member(list, options.name));
         if (sets_listener) {
@@ -144,6 +145,7 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
                                  options.name,
                              "run the command in the cluster's directory after running raftctl member apply --rebase "
                              "cluster.toml");
+            is_remote_gateway = listed->data.empty();
             member.http = options.http;
             member.kafka = options.kafka;
             TRY_VOID(check_listener_flags(cluster, *listed, member, conf::has_gateway(*listed)));
@@ -153,7 +155,13 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
         if (options.priority >= 0) member.priority = static_cast<uint8_t>(options.priority);
         return MemberEdit{{member}, {}};
     };
-    return run_change(context, make_edit, {});
+    const ExitCode exit = run_change(context, make_edit, {});
+    if (exit == ExitCode::success && is_remote_gateway)
+        print_note(context,
+                   fmt::format("warning: only this machine's cluster.toml was updated; the gateway of {} changes "
+                               "when you run the same command on its machine",
+                               options.name));
+    return exit;
 }
 
 /// Builds the new member's spec from the flags. Fields that the flags omit are filled in later.

@@ -347,6 +347,11 @@ class SeveralMachines(unittest.TestCase):
         self.assertEqual(done.returncode, 1, done.stderr)
         self.assertIn("the gateway of n1 was not changed", done.stderr)
 
+    def test_a_gateway_on_another_machine_is_not_reported_as_changed(self):
+        self.cluster.run(*self.start_elsewhere("add", "n2", 1), "--learner")
+        self.assertIn("on its machine", self.cluster.run("member", "set", "n2", "--http", "off").stderr)
+        self.assertNotIn("on its machine", self.cluster.run("member", "set", "n1", "--http", "off").stderr)
+
 
 if __name__ == "__main__":
     main()
