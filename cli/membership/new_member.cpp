@@ -279,6 +279,8 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
         const bool is_id_of_member = current != nullptr && current->name() == member.name;
         if (identity && identity->cluster_id != genesis.cluster_id)
             problem = " was created for another cluster";
+        else if (is_id_of_member && current == find_by_name(list, member.name))
+            problem = " was created for the member that is being replaced";
         else if (identity && raw(identity->id) < list.next_id() && !is_id_of_member)
             problem = " was created with a member ID that has since been assigned to another member";
         if (problem != nullptr)

@@ -352,6 +352,19 @@ class SeveralMachines(unittest.TestCase):
         self.assertIn("on its machine", self.cluster.run("member", "set", "n2", "--http", "off").stderr)
         self.assertNotIn("on its machine", self.cluster.run("member", "set", "n1", "--http", "off").stderr)
 
+    def test_replace_does_not_reuse_the_directory_that_was_prepared_for_the_old_member(self):
+        flags = ("n2", "--peer", f"127.0.0.1:{BASE_PORT + 1}", "--http", "off")
+        machine = self.cluster.work / "machine"
+        self.cluster.run("member", "add", *flags, "--prepare-dir", "for-n2")
+        copy_directory(self.cluster.dir / "for-n2", machine)
+        raftctl("start", "--wait", "ready", cwd=machine)
+        self.cluster.run("member", "add", *flags, "--learner")
+        raftctl("stop", cwd=machine)
+        replace = ("member", "replace", *flags, "--yes", "--prepare-dir", "for-n2")
+        self.assertIn("rm -r for-n2", last_hint(self.cluster.run(*replace, check=7)))
+        shutil.rmtree(self.cluster.dir / "for-n2")
+        self.cluster.run(*replace)
+
 
 if __name__ == "__main__":
     main()
