@@ -56,7 +56,7 @@ Result<UniqueFile> spool_stdin() {
     std::string name = dir + "/raftctl-XXXXXX";
     const int fd = ::mkostemp(name.data(), O_CLOEXEC);
     if (fd < 0) return copy_error();
-    remove_file(name);
+    (void)remove_file(name);
     UniqueFile copy(::fdopen(fd, "w+b"));
     std::vector<std::byte> block(1u << 20);
     for (;;) {

@@ -130,47 +130,71 @@ std::vector<std::string> describe_kept_data(const LocatedCluster& cluster, const
     return kept;
 }
 
-/// Removes the log, the snapshot and the state store, but not the files that other programs have put among them.
-void remove_data_subdirs(const fs::path& data_dir) {
-    const ScopedImpersonation as_owner(data_dir);
+/// Removes the files of a log or a snapshot from `dir`, but not those that other programs have put among them.
+Result<void> remove_log_files(const fs::path& dir) {
     std::error_code ec;
-    for (const fs::path& dir : {data_dir / "wal", data_dir / "snapshot"}) {
-        if (fs::is_symlink(dir, ec)) continue;
-        for (fs::directory_iterator entry(dir, ec), end; !ec && entry != end; entry.increment(ec)) {
-            const std::string name = entry->path().filename().string();
-            if (snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name) ||
-                wal::is_temp_segment_name(name))
-                remove_file(entry->path());
-        }
+    if (!fs::is_directory(fs::symlink_status(dir, ec))) return {};
+    for (fs::directory_iterator entry(dir, ec), end; !ec && entry != end; entry.increment(ec)) {
+        const std::string name = entry->path().filename().string();
+        if (snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name) || wal::is_temp_segment_name(name))
+            TRY_VOID(remove_file(entry->path()));
     }
-    if (!fs::is_symlink(data_dir / "state", ec)) (void)snapshot::LevelDbFactory((data_dir / "state").string()).remove();
-    for (const char* name : {"wal", "snapshot", "state"}) remove_file(data_dir / name);
+    if (ec) return os_error(Errc::io, "cannot list " + dir.string(), ec.value());
+    return {};
 }
 
-void remove_data(const std::string& data_dir) {
-    remove_data_subdirs(data_dir);
+/// Removes the log, the snapshot and the state store.
+Result<void> remove_data_subdirs(const fs::path& data_dir) {
+    const ScopedImpersonation as_owner(data_dir);
+    for (const char* name : {"wal", "snapshot"}) TRY_VOID(remove_log_files(data_dir / name));
+    if (std::error_code ec; fs::is_directory(fs::symlink_status(data_dir / "state", ec)))
+        TRY_VOID(snapshot::LevelDbFactory((data_dir / "state").string()).remove());
+    for (const char* name : {"wal", "snapshot", "state"}) TRY_VOID(remove_file(data_dir / name));
+    return {};
+}
+
+Result<void> remove_data(const std::string& data_dir) {
+    TRY_VOID(remove_data_subdirs(data_dir));
     for (const char* name : {"boots", "boots.tmp", "erased", "erased.tmp", "admin.sock", "identity.toml", "replaced"})
-        remove_file(fs::path(data_dir) / name);
+        TRY_VOID(remove_file(fs::path(data_dir) / name));
+    return {};
 }
 
 /// Removes those files of `member` that are inside the cluster directory.
-void remove_member(const LocatedCluster& cluster, const LocalMember& member, OptionalLock& lock) {
+Result<void> remove_member(const LocatedCluster& cluster, const LocalMember& member, OptionalLock& lock) {
     const bool with_data = is_inside_dir(cluster.dir, member.data_dir);
-    if (with_data) remove_data(member.data_dir);
+    if (with_data) TRY_VOID(remove_data(member.data_dir));
     lock.reset();  // some file systems cannot remove a directory that contains an open file
-    if (with_data) remove_file(member.data_dir);
+    if (with_data) TRY_VOID(remove_file(member.data_dir));
     std::error_code ec;
     if (!is_inside_dir(cluster.dir, member.dir)) {
         const bool is_own_link =
             fs::is_symlink(member.dir, ec) && is_inside_dir(cluster.dir, fs::path(member.dir).parent_path());
-        if (is_own_link) remove_file(member.dir);
-        return;
+        return is_own_link ? remove_file(member.dir) : Result<void>();
     }
-    if (const fs::path link = fs::path(member.dir) / "data"; fs::is_symlink(link, ec)) remove_file(link);
+    if (const fs::path link = fs::path(member.dir) / "data"; fs::is_symlink(link, ec)) TRY_VOID(remove_file(link));
     for (const char* name : {"raftd.toml", "raftd.log", "raftd.log.1", "raftd.pid", "raftgate.log", "raftgate.log.1",
                              "raftgate.pid", "gateway.toml"})
-        remove_file(fs::path(member.dir) / name);
-    remove_file(member.dir);
+        TRY_VOID(remove_file(fs::path(member.dir) / name));
+    return remove_file(member.dir);
+}
+
+/// Removes the certificates and the members, which `locks` has locked. cluster.toml is removed last, so that the
+/// command can be repeated after a failure.
+Result<void> remove_cluster(const Context& context, const LocatedCluster& cluster,
+                            const std::vector<LocalMember>& members, std::vector<OptionalLock>& locks) {
+    // If members remain on other machines, keep the certificate authority, which signs their certificates.
+    const bool is_whole_cluster = members.size() == cluster.spec->members.size();
+    for (const fs::path& dir :
+         is_whole_cluster ? all_tls_dirs(cluster.dir, *cluster.spec) : member_tls_dirs(cluster.dir, *cluster.spec))
+        if (is_inside_dir(cluster.dir, dir.parent_path())) TRY_VOID(remove_certificates(dir));
+    for (size_t i = 0; i < members.size(); ++i) {
+        for (const std::string& kept : describe_kept_data(cluster, members[i]))
+            print_note(context, "kept " + kept + "; remove it manually if no other cluster uses it");
+        TRY_VOID(remove_member(cluster, members[i], locks.at(i)));
+    }
+    TRY_VOID(remove_file(cluster.file));
+    return remove_file(cluster.dir);
 }
 
 /// Returns the sorted names in `dir`, each preceded by a space.
@@ -213,20 +237,10 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
     for (const LocalMember& member : members) print_disable_unit_hint(context, member);
     TRY(locks, lock_members(members));
     TRY_VOID(stop_gateways(context, members));
-    std::error_code ec;
-    // If members remain on other machines, keep the certificate authority, which signs their certificates.
-    const bool is_whole_cluster = members.size() == cluster.spec->members.size();
-    for (const fs::path& dir :
-         is_whole_cluster ? all_tls_dirs(cluster.dir, *cluster.spec) : member_tls_dirs(cluster.dir, *cluster.spec))
-        if (is_inside_dir(cluster.dir, dir.parent_path())) remove_certificates(dir);
-    for (const LocalMember& member : members) {
-        for (const std::string& kept : describe_kept_data(cluster, member))
-            print_note(context, "kept " + kept + "; remove it manually if no other cluster uses it");
-        remove_member(cluster, member, locks.at(static_cast<size_t>(&member - members.data())));
-    }
-    remove_file(cluster.file);
-    if (fs::exists(fs::symlink_status(cluster.file, ec))) return error(Errc::io, "cannot remove " + cluster.file);
-    remove_file(cluster.dir);  // succeeds only if the directory is empty
+    if (const auto removed = remove_cluster(context, cluster, members, locks); !removed)
+        return wrap_error(removed.error(), removed.error().code,
+                          fmt::format("{} was only partly destroyed: {}", cluster.spec->name, removed.error().message),
+                          "correct the cause, then run " + context.command_line);
     std::string leftovers = format_dir_entries(cluster.dir);
     print_result(context, Json::object().add("destroyed", cluster.spec->name), [&] {
         print_note(

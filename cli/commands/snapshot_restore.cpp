@@ -628,7 +628,7 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     std::optional<Result<HeldDirectory>> staging;  // another restore may create the directory again if it is deleted
     cluster.on_staging_created = [&] { staging.emplace(hold_directory(staging_dir_path(cluster.dir))); };
     auto genesis = create_restored_cluster(files, source, cluster);
-    if (!genesis && staging) remove_tree(staging_dir_path(cluster.dir));
+    if (!genesis && staging) (void)remove_tree(staging_dir_path(cluster.dir));
     if (!genesis) return genesis.error();
     if (!options.config.empty() && cluster.cluster_toml.empty())
         print_note(context, fmt::format("renumbered the members in {}/cluster.toml to avoid previously used IDs: {}",

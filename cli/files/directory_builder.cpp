@@ -46,9 +46,9 @@ Result<void> check_cluster_id_unused(const std::string& cluster_file, const conf
 DirectoryBuilder::~DirectoryBuilder() {
     for (auto created = created_.rbegin(); created != created_.rend(); ++created) {
         if (created->is_tree)
-            remove_tree(created->path);
+            (void)remove_tree(created->path);
         else
-            remove_file(created->path);
+            (void)remove_file(created->path);
     }
 }
 
@@ -121,7 +121,7 @@ Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, c
     // existing empty directory is used in place because it may be a mount point.
     const bool exists = fs::exists(final_dir, ec);
     const fs::path data = exists ? final_dir : fs::path(staging_dir_path(final_dir.string()));
-    if (!exists) remove_tree(data);
+    if (!exists) TRY_VOID(remove_tree(data));
     if (!exists) builder.track_tree(data);
     if (exists && is_vacant_dir(data))
         for (const char* name : {"snapshot", "wal", "boots", "identity.toml"}) builder.track_tree(data / name);

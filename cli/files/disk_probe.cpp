@@ -31,7 +31,7 @@ void run_sync_probe(const std::string& path, size_t count_max, Duration time_max
     const auto opened = open_for_writing(path, WriteMode::truncate);
     if (!opened) return report(-errno);
     const int file = *opened;
-    remove_file(path);  // unlink now so that the file disappears even if this process is killed
+    (void)remove_file(path);  // unlink now so that the file disappears even if this process is killed
     // Preallocate by writing zeros, so that the measured syncs have no metadata to commit.
     const std::vector<char> zeros(kProbeBlocks * kProbeBlockBytes);
     if (::pwrite(file, zeros.data(), zeros.size(), 0) != static_cast<ssize_t>(zeros.size()))

@@ -206,7 +206,7 @@ Result<AtomicFileWriter> AtomicFileWriter::open(const fs::path& path) {
 
 AtomicFileWriter::~AtomicFileWriter() {
     if (fd_ >= 0) ::close(fd_);
-    if (!temp_path_.empty()) remove_file(temp_path_);
+    if (!temp_path_.empty()) (void)remove_file(temp_path_);
 }
 
 Result<void> AtomicFileWriter::append(ByteView bytes) {
@@ -251,23 +251,29 @@ Result<void> set_symlink(const fs::path& path, const fs::path& target) {
     const ScopedImpersonation as_owner(absolute_parent(path));
     std::error_code ec;
     if (fs::read_symlink(path, ec) == target) return {};
-    if (!ec) fs::remove(path, ec);
+    if (!ec && ::unlink(path.c_str()) != 0) return file_access_error("remove", path, errno);
     if (target.empty() || ::symlink(target.c_str(), path.c_str()) == 0 || errno == EEXIST) return {};
     return file_access_error("create", path, errno);
 }
 
-void remove_file(const fs::path& path) {
-    if (!check_held_directories(path)) return;
+Result<void> remove_file(const fs::path& path) {
+    TRY_VOID(check_held_directories(path));
     const ScopedImpersonation as_owner(absolute_parent(path));
-    std::error_code ignored;
-    fs::remove(path, ignored);
+    std::error_code ec;
+    const fs::file_type type = fs::symlink_status(path, ec).type();
+    if (type == fs::file_type::not_found) return {};
+    fs::remove(path, ec);
+    if (ec && type != fs::file_type::directory) return file_access_error("remove", path, ec.value());
+    return {};
 }
 
-void remove_tree(const fs::path& path) {
-    if (!check_held_directories(path)) return;
+Result<void> remove_tree(const fs::path& path) {
+    TRY_VOID(check_held_directories(path));
     const ScopedImpersonation as_owner(absolute_parent(path));
-    std::error_code ignored;
-    fs::remove_all(path, ignored);
+    std::error_code ec;
+    fs::remove_all(path, ec);
+    if (ec) return file_access_error("remove", path, ec.value());
+    return {};
 }
 
 std::string member_data_dir(const fs::path& member_dir) {

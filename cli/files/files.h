@@ -84,10 +84,12 @@ Result<int> open_for_writing(const std::filesystem::path& path, WriteMode mode);
 /// other than a symlink. Errors: denied, io.
 Result<void> set_symlink(const std::filesystem::path& path, const std::filesystem::path& target);
 
-/// Removes a file or an empty directory. Does not follow symlinks and ignores errors.
-void remove_file(const std::filesystem::path& path);
-/// Removes `path` recursively and ignores errors.
-void remove_tree(const std::filesystem::path& path);
+/// Removes a file or an empty directory. Does not follow symlinks. A missing file is not an error, and neither is a
+/// directory that stays, because it may have other files or be a mount point. Errors: not_found (see
+/// hold_directory()), denied, io.
+[[nodiscard]] Result<void> remove_file(const std::filesystem::path& path);
+/// Removes `path` recursively, if it exists. Fails like remove_file(), but also if a directory stays.
+[[nodiscard]] Result<void> remove_tree(const std::filesystem::path& path);
 
 /// Returns 0 if a file can be created in `dir`, and otherwise the errno value. Leaves nothing behind.
 int probe_write_errno(const std::filesystem::path& dir);

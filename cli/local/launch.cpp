@@ -185,7 +185,7 @@ void poll_exit(LaunchedProcess& launched) {
     }
     if (launched.unit || launched.exit_code || ::waitpid(launched.pid, &status, WNOHANG) != launched.pid) return;
     launched.exit_code = exit_code_of(status);
-    remove_file(launched.member.pid_file());
+    (void)remove_file(launched.member.pid_file());
 }
 
 std::vector<std::string> read_log_since_launch(const LaunchedProcess& launched, size_t count) {

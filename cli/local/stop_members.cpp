@@ -71,7 +71,7 @@ bool poll_all_stopped(std::vector<StopTarget>& targets) {
         const bool is_gone = target.pid == 0 ? running_pid(target.member) == 0 : has_exited(target.pid);
         if (!target.is_stopped && is_gone) {
             target.is_stopped = true;
-            remove_file(target.member.pid_file());
+            (void)remove_file(target.member.pid_file());
         }
         all_stopped = all_stopped && target.is_stopped;
     }

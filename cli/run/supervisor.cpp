@@ -226,7 +226,7 @@ void Supervisor::set_waiting_reason(const std::string& cluster_dir, Error reason
 }
 
 void Supervisor::clear_waiting_reason() {
-    if (!socket_path_.empty()) remove_file(std::exchange(socket_path_, {}));
+    if (!socket_path_.empty()) (void)remove_file(std::exchange(socket_path_, {}));
     if (listener_ >= 0) ::close(std::exchange(listener_, -1));
 }
 

@@ -238,14 +238,14 @@ Result<void> Volume::install_restore() {
 
 /// Installs a complete restore, or a recovery that has moved the old data directory aside. Discards any other.
 Result<void> Volume::finish_recovery() {
-    remove_file(restore_config());
+    (void)remove_file(restore_config());
     const std::string recovered = recovered_data_dir();
     if (may_exist(recovered) && !may_exist(member_.data_dir)) TRY_VOID(rename_durably(recovered, member_.data_dir));
     // The rename ensures that an interrupted removal never leaves a part of a data directory at `recovered`.
     const std::string staging = staging_dir_path(recovery_dir());
-    remove_tree(staging);
+    (void)remove_tree(staging);  // what remains only wastes space, unless it makes the rename fail
     if (may_exist(recovery_dir())) TRY_VOID(rename_durably(recovery_dir(), staging));
-    remove_tree(staging);
+    (void)remove_tree(staging);
     return {};
 }
 

@@ -546,14 +546,16 @@ std::string renewal_hint(const CertificateFile& certificate) {
                        shell_quote(certificate.file.substr(0, certificate.file.rfind('.'))));
 }
 
-void remove_certificates(const fs::path& dir) {
+Result<void> remove_certificates(const fs::path& dir) {
     const auto pinned = PinnedDirectory::open(dir.parent_path(), dir.filename().c_str(), false);
-    if (!pinned) return;
+    if (!pinned) return {};
     for (const char* name : {kMembersCaStem, kClientsCaStem, kClientStem, kMemberStem, kGatewayStem})
-        for (const char* suffix : {".pem", ".key"}) remove_file(pinned->path() / (std::string(name) + suffix));
-    remove_file(pinned->path() / kIssuedKeysFile);
-    remove_tree(dir / kGatewayCopiesDir);
-    remove_file(dir);
+        for (const char* suffix : {".pem", ".key"})
+            TRY_VOID(remove_file(pinned->path() / (std::string(name) + suffix)));
+    TRY_VOID(remove_file(pinned->path() / kIssuedKeysFile));
+    if (std::error_code ec; fs::exists(pinned->path() / kGatewayCopiesDir, ec))
+        TRY_VOID(remove_tree(dir / kGatewayCopiesDir));
+    return remove_file(dir);
 }
 
 }  // namespace raftd::cli

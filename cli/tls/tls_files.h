@@ -155,7 +155,8 @@ std::vector<std::filesystem::path> member_tls_dirs(const std::filesystem::path& 
 std::vector<std::filesystem::path> all_tls_dirs(const std::filesystem::path& cluster_dir,
                                                 const conf::ClusterSpec& spec);
 
-/// Deletes the certificates and keys in `dir`, and then `dir` itself if it is empty. Ignores errors.
-void remove_certificates(const std::filesystem::path& dir);
+/// Deletes the certificates and keys in `dir`, and then `dir` itself if it is empty. Leaves a directory alone
+/// that PinnedDirectory refuses. Fails like remove_file().
+[[nodiscard]] Result<void> remove_certificates(const std::filesystem::path& dir);
 
 }  // namespace raftd::cli

@@ -217,6 +217,26 @@ class Destinations(unittest.TestCase):
             self.cluster.run(*command)
 
 
+@long_tier
+class Destroy(unittest.TestCase):
+    def test_fails_and_can_be_repeated_if_a_file_cannot_be_removed(self):
+        if reason := small_disk.mount_skip_reason():
+            self.skipTest(f"NOT TESTED: a file that destroy cannot remove ({reason})")
+        for pattern in ("n2/data/wal/*.wal", "n2/data/state/CURRENT", "n2/raftd.log"):
+            with self.subTest(pattern), Cluster(2, gateways=0) as cluster:
+                cluster.run("stop")
+                file = min(cluster.dir.glob(pattern))
+                subprocess.run(["mount", "--bind", file, file], check=True)
+                try:
+                    done = cluster.run("destroy", "--yes", check=False)
+                finally:
+                    subprocess.run(["umount", file], check=True)
+                self.assertNotEqual(done.returncode, 0, done.stderr)
+                self.assertRegex(done.stderr, f"only partly destroyed: .*{file.name}")
+                cluster.run("destroy", "--yes")
+                self.assertFalse(cluster.dir.exists())
+
+
 if __name__ == "__main__":
     small_disk.enter_own_mounts()
     main()

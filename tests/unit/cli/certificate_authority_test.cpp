@@ -258,7 +258,7 @@ TEST_F(TlsFiles, DetectsExposedKeysAndRemovesOnlyTlsFiles) {
     for (const CertificateFile& entry : list_certificates(dirs))
         EXPECT_EQ(entry.is_key_exposed, entry.file.ends_with("n1/tls/member.pem")) << entry.file;
     std::ofstream(dir_ / "tls" / "notes.txt") << "mine";
-    for (const fs::path& dir : dirs) remove_certificates(dir);
+    for (const fs::path& dir : dirs) EXPECT_TRUE(remove_certificates(dir));
     EXPECT_FALSE(fs::exists(dir_ / "n1/tls") || fs::exists(dir_ / "tls/authority"));
     EXPECT_EQ(std::distance(fs::directory_iterator(dir_ / "tls"), {}), 1);
 }

@@ -153,7 +153,7 @@ TEST(ClusterFile, NeverRevertsToOlderMembership) {
     auto spec = conf::load_cluster_spec(located.file);
     ASSERT_TRUE(spec) << spec.error().message;
     EXPECT_EQ(spec->members.size(), 3u);
-    remove_tree(dir);
+    EXPECT_TRUE(remove_tree(dir));
 }
 
 TEST(ChangeMembers, SendsNoChangeIfMembershipMatches) {
