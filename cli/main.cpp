@@ -139,8 +139,7 @@ static ExitCode run_raftctl(std::vector<std::string> args) {
     if (has_url_credentials(raftctl, args) && args.front() != "__complete")
         return fail(context, error(Errc::bad_input, "a location must not contain credentials",
                                    "use s3://BUCKET/PREFIX, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
-    context.command_line = "raftctl";
-    for (const std::string& arg : args) context.command_line += " " + shell_quote(arg);
+    context.arguments.assign(args.begin(), args.end());
     add_global_flags(raftctl, context);
     add_needed_commands(raftctl, args.empty() ? "" : args.front());
     // This hidden command bypasses the parser, because its arguments are an unfinished command line.

@@ -29,7 +29,7 @@ bool read_confirmation(const std::string& expected) {
 
 Error ambiguous_target_error(const Context& context, const std::string& subject, const LocatedCluster& local) {
     return error(Errc::bad_input, fmt::format("ambiguous target: {} than {}", subject, local.file),
-                 context.command_line + " --cluster " + shell_quote(local.dir));
+                 command_line_with_flag(context, "--cluster " + shell_quote(local.dir)));
 }
 
 /// Fails if a flag or an environment variable names the endpoints of a cluster other than `local`. Commands

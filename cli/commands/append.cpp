@@ -423,7 +423,7 @@ private:
     /// Fails the command because --resume was given a different input. No record has been appended yet.
     void on_input_mismatch(Error failure) {
         failure.message += "; omit --resume to append the entire input";
-        failure.hint = retry_command(false);
+        failure.hint = command_line_without_flag(context_, "--resume");
         failure_ = std::move(failure);
     }
 
@@ -487,7 +487,7 @@ private:
         std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(raw(last_number() + 1));
         failure.hint = fmt::format("raftctl tail{} {}", topic_flag(scope_), from);
         if (!options_.producer.empty())
-            failure.hint = retry_command(true);  // resumes after the committed records
+            failure.hint = resume_command();  // resumes after the committed records
         else if (in_doubt_.first != 0)
             failure.hint = fmt::format("raftctl append --resolve {}:{}{}", in_doubt_.producer, in_doubt_.first,
                                        in_doubt_.first == in_doubt_.last ? "" : fmt::format("-{}", in_doubt_.last));
@@ -498,19 +498,15 @@ private:
         bool is_lines =
             options_.records.empty() && options_.files.size() == 1 && options_.format.framing == Framing::lines;
         if (!options_.producer.empty())
-            print_hint(context_, retry_command(true));
+            print_hint(context_, resume_command());
         else if (is_lines && options_.metadata == MetadataFlags{})
             print_hint(context_, fmt::format("tail -n +{} {} | raftctl append{}", committed_ + 1,
                                              shell_quote(options_.files[0]), topic_flag(scope_)));
     }
 
-    /// Returns the original command line with --resume added or removed.
-    std::string retry_command(bool resume) const {
-        constexpr std::string_view kResume = " --resume", kCommand = " append";
-        std::string line = context_.command_line;
-        if (const size_t pos = line.find(kResume); pos != std::string::npos) line.erase(pos, kResume.size());
-        if (resume) line.insert(line.find(kCommand) + kCommand.size(), kResume);
-        return line;
+    /// Returns the original command line with --resume.
+    std::string resume_command() const {
+        return options_.resume ? command_line(context_) : command_line_with_flag(context_, "--resume");
     }
 
     /// Returns a command that shows the records that made the condition fail. Suggesting the append with the current

@@ -217,7 +217,7 @@ Result<void> check_explicit_target(const Context& context, const LocatedCluster&
         return {};
     return error(Errc::bad_input,
                  "there is no cluster in this directory; the nearest cluster is in the parent directory " + cluster.dir,
-                 context.command_line + " --cluster " + shell_quote(cluster.dir));
+                 command_line_with_flag(context, "--cluster " + shell_quote(cluster.dir)));
 }
 
 Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confirm_options) {
@@ -240,7 +240,7 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
     if (const auto removed = remove_cluster(context, cluster, members, locks); !removed)
         return wrap_error(removed.error(), removed.error().code,
                           fmt::format("{} was only partly destroyed: {}", cluster.spec->name, removed.error().message),
-                          "correct the cause, then run " + context.command_line);
+                          "correct the cause, then run " + command_line(context));
     std::string leftovers = format_dir_entries(cluster.dir);
     print_result(context, Json::object().add("destroyed", cluster.spec->name), [&] {
         print_note(

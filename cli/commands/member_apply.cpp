@@ -75,7 +75,7 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
         return error(
             Errc::bad_input,
             fmt::format("FILE is required because {} specifies endpoints instead of a cluster.toml", cluster.origin),
-            context.command_line + " cluster.toml");
+            command_line(context) + " cluster.toml");
     TRY(spec, conf::load_complete_cluster_spec(desired.path));
     desired.spec = std::move(spec);
     if (cluster.spec && cluster.spec->id != desired.spec.id)

@@ -327,10 +327,28 @@ std::string wrap_help_text(const std::string& text, size_t column) {
     return out;
 }
 
+std::string command_line(const Context& context) {
+    std::string line = "raftctl";
+    for (const std::string& argument : context.arguments) line += " " + shell_quote(argument);
+    return line;
+}
+
+std::string command_line_without_flag(Context context, const std::string& name) {
+    std::vector<std::string>& arguments = context.arguments;
+    const auto is_flag = [&](const std::string& word) { return word == name || word.starts_with(name + "="); };
+    const auto flags_end = std::ranges::find(arguments, "--");
+    arguments.erase(std::remove_if(arguments.begin(), flags_end, is_flag), flags_end);
+    return command_line(context);
+}
+
 std::string command_line_with_flag(const Context& context, const std::string& flag) {
-    std::string line = context.command_line;
     // Words after `--` are not flags, so insert the flag before it.
-    return line.insert(std::min(line.find(" -- "), line.size()), " " + flag);
+    const auto flags_end = std::ranges::find(context.arguments, "--");
+    std::string line = "raftctl";
+    for (auto word = context.arguments.begin(); word != flags_end; ++word) line += " " + shell_quote(*word);
+    line += " " + flag;
+    for (auto word = flags_end; word != context.arguments.end(); ++word) line += " " + shell_quote(*word);
+    return line;
 }
 
 std::string shell_quote(std::string_view text) {

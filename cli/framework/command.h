@@ -40,8 +40,8 @@ struct Context {
     Duration timeout = seconds(10);  // how long to wait without progress
     AutoMode progress = AutoMode::automatic;
     AutoMode color = AutoMode::automatic;
-    std::string command_line;    // the original command line, shell-quoted, for use in hints
-    Command* raftctl = nullptr;  // the root command, for commands that run other commands
+    std::vector<std::string> arguments;  // the original command line without the program's name
+    Command* raftctl = nullptr;          // the root command, for commands that run other commands
 };
 /// Returns true if progress should be shown: with `--progress always`, or by default if standard error is a
 /// terminal. Always returns false with -q.
@@ -167,6 +167,10 @@ void write_summary(const Context& context, std::string_view text);
 /// Example commands are never wrapped.
 std::string wrap_help_text(const std::string& text, size_t column);
 
+/// Returns the original command line, shell-quoted, for use in a hint.
+std::string command_line(const Context& context);
+/// Returns the original command line without the flag `name`, which must take no value, for use in a hint.
+std::string command_line_without_flag(Context context, const std::string& name);
 /// Returns the original command line with `flag` added, for use in a hint.
 std::string command_line_with_flag(const Context& context, const std::string& flag);
 /// Returns `text` as a single shell word, quoted only if necessary, so that hints can be pasted into a shell.

@@ -101,7 +101,7 @@ Error systemctl_error(const Context& context, const SystemdUnit& unit, const Pro
     const std::string reason = escape_unprintable(output.text.substr(0, output.text.find('\n')));
     const bool lacks_permission = ::geteuid() != 0 && !unit.is_user_unit;
     return error(lacks_permission ? Errc::denied : Errc::failed, "systemctl: " + reason,
-                 lacks_permission ? "sudo " + context.command_line : "systemctl status " + shell_quote(unit.name));
+                 lacks_permission ? "sudo " + command_line(context) : "systemctl status " + shell_quote(unit.name));
 }
 
 Result<void> send_unit_command(const Context& context, const SystemdUnit& unit, const std::string& verb) {

@@ -2,6 +2,8 @@
 // docs/guides/concepts.md).
 #pragma once
 
+#include <algorithm>
+
 #include <string>
 
 #include "base/format.h"
@@ -35,13 +37,10 @@ inline Result<Position> resolve_location(const Context& context, Client& client,
 /// Returns `context` with `position` in place of the location `text` in its command line. A hint that repeats the
 /// command then affects exactly the records that the user was shown, even if `text` has moved on.
 inline Context with_resolved_location(Context context, const std::string& text, Position position) {
-    std::string& line = context.command_line += ' ';
     for (const std::string flag : {"--before=", ""}) {
-        const std::string word = ' ' + shell_quote(flag + text) + ' ';
-        if (const size_t at = line.rfind(word); at != line.npos)
-            line.replace(at, word.size(), fmt::format(" {}{} ", flag, position));
+        const auto word = std::find(context.arguments.rbegin(), context.arguments.rend(), flag + text);
+        if (word != context.arguments.rend()) *word = fmt::format("{}{}", flag, position);
     }
-    line.pop_back();
     return context;
 }
 

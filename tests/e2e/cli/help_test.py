@@ -5,7 +5,7 @@ import re
 import subprocess
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl
+from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, raftctl
 
 
 def last_hint(done):
@@ -250,6 +250,17 @@ class Hints(unittest.TestCase):
                 again = subprocess.run(["bash", "-c", hint], cwd=cluster.dir, env=ENVIRONMENT, text=True,
                                        stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT, check=False)
                 self.assertEqual(again.returncode, 0, f"{hint}: {again.stderr}")
+
+    @long_tier
+    def test_hints_leave_arguments_alone_that_contain_flags(self):
+        with Cluster(1, gateways=0) as cluster:
+            cluster.run("append", "--producer", "job", "one", "two")
+            (cluster.dir / "a --resume").write_text("other\n")
+            done = cluster.run("append", "--file", "a --resume", "--producer", "job", "--resume", check=2)
+            self.assertIn("hint: raftctl append --file 'a --resume' --producer job\n", done.stderr)
+            cluster.run("cursor", "set", "a -- b", 1, "--hold")
+            cluster.run("retention", "set", "--records", 1, "--yes")
+            self.assertIn("cursor delete 'a -- b' --yes", cluster.run("cursor", "delete", "a -- b", check=2).stderr)
 
     def test_status_hints_restore_health(self):
         with Cluster(3) as cluster:
