@@ -112,6 +112,7 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
                      "raftctl logs -o jsonl");
     TRY(cluster, find_local_cluster(context));
     TRY(members, local_members(cluster, options.nodes));
+    if (options.nodes.empty()) warn_of_unlisted_members(context, cluster);
     std::vector<MemberLogReader> readers;
     std::vector<MemberLogLine> entries;
     for (const LocalMember& member : members) {

@@ -234,6 +234,7 @@ Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec,
                                "run raftctl tls renew MEMBER --into DIR on that machine, then move the files "
                                "from DIR to MEMBER/tls here"));
+    if (options.nodes.empty()) warn_of_unlisted_members(context, cluster);
     const bool is_remote = !options.into.empty();
     TRY(written, is_remote ? renew_remote_member(cluster, cas, options) : renew_local_members(cluster, cas, options));
     const std::vector<std::string> pids = pids_to_reload(cluster, written);

@@ -100,6 +100,16 @@ void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster)
             print_note(context, fmt::format("warning: {}: {}", missing_dir_message(member), missing_dir_hint(member)));
 }
 
+void warn_of_unlisted_members(const Context& context, const LocatedCluster& cluster) {
+    for (const LocalMember& member : scan_member_dirs(cluster)) {
+        if (conf::find_member(*cluster.spec, member.spec.name) != nullptr || running_pid(member) == 0) continue;
+        const std::string name = escape_unprintable(member.spec.name);
+        print_note(context,
+                   fmt::format("warning: skipping {}, which is running but not listed in {}", name, cluster.file));
+        print_hint(context, "if it is a member, run raftctl member apply --rebase; otherwise run raftctl stop " + name);
+    }
+}
+
 Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster, const std::vector<std::string>& names) {
     std::vector<std::string_view> known;
     for (const conf::MemberSpec& member : cluster.spec->members) known.push_back(member.name);

@@ -270,8 +270,20 @@ class Checks(unittest.TestCase):
             shutil.rmtree(cluster.dir / "n2")
             doctor = cluster.run("doctor", check=1)
             self.assertRegex(doctor.stdout, "bad +n1: .*belongs to member n2")
-            for done in (doctor, cluster.run("fsck", check=False)):
+            for done in (doctor, cluster.run("fsck", check=False), cluster.run("config", "check", check=False)):
                 self.assertIn("the data directory n2 for member n2 is missing", done.stderr)
+
+    @long_tier
+    def test_a_running_member_that_the_file_omits_is_reported(self):
+        with Cluster(1, gateways=0) as cluster:
+            old = (cluster.dir / "cluster.toml").read_text()
+            cluster.run("member", "add", "n2", "--local", "--learner")
+            (cluster.dir / "cluster.toml").write_text(old)
+            warning = "skipping n2, which is running but not listed"
+            for command in ("restart", "start", "logs", "doctor", "config check"):
+                self.assertEqual(cluster.run(*command.split(), check=False).stderr.count(warning), 1, command)
+            cluster.run("member", "apply", "--rebase")
+            self.assertNotIn(warning, cluster.run("start").stderr)
 
 
 class Add(unittest.TestCase):
