@@ -85,6 +85,17 @@ Result<void> check_member_gateway(const std::string& path) {
     return check_gateway_settings(conf::resolve_relative_to_file(path, "."), *member);
 }
 
+/// Checks that the data directory belongs to this member of `spec`. Accepts a missing or unreadable identity.
+Result<void> check_identity(const conf::NodeSettings& settings, const conf::ClusterSpec& spec,
+                            const std::string& cluster_file) {
+    const auto text = conf::read_text_file(settings.data_dir + "/identity.toml");
+    const auto identity = text ? snapshot::parse_identity(*text) : text.error();
+    if (!identity) return {};
+    if (const auto owned = snapshot::check_owner(*identity, settings.data_dir, spec.id, settings.name); !owned)
+        return error(owned.error().code, "data_dir: " + owned.error().message, owned.error().hint);
+    return check_cluster_name(spec, cluster_file, identity->cluster_name);
+}
+
 /// Returns the errors in the configuration file at `path`. For a member's file, also checks that the member
 /// is in cluster.toml, may listen on its addresses and owns the data directory. Adds valid but risky settings to
 /// `warnings`.
@@ -121,11 +132,8 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
     else if (member == nullptr)
         problems.push_back({path, fmt::format("name: {} has no member named `{}`", cluster_file, settings.name),
                             "members cannot be renamed; correct the name in one of the two files"});
-    else if (const auto identity_text = conf::read_text_file(settings.data_dir + "/identity.toml"))
-        if (const auto identity = snapshot::parse_identity(*identity_text))
-            if (auto owner_check = snapshot::check_owner(*identity, settings.data_dir, spec->id, settings.name);
-                !owner_check)
-                problems.push_back({path, "data_dir: " + owner_check.error().message, owner_check.error().hint});
+    else if (const auto checked = check_identity(settings, *spec, cluster_file); !checked)
+        problems.push_back({path, checked.error().message, checked.error().hint});
     return problems;
 }
 

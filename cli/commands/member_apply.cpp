@@ -64,6 +64,14 @@ std::string rebase_hint(const DesiredState& desired) {
                        desired.is_named ? " " + shell_quote(desired.path) : "");
 }
 
+Result<std::string> query_cluster_name(const Context& context, const LocatedCluster& cluster) {
+    pb::Request request;
+    request.mutable_status();
+    TRY(response, query_leader(context, cluster, request));
+    if (!response.has_status()) return error(Errc::unavailable, "the leader did not report its status", "raftctl why");
+    return response.status().cluster_name();
+}
+
 Result<DesiredState> load_desired_state(const Context& context, LocatedCluster located, const std::string& file,
                                         bool rebase = false) {
     DesiredState desired;
@@ -91,6 +99,8 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
     desired.list = std::move(list);
     warn_of_missing_dirs(context, cluster);
     if (rebase) return desired;  // the file's members will be overwritten, so skip the diff
+    TRY(name, query_cluster_name(context, cluster));
+    TRY_VOID(check_cluster_name(desired.spec, desired.path, name));
     auto edit = diff_members(desired.list, desired.spec);
     if (!edit && desired.spec.config_index < desired.list.config_index())
         return wrap_error(edit.error(), edit.error().code,

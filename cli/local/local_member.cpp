@@ -261,6 +261,13 @@ Result<void> check_data_owner(const LocatedCluster& cluster, const LocalMember& 
     return snapshot::check_owner(*identity, member.data_dir, cluster.spec->id, member.spec.name);
 }
 
+Result<void> check_cluster_name(const conf::ClusterSpec& spec, const std::string& file, const std::string& name) {
+    if (spec.name == name) return {};
+    return error(Errc::bad_input,
+                 fmt::format("the cluster's name is {}, not {}, and cannot be changed", name, spec.name),
+                 "correct [cluster] name in " + file);
+}
+
 Result<void> check_accessible(const std::vector<LocalMember>& members) {
     for (const LocalMember& member : members)
         if (::eaccess(member.data_dir.c_str(), R_OK | X_OK) != 0 && errno == EACCES)

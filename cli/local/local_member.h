@@ -50,6 +50,9 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
 /// whose identity is missing or unreadable.
 Result<void> check_data_owner(const LocatedCluster& cluster, const LocalMember& member);
 
+/// Fails with bad_input if `spec`, which was read from `file`, does not have the cluster's actual `name`.
+Result<void> check_cluster_name(const conf::ClusterSpec& spec, const std::string& file, const std::string& name);
+
 /// Prints a warning for each member that cluster.toml places on this machine but whose directory is missing.
 void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster);
 /// Prints a warning for each member that runs on this machine but is missing from cluster.toml. Commands that act on

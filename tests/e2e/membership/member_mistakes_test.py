@@ -274,6 +274,14 @@ class Checks(unittest.TestCase):
                 self.assertIn("the data directory n2 for member n2 is missing", done.stderr)
 
     @long_tier
+    def test_a_changed_cluster_name_is_refused(self):
+        with Cluster(1, gateways=0) as cluster:
+            file = cluster.dir / "cluster.toml"
+            file.write_text(file.read_text().replace('name = "demo"', 'name = "other"'))
+            for command in ("config check", "member diff", "member apply --yes"):
+                self.assertIn("the cluster's name is demo, not other", cluster.run(*command.split(), check=2).stderr)
+
+    @long_tier
     def test_a_running_member_that_the_file_omits_is_reported(self):
         with Cluster(1, gateways=0) as cluster:
             old = (cluster.dir / "cluster.toml").read_text()
