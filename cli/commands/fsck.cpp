@@ -113,27 +113,36 @@ void print_fsck_reports(const Context& context, const std::vector<FsckReport>& r
     });
 }
 
+/// Returns the advice for a member whose corruption cannot be repaired from local data.
+std::string corruption_hint(const FsckReport& report) {
+    const std::string name = report.name.empty() ? "MEMBER" : report.name;
+    if (!report.is_only_member.has_value())
+        return fmt::format(
+            "if the cluster has other members, run raftctl member replace {}; otherwise create a new "
+            "cluster from a backup with raftctl snapshot restore FILE DIR",
+            name);
+    if (*report.is_only_member)
+        return fmt::format(
+            "{}; if only the end of the log is lost, run raftctl recover --force-new-cluster {} "
+            "to keep the remaining records",
+            view::format_alarm_hint(view::describe_alarm(AlarmKind::corrupt), name, true), name);
+    return fmt::format(
+        "only the other members have intact copies: run raftctl start {0} to fetch them; if that fails "
+        "with exit code 21, run raftctl member replace {0}",
+        name);
+}
+
 /// Prints hints on how to fix the problems that remain.
 void print_fsck_hints(const Context& context, const std::vector<FsckReport>& reports, bool repair) {
-    bool is_repairable = false, is_corrupt = false, is_only_member = false;
-    std::string name = "MEMBER";
+    bool is_repairable = false;
+    const FsckReport* corrupt = nullptr;
     for (const FsckReport& report : reports)
         for (const FsckFinding& finding : report.findings) {
             if (!finding.repair_action.empty()) continue;
             is_repairable |= finding.severity == Severity::repairable;
-            is_corrupt |= finding.severity == Severity::corrupt;
-            if (finding.severity == Severity::corrupt && !report.name.empty()) name = report.name;
-            is_only_member |= finding.severity == Severity::corrupt && report.is_only_member;
+            if (finding.severity == Severity::corrupt) corrupt = &report;
         }
-    if (is_corrupt && is_only_member)
-        print_hint(context,
-                   fmt::format("{}; if only the end of the log is lost, run raftctl recover --force-new-cluster {} "
-                               "to keep the remaining records",
-                               view::format_alarm_hint(view::describe_alarm(AlarmKind::corrupt), name, true), name));
-    else if (is_corrupt)
-        print_hint(context, fmt::format("only the other members have intact copies: run raftctl start {0} to fetch "
-                                        "them; if that fails with exit code 21, run raftctl member replace {0}",
-                                        name));
+    if (corrupt != nullptr) print_hint(context, corruption_hint(*corrupt));
     if (is_repairable && !repair)
         print_hint(context, "run raftctl fsck --repair to fix the problems that can be repaired from local data");
 }

@@ -39,7 +39,7 @@ struct FsckReport {
     std::string name, cluster;                               // member and cluster name; empty if unknown
     std::vector<std::pair<std::string, std::string>> facts;  // pairs of a part and a summary of its contents
     std::vector<FsckFinding> findings;
-    bool is_only_member = false;  // the snapshot lists no other member
+    std::optional<bool> is_only_member;  // the snapshot lists no other member; unset if it is unreadable
 
     /// Returns the number of findings that are still unrepaired, not counting those with Severity::leftover.
     uint64_t count_corruptions() const;

@@ -274,6 +274,12 @@ class Checks(unittest.TestCase):
                 self.assertIn("the data directory n2 for member n2 is missing", done.stderr)
 
     @long_tier
+    def test_fsck_assumes_no_other_members_if_the_snapshot_is_unreadable(self):
+        with Cluster(1, start=False) as cluster:
+            (cluster.dir / "n1/data/snapshot/CURRENT").unlink()
+            self.assertIn("otherwise create a new cluster from a backup", cluster.run("fsck", check=8).stderr)
+
+    @long_tier
     def test_a_changed_cluster_name_is_refused(self):
         with Cluster(1, gateways=0) as cluster:
             file = cluster.dir / "cluster.toml"
