@@ -79,9 +79,11 @@ Result<ExitCode> supervise_member(Supervisor& supervisor, const std::string& clu
         if (had_gateway && supervisor.gateway().pid == 0)
             LogLine(supervisor, LogLevel::warn, "gateway_exited")("exit", supervisor.gateway().exit_code);
         supervisor.kill_hung_children();
+        // A missing status does not prove that the member hangs, because its admin socket may have been deleted.
+        if (is_ready) io::asio::notify_service_manager("WATCHDOG=1");
         const MemberResponse reply = query_status(member.admin_endpoint(), kRunQueryTimeout);
         if (!reply.has_status()) continue;
-        io::asio::notify_service_manager(is_ready ? "WATCHDOG=1" : "READY=1");
+        if (!is_ready) io::asio::notify_service_manager("READY=1");
         is_ready = true;
         if (!should_continue(reply.response->status())) break;
     }

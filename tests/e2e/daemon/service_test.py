@@ -138,6 +138,19 @@ class Service(unittest.TestCase):
         self.assertEqual([manager.recv(100) for _ in range(3)], [b"READY=1", b"WATCHDOG=1", b"WATCHDOG=1"])
 
     @long_tier
+    def test_run_notifies_the_watchdog_without_the_admin_socket(self):
+        manager = self.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        manager.bind(str(self.cluster.work / "notify"))
+        manager.settimeout(TIMEOUT)
+        run = subprocess.Popen(["raftctl", "run", "n1"], cwd=self.cluster.dir, stdout=subprocess.DEVNULL,
+                               env=dict(ENVIRONMENT, NOTIFY_SOCKET=manager.getsockname()))
+        self.addCleanup(run.wait)
+        self.addCleanup(run.terminate)
+        self.assertEqual(manager.recv(100), b"READY=1")
+        (self.cluster.dir / "n1/data/admin.sock").unlink()
+        self.assertEqual([manager.recv(100) for _ in range(3)], [b"WATCHDOG=1"] * 3)
+
+    @long_tier
     def test_start_replaces_a_gateway_whose_event_loop_is_stuck(self):
         if reason := stopped_thread.skip_reason():
             self.skipTest(f"NOT TESTED: a stuck gateway ({reason})")
