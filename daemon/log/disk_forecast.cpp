@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <limits>
 
 namespace raftd::daemon {
 namespace {
@@ -22,6 +23,11 @@ constexpr TimeScale kTimeScales[] = {{seconds(10), kMinute * 15},
 constexpr Duration kOtherFilesHorizonMin = kHour;
 
 double in_seconds(Duration duration) { return static_cast<double>(duration.ns) / 1e9; }
+
+/// Returns the seconds in which `rate` uses up `bytes`, or infinity if the rate is zero.
+double seconds_to_use(double bytes, double rate) {
+    return rate > 0 ? bytes / rate : std::numeric_limits<double>::infinity();
+}
 
 /// Returns the space on the disk that belongs to DiskSample::record_bytes.
 uint64_t stored_bytes(const DiskSample& sample) {
@@ -68,8 +74,10 @@ double GrowthTrend::bytes_per_second() const {
 }
 
 DiskForecast::DiskForecast() {
-    for (const auto& [period, horizon] : kTimeScales)
-        scales_.push_back({horizon, GrowthTrend(period), GrowthTrend(period)});
+    for (const auto& [period, horizon] : kTimeScales) {
+        const GrowthTrend trend(period);
+        scales_.push_back({horizon, trend, trend, trend, trend, trend, trend});
+    }
 }
 
 void DiskForecast::add(Instant now, const DiskSample& sample) {
@@ -79,21 +87,40 @@ void DiskForecast::add(Instant now, const DiskSample& sample) {
     last_ = sample;
     // Other files occupy the space that is neither free nor used by records. Only differences matter, so the
     // size of the disk is omitted.
-    const double other_bytes = -static_cast<double>(sample.free_bytes) - static_cast<double>(stored_bytes(sample));
+    const double other_bytes = -static_cast<double>(sample.free_bytes + sample.wal_bytes + sample.snapshot_bytes);
     for (Scale& scale : scales_) {
         scale.records.add(now, static_cast<double>(sample.record_bytes));
-        if (scale.horizon >= kOtherFilesHorizonMin) scale.other_files.add(now, other_bytes);
+        scale.limit_sum.add(now, sample.limits.sum_bytes);
+        scale.other_records.add(now, sample.limits.other_bytes);
+        scale.held_records.add(now, sample.limits.held_bytes);
+        if (scale.horizon < kOtherFilesHorizonMin) continue;
+        scale.exempt_files.add(now, static_cast<double>(sample.exempt_bytes));
+        scale.other_files.add(now, other_bytes);
     }
+}
+
+double DiskForecast::seconds_until_full(const Scale& scale) const {
+    const auto available = static_cast<double>(last_.available_bytes);
+    const double ratio = compression_ratio(last_);
+    const double record_rate = scale.records.bytes_per_second() * ratio;
+    const double own_rate =
+        (stops_at_limit(last_, record_rate) ? 0 : record_rate) + scale.exempt_files.bytes_per_second();
+    const double other_rate = scale.other_files.bytes_per_second();
+    const double at_current_rate = seconds_to_use(available, own_rate + other_rate);
+    const double beyond_limits = available - last_.limits.missing_bytes * ratio;
+    if (last_.limits.sum_bytes == 0 || beyond_limits <= 0) return at_current_rate;
+    // Even if all partitions reach their limits, only new partitions, other records and holds can use the rest.
+    const double unlimited_rate = scale.limit_sum.bytes_per_second() + scale.other_records.bytes_per_second() +
+                                  scale.held_records.bytes_per_second();
+    const double later_rate = std::min(own_rate, unlimited_rate * ratio) + other_rate;
+    return std::max(at_current_rate, seconds_to_use(beyond_limits, later_rate));
 }
 
 std::optional<Duration> DiskForecast::time_until_full() const {
     if (last_.available_bytes == 0) return std::nullopt;
     // The shortest scale that reaches far enough has the most recent rate.
     for (const Scale& scale : scales_) {
-        const double own_rate = scale.records.bytes_per_second() * compression_ratio(last_);
-        const double rate = (stops_at_limit(last_, own_rate) ? 0 : own_rate) + scale.other_files.bytes_per_second();
-        if (rate <= 0) continue;
-        const double seconds_left = static_cast<double>(last_.available_bytes) / rate;
+        const double seconds_left = seconds_until_full(scale);
         if (seconds_left <= in_seconds(scale.horizon)) return seconds(static_cast<int64_t>(seconds_left));
     }
     return std::nullopt;

@@ -34,6 +34,14 @@ private:
     std::deque<Period> periods_;  // oldest first; the last one is incomplete
 };
 
+/// The size limits of partitions, and what can grow in spite of them. All sizes are before compression.
+struct PartitionLimits {
+    double sum_bytes = 0;      // of all limits; 0 if there is none
+    double missing_bytes = 0;  // how much the partitions can grow until each has reached its limit
+    double other_bytes = 0;    // of all records that were ever appended elsewhere; only differences matter
+    double held_bytes = 0;     // of the records that a hold or a checkpoint keeps on the disk, even beyond a limit
+};
+
 /// The state of a member's disk at one moment.
 struct DiskSample {
     uint64_t free_bytes = 0;       // of the file system
@@ -42,12 +50,13 @@ struct DiskSample {
     uint64_t snapshot_bytes = 0;   // of the archives and kept files
     uint64_t record_bytes = 0;     // of the records from the trim point on, before compression
     /// The part of `snapshot_bytes` that topic rules keep before the trim point. The retention policy does not limit
-    /// these files, so they count as other files.
+    /// these files, so their growth counts separately.
     uint64_t exempt_bytes = 0;
     /// How much and how long the records can grow until they reach a limit of the retention policy. Each is zero once
     /// they have reached it, and unset if there is no such limit.
     std::optional<uint64_t> bytes_until_limit{};
     std::optional<double> seconds_until_limit{};
+    PartitionLimits limits{};
 };
 
 /// Combines the growth of the member's records with that of other files on the file system.
@@ -65,8 +74,12 @@ private:
     /// The trends at one time scale.
     struct Scale {
         Duration horizon;  // the longest forecast that these trends justify
-        GrowthTrend records, other_files;
+        GrowthTrend records, exempt_files, other_files;
+        GrowthTrend limit_sum, other_records, held_records;  // see PartitionLimits
     };
+    /// Returns the seconds until the disk is full according to `scale`, which may be infinite.
+    double seconds_until_full(const Scale& scale) const;
+
     std::vector<Scale> scales_;
     DiskSample last_;
 };

@@ -253,6 +253,12 @@ uint64_t retained_record_bytes(const state::State& state, const LogReader& reade
            bytes_between(state, uncleaned_start, state.point().lsn_next, Counted::all);
 }
 
+uint64_t held_record_bytes(const state::State& state) {
+    const state::Advance advance = state.retention().plan_advance(state.archives().open_first(), state.archives());
+    if (advance.hold.empty() && advance.checkpoint == 0) return 0;
+    return bytes_between(state, std::max(advance.to.lsn, state.gapless_lsn()), state.point().lsn_next, Counted::all);
+}
+
 void RetentionRequests::handle_get_policy(const Requester& from, const pb::Request& request) {
     if (request.retention().with_rules() && !check_permission(clients_, from, Permission::read)) return;
     if (!check_located_time(from, request)) return;

@@ -143,5 +143,7 @@ private:
 /// Returns the approximate encoded size of the records that have been applied, and neither trimmed nor removed by
 /// cleaning. Records in the kept files of `reader` count with their uncompressed size, like all others.
 uint64_t retained_record_bytes(const state::State& state, const LogReader& reader);
+/// Returns the approximate encoded size of the records that cannot be cleaned because of a hold or a checkpoint.
+uint64_t held_record_bytes(const state::State& state);
 
 }  // namespace raftd::daemon

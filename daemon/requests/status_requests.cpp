@@ -51,6 +51,22 @@ std::optional<double> seconds_until_limit(const state::State& state) {
     return static_cast<double>(age_max_ms - std::min(age_max_ms, age_ms)) / 1000;
 }
 
+/// Returns DiskSample::limits. Visits each topic once, unless no limit can be in force.
+PartitionLimits survey_limits(const state::State& state) {
+    PartitionLimits limits{.other_bytes = static_cast<double>(state.archives().record_bytes_total())};
+    if (!state.has_plan() || state.keeping().is_paused()) return limits;
+    limits.held_bytes = static_cast<double>(held_record_bytes(state));
+    state.topics().visit({}, [&](const state::NamedTopic& topic) {
+        const uint64_t limit = topic.details.policy.bytes_max;
+        if (limit == 0) return;
+        const uint64_t live_bytes = state::estimate_live_bytes(topic, state.trim_point());
+        limits.sum_bytes += static_cast<double>(limit);
+        limits.missing_bytes += static_cast<double>(limit - std::min(limit, live_bytes));
+        limits.other_bytes -= static_cast<double>(topic.details.bytes);
+    });
+    return limits;
+}
+
 const char* role_text(const raft::Status& view, NodeId self) {
     if (view.role == raft::Role::leader) return "leader";  // even if it is configured as a learner
     for (const Member& member : view.membership.members.current)
@@ -182,7 +198,8 @@ void StatusRequests::end_turn() {
                                  .record_bytes = record_bytes - std::min(record_bytes, ignored_bytes),
                                  .exempt_bytes = exempt_bytes(state, reader_),
                                  .bytes_until_limit = bytes_until_limit(state, record_bytes),
-                                 .seconds_until_limit = seconds_until_limit(state)});
+                                 .seconds_until_limit = seconds_until_limit(state),
+                                 .limits = survey_limits(state)});
 }
 
 void StatusRequests::handle_ping(const Requester& from, const pb::Request&) {

@@ -22,9 +22,9 @@ def service(cluster):
     return tuple(samples.get((name, None, None)) for name in names)
 
 
-def write_slowly(cluster):
+def write_slowly(cluster, *flags):
     """Appends at most 250 KiB per second, which fills 100 MiB in about six minutes."""
-    cluster.run("append", "-q", stdin=base64.b64encode(os.urandom(96 << 10)).decode() + "\n")
+    cluster.run("append", "-q", *flags, stdin=base64.b64encode(os.urandom(96 << 10)).decode() + "\n")
     time.sleep(0.5)
 
 
@@ -91,6 +91,17 @@ class Notes(unittest.TestCase):
             end = time.monotonic() + 70
             while time.monotonic() < end:
                 write_slowly(cluster)
+                self.assertEqual(causes(cluster), [])
+
+    @long_tier
+    def test_a_writer_that_a_rule_will_stop_is_not_warned(self):
+        if mount_skip_reason():
+            self.skipTest(f"NOT TESTED: the forecast under the size limit of a rule ({mount_skip_reason()})")
+        with SmallDisks(1, size_mib=100) as cluster:
+            cluster.run("retention", "set", "--topic", "t", "--bytes", "20MiB", "--yes")
+            end = time.monotonic() + 60
+            while time.monotonic() < end:
+                write_slowly(cluster, "--topic", "t")
                 self.assertEqual(causes(cluster), [])
 
 

@@ -16,6 +16,7 @@ protected:
     /// The sizes at one moment.
     struct Use {
         uint64_t records = 0, others = 0, wal = 0, exempt = 0;
+        uint64_t limit_sum = 0, limited = 0, held = 0;  // `limited` was appended to the partitions with limits
     };
 
     /// Adds a sample of `use_at(second)` every 10 seconds up to `end`. Returns true if any sample led to a forecast.
@@ -29,6 +30,10 @@ protected:
             if (record_bytes_max != 0)
                 sample.bytes_until_limit = record_bytes_max - std::min(record_bytes_max, use.records);
             if (age_max != 0) sample.seconds_until_limit = static_cast<double>(age_max - std::min(age_max, second));
+            sample.limits = {.sum_bytes = static_cast<double>(use.limit_sum),
+                             .missing_bytes = static_cast<double>(use.limit_sum - std::min(use.limit_sum, use.limited)),
+                             .other_bytes = static_cast<double>(use.records + use.exempt - use.limited),
+                             .held_bytes = static_cast<double>(use.held)};
             forecast.add(Instant{} + seconds(static_cast<int64_t>(second)), sample);
             has_forecast |= forecast.time_until_full().has_value();
         }
@@ -116,6 +121,45 @@ TEST_F(DiskForecastTest, RecordsThatARuleKeepsBeforeTheTrimPointAreForecast) {
     EXPECT_TRUE(run_until(
         kHour, [](uint64_t t) { return Use{.records = 100 * kMiB, .exempt = t * kDiskBytes / (8 * kHour)}; }));
     EXPECT_NEAR(minutes_left(), 415, 1);
+}
+
+TEST_F(DiskForecastTest, APartitionWhoseLimitFitsIsNotForecastEvenBeforeItIsCleaned) {
+    EXPECT_FALSE(run_until(3 * kHour, [](uint64_t t) {
+        const uint64_t bytes = t * kDiskBytes / (5 * kHour);
+        return Use{.records = bytes / 2, .exempt = bytes - bytes / 2, .limit_sum = kDiskBytes / 2, .limited = bytes};
+    }));
+}
+
+TEST_F(DiskForecastTest, PartitionsWhoseLimitsDoNotFitAreForecast) {
+    run_until(kHour, [](uint64_t t) {
+        const uint64_t bytes = t * kDiskBytes / (5 * kHour);
+        return Use{.records = bytes, .limit_sum = 2 * kDiskBytes, .limited = bytes};
+    });
+    EXPECT_NEAR(minutes_left(), 240, 1);
+}
+
+TEST_F(DiskForecastTest, AGrowingNumberOfLimitedPartitionsIsForecast) {
+    run_until(kHour, [](uint64_t t) {
+        const uint64_t bytes = t * kDiskBytes / (5 * kHour);
+        return Use{.records = bytes, .limit_sum = (t / kMinute + 1) * kDiskBytes / 300, .limited = bytes};
+    });
+    EXPECT_NEAR(minutes_left(), 240, 1);
+}
+
+TEST_F(DiskForecastTest, OtherRecordsGetTheSpaceThatTheLimitsLeave) {
+    run_until(kHour, [](uint64_t t) {
+        const uint64_t bytes = t * kDiskBytes / (10 * kHour);
+        return Use{.records = 2 * bytes, .limit_sum = kDiskBytes / 5, .limited = bytes};
+    });
+    EXPECT_NEAR(minutes_left(), 420, 1);
+}
+
+TEST_F(DiskForecastTest, AHoldOnALimitedPartitionIsForecast) {
+    run_until(kHour, [](uint64_t t) {
+        const uint64_t bytes = t * kDiskBytes / (5 * kHour);
+        return Use{.records = bytes, .limit_sum = kDiskBytes / 10, .limited = bytes, .held = bytes};
+    });
+    EXPECT_NEAR(minutes_left(), 240, 1);
 }
 
 TEST_F(DiskForecastTest, ATrimCancelsTheForecastAtOnce) {
