@@ -31,6 +31,9 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
                              .was_installing = snapshot::is_installing(world.files, dir.path)};
     TRY(recovered, wal::open(world, wal_options));
     TRY(configs, recover_configs(dir.current, recovered));
+    if (recovered.holes.empty())
+        TRY_VOID(snapshot::check_not_overwritten(world.files, dir.path, dir.current, dir.identity.id, configs.back(),
+                                                 recovered.last.index));
     snapshot::AddressHints addresses = address_hints_of(options.cluster_spec, configs.back());
     const std::vector<ConfigEntry> core_configs = to_core_configs(configs);
     TRY(state,

@@ -8,6 +8,7 @@
 #include "base/format.h"
 #include "cli/framework/command.h"
 #include "cli/fsck/run.h"
+#include "snapshot/datadir/cluster_config.h"
 #include "snapshot/incoming.h"
 #include "state/state.h"
 #include "wal/dump.h"
@@ -156,6 +157,20 @@ void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
                            log->files.holes.empty() ? "" : ", " + format_count(log->files.holes.size(), "hole")));
 }
 
+/// Reports an old copy that has overwritten newer data, and prevents repairs, which would remove the newer files.
+void report_overwriting(FsckRun& run, const AssembledLog& log) {
+    const Index last = log.recovered.last.index;
+    const auto& entries = log.recovered.configs;
+    const auto config = entries.empty() ? std::optional(snapshot::cluster_config_at(*run.current, last))
+                                        : state::decode_cluster_config(entries.back().index, entries.back().body);
+    if (!config) return;
+    const auto checked = snapshot::check_not_overwritten(run.context.files, run.report.dir, *run.current,
+                                                         run.identity->id, *config, last);
+    if (checked) return;
+    run.add_finding(Severity::corrupt, "snapshot", checked.error());
+    run.is_metadata_valid = false;
+}
+
 /// Rereads the segment `file` and returns true if it is unreadable or `part` is still corrupt.
 bool is_still_corrupt(FsckRun& run, const std::string& file, wal::SegmentPart part) {
     auto dumped = wal::dump_segment(run.context.files, run.path(file), wal::DumpFormat::none);
@@ -243,6 +258,7 @@ void fsck_log(FsckRun& run) {
     const std::vector<ScannedSegment> segments = scan_segments(run);
     const std::optional<AssembledLog> log = assemble_log(run, segments);
     report_segments(run, segments, log);
+    if (log && log->files.holes.empty()) report_overwriting(run, *log);
     repair_log(run, segments, log);
 }
 

@@ -188,6 +188,31 @@ Result<DataDir> prepare_startup(io::Files& files, std::string_view path, uint64_
     return data_dir;
 }
 
+Result<void> check_not_overwritten(io::Files& files, const std::string& path, const CurrentManifest& current,
+                                   NodeId self, const state::ClusterConfig& config, Index last) {
+    // Any other member can have fetched a later snapshot.
+    const bool is_only_member = config.infos.size() == 1 && config.infos.contains(self);
+    if (!is_only_member || is_installing(files, path)) return {};
+    const std::string snapshot_dir = join_path(path, "snapshot");
+    const auto leftovers = find_leftovers(files, snapshot_dir, current);
+    if (!leftovers) return {};  // then they cannot be removed either
+    for (const std::string& name : *leftovers) {
+        const std::string file = join_path(snapshot_dir, name);
+        std::string text;
+        if (!is_manifest_name(name) || io::read_file(files, file, kManifestBytesMax, text).error != 0) continue;
+        const auto later = parse_snapshot_manifest(text);
+        if (!later || later->cluster_id != current.genesis.cluster_id || later->at.index <= last) continue;
+        return error(Errc::conflict,
+                     fmt::format("an old copy has overwritten newer data: the log ends at entry {}, but {} is a "
+                                 "snapshot at entry {}",
+                                 last, file, later->at.index),
+                     fmt::format("restore the newest backup into an empty directory; to continue from the old copy "
+                                 "and lose the later records, remove {}",
+                                 file));
+    }
+    return {};
+}
+
 Result<void> commit_startup(io::Files& files, DataDir& dir) {
     const std::string snapshot_dir = join_path(dir.path, "snapshot");
     TRY_VOID(repair_current(files, snapshot_dir, dir.current));

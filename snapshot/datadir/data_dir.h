@@ -12,6 +12,7 @@
 #include "base/result.h"
 #include "io/files.h"
 #include "snapshot/snapshot_dir.h"
+#include "state/cluster_config.h"
 
 namespace raftd::snapshot {
 
@@ -80,6 +81,11 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path);
 /// `nonce`. Modifies no file, because startup may still be refused; call commit_startup() to proceed. Fails
 /// with the errors of inspect_data_dir().
 Result<DataDir> prepare_startup(io::Files& files, std::string_view path, uint64_t nonce);
+/// Fails with conflict if an old copy was laid over the data directory `path`, and `self` is the only member in
+/// `config`. Such a member commits only what it has synced, so no crash leaves a manifest beyond `last`, the end of its
+/// log. `config` must be the configuration at `last`, so the log must have no hole that could hide a later one.
+Result<void> check_not_overwritten(io::Files& files, const std::string& path, const CurrentManifest& current,
+                                   NodeId self, const state::ClusterConfig& config, Index last);
 /// Rewrites CURRENT if it had a corrupt byte, removes leftover snapshot files and durably writes the new boot
 /// number. A failed removal only adds to `dir.warnings`. Call this function after all startup checks have
 /// passed and before sending any message to a peer. Errors: io.

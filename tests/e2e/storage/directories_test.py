@@ -8,8 +8,8 @@ import subprocess
 import unittest
 import unittest.mock
 
-from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl,
-                                   run_foreground, until, verify)
+from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, long_tier, main,
+                                   raftctl, run_foreground, until, verify)
 from tests.harness.directories import copy_directory, remove_directory_in_use
 
 
@@ -36,6 +36,27 @@ class Directories(unittest.TestCase):
         load.progress()
         follower = next(name for name in cluster.names if name != cluster.wait_leader())
         return follower, cluster.dir / follower / "data"
+
+    @long_tier
+    def test_old_copy_over_the_only_member_is_rejected(self):
+        with Cluster(1, gateways=0) as cluster:
+            data, old = cluster.dir / "n1" / "data", cluster.work / "old"
+            cluster.run("append", "old")
+            cluster.run("stop")
+            shutil.copytree(data, old)
+            cluster.run("start")
+            cluster.run("append", "new")
+            cluster.run("snapshot", "take")
+            cluster.run("stop")
+            newer = set((data / "snapshot").iterdir())
+            shutil.copytree(old, data, dirs_exist_ok=True)
+            self.assertIn("an old copy has overwritten", cluster.run("start", check=1).stderr)
+            self.assertIn("an old copy has overwritten", cluster.run("fsck", "--repair", check=8).stdout)
+            self.assertLessEqual(newer, set((data / "snapshot").iterdir()))
+            hint = self.refused(cluster, "n1", 23, exclude="wal").split("lose the later records, remove ")[1]
+            os.remove(cluster.dir / hint[:hint.index(".json") + len(".json")])
+            cluster.run("start")
+            self.assertEqual(cluster.run("tail", "--from", "first").stdout, "old\n")
 
     def test_wiped_directory_is_rejected(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
