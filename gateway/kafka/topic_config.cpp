@@ -390,11 +390,19 @@ Failure plan_edit(const ConfigEdit& edit, const StoredConfig& config, const Clus
     Result<std::string> value = parse_value(*setting, *edit.value);
     if (value && is_list_edit) {
         const std::string described = describe_setting(*setting, config, cluster).value().value;
-        value = parse_value(*setting, edit_list(own_value(*setting, change).value_or(described), edit));
+        value = parse_value(*setting, edit_list(described, edit));
     }
     if (!value) return {ErrorCode::invalid_config, value.error().message};
     if (Failure failure = check_support(*setting, *value, cluster); failure.code != ErrorCode::none) return failure;
     store_value(*setting, *value, change);
+    return {};
+}
+
+Failure check_distinct_names(const std::vector<ConfigEdit>& edits) {
+    std::set<std::string_view> names;
+    for (const ConfigEdit& edit : edits)
+        if (!names.insert(edit.name).second)
+            return {ErrorCode::invalid_request, to_kafka_string(edit.name, 100) + " is named more than once"};
     return {};
 }
 
@@ -484,6 +492,7 @@ bool may_be_description(const std::vector<ConfigEdit>& edits) { return edits.siz
 
 Failure plan_edits(std::vector<ConfigEdit> edits, Unnamed unnamed, const StoredConfig& config,
                    const ClusterFacts& cluster, Settings& change) {
+    if (Failure failure = check_distinct_names(edits); failure.code != ErrorCode::none) return failure;
     const bool is_description =
         may_be_description(edits) && drop_repetitions(edits, describe_topic_settings(config, cluster));
     if (unnamed == Unnamed::removed && !is_description)

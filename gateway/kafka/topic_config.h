@@ -101,9 +101,9 @@ enum class Unnamed : uint8_t { kept, removed };
 
 /// Returns true if `edits` set so many settings that they may be the output of DescribeConfigs.
 bool may_be_description(const std::vector<ConfigEdit>& edits);
-/// Fills the empty `change` with what carries out `edits`, in order, on a topic with `config`. Edits that set all
-/// writable settings of the topic's description store only what differs from it, so that the topic keeps following
-/// its rule or the default. Returns the first failure, after which `change` must not be used.
+/// Fills the empty `change` with what carries out `edits` on a topic with `config`. Edits that set all writable
+/// settings of the topic's description store only what differs from it, so that the topic keeps following its rule or
+/// the default. Refuses two edits of one setting. Returns the first failure, after which `change` must not be used.
 Failure plan_edits(std::vector<ConfigEdit> edits, Unnamed unnamed, const StoredConfig& config,
                    const ClusterFacts& cluster, pb::TopicSettings& change);
 

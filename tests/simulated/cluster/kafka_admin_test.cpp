@@ -117,7 +117,11 @@ TEST_F(SimKafkaAdmin, IncrementalChangesAreAtomicAndWriteOnlyWhatIsNew) {
         {{"no.such.setting", {}, Operation::remove}, invalid_config},
         {{"retention.ms"}, invalid_request},
         {{"retention.ms", "1", Operation{4}}, invalid_request}};
-    for (const auto& [edit, error] : kRefused) EXPECT_EQ(alter("t", {{"retention.ms", "6"}, edit}), error) << edit.name;
+    for (const auto& [edit, error] : kRefused)
+        EXPECT_EQ(alter("t", {{"retention.bytes", "6"}, edit}), error) << edit.name;
+    EXPECT_EQ(alter("t", {{"cleanup.policy", {}, Operation::remove}, {"cleanup.policy", "delete", Operation::append}}),
+              invalid_request);
+    EXPECT_EQ(alter("t", {{"retention.ms", "6"}, {"retention.ms", "7"}}), invalid_request);
     EXPECT_EQ(alter("t", {{"retention.ms", "6"}}, true), none);
     EXPECT_EQ(alter("t", {{"retention.ms", "5"}, {"flush.ms", {}, Operation::remove}}), none);
     EXPECT_EQ(alter("missing", {}), unknown_topic_or_partition);
