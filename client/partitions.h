@@ -25,9 +25,9 @@ void add_partition_names(pb::Request& request, std::string_view topic, uint64_t 
 /// or the next partition exists, which can also be the result of a retry of this call.
 Result<std::vector<TopicInfo>> create_partitioned_topic(Client& client, std::string_view name, int64_t count);
 
-/// Implements Client::delete_topics(), and returns the topics as they were just before. TopicInfo::end_lsn covers all
-/// records up to the deletion, and is the highest LSN if their end is unknown.
-Result<std::vector<TopicInfo>> delete_topics(Client& client, const std::vector<std::string>& names);
+/// Deletes `topics` by their IDs, and returns them with a TopicInfo::end_lsn that covers all records up to the
+/// deletion. That is the highest LSN if their end is unknown.
+Result<std::vector<TopicInfo>> delete_topics(Client& client, std::vector<TopicInfo> topics);
 
 /// Returns the topic `name`, followed by its further partitions. Fails with the errors of Client::topic().
 Result<std::vector<TopicInfo>> find_partitions(Client& client, const std::string& name);

@@ -307,9 +307,8 @@ Result<std::vector<TopicInfo>> client::find_partitions(Client& client, const std
 }
 
 // Deleting by ID makes the request safe to repeat: a delayed attempt cannot delete a newer topic of the same name.
-Result<std::vector<TopicInfo>> client::delete_topics(Client& client, const std::vector<std::string>& names) {
+Result<std::vector<TopicInfo>> client::delete_topics(Client& client, std::vector<TopicInfo> topics) {
     Client::Impl& impl = *Internals::of(client);
-    TRY(topics, find_topics(impl, names, false));
     if (topics.empty()) return topics;
     pb::Request request;
     for (const TopicInfo& topic : topics) request.mutable_delete_topics()->add_topics()->set_id(raw(topic.id));
@@ -331,7 +330,8 @@ Result<std::vector<TopicInfo>> client::delete_topics(Client& client, const std::
 }
 
 Result<void> Client::delete_topics(const std::vector<std::string>& names) {
-    TRY_VOID(client::delete_topics(*this, names));
+    TRY(found, find_topics(*impl_, names, false));
+    TRY_VOID(client::delete_topics(*this, std::move(found)));
     return {};
 }
 

@@ -256,8 +256,8 @@ Result<ExitCode> topic_create(const Context& context, const TopicOptions& option
     return finish_output(ExitCode::success);
 }
 
-std::string format_topic_subject(const std::vector<std::string>& names) {
-    return names.size() == 1 ? "topic " + names[0] : format_count(names.size(), "topic");
+std::string format_topic_subject(const std::vector<TopicInfo>& topics) {
+    return topics.size() == 1 ? "topic " + topics[0].name : format_count(topics.size(), "topic");
 }
 
 /// Returns the visible cursors of patterns that have not read all records of `topics`.
@@ -273,16 +273,13 @@ Result<std::vector<Cursor>> find_overtaken_patterns(Client& client, const std::v
     return cursors;
 }
 
-/// Describes the deletion of the topics for a confirmation. Fails if one of them does not exist.
-Result<TrimEffect> preview_topic_deletion(Client& client, const std::vector<std::string>& names) {
+/// Describes the deletion of `topics` for a confirmation.
+Result<TrimEffect> preview_topic_deletion(Client& client, const std::vector<TopicInfo>& topics) {
     TrimEffect effect;
     uint64_t cursor_count = 0;
-    std::vector<TopicInfo> topics;
-    for (const std::string& name : names) {
-        TRY(topic, client.topic(name));
-        topics.push_back(topic);
+    for (const TopicInfo& topic : topics) {
         effect.topic_end = std::max(effect.topic_end, topic.end_lsn);
-        const auto cursors = client.cursors(name);
+        const auto cursors = client.cursors(topic.name);
         if (!cursors && cursors.error().code != Errc::denied) return cursors.error();
         effect.are_cursors_known &= cursors.has_value();  // an `admin` grant allows the deletion, but not this list
         if (!cursors) continue;
@@ -295,7 +292,7 @@ Result<TrimEffect> preview_topic_deletion(Client& client, const std::vector<std:
     if (patterns) effect.overtaken.insert(effect.overtaken.begin(), patterns->begin(), patterns->end());
     std::string with_cursors = cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor");
     if (!effect.are_cursors_known) with_cursors = " and any cursors";
-    effect.loss = fmt::format("delete {} with all records{}", format_topic_subject(names), with_cursors);
+    effect.loss = fmt::format("delete {} with all records{}", format_topic_subject(topics), with_cursors);
     if (!effect.overtaken.empty())
         effect.loss += ", and take unread records from " + format_overtaken_cursors(effect.overtaken);
     return effect;
@@ -311,9 +308,10 @@ Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const s
     return remaining;
 }
 
-/// Returns `names`, with their partitions if `all_partitions` is set. Otherwise warns of partitions that would remain.
-Result<std::vector<std::string>> select_deleted_topics(const Context& context, Client& client,
-                                                       const std::vector<std::string>& names, bool all_partitions) {
+/// Returns the topics `names`, with their partitions if `all_partitions` is set. Otherwise warns of partitions that
+/// would remain.
+Result<std::vector<TopicInfo>> select_deleted_topics(const Context& context, Client& client,
+                                                     const std::vector<std::string>& names, bool all_partitions) {
     std::vector<std::string> selected;
     for (const std::string& name : names) {
         TRY(partitions,
@@ -329,7 +327,27 @@ Result<std::vector<std::string>> select_deleted_topics(const Context& context, C
             }
         }
     }
-    return distinct_topic_names(std::move(selected));
+    TRY(distinct, distinct_topic_names(std::move(selected)));
+    std::vector<TopicInfo> topics;
+    for (const std::string& name : distinct) {
+        TRY(topic, client.topic(name));
+        topics.push_back(topic);
+    }
+    return topics;
+}
+
+/// Deletes the `confirmed` topics, unless one of them has been deleted or replaced since, for example during a prompt.
+Result<std::vector<TopicInfo>> delete_confirmed(Client& client, const std::vector<TopicInfo>& confirmed) {
+    std::vector<TopicInfo> topics;
+    for (const TopicInfo& earlier : confirmed) {
+        TRY(topic, client.topic(earlier.name));
+        if (topic.id != earlier.id)
+            return error(Errc::conflict,
+                         fmt::format("topic {} was deleted and created again; nothing was done", topic.name),
+                         "raftctl topic describe " + topic.name);
+        topics.push_back(topic);
+    }
+    return client::delete_topics(client, std::move(topics));
 }
 
 /// Returns an LSN that follows all records of `topics`, or 0 if they have never had one.
@@ -357,13 +375,12 @@ Result<ExitCode> topic_delete(const Context& context, const TopicOptions& option
     if (options.erase) TRY_VOID(check_may_erase(connection.client));
     const auto selected = select_deleted_topics(context, connection.client, given, options.all_partitions);
     if (!selected) return fail_with_cluster(context, connection, selected.error());
-    const std::vector<std::string>& names = *selected;
-    auto effect = preview_topic_deletion(connection.client, names);
+    auto effect = preview_topic_deletion(connection.client, *selected);
     if (effect && options.erase) effect = predict_erasure(connection, *effect);
     if (auto exit = confirm_trim(context, connection, options.confirm, effect)) return *exit;
-    const auto topics = client::delete_topics(connection.client, names);
+    const auto topics = delete_confirmed(connection.client, *selected);
     if (!topics) return fail_with_cluster(context, connection, topics.error());
-    const std::string deleted = "deleted " + format_topic_subject(names);
+    const std::string deleted = "deleted " + format_topic_subject(*topics);
     if (options.erase)
         if (const Result<void> erased = erase_deleted(context, connection, *topics); !erased)
             return fail_with_cluster(context, connection, erased.error(), deleted + ", but ");

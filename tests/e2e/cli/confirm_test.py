@@ -102,6 +102,19 @@ class Records(unittest.TestCase):
             cluster.run("cursor", "set", "audit", 1, "--yes")
             self.assertFalse(has_hold())
 
+    @long_tier
+    def test_topic_delete_spares_a_topic_that_is_created_again_during_the_prompt(self):
+        with Cluster(1) as cluster:
+            def replace_and_confirm():
+                cluster.run("topic", "delete", "t", "--yes")
+                cluster.run("append", "--topic", "t", "new")
+                return "y"
+
+            cluster.run("append", "--topic", "t", "old")
+            code, seen = run_on_tty(cluster.dir, replace_and_confirm, "topic", "delete", "t")
+            self.assertEqual(code, 7, seen)
+            self.assertEqual(cluster.run("tail", "--topic", "t").stdout, "new\n")
+
     def test_hold_limit_that_releases_records_needs_confirmation(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin=("x" * 1000 + "\n") * 3000)
