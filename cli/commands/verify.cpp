@@ -135,9 +135,10 @@ private:
     void apply_replies(const std::vector<MemberResponse>& replies, Apply apply) {
         for (size_t i = 0; i < members_.size(); ++i) {
             MemberReport& member = members_[i];
-            if (replies[i].response && apply(member, *replies[i].response))
-                member.failure.clear();
-            else if (member.failure.empty())
+            const bool has_responded = replies[i].response && apply(member, *replies[i].response);
+            // A member without a chain is not compared, so a response to another request must not hide the reason.
+            if (has_responded && member.chain) member.failure.clear();
+            if (!has_responded && member.failure.empty())
                 member.failure = describe_query_failure(replies[i], kUnsupportedRequest);
         }
     }

@@ -5,7 +5,8 @@ import socket
 import struct
 
 HELLO_ACCEPT = 2
-PUT_CHECKPOINT, CREATE_TOPICS, CHANGE_SETTINGS = 86, 90, 97  # field numbers in the message Request
+# Field numbers in the message Request.
+EVENTS, PUT_CHECKPOINT, CREATE_TOPICS, CHANGE_SETTINGS, CHAIN = 14, 86, 90, 97, 150
 DELETE, COMPACT = 1, 2  # values of TopicSettings.cleanup
 COMMITTED, BAD_BATCH = 0, 5
 
