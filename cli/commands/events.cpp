@@ -34,15 +34,25 @@ public:
     /// Returns the events that are new since the previous call, in order for each member. Fails with
     /// Errc::unreachable if no member responds, and with Errc::conflict if another cluster has taken all addresses.
     Result<std::vector<EventEntry>> read() {
-        std::vector<std::string> endpoints = refresh_endpoints();
-        if (!view_.members.empty() && std::ranges::all_of(view_.members, &MemberView::is_wrong_cluster))
+        const ClusterView view = observe(cluster_, kEventsQueryTimeout);
+        if (!view.members.empty() && std::ranges::all_of(view.members, &MemberView::is_wrong_cluster))
             return error(Errc::conflict, "the addresses of the members belong to another cluster", "raftctl status");
         std::vector<EventEntry> entries;
         bool has_response = false;
-        for (const std::string& endpoint : endpoints) has_response |= read_member(endpoint, entries);
-        if (!has_response)
+        silent_members_.clear();
+        for (const MemberView& member : view.members) {
+            known_members_[member.name] = member.client;
+            if (!is_selected(member.name)) continue;
+            if (member.status && read_member(member.client, entries))
+                has_response = true;
+            else
+                silent_members_.push_back(member.name);
+        }
+        if (has_response) return entries;
+        if (view.count_up() == 0 || silent_members_.empty())
             return denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start"));
-        return entries;
+        return denial_or(error(Errc::unreachable, fmt::format("{} did not respond", fmt::join(silent_members_, ", ")),
+                               "raftctl status"));
     }
     Result<void> check_names() const {
         for (const std::string& name : options_.nodes)
@@ -52,21 +62,12 @@ public:
         return {};
     }
 
-    bool is_selected(const std::string& member) const {
-        return options_.nodes.empty() || std::ranges::count(options_.nodes, member) != 0;
-    }
-    /// Returns the cluster view from the most recent read().
-    const ClusterView& view() const { return view_; }
+    /// Returns the selected members whose events the most recent read() lacks.
+    const std::vector<std::string>& silent_members() const { return silent_members_; }
 
 private:
-    std::vector<std::string> refresh_endpoints() {
-        std::vector<std::string> endpoints;
-        view_ = observe(cluster_, kEventsQueryTimeout);
-        for (const MemberView& member : view_.members) {
-            known_members_[member.name] = member.client;
-            if (is_selected(member.name) && member.status) endpoints.push_back(member.client);
-        }
-        return endpoints;
+    bool is_selected(const std::string& member) const {
+        return options_.nodes.empty() || std::ranges::count(options_.nodes, member) != 0;
     }
 
     bool read_member(const std::string& endpoint, std::vector<EventEntry>& out) {
@@ -91,7 +92,7 @@ private:
 
     const LocatedCluster& cluster_;
     const EventsOptions& options_;
-    ClusterView view_;
+    std::vector<std::string> silent_members_;
     std::map<std::string, EventPosition> positions_;
     std::map<std::string, std::string> known_members_;  // name to address
 };
@@ -128,11 +129,10 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
     }
     TRY_VOID(reader.check_names());
     if (!initial) return initial.error();
-    for (const MemberView& member : reader.view().members)
-        if (!member.status && reader.is_selected(member.name))
-            print_note(context, fmt::format("warning: {0} is not responding, so its events are missing; run "
-                                            "raftctl logs {0} on its machine to see them",
-                                            member.name));
+    for (const std::string& name : reader.silent_members())
+        print_note(context, fmt::format("warning: {0} is not responding, so its events are missing; run "
+                                        "raftctl logs {0} on its machine to see them",
+                                        name));
     sort_by_time(*initial);
     size_t skip = initial->size() - std::min<size_t>(initial->size(), options.lines);
     if (context.output == Output::json) {

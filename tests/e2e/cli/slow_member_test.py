@@ -98,6 +98,11 @@ class LostRequests(unittest.TestCase):
         self.assertFalse(result["identical"])
         self.assertIn(("n1", "log"), [(item["member"], item["subject"]) for item in result["not_compared"]])
 
+    def test_events_names_the_member_whose_events_are_missing(self):
+        cluster = self.start(wire.EVENTS)
+        self.assertIn("n1 is not responding, so its events are missing", cluster.run("events").stderr)
+        self.assertIn("n1 did not respond", cluster.run("events", "n1", check=3).stderr)
+
 
 if __name__ == "__main__":
     main()
