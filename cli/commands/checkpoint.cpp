@@ -279,8 +279,9 @@ Result<ExitCode> checkpoint_get(const Context& context, const CheckpointOptions&
     if (!downloaded && downloaded.error().code == Errc::closed) return finish_output(ExitCode::success);
     if (!downloaded) return fail_with_cluster(context, connection, downloaded.error());
     print_result(context, checkpoint_to_json(*newest));
-    print_note(context, fmt::format("checkpoint for LSN {}; continue with: raftctl tail --from {} -f", newest->upto,
-                                    raw(newest->upto) + 1));
+    const std::string next_step = fmt::format("raftctl tail --from {} -f", newest->upto + 1);
+    print_note(context, fmt::format("checkpoint for LSN {}; continue with: {}", newest->upto,
+                                    add_cluster_flag(context, next_step)));
     return finish_output(ExitCode::success);
 }
 

@@ -57,7 +57,7 @@ Json retention_to_json(const RetentionInfo& retention, Json json) {
 }
 
 /// Formats the policy and the rules. `erasure` is an ErasureReport::text.
-std::string format_retention(const RetentionInfo& retention, const std::string& erasure = {}) {
+std::string format_retention(const Context& context, const RetentionInfo& retention, const std::string& erasure = {}) {
     std::string text = has_topic_policies(retention) ? "the default, for records that no rule covers:\n" : "";
     for (const Limit& limit : format_limits(retention.policy))
         text += fmt::format("{:9}{}\n", limit.name, limit.text.value_or("off"));
@@ -69,7 +69,8 @@ std::string format_retention(const RetentionInfo& retention, const std::string& 
     if (has_topic_policies(retention) && !progress.empty()) text += "\n";
     text += progress;
     if (retention.is_expiry_paused)
-        text += "since the restore, the rules delete nothing; resume them with raftctl retention set --resume\n";
+        text += "since the restore, the rules delete nothing; resume them with " +
+                add_cluster_flag(context, "raftctl retention set --resume\n");
     return text;
 }
 
@@ -168,7 +169,7 @@ Result<ExitCode> retention_show(const Context& context) {
     const auto erasure = query_erasure(context, connection);
     if (!erasure) return fail_with_cluster(context, connection, erasure.error());
     print_result(context, retention_to_json(*retention, Json::object().add("erasure", erasure->json)), [&] {
-        write_stdout(format_retention(*retention, erasure->text));
+        write_stdout(format_retention(context, *retention, erasure->text));
         note_retained(context, *retention);
     });
     return finish_output(ExitCode::success);
@@ -209,7 +210,7 @@ Result<ExitCode> retention_set_rule(const Context& context, const RetentionOptio
     const auto retention = apply_rule_change(connection.client, change);
     if (!retention) return fail_with_cluster(context, connection, retention.error());
     print_result(context, retention_to_json(*retention, details), [&] {
-        if (!context.quiet) write_stdout(format_retention(*retention));
+        if (!context.quiet) write_stdout(format_retention(context, *retention));
         if (loss && !loss->empty()) print_note(context, "this will " + *loss);
     });
     if (!is_overridden) note_unused_rule(context, *retention, change.rule.pattern);
@@ -228,7 +229,7 @@ Result<ExitCode> retention_set(const Context& context, const RetentionOptions& o
     if (!retention) return fail_with_cluster(context, connection, retention.error());
     const Json details = Json::object().add("overtaken_cursors", overtaken_cursors_json(effect));
     print_result(context, retention_to_json(*retention, details), [&] {
-        if (!context.quiet) write_stdout(format_retention(*retention));
+        if (!context.quiet) write_stdout(format_retention(context, *retention));
         if (effect && !effect->loss.empty()) return print_note(context, "this will " + effect->loss);
         note_retained(context, *retention);
         if (topics && !topics->empty()) print_note(context, describe_default_topics(*topics));

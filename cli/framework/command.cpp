@@ -99,7 +99,8 @@ static std::string format_target_flags(const Context& context, const std::string
 std::string add_cluster_flag(const Context& context, const std::string& hint) {
     // lint: allow message-text. Only shell syntax is matched.
     constexpr std::string_view kProgram = "raftctl ";
-    for (const char* target : {"--cluster", "--endpoint", "cd "})
+    if (hint.starts_with("cd ")) return hint;
+    for (const char* target : {"--cluster", "--endpoint"})
         if (hint.find(target) != std::string::npos) return hint;
     std::string result;
     for (size_t pos = 0; pos < hint.size();) {

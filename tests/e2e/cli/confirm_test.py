@@ -186,6 +186,19 @@ class Clusters(unittest.TestCase):
             self.assertEqual(hint.count(f"raftctl --cluster {cluster.dir}"), hint.count("raftctl"))
 
     @long_tier
+    def test_hints_about_records_repeat_cluster_flag(self):
+        with Cluster(1) as cluster:
+            def run(*words, **options):
+                return raftctl("--cluster", cluster.dir, *words, cwd=cluster.work, **options).stderr
+
+            run("append", "one")
+            with self.subTest("a name that ends like the command cd"):
+                self.assertIn(f"raftctl --cluster {cluster.dir} cursor set etcd 2",
+                              run("cursor", "set", "etcd", 9, check=6))
+            run("checkpoint", "put", "-", "--upto", 1, stdin="state")
+            self.assertIn(f"raftctl --cluster {cluster.dir} tail --from 2", run("checkpoint", "get"))
+
+    @long_tier
     def test_hint_repeats_endpoint_flag(self):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
