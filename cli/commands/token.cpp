@@ -70,6 +70,14 @@ Result<ExitCode> token_create(const Context& context, const TokenOptions& option
     const Json result =
         Json::object().add("name", options.user).add("permissions", text_of(permissions)).add("token", token);
     print_result(context, result, token + "\n");
+    if (!write_stdout("")) {
+        Context text_context = context;  // JSON errors go to standard output.
+        text_context.output = Output::text;
+        return fail(text_context, error(Errc::failed,
+                                        fmt::format("created a token for {}, but it is lost: {}", options.user,
+                                                    output_error_message()),
+                                        fmt::format("raftctl token revoke {}; then repeat the command", options.user)));
+    }
     print_note(context,
                fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
                            options.user, text_of(permissions)));

@@ -7,9 +7,10 @@ import re
 import shutil
 import signal
 import ssl
+import subprocess
 import unittest
 
-from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main, raftctl, stop_processes_in, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, stop_processes_in, until
 
 
 def send(directory, token, path="/v1/cursors", name="n1", method="GET"):
@@ -35,6 +36,17 @@ def names(directory):
 
 
 class Tokens(unittest.TestCase):
+    def test_creation_fails_if_nobody_receives_the_token(self):
+        reader, writer = os.pipe()
+        os.close(reader)
+        with Cluster(1, flags=["--tls"]) as cluster, open(writer, "wb") as broken:
+            for name in ("text", "json"):
+                done = subprocess.run(["raftctl", "token", "create", name, "--permissions", "read", "-o", name],
+                                      cwd=cluster.dir, env=ENVIRONMENT, stdout=broken, stderr=subprocess.PIPE,
+                                      text=True, timeout=TIMEOUT, check=False)
+                self.assertEqual(done.returncode, 1, done.stderr)
+                self.assertIn(f"hint: raftctl token revoke {name};", done.stderr)
+
     def test_a_change_on_one_machine_takes_effect_on_the_others(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             early = create(cluster.dir, "early")
