@@ -83,6 +83,7 @@ public:
         Instant start = admin_.now();
         next_due_ = start;
         measure_from_ = start + options_.warm_up;
+        last_ack_ = measure_from_;
         Instant end = measure_from_ + options_.duration;
         Duration cpu_before = cpu_time();
         bool is_warm = false;
@@ -90,7 +91,6 @@ public:
             if (!is_warm && admin_.now() >= measure_from_) {
                 is_warm = true;
                 cpu_before = cpu_time();
-                last_ack_ = admin_.now();
             }
             if (options_.rate == 0)
                 submit_closed_loop();
@@ -100,6 +100,7 @@ public:
         }
         stats_.time = std::max(admin_.now() - measure_from_, Duration{});
         stats_.cpu = cpu_time() - cpu_before;
+        stats_.longest_gap = std::max(stats_.longest_gap, admin_.now() - last_ack_);
         // Appends still in flight are not measured, but wait for their results before closing the connection.
         admin_.cancel_unsent();
         is_draining_ = true;

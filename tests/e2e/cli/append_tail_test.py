@@ -269,6 +269,15 @@ class Messages(unittest.TestCase):
             code, seen = run_on_tty(cluster.dir, "n", *bench)
             self.assertEqual((code, cluster.status()["commit_lsn"]), (1, before), seen)
 
+    @long_tier
+    def test_bench_counts_the_silence_after_the_last_acknowledgment(self):
+        with Cluster(1) as cluster:
+            # The only append divides the run into at most two silences.
+            done = cluster.run("bench", "append", "--rate", 1, "--duration", "900ms", "--warm-up", "0s", "-o", "json",
+                               check=False)
+            result = json.loads(done.stdout)
+            self.assertGreater(result["longest_silence_ms"] / 1000, result["seconds"] / 3, result)
+
     def test_long_append_shows_progress(self):
         with Cluster(1) as cluster:
             (cluster.work / "big").write_text(("x" * 999 + "\n") * 1000)
