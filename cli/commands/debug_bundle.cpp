@@ -160,6 +160,9 @@ void print_bundle_summary(const Context& context, const std::string& path, uint6
 }
 
 Result<ExitCode> debug_bundle(const Context& context, const DebugBundleOptions& options) {
+    if (context.output != Output::text && options.file == "-")
+        return error(Errc::bad_input, "cannot write both the bundle and JSON to standard output",
+                     "raftctl debug bundle report.tar -o json");
     TRY(cluster, find_cluster(context));
     std::optional<BundleFile> file;  // create it first, to fail before doing any work
     if (options.file != "-") file.emplace(options.file);

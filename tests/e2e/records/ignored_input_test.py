@@ -107,6 +107,7 @@ class IgnoredInput(unittest.TestCase):
                   ("bench append --rate 1 --in-flight 2 --duration 1ms", "cannot be used together"),
                   ("member replace n1 --prepare-dir ../new --yes", "--prepare-dir requires"),
                   ("checkpoint get --force", "--force requires FILE"),
+                  ("debug bundle - -o json", "cannot write both"),
                   ("member list --toml -o json", "--toml cannot be used")]
         for line, message in cases:
             with self.subTest(line):
