@@ -534,12 +534,12 @@ std::string renewal_hint(const CertificateFile& certificate) {
     if (principal && !certificate.info->hosts.empty() && dir.filename().string().ends_with(kUserTlsDirSuffix)) {
         std::string hosts;
         for (const std::string& host : certificate.info->hosts) hosts += " --host " + host;
-        return fmt::format("rm -r {0} && raftctl tls gateway {1}{2} --into {0}", shell_quote(dir.string()),
-                           principal->name, hosts);
+        return fmt::format("rm -r {0} && raftctl tls gateway {1}{2} {3} --into {0}", shell_quote(dir.string()),
+                           principal->name, hosts, format_permission_flags(principal->permissions));
     }
     if (principal && dir.filename().string().ends_with(kUserTlsDirSuffix))
-        return fmt::format("rm -r {} && raftctl tls client {} {}", shell_quote(dir.string()), principal->name,
-                           format_permission_flags(principal->permissions));
+        return fmt::format("rm -r {0} && raftctl tls client {1} {2} --into {0}", shell_quote(dir.string()),
+                           principal->name, format_permission_flags(principal->permissions));
     // A renewal keeps the key, so a revoked certificate must be deleted.
     if (dir.filename() != kCaDir && !certificate.is_revoked) return "raftctl tls renew";
     return fmt::format("rm {}.* && raftctl tls init",

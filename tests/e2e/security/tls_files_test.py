@@ -152,6 +152,25 @@ class Certificates(unittest.TestCase):
         self.run_("destroy", "--yes")
         self.assertFalse(self.dir.exists())
 
+    @long_tier
+    def test_renewal_hints_keep_the_directory_and_the_permissions(self):
+        self.init("--tls")
+        self.run_("tls", "client", "ingest", "--permissions", "append", "--into", "app-tls")
+        self.run_("tls", "gateway", "edge", "--host", "log.example.org", "--permissions", "read")
+        before = self.shown()
+        for file in self.dir.glob("tls/authority/clients-ca.*"):
+            file.unlink()
+        self.run_("tls", "init")
+        for line in self.run_("tls", "show").stderr.splitlines():
+            if line.startswith("hint: "):
+                subprocess.run(line.removeprefix("hint: "), shell=True, cwd=self.dir, env=ENVIRONMENT,
+                               capture_output=True, timeout=TIMEOUT, check=True)
+        after = self.shown()
+        for file in ("app-tls/client.pem", "edge-tls/gate.pem"):
+            with self.subTest(file):
+                self.assertIn(file, after)
+                self.assertEqual((after[file]["uri"], after[file].get("error")), (before[file]["uri"], None))
+
     def test_replacing_client_ca_invalidates_stolen_key(self):
         self.init("--tls")
         shutil.copytree(self.dir / "tls", self.work / "stolen")
