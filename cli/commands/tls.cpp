@@ -128,7 +128,8 @@ Result<WrittenPaths> renew_remote_member(const LocatedCluster& cluster, const Cl
 Result<WrittenPaths> renew_local_members(const LocatedCluster& cluster, const ClusterCas& cas,
                                          const TlsOptions& options) {
     auto members = local_members(cluster, options.nodes);
-    if (!members && !options.nodes.empty()) {
+    const bool has_only_remote_members = !members && members.error().code == Errc::not_found && options.nodes.empty();
+    if (!members && !has_only_remote_members) {
         Error failure = members.error();
         if (failure.code == Errc::not_found)
             failure.hint =

@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, main, raftctl, stop_processes_in
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, stop_processes_in
 
 OWNER = "nobody"
 
@@ -80,6 +80,13 @@ class OtherUsersDirectory(unittest.TestCase):
         before = self.plant_symlink("tls", "member.pem", "member.key")
         self.run_("tls", "renew", "n1", check=9)
         self.assertEqual(contents_of(self.victim), before)
+
+    @long_tier
+    def test_renew_fails_if_it_must_skip_the_members(self):
+        self.init("--tls")
+        settings = self.own / "raftd.toml"
+        settings.write_text(settings.read_text().replace('data_dir = "data"', f'data_dir = "{self.victim}"'))
+        self.assertIn("belongs to another user", self.run_("tls", "renew", check=9).stderr)
 
     def test_works_when_owner_cannot_access_parent_directory(self):
         # A container's volume looks like this from the host.
