@@ -102,12 +102,13 @@ def crc32c(data):
     return crc ^ 0xFFFFFFFF
 
 
-def encode_batch(records):
-    """Returns an uncompressed batch without a producer. Each record is a key and a value, which are text or None."""
+def encode_batch(records, producer=(-1, -1, -1)):
+    """Returns an uncompressed batch. Each record is a key and a value, which are text or None. `producer` has the ID,
+    the epoch and the first sequence number."""
     def with_length(data):
         return b"\1" if data is None else varint(2 * len(data)) + data  # zigzag encoding
 
-    covered = struct.pack(">hiqqqhii", 0, len(records) - 1, 0, 0, -1, -1, -1, len(records))
+    covered = struct.pack(">hiqqqhii", 0, len(records) - 1, 0, 0, *producer, len(records))
     for index, record in enumerate(records):
         fields = b"".join(with_length(None if text is None else text.encode()) for text in record)
         covered += with_length(b"\0\0" + varint(2 * index) + fields + b"\0")

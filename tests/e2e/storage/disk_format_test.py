@@ -1,134 +1,33 @@
-"""Tests that the current version reads the on-disk format of every release since 0.4.0, and refuses that of 0.3.0. Each
-golden file is a cluster directory with archives, log segments, kept and compacted topics, cursors, a checkpoint,
-producers, a token and consumer groups. Its directory `bucket` is a continuous backup.
+"""Tests that the current version reads the data and speaks the protocol of every release since 0.4.0, and refuses those
+of 0.3.0. freeze.py creates the fixtures and lists their contents."""
 
-If RAFTD_FREEZE=VERSION is set in the environment, the script creates the golden file for that version instead."""
-
-import os
+import contextlib
+import json
+import pathlib
 import re
 import shutil
 import socket
+import struct
 import subprocess
 import tarfile
 import tempfile
 import unittest
 
 from client.python import raftd
-from tests.harness import kafka_wire, wire
-from tests.harness.cluster import (BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, run_foreground,
-                                   stop_processes_in, until)
+from tests.e2e.storage import freeze
+from tests.e2e.storage.definitions import describe_definitions, state_keys
+from tests.e2e.storage.freeze import (ARCHIVED_ORDERS, DAY_S, EARLY, FROZEN, JOB, LATE, RECENT_ORDERS, STATE,
+                                      TRIMMED_COUNT, address_of, connect_kafka, own_clock, request_as_shop)
+from tests.harness import wire
+from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, long_tier, main, run_foreground, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.s3_server import StubServer
-from tests.harness.saver import LOCATION, Saver, append, document
+from tests.harness.saver import LOCATION, Saver, document
 
-FROZEN = ROOT / "tests/support/golden"
 UNSUPPORTED = FROZEN / "cluster-0.3.0.tar.zst"
-EARLY = [f"early {number}" for number in range(1, 41)]
-LATE = [f"late {number}" for number in range(1, 11)]
-JOB = [f"job {number}" for number in range(1, 21)]
-STATE = "what 30 records came to"
-ARCHIVED_ORDERS, RECENT_ORDERS = ["order 1", "order 2"], ["order 3"]
-TRIMMED_COUNT = 10  # the records that add_kept_topics() appends
-# Nothing may expire while later versions use the golden file.
-CENTURY, CENTURY_MS = "100y", 100 * 365 * 86_400_000
-PROFILE_SETTINGS = {"cleanup.policy": "compact,delete", "retention.ms": str(CENTURY_MS),
-                    "delete.retention.ms": str(CENTURY_MS + 1), "min.compaction.lag.ms": "1"}
-HOUR_MS = 3_600_000
-MEMBER_ID_REQUIRED = 79
+DECADES_S = 30 * 365 * DAY_S
 TOPIC_RESOURCE, SET_ON_TOPIC = 2, 1  # in DescribeConfigs
-
-
-def produce_orders(cluster, values):
-    cluster.kcat("-P", "-t", "orders", "-k", "key", "-H", "name=value", "-X", "enable.idempotence=true",
-                 stdin="\n".join(values))
-
-
-def connect_kafka(cluster):
-    return kafka_wire.Client(cluster.brokers().values())
-
-
-def connect_shop(cluster, **options):
-    """Returns a Log with the token of the limited client `shop`. The cluster must run with TLS."""
-    return raftd.Log(cluster.url().replace("http:", "https:"), token=(cluster.dir / "shop.token").read_text(),
-                     ca=cluster.dir / "tls/clients-ca.pem", **options)
-
-
-def add_limited_client(cluster):
-    """Stores a token with grants and a producer that has an owner. Removes the certificates, which would expire."""
-    settings = {file: file.read_text() for file in (cluster.dir / "cluster.toml", cluster.dir / "n1/raftd.toml")}
-    cluster.run("tls", "init")
-    cluster.run("start")
-    token = cluster.run("token", "create", "shop", "--allow", "append:audit/*", "--allow", "read:audit/*").stdout
-    (cluster.dir / "shop.token").write_text(token)
-    with connect_shop(cluster, producer="till") as log:
-        log.append("trimmed", "sale", topic="audit/shop")
-    cluster.run("stop")
-    for directory in cluster.dir / "tls", cluster.dir / "n1/tls":
-        shutil.rmtree(directory)
-    for file, text in settings.items():
-        file.write_text(text)
-
-
-def add_kept_topics(cluster):
-    """Moves records to a kept file, and stores rules, topic settings, a pattern cursor and an offset with metadata."""
-    cluster.run("retention", "set", "--topic", "audit/*", "--age", CENTURY, "--yes")
-    cluster.run("retention", "set", "--topic", "plans", "--compact", "--tombstone-age", CENTURY)
-    kafka = connect_kafka(cluster)
-    kafka.call("CreateTopics", [("profiles", 2, 1, [], PROFILE_SETTINGS.items())], HOUR_MS, False)
-    cluster.run("append", "--topic", "profiles:1", "--key", "alice", "admin")
-    cluster.run("append", "--topic", "plans", "--key", "alice", "trial")
-    cluster.run("append", "--topic", "plans", "--key-separator", "=", "bob=free", "carol=free", "alice=free")
-    cluster.run("append", "--topic", "audit/login", "alice")
-    cluster.run("append", "--topic", "plans", "--key", "bob", "--tombstone")
-    cluster.run("append", "--topic", "plans", "--key", "alice", "paid")
-    cluster.run("cursor", "set", "auditor", 2, "--topic", "audit/*")
-    kafka.call("OffsetCommit", "mailer", -1, "", None, [("plans", [(0, 2, -1, "a note")])], group="mailer")
-    cluster.run("trim", "--topic", "audit/shop", "--before", 2, "--yes")
-    cluster.run("trim", "--before", "end", "--erase", "--yes")
-
-
-def add_group_member(cluster):
-    kafka, member = connect_kafka(cluster), ""
-    for _ in range(2):
-        _, generation, _, _, member, _ = kafka.call("JoinGroup", "mailer", HOUR_MS, HOUR_MS, member, None, "consumer",
-                                                    [("range", b"")], group="mailer", allowed=[MEMBER_ID_REQUIRED])
-    kafka.call("SyncGroup", "mailer", generation, member, None, [(member, b"")], group="mailer")
-
-
-def add_log(cluster):
-    """Appends the records that remain in the log, some in archives and later ones in log segments."""
-    cluster.run("append", stdin="\n".join(EARLY))
-    cluster.run("cursor", "set", "audit", TRIMMED_COUNT + 5, "--hold-max", "1GiB")
-    cluster.run("checkpoint", "put", "-", "--upto", TRIMMED_COUNT + 30, stdin=STATE)
-    cluster.run("retention", "set", "--records", 1000, "--yes")
-    produce_orders(cluster, ARCHIVED_ORDERS)
-    cluster.kcat("-G", "billing", "-X", "auto.offset.reset=earliest", "-e", "orders")
-    cluster.run("snapshot", "take")
-    with Saver(cluster) as saver:
-        saver.wait_for(TRIMMED_COUNT + len(EARLY))
-        cluster.run("append", "--producer", "job", "--batch", 7, stdin="\n".join(JOB))
-        produce_orders(cluster, RECENT_ORDERS)
-        add_group_member(cluster)
-        lsn = append(cluster, *LATE)
-        assert saver.stop() == lsn
-
-
-def freeze(file):
-    """Creates the golden `file`."""
-    with KafkaCluster(1, start=False) as cluster, StubServer() as server, server.configured():
-        cluster.configure("n1", "log", segment_bytes="1MiB")
-        add_limited_client(cluster)
-        cluster.run("start")
-        add_kept_topics(cluster)
-        add_log(cluster)
-        cluster.run("stop")
-        for key, content in server.objects.items():
-            (cluster.dir / "bucket" / key).parent.mkdir(parents=True, exist_ok=True)
-            (cluster.dir / "bucket" / key).write_bytes(content)
-        for log in cluster.dir.glob("n1/*.log*"):
-            log.unlink()
-        subprocess.run(["tar", "-C", cluster.dir, "--zstd", "--sort=name", "--owner=0", "--group=0", "-cf", file, "."],
-                       check=True)
+HELLO_REJECT, CLUSTER_REPLACED = 3, 9
 
 
 def unpack(file, directory):
@@ -143,15 +42,50 @@ def read_tree(directory):
     return {str(path.relative_to(directory)): path.read_bytes() for path in files}
 
 
-def start_fixture(cluster, file):
-    """Replaces the directory of the stopped `cluster` with the golden `file`, checks it, and starts it."""
-    unpack(file, cluster.dir)
-    cluster.run("fsck", "n1")
+def keys_of(state_file):
+    """Returns the kinds of keys in a state file, such as `p/` and `f`."""
+    data, offset, kinds = state_file.read_bytes(), 56, set()
+    while offset < len(data):
+        key_bytes, value_bytes = struct.unpack_from("<II", data, offset)
+        kinds.add(data[offset + 8:][:min(key_bytes, 2)].decode())
+        offset += 8 + key_bytes + value_bytes
+    return kinds
+
+
+def exchange(address, frame):
+    """Sends the first frame of a connection, and returns the type and the payload of the response."""
+    with socket.create_connection(address, TIMEOUT) as connection:
+        connection.sendall(frame)
+        return wire.receive(connection)
+
+
+@contextlib.contextmanager
+def unpacked(file):
+    """Yields the fixture's stopped cluster and its issued.json."""
+    with KafkaCluster(1, start=False) as cluster:
+        unpack(file, cluster.dir)
+        yield cluster, json.loads((cluster.dir / "issued.json").read_text())
+
+
+def start_fixture(cluster):
+    """Moves the unpacked member to free ports (see operations.md), and starts it."""
     toml = cluster.dir / "cluster.toml"
-    ports = iter(range(BASE_PORT, BASE_PORT + 9))  # move the member to free ports (see operations.md)
+    ports = iter(range(BASE_PORT, BASE_PORT + 9))
     toml.write_text(re.sub(r"(?<=127.0.0.1:)\d+", lambda _: str(next(ports)), toml.read_text()))
     cluster.run("start")
     cluster.run("member", "apply")
+
+
+def start_restored(cluster, backup):
+    """Replaces the unpacked cluster with one that is restored from its `backup`, and starts it."""
+    with StubServer() as server, server.configured():
+        server.objects = read_tree(cluster.dir / "bucket")
+        cluster.run("snapshot", "verify", backup)
+        cluster.run("snapshot", "restore", backup, "../restored", "--nodes", 1)
+    cluster.dir = cluster.work / "restored"
+    cluster.configure("n1", "log", segment_bytes="1MiB")
+    cluster.run("start")
+    cluster.run("member", "set", "n1", "--kafka", f"127.0.0.1:{BASE_PORT + 250}")
 
 
 class OldVersion(unittest.TestCase):
@@ -199,32 +133,137 @@ class OldVersion(unittest.TestCase):
 
     def test_a_client_is_refused(self):
         with Cluster(1, gateways=0) as cluster:
-            port = re.search(r'client = ".*:(\d+)"', (cluster.dir / "cluster.toml").read_text())[1]
-            with socket.create_connection(("127.0.0.1", int(port)), TIMEOUT) as connection:
-                connection.sendall(wire.hello(version=2))
-                self.assertIn(b"runs version 0.3.0 or earlier", connection.makefile("rb").read())
+            _, rejection = exchange(address_of(cluster, "client"), wire.hello(version=2))
+            self.assertIn(b"runs version 0.3.0 or earlier", rejection)
+
+
+class Releases(unittest.TestCase):
+    def test_every_supported_release_has_fixtures(self):
+        for version in set(freeze.released_versions()) - {"0.1.0", "0.2.0", "0.3.0"}:
+            for file in freeze.fixtures_of(version):
+                self.assertTrue(file.exists(), f"{file} is missing; see the release checklist in howto.md")
+
+    def test_the_fixtures_of_a_release_cannot_be_replaced(self):
+        self.assertRaisesRegex(SystemExit, "never change", freeze.freeze, "0.1.0")
+
+    def test_no_frozen_definition_has_changed(self):
+        current, files = set(describe_definitions()), list(FROZEN.glob("definitions-*.txt"))
+        self.assertTrue(files)
+        for file in files:
+            self.assertEqual([line for line in file.read_text().splitlines() if line not in current], [], file.name)
 
 
 @long_tier
 @requires_kcat
 class DiskFormat(unittest.TestCase):
-    def test_reads_the_data_of_this_and_every_supported_version(self):
-        current = self.enterContext(tempfile.NamedTemporaryFile(suffix=".tar.zst")).name
-        freeze(current)
-        for file in [current, *(set(FROZEN.glob("cluster-*.tar.zst")) - {UNSUPPORTED})]:
-            with self.subTest(file), KafkaCluster(1, start=False) as cluster:
-                start_fixture(cluster, file)
-                archives = (cluster.dir / "n1/data/snapshot").glob("*.zst")
-                self.assertEqual({path.read_bytes()[-24:-16] for path in archives}, {b"rarchiv\5"})
-                self.assertTrue(document(cluster, "snapshot", "list", "n1")["kept_files"])
+    """Reads the fixtures of all supported releases, and one that the current programs have just created. The
+    members' clocks are set relative to the time of the freeze, so today's date does not matter."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.current = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory())) / "current.tar.zst"
+        freeze.freeze_cluster(cls.current)
+        cls.files = [cls.current, *sorted(set(FROZEN.glob("cluster-*.tar.zst")) - {UNSUPPORTED})]
+
+    def test_the_fixture_has_every_kind_of_file_and_key(self):
+        with unpacked(self.current) as (cluster, _):
+            data = cluster.dir / "n1/data"
+            # Only 12,500 removed producers create a key i/. Its value is empty, and the definitions pin its name.
+            self.assertEqual(keys_of(*(cluster.dir / "backup").glob("state-*")),
+                             {"n/", *state_keys().values()} - {"i/"})
+            self.assertEqual({path.name for path in data.iterdir()},
+                             {"boots", "erased", "identity.toml", "snapshot", "state", "wal"})
+            segments = [path.read_bytes() for path in data.glob("wal/*.wal")]
+            for magic in b"rwalseg", b"rwalgrp", b"rwalend", b"rwalidx":
+                self.assertTrue(any(magic in segment for segment in segments), magic)
+            manifest = json.loads((data / "snapshot" / (data / "snapshot/CURRENT").read_text().split()[0]).read_text())
+            self.assertTrue(manifest["archives"] and manifest["archives_kept"] and manifest["cleaning"]["finished"])
+            self.assertIn("replaces", json.loads((data / "snapshot" / manifest["genesis"]).read_text()))
+            self.assertEqual({path.name for path in cluster.dir.glob("bucket/*/*")}, {"files", "log", "snapshots"})
+
+    def test_member(self):
+        for file in self.files:
+            with self.subTest(file.name), unpacked(file) as (cluster, issued):
+                cluster.run("fsck", "n1")
+                cluster.run("config", "check", "cluster.toml", "n1/complete.toml", "n1/gateway.toml")
+                erased = (cluster.dir / "n1/data/erased").read_text()
+                with own_clock(cluster, issued["frozen_s"] + DECADES_S):
+                    start_fixture(cluster)
                 cluster.run("verify", "--deep")
-                self.check_kept_topics(cluster)
-                self.check_log(cluster)
+                self.assertNotIn("state_rebuilt", (cluster.dir / "n1/raftd.log").read_text())
+                self.check_contents(cluster)
+                self.check_connections(cluster, issued)
                 self.assertEqual(document(cluster, "retention", "show")["records"], 1000)
                 groups = {group["name"]: group["members"] for group in document(cluster, "group", "list")["groups"]}
                 self.assertEqual(groups, {"billing": 0, "mailer": 1})
-                self.check_limited_client(cluster)
-                self.check_bucket(cluster)
+                self.assertEqual((cluster.dir / "n1/data/erased").read_text(), erased)
+
+    def test_backups(self):
+        for file in self.files:
+            for backup in "backup.tar", "backup", LOCATION:
+                with self.subTest(file.name, backup=backup), unpacked(file) as (cluster, issued):
+                    with own_clock(cluster, issued["frozen_s"] + DECADES_S):
+                        start_restored(cluster, backup)
+                    self.check_contents(cluster)
+
+    def test_credentials_and_clock_history(self):
+        """Certificates expire, and a jump matters only while it is recent, so this test runs a day after the freeze."""
+        for file in self.files:
+            with (self.subTest(file.name), unpacked(file) as (cluster, issued),
+                  own_clock(cluster, issued["frozen_s"] + DAY_S)):
+                shutil.copytree(cluster.dir / "with-tls", cluster.dir, dirs_exist_ok=True)
+                start_fixture(cluster)
+                cluster.run("--credentials", "reader-tls", "topic", "describe", "audit/login")
+                cluster.run("--credentials", "reader-tls", "topic", "describe", "plans", check=9)
+                self.assertIn("revoked", cluster.run("--credentials", "thief-tls", "topic", "list", check=9).stderr)
+                cluster.run("tls", "revoke", "reader")  # finds the key in the list of issued keys
+                cluster.run("tls", "renew")
+                self.check_limited_client(cluster, issued)
+                freeze.await_known_jump(cluster, issued["inside_jump_s"])
+
+    def test_replaced_member_and_new_volume(self):
+        for file in self.files:
+            with self.subTest(file.name), unpacked(file) as (cluster, _):
+                member = cluster.dir / "volume/cluster/v1"
+                incarnation = (member / "joining").read_text().split()[0]
+                with freeze.run_volume(cluster.dir / "volume", "v1") as process:
+                    try:
+                        until((member / "data/identity.toml").exists, "the volume has a data directory")
+                    finally:
+                        process.terminate()
+                self.assertIn(incarnation, (member / "data/identity.toml").read_text())
+                cluster.dir /= "replaced"
+                cluster.run("fsck", "n2")
+                self.assertEqual(run_foreground(cluster, "n2")[0], 23)
+
+    def check_connections(self, cluster, issued):
+        """Checks what the frozen version's clients and members send."""
+        self.assertEqual(exchange(address_of(cluster, "client"), bytes.fromhex(issued["hello"]))[0], wire.HELLO_ACCEPT)
+        kind, rejection = exchange(address_of(cluster, "peer"), (cluster.dir / "replaced/hello").read_bytes())
+        self.assertEqual((kind, rejection[4:6]), (HELLO_REJECT, bytes([8, CLUSTER_REPLACED])))
+        self.assertEqual(freeze.produce_profile(cluster), 0, "a retry is not stored again")
+        resumed = [freeze.first_event(cluster, query, "-H", f"Last-Event-ID: {event_id}")[1]["data"]
+                   for query, event_id in zip(freeze.STREAMS, issued["event_ids"], strict=True)]
+        self.assertEqual(resumed, ["early 2", "", "alice"])
+
+    def check_limited_client(self, cluster, issued):
+        def request(*arguments):
+            return request_as_shop(cluster, issued["token"], *arguments)
+
+        repeated = request("POST", freeze.sale_path(issued["producer"]), "sale")
+        self.assertEqual((repeated["repeated"], repeated["first_lsn"], repeated["first_position"]), (True, 2, 2))
+        self.assertEqual(request("POST", "/v1/producers?name=closed")["last_sequence"], 1)
+        self.assertEqual([topic["name"] for topic in request("GET", "/v1/topics")["topics"]],
+                         ["audit/login", "audit/shop", "auditors"])
+        self.assertIn("denied", str(request("POST", "/v1/records?topic=plans", "no")))
+        self.assertIn("topic_limit", str(request("POST", "/v1/records?topic=audit/fourth", "no")))
+
+    def check_contents(self, cluster):
+        self.check_kept_topics(cluster)
+        self.check_policies(cluster)
+        self.check_log(cluster)
+        self.assertIn(f"lost records before LSN {TRIMMED_COUNT + 1}",
+                      cluster.run("tail", "--topic", "drafts/*", "--cursor", "overtaken", check=6).stderr)
 
     def check_log(self, cluster):
         records = EARLY + ARCHIVED_ORDERS + JOB + RECENT_ORDERS + LATE
@@ -247,11 +286,8 @@ class DiskFormat(unittest.TestCase):
                              [(2, 2, b"sale"), (8, 1, b"alice")])
             self.assertEqual(log.describe_topic("audit/shop").first_position, 2)
             self.assertEqual(log.cursor("auditor", topic="audit/*"), 2)
-        self.assertRegex(cluster.run("retention", "show").stdout, r"\naudit/\* +100 y .*\nplans .*tombstones 100 y")
+            self.assertEqual(log.cursor("audit/own", topic="audit/shop"), 2)
         kafka = connect_kafka(cluster)
-        entries = kafka.call("DescribeConfigs", [(TOPIC_RESOURCE, "profiles", None)], False, False)[0][0][4]
-        self.assertEqual({name: value for name, value, _, source, *_ in entries if source == SET_ON_TOPIC},
-                         PROFILE_SETTINGS)
         self.assertEqual(kafka.call("OffsetFetch", "mailer", None, group="mailer")[0],
                          [["plans", [[0, 2, -1, "a note", 0]]]])
         # Only the times in the archive's index lead this search to the first order instead of a later one.
@@ -259,32 +295,14 @@ class DiskFormat(unittest.TestCase):
         self.assertEqual(kafka.call("ListOffsets", -1, 0, [("orders", [(0, -1, first_ms)])])[0][0][1][0][2:4],
                          [first_ms, 0])
 
-    def check_limited_client(self, cluster):
-        stop_processes_in(cluster.dir)  # A graceful stop would wait for the group's member.
-        cluster.run("tls", "init")
-        cluster.run("start")
-        with connect_shop(cluster, producer="till") as log:
-            self.assertEqual(log.take_over(), 2)
-            self.assertEqual([topic.name for topic in log.topics()], ["audit/login", "audit/shop"])
-            self.assertRaises(raftd.Refused, log.append, "denied", topic="plans")
-        stop_processes_in(cluster.dir)
-
-    def check_bucket(self, cluster):
-        with StubServer() as server, server.configured():
-            server.objects = read_tree(cluster.dir / "bucket")
-            self.assertEqual({key.split("/")[1] for key in server.objects}, {"files", "log", "snapshots"})
-            cluster.run("snapshot", "verify", LOCATION)
-            cluster.run("snapshot", "restore", LOCATION, "../restored", "--nodes", 1)
-        cluster.dir = cluster.work / "restored"
-        cluster.configure("n1", "log", segment_bytes="1MiB")
-        cluster.run("start")
-        cluster.run("member", "set", "n1", "--kafka", f"127.0.0.1:{BASE_PORT + 250}")
-        self.check_kept_topics(cluster)
-        self.check_log(cluster)
+    def check_policies(self, cluster):
+        self.assertRegex(cluster.run("retention", "show").stdout,
+                         r"\naudit/\* +100 y.* 3(.0)? GiB.*\nplans .*tombstones 100 y")
+        for topic, settings in ("profiles", freeze.PROFILE_SETTINGS), ("auditors", freeze.SHOP_SETTINGS):
+            response = connect_kafka(cluster).call("DescribeConfigs", [(TOPIC_RESOURCE, topic, None)], False, False)
+            own = {name: value for name, value, _, source, *_ in response[0][0][4] if source == SET_ON_TOPIC}
+            self.assertEqual(own, settings)
 
 
 if __name__ == "__main__":
-    if version := os.environ.get("RAFTD_FREEZE"):
-        freeze(FROZEN / f"cluster-{version}.tar.zst")
-    else:
-        main()
+    main()
