@@ -45,6 +45,36 @@ def check_units():
     assert set(prevented.split()) == codes, f"RestartPreventExitStatus is {prevented}, expected {codes}"
 
 
+def check_unsupported_upgrade():
+    """Installs stand-ins for the package, which have only its preinst and one file, below a temporary root."""
+    with tempfile.TemporaryDirectory() as directory:
+        root, source, file = (pathlib.Path(directory) / name for name in ("root", "source", "raftd.deb"))
+        root.mkdir()
+        (source / "DEBIAN").mkdir(parents=True)
+        shutil.copy(TREE / "debian/raftd.preinst", source / "DEBIAN/preinst")
+        (source / "DEBIAN/preinst").chmod(0o755)
+
+        def dpkg(*arguments):
+            return subprocess.run(["dpkg", f"--root={root}", f"--log={directory}/log", "--force-script-chrootless",
+                                   "--force-not-root", "--force-bad-path", *arguments],
+                                  text=True, capture_output=True, check=False)
+
+        def install(version):
+            (source / "DEBIAN/control").write_text(
+                f"Package: raftd\nVersion: {version}\nArchitecture: all\nMaintainer: none\nDescription: none\n")
+            (source / "version").write_text(version)
+            subprocess.run(["dpkg-deb", "--build", source, file], capture_output=True, check=True)
+            return dpkg("--install", file)
+
+        assert install("0.3.0-1~deb12").returncode == 0
+        refused = install("0.4.0-1~deb12")
+        assert refused.returncode != 0 and "apt remove raftd" in refused.stderr, refused
+        assert (root / "version").read_text() == "0.3.0-1~deb12"
+        assert dpkg("--remove", "raftd").returncode == 0
+        for version in "0.4.0~dev-1~deb12", "0.4.0-1~deb12", "0.10.0-1~deb12":
+            assert install(version).returncode == 0, version
+
+
 class Members:
     """A three-member cluster that runs under systemd."""
 
@@ -266,6 +296,7 @@ def main():
         print(f"NOT TESTED: Debian packages (missing: {' '.join(missing)})")
         return
     check_units()
+    check_unsupported_upgrade()
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
         step("build the packages twice")
         first, again = package(f"{directory}/first"), package(f"{directory}/again")
