@@ -39,11 +39,18 @@ std::optional<Note> find_tolerance_note(const ClusterView& view) {
     return Note{"no_failure_tolerated", "", "a cluster of two voters can tolerate no failure", "add a third voter"};
 }
 
+std::optional<Note> find_pause_note(const ClusterView& view) {
+    if (view.leader == nullptr || !view.leader->status->has_paused_limits()) return std::nullopt;
+    return Note{"rules_paused", "", "since the restore, retention rules and the settings of topics delete nothing",
+                "resume them with raftctl retention set --resume"};
+}
+
 }  // namespace
 
 std::vector<Note> find_notes(const ClusterView& view) {
     std::vector<Note> notes;
     if (std::optional<Note> note = find_tolerance_note(view)) notes.push_back(std::move(*note));
+    if (std::optional<Note> note = find_pause_note(view)) notes.push_back(std::move(*note));
     for (const MemberView& member : view.members)
         if (std::optional<Note> note = find_disk_note(member)) notes.push_back(std::move(*note));
     return notes;

@@ -99,7 +99,7 @@ void print_alarm_warnings(Context context, const ClusterView& view) {
         if (find_alarm(finding.cause) != nullptr)
             print_note(context, "warning: " + finding.message + "; " + finding.hint);
     print_kafka_warnings(context, view);
-    // The note of a healthy cluster as a whole is about its size, which a cron job should not report forever.
+    // A note about a healthy cluster as a whole may describe a choice, which a cron job should not report forever.
     for (const view::Note& note : view::find_notes(view))
         if (!note.member.empty()) print_note(context, "note: " + note.text());
 }

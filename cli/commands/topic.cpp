@@ -207,6 +207,7 @@ Result<ExitCode> topic_describe(const Context& context, const TopicOptions& opti
             has_one_policy(*partitions) ? describe_topic_retention(partitions->front()) : kMixedRetention;
         write_stdout(format_topic_description(*extents, retention));
     });
+    if (!std::ranges::all_of(*partitions, follows_default)) warn_of_paused_rules(context, connection.client);
     return finish_output(ExitCode::success);
 }
 

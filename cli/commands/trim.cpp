@@ -45,14 +45,6 @@ void note_kept_topics(const Context& context, Client& client) {
         print_note(context, kept);
 }
 
-/// Warns that an erasure has not reached the records that the rules would otherwise have removed.
-void warn_of_paused_rules(const Context& context, Client& client) {
-    if (const auto log = client.retention(); log && log->is_expiry_paused)
-        print_note(context,
-                   "warning: since the restore, the rules delete nothing, so expired and superseded records stay on "
-                   "disk; resume the rules with raftctl retention set --resume");
-}
-
 /// Notes what an erasure can leave in the compacted topic `only_topic`, or in any topic if that is empty.
 void note_compaction_leftovers(const Context& context, Client& client, const std::string& only_topic) {
     const auto topics = client.topics(only_topic);

@@ -290,6 +290,7 @@ void StatusRequests::fill_status(pb::Status& status) const {
         raw(state.has_plan() ? state.trim_point() : std::max(reader_.base().lsn_next, state.trim_point())));
     status.set_cursors(state.retention().cursor_count());
     status.set_topics(state.topics().size());
+    status.set_has_paused_limits(state.keeping().is_paused() && state.keeping().can_remove_records(state.topics()));
     status.set_data_bytes(retained_record_bytes(state, reader_));
     status.set_clients(clients_.count());
     status.set_tails(clients_.tail_count());

@@ -84,6 +84,27 @@ class KeptFiles(unittest.TestCase):
             self.assertFalse(document(cluster, "retention", "show")["expiry_paused"])
 
     @long_tier
+    def test_paused_rules_are_noted_while_they_have_a_limit(self):
+        def is_noted(*command):
+            done = cluster.run(*command, check=False)
+            return "retention set --resume" in done.stdout + done.stderr
+
+        with Cluster(1) as cluster:
+            cluster.run("retention", "set", "--topic", "audit", *AGE_LIMIT)
+            cluster.run("append", "--topic", "audit", "a")
+            cluster.run("snapshot", "save", "../backup.tar")
+            self.assertFalse(is_noted("status"))
+            start_restored(cluster, "../backup.tar", "new")
+            for command in ["status"], ["why"], ["doctor"], ["topic", "describe", "audit"]:
+                until(lambda: is_noted(*command), f"the note of {command}")
+            cluster.run("retention", "set", "--topic", "audit", "--forever", "--yes")
+            self.assertFalse(is_noted("status"))
+            cluster.run("retention", "set", "--topic", "audit", *AGE_LIMIT)
+            self.assertTrue(is_noted("status"))
+            cluster.run("retention", "set", "--resume", "--yes")
+            self.assertFalse(is_noted("status") or is_noted("topic", "describe", "audit"))
+
+    @long_tier
     def test_deletion_promises_no_deadline_while_the_rules_are_paused(self):
         with Cluster(1) as cluster:
             cluster.run("retention", "set", "--topic", "audit", *AGE_LIMIT)
