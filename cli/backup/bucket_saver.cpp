@@ -529,7 +529,34 @@ Result<void> BucketSaver::delete_expired() {
     }
     TRY(evidence, checker_.read_base(catalog, expiry->base));
     TRY_VOID(remove(evidence, manifests, 1));
-    return remove(evidence, others, kDeletionsPerCall);
+    TRY_VOID(remove(evidence, others, kDeletionsPerCall));
+    std::set<std::string> deleted(manifests.begin(), manifests.end());
+    deleted.insert(others.begin(), others.end());
+    return check_deleted(deleted, base);
+}
+
+/// Reports the objects in `names` that the bucket still has, and no longer counts them as deleted. All of them begin
+/// before `base`.
+Result<void> BucketSaver::check_deleted(const std::set<std::string>& names, Index base) {
+    TRY(catalog, checker_.load(member_.genesis()));
+    TRY(log, catalog.list_log(Index{}, base, kDeletionsMax));
+    std::vector<ObjectInfo> listed;
+    for (const std::vector<BackupObject>* objects : {&catalog.manifests(), &catalog.parts(), &std::as_const(log)})
+        for (const BackupObject& object : *objects)
+            if (names.contains(object.info.name)) listed.push_back({object.info.name, 1});
+    if (listed.empty()) return {};
+    // A listing may be outdated, so only a read shows that an object exists.
+    TRY(contents, bucket_.get(std::span(listed).first(std::min(listed.size(), kDeletionsPerCall))));
+    if (std::ranges::none_of(contents, [](const auto& content) { return content.has_value(); })) return {};
+    deleted_objects_ -= listed.size();
+    const Error failure =
+        error(Errc::unavailable,
+              fmt::format("{} still has expired objects, although the server has accepted their deletion",
+                          bucket_.location()),
+              "check the server, and any proxy in front of it; erased records may remain in the bucket");
+    if (is_following_) return failure;
+    origin_.warn(failure.message + "; " + failure.hint);
+    return {};
 }
 
 /// Returns the parts of the earlier snapshots' files that the bound lacks. Unless the members clean their files, no

@@ -131,6 +131,7 @@ private:
     Result<void> mark_gap_unless_verified();
     Result<void> prepare_log(const LogPoint& at, Index complete_at);
     Result<void> delete_expired();
+    Result<void> check_deleted(const std::set<std::string>& names, Index base);
     Result<std::optional<Expiry>> find_expiry(BucketCatalog& catalog);
     Result<std::set<std::string>> find_expired_parts(BucketCatalog& catalog, const Expiry& expiry);
     Result<void> remove(const BaseEvidence& base, std::span<const std::string> names, size_t count_per_call);

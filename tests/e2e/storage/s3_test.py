@@ -126,6 +126,22 @@ class Commands(unittest.TestCase):
                 wait_until_working(cluster, 3)
 
     @long_tier
+    def test_ignored_deletions_are_not_counted(self):
+        def save_until_deletion():
+            done = save(cluster, "--keep", "1s", "-o", "json")
+            return any(method == "DELETE" for method, _ in self.server.requests) and done
+
+        with Cluster(1, gateways=0) as cluster:
+            for record in "ab":
+                append(cluster, record)
+                save(cluster)
+            self.server.on_request = lambda method, _key: method == "DELETE" and (200, b"")
+            self.server.requests.clear()
+            done = until(save_until_deletion, "a deletion")
+            self.assertEqual(json.loads(done.stdout)["deleted_objects"], 0)
+            self.assertIn("still has expired objects", done.stderr)
+
+    @long_tier
     def test_proxy_that_accepts_everything_is_no_backup(self):
         with Cluster(1, gateways=0) as cluster:
             append(cluster, "a")

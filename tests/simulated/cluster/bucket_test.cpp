@@ -504,6 +504,28 @@ TEST_F(BucketBackup, SuspendedExpiryIsReportedUntilTheMarkerIsDeleted) {
     EXPECT_GT(bucket.counts.deletes, 0u);
 }
 
+TEST_F(BucketBackup, IgnoredDeletionIsReportedUntilItSucceeds) {
+    options.keep = seconds(8);
+    append_and_follow(70);
+    SimBucket::Objects stored_once = objects;
+    bucket.on_changed = [&](const std::string& name, bool) {
+        if (objects.contains(name))
+            stored_once[name] = objects.at(name);
+        else
+            objects[name] = stored_once.at(name);
+    };
+    const uint64_t deleted = process->saver.deleted_objects();
+    append(70);
+    const Result<Duration> ignored = follow_for(seconds(20));
+    ASSERT_FALSE(ignored);
+    EXPECT_NE(ignored.error().message.find("still has expired objects"), std::string::npos);
+    EXPECT_EQ(process->saver.deleted_objects(), deleted);
+    EXPECT_EQ(process->restorable(), committed());
+    bucket.on_changed = [](const std::string&, bool) {};
+    follow_for(seconds(10)).value();
+    EXPECT_GT(process->saver.deleted_objects(), deleted);
+}
+
 TEST_F(BucketBackup, FailingTaskIsReportedAndStopsNoOther) {
     options.keep = seconds(8);
     append_and_follow(70);
