@@ -289,11 +289,27 @@ TlsFiles external_tls_files(const std::string& dir, bool accepts_clients) {
     return {dir + "/tls.crt", dir + "/tls.key", dir + "/ca.crt", accepts_clients ? dir + "/ca.crt" : "", AccessList()};
 }
 
+/// Returns the bytes of the certificate's public key. An EC point has several encodings, and is returned uncompressed.
+std::vector<unsigned char> canonical_key_of(const X509* certificate) {
+    EVP_PKEY* key = X509_get0_pubkey(certificate);
+    unsigned char* point = nullptr;
+    const bool is_ec = key != nullptr && EVP_PKEY_is_a(key, "EC") == 1;
+    if (const size_t size = is_ec ? EVP_PKEY_get1_encoded_public_key(key, &point) : 0; size != 0) {
+        std::vector<unsigned char> bytes(point, point + size);
+        OPENSSL_free(point);
+        return bytes;
+    }
+    const ASN1_BIT_STRING* bits = X509_get0_pubkey_bitstr(certificate);
+    const unsigned char* data = ASN1_STRING_get0_data(bits);
+    return {data, data + ASN1_STRING_length(bits)};
+}
+
 }  // namespace
 
 uint64_t key_id_of(const X509* certificate) {
+    const std::vector<unsigned char> key = canonical_key_of(certificate);
     unsigned char digest[SHA256_DIGEST_LENGTH];
-    CHECK_EQ(X509_pubkey_digest(certificate, EVP_sha256(), digest, nullptr), 1);
+    CHECK(SHA256(key.data(), key.size(), digest) != nullptr);
     uint64_t id = 0;
     for (size_t i = 0; i < sizeof id; ++i) id = id << 8 | digest[i];
     return id | kKeyIdFlag;

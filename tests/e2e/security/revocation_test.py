@@ -12,8 +12,8 @@ import subprocess
 import unittest
 
 from tests.e2e.security import external_ca_test
-from tests.harness.authority import requires_openssl
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.authority import install, requires_openssl
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver
 
@@ -178,6 +178,25 @@ class AnotherCa(unittest.TestCase):
                 connection.recv(4096)
             with connect(cluster.holder("shop.apps.corp.test")) as connection:
                 self.assertTrue(api_versions(connection))
+
+    @long_tier
+    def test_a_key_stays_revoked_as_a_compressed_point(self):
+        def openssl(*words):
+            return subprocess.run(["openssl", *map(str, words)], cwd=cluster.ca.dir, env=ENVIRONMENT, text=True,
+                                  capture_output=True, timeout=TIMEOUT, check=True).stdout
+
+        with external_ca_test.ExternalCluster(1) as cluster:
+            stolen = cluster.holder("shop.apps.corp.test")
+            openssl("ec", "-in", stolen / "tls.key", "-conv_form", "compressed", "-out", "same.key")
+            certificate = openssl("req", "-x509", "-config", "/dev/null", "-key", "same.key", "-subj", "/",
+                                  "-CA", "issuer.crt", "-CAkey", "issuer.key",
+                                  "-addext", "subjectAltName=critical,DNS:shop.apps.corp.test")
+            again = install(cluster.work / "again", {"tls.crt": certificate + cluster.ca.intermediate,
+                                                     "tls.key": (cluster.ca.dir / "same.key").read_text(),
+                                                     "ca.crt": cluster.ca.root})
+            cluster.run("--credentials", again, "append", "x")
+            revoke(cluster, stolen)
+            self.assertIn("revoked", cluster.run("--credentials", again, "append", "x", check=False).stderr)
 
     def test_restores_keep_later_revocations(self):
         with external_ca_test.ExternalCluster(1) as cluster:
