@@ -151,6 +151,18 @@ Result<ExitCode> group_list(const Context& context, const GroupOptions&) {
     return finish_output(ExitCode::success);
 }
 
+/// Such an offset has no lag, so the group looks caught up. A consumer from before a restore can commit one.
+void warn_of_offsets_beyond_end(const Context& context, const GroupOffsets& offsets) {
+    std::vector<std::string> names;
+    for (const auto& [partition, at] : offsets)
+        if (at.offset > at.end)
+            names.push_back(partition_name(partition.first, static_cast<uint64_t>(partition.second)));
+    if (names.empty()) return;
+    print_note(context, fmt::format("warning: the offset is beyond the end of {}, so the group may skip records; stop "
+                                    "its consumers and move it with raftctl group reset",
+                                    format_short_list(names)));
+}
+
 Result<ExitCode> group_describe(const Context& context, const GroupOptions& options) {
     TRY(connection, connect(context));
     auto group = read_group(connection.client, options.name);
@@ -166,6 +178,7 @@ Result<ExitCode> group_describe(const Context& context, const GroupOptions& opti
     print_result(context, view::group_to_json(options.name, *group->summary).add("offsets", list),
                  format_groups({{options.name, *group->summary}}) +
                      (group->offsets.empty() ? "" : "\n" + format_table(rows, "lrrrr")));
+    warn_of_offsets_beyond_end(context, group->offsets);
     return finish_output(ExitCode::success);
 }
 

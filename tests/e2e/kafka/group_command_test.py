@@ -16,6 +16,7 @@ import urllib.request
 
 from tests.harness.cluster import BASE_PORT, TIMEOUT, long_tier, main, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
+from tests.harness.kafka_wire import Client
 from tests.harness.terminal import run_on_tty
 
 CONSUME = ["-q", "-X", "auto.offset.reset=earliest", "-X", "fetch.wait.max.ms=10"]
@@ -230,6 +231,18 @@ class ManyOffsets(GroupTest):
                 self.commit(stream, name, partitions)
         for groups in (self.group("list")["groups"], self.over_http()["groups"]):
             self.assertEqual([(group["name"], group["partitions"], group["lag_records"]) for group in groups], expected)
+
+
+@long_tier
+class OffsetBeyondTheEnd(unittest.TestCase):
+    def test_describe_warns(self):
+        with KafkaCluster(1) as cluster:
+            cluster.run("append", "--topic", "t", "a")
+            kafka = Client(list(cluster.brokers().values()))
+            for offset in 1, 2:
+                kafka.call("OffsetCommit", "g", -1, "", None, [("t", [(0, offset, -1, "")])], group="g")
+                warnings = cluster.run("group", "describe", "g").stderr
+                self.assertEqual("the offset is beyond the end of t," in warnings, offset == 2, warnings)
 
 
 if __name__ == "__main__":
