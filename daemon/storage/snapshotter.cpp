@@ -379,8 +379,16 @@ void Snapshotter::publish(Activity activity, ManifestChange change) {
         activity_ = Activity::idle;
         if (result) return on_published(activity, new_archive_count);
         if (activity != Activity::committing) prune_retry_at_ = context_.now + kSnapshotRetryDelay;
+        if (activity == Activity::adopting) return on_adoption_failed(result.error());
         retry_later(result.error());
     });
+}
+
+/// Raises no alarm, because nothing would clear it if the installation were canceled. The installer reports the lack of
+/// space and retries.
+void Snapshotter::on_adoption_failed(const Error& cause) {
+    files_.request_sweep();
+    context_.log(LogLevel::warn, "adoption_failed")("message", cause.message);
 }
 
 void Snapshotter::on_published(Activity activity, size_t new_archive_count) {

@@ -135,6 +135,7 @@ private:
     void commit();
     void publish(Activity activity, ManifestChange change);
     void on_published(Activity activity, size_t new_archive_count);
+    void on_adoption_failed(const Error& cause);
     uint64_t backlog_limit() const;
     /// Returns the first entry that the snapshot must have in archives.
     Index first_retained() const { return std::max(applier_.state().first_needed_index(), trimmed_before_); }

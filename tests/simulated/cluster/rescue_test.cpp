@@ -195,26 +195,51 @@ ClusterOptions large_reserve() {
 
 struct SimFullFollower : TwoTopicsFixture {
     SimFullFollower() : TwoTopicsFixture(large_reserve()) {}
+
+    /// Returns a follower that has missed a round of cleaning, and has only half of its reserve left.
+    uint32_t fill_isolated_follower() {
+        write_for(seconds(20));
+        const uint32_t full = follower();
+        isolate(full, true);
+        write_for(seconds(12));
+        const Index end = manifest(leader()).at.index;
+        delete_topic("t2");
+        await_cleaning(end, full);
+        const uint64_t free_bytes = large_reserve().segment_bytes * large_reserve().disk_free_reserve / 2;
+        do {
+            cluster.storage(full).set_free_bytes(free_bytes);
+            run_for(seconds(1));
+        } while (cluster.storage(full).free_bytes() > free_bytes);
+        return full;
+    }
 };
 
 // A follower accepts entries until half of its reserve is left, so it must be able to swap files from there.
 TEST_F(SimFullFollower, UsesItsReserveToAdoptFiles) {
-    write_for(seconds(20));
-    const uint32_t full = follower();
-    isolate(full, true);
-    write_for(seconds(12));
-    const Index end = manifest(leader()).at.index;
-    delete_topic("t2");
-    await_cleaning(end, full);
-    const uint64_t free_bytes = large_reserve().segment_bytes * large_reserve().disk_free_reserve / 2;
-    do {
-        cluster.storage(full).set_free_bytes(free_bytes);
-        run_for(seconds(1));
-    } while (cluster.storage(full).free_bytes() > free_bytes);
+    const uint32_t full = fill_isolated_follower();
     ASSERT_TRUE(manifest(full).kept.empty());
     isolate(full, false);
     run_until([&] { return !manifest(full).kept.empty(); });
     EXPECT_NE(manifest(full).cleaning.as_of, Index{});
+
+    cluster.storage(full).set_free_bytes(1u << 30);
+    expect_same_files();
+}
+
+// Nothing would clear the alarm if the installation were canceled.
+TEST_F(SimFullFollower, FailedAdoptionIsNoFailedSnapshot) {
+    const uint32_t full = fill_isolated_follower();
+    bool has_failed = false;
+    cluster.storage(full).fault_hook = [&](uint64_t, const DiskCall& disk_call) {
+        const bool fails = disk_call.creates && disk_call.path.find("CURRENT") != disk_call.path.npos;
+        has_failed |= fails;
+        return DiskFault{fails ? ENOSPC : 0};
+    };
+    isolate(full, false);
+    run_until([&] { return has_failed; });
+    run_for(seconds(1));
+    cluster.storage(full).fault_hook = nullptr;
+    EXPECT_EQ(cluster.node(full)->dump().find("alarm=snapshot"), std::string::npos);
 
     cluster.storage(full).set_free_bytes(1u << 30);
     expect_same_files();
