@@ -24,11 +24,9 @@ state::TopicFloor CursorLag::floor_of(TopicId topic) const {
 /// Returns true if a read from the cursor is known to fail.
 bool CursorLag::is_trimmed(const CursorId& id, const state::Cursor& cursor) const {
     if (id.topic != kNoTopic) {
-        const state::TopicFloor floor = floor_of(id.topic);
-        if (cursor.position < floor.position) return true;
-        if (floor.has_gaps) return false;  // a reader accepts any other missing position
+        if (cursor.position < floor_of(id.topic).position) return true;
         const Sample* sample = find_sample(id, cursor.position);
-        return sample != nullptr && sample->at == cursor.position && sample->record_lsn < std::max(floor.lsn, Lsn{1});
+        return sample != nullptr && sample->at == cursor.position && has_lost_record(id.topic, *sample);
     }
     if (cursor.has_loss()) return true;
     const Lsn next = as_lsn(cursor.position);
@@ -36,6 +34,15 @@ bool CursorLag::is_trimmed(const CursorId& id, const state::Cursor& cursor) cons
     if (next >= state_.gapless_lsn()) return false;
     const auto loss = losses_.find(cursor.read().pattern);
     return loss != losses_.end() && cursor.would_lose(loss->second.end);
+}
+
+/// Returns true if the topic has no live record at the position of `sample`, and compaction does not explain that.
+bool CursorLag::has_lost_record(TopicId id, const Sample& sample) const {
+    const state::NamedTopic topic = state_.topics().describe(id).value();
+    if (sample.found == sample.at && sample.record_lsn >= floor_of(id).lsn) return false;
+    const GapRule gaps(state_, topic, state_.trim_point());
+    if (sample.found == Position{}) return !gaps.allows(sample.at, topic.record.next_position, topic.details.end_lsn);
+    return !gaps.allows(sample.at, sample.found, sample.record_lsn);
 }
 
 uint64_t CursorLag::lag_of(TopicId topic, const state::Cursor& cursor) const {
@@ -151,7 +158,7 @@ void CursorLag::search_topic(const CursorId& id, snapshot::TopicQuery query) {
     if (topic == nullptr || context_.stopping) return finish_read();
     query.from = topic_index_.skip_files(query.from, floor_of(id.topic).lsn);
     if (query.from > topic->last_index) {
-        samples_[id] = {query.position, {}, 0, context_.now, samples_[id].requested_at};
+        samples_[id] = {query.position, {}, {}, 0, context_.now, samples_[id].requested_at};
         return finish_read();
     }
     topic_index_.find({query}, [this, id, query](const TopicRanges& found) {
@@ -187,7 +194,8 @@ bool CursorLag::sample_batch(const CursorId& id, Position at, ByteView entries) 
         const std::optional<state::NamedTopic> topic = state_.topics().describe(id.topic);
         const bool is_covered = first <= at || !topic || topic->details.has_gaps != 0;
         const Lsn record_lsn{is_covered ? header->lsn_first + (at - std::min(at, first)) : 0};
-        samples_[id] = {at, record_lsn, header->timestamp_ms, context_.now, samples_[id].requested_at};
+        const Position found = std::max(at, first);
+        samples_[id] = {at, found, record_lsn, header->timestamp_ms, context_.now, samples_[id].requested_at};
         return true;
     }
     return false;

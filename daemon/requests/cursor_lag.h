@@ -45,7 +45,8 @@ private:
     /// The result of the latest read for a cursor.
     struct Sample {
         Position at{};     // the cursor's position; 0 if no read has succeeded
-        Lsn record_lsn{};  // the LSN of that record; 0 if the log no longer contains it
+        Position found{};  // the first position from `at` on that a batch covers; 0 if there is none
+        Lsn record_lsn{};  // the LSN of `found`; 0 if the log no longer contains the record, and no other stands in
         uint64_t timestamp_ms = 0;
         Instant read_at = kDistantPast, requested_at = kDistantPast;
     };
@@ -56,6 +57,7 @@ private:
     };
     state::TopicFloor floor_of(TopicId topic) const;
     bool is_trimmed(const CursorId& id, const state::Cursor& cursor) const;
+    bool has_lost_record(TopicId id, const Sample& sample) const;
     uint64_t lag_of(TopicId topic, const state::Cursor& cursor) const;
     const Sample* find_sample(const CursorId& id, Position at) const;
     bool needs_sample(TopicId topic, const state::Cursor& cursor) const;

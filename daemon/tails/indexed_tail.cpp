@@ -20,6 +20,13 @@ bool has_record_since(const EntryHeader& batch, ByteView entry, uint64_t trimmed
 
 }  // namespace
 
+bool TopicRead::accepts_gap(Position available, Lsn available_lsn) const {
+    // Clients store the start that a read from the first record reports, so that position must be live.
+    const bool seeks_first = is_start_open && position == floor.position;
+    if (!gaps.is_floor_exact() && (seeks_first || position < dead_end)) return false;
+    return !may_need_unreadable && gaps.allows(position, available, available_lsn);
+}
+
 std::optional<state::NamedTopic> IndexedTail::start_read(TopicRead& read) {
     Clients& clients = shared_.clients;
     const state::TopicRecord* topic = state_.topics().find(read.id);
@@ -39,6 +46,7 @@ std::optional<state::NamedTopic> IndexedTail::refresh(TopicRead& read) {
         return topic;
     }
     read.floor = state::floor_of(*topic, shared_.trim_point());
+    read.gaps = GapRule(state_, *topic, shared_.trim_point());
     if (shared_.has_later_files() || (read.floor.has_gaps && shared_.has_unswept_files())) {
         end(proto::TailCode::lagging);
         return std::nullopt;
@@ -86,6 +94,7 @@ IndexedTail::Verdict IndexedTail::judge_batch(TopicRead& read, const EntryHeader
                                               const Frame& frame) {
     const uint64_t trimmed = read.floor.count_dead(header);
     if (header.position <= read.position || trimmed != 0) read.may_need_unreadable = false;
+    if (trimmed != 0) read.dead_end = std::max(read.dead_end, header.position + trimmed);
     if (header.position + header.record_count <= read.position || trimmed >= header.record_count) return Verdict::skip;
     if (read.time_ms != 0) {
         const bool is_late_enough = read.by_record_time ? has_record_since(header, entry, trimmed, read.time_ms)
@@ -93,12 +102,13 @@ IndexedTail::Verdict IndexedTail::judge_batch(TopicRead& read, const EntryHeader
         if (!is_late_enough) return Verdict::skip;
     }
     const Position available = header.position + trimmed;
+    const Lsn available_lsn{header.lsn_first + trimmed};
     // Within a frame, the client passes the gaps of a compacted topic by itself. It takes the position of the frame
     // only to find the first requested record.
-    const bool is_plain_gap = read.accepts_gap() && trimmed == 0 && read.time_ms == 0 && available < read.stop;
-    if (available > read.position && !is_plain_gap) {
+    const bool can_pass_in_frame = trimmed == 0 && read.time_ms == 0 && available < read.stop;
+    if (available > read.position && !(can_pass_in_frame && read.accepts_gap(available, available_lsn))) {
         if (!frame.batches.empty()) return Verdict::stop;
-        if (!skip_gap(read, available)) return Verdict::stop;
+        if (!skip_gap(read, available, available_lsn)) return Verdict::stop;
     }
     return read.is_finished() ? Verdict::stop : Verdict::take;
 }
@@ -115,13 +125,13 @@ void IndexedTail::take_batch(TopicRead& read, const EntryHeader& header, ByteVie
     read.index_min = Index{header.index} + 1;
 }
 
-bool IndexedTail::skip_gap(TopicRead& read, Position available) {
+bool IndexedTail::skip_gap(TopicRead& read, Position available, Lsn available_lsn) {
     const bool is_untrimmed = read.lsn_min >= read.floor.lsn && read.position >= read.floor.position;
-    if (read.accepts_gap()) {
+    if (read.accepts_gap(available, available_lsn)) {
         read.position = std::min(available, read.stop);
         return true;
     }
-    if (read.floor.has_gaps && read.position < read.floor.position) {
+    if (read.floor.has_gaps && read.gaps.is_floor_exact() && read.position < read.floor.position) {
         end_for(read, proto::TailCode::trimmed, read.floor.position);
     } else if (read.may_need_unreadable) {
         end_for(read, proto::TailCode::damaged, {});

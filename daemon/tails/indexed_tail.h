@@ -3,7 +3,7 @@
 //
 // Such a tail delivers the records at or above each topic's floor, whichever files still contain others. The floor does
 // not tell which position is the first live one. The tail finds that out when the first live record has a higher
-// position than expected. In a topic that was ever compacted, any position at or above the floor may have no record.
+// position than expected. It passes the missing positions of a compacted topic only if GapRule allows that.
 //
 // The tail reads on after an unreadable file, and fails only once a position is missing that the file may have had.
 // Loop thread only.
@@ -33,7 +33,9 @@ struct TopicRead {
     Lsn stop_lsn{};
     bool may_need_unreadable =
         false;                  // The record at `position` may be in an unreadable file that the tail has passed.
-    state::TopicFloor floor{};  // IndexedTail::refresh() updates the floor.
+    Position dead_end{};        // The tail has seen a dead record just before this position.
+    state::TopicFloor floor{};  // IndexedTail::refresh() updates the floor and `gaps`.
+    GapRule gaps{};
 
     bool is_finished() const { return position >= stop; }
     /// Makes the read end at the current end of `topic`.
@@ -41,8 +43,9 @@ struct TopicRead {
         stop = topic.record.next_position;
         stop_lsn = topic.details.end_lsn;
     }
-    /// Returns true if it is no error that the next positions have no record.
-    bool accepts_gap() const { return floor.has_gaps && position >= floor.position && !may_need_unreadable; }
+    /// Returns true if the read takes it for the work of compaction that the positions before `available` have no live
+    /// record. The LSN of that position is at most `available_lsn`.
+    bool accepts_gap(Position available, Lsn available_lsn) const;
 };
 
 /// The operations on a TopicRead. The subclass owns one TopicRead for each of its topics.
@@ -77,10 +80,10 @@ protected:
     Verdict judge_batch(TopicRead& read, const EntryHeader& header, ByteView entry, const Frame& frame);
     /// Adds the batch `entry` to `frame` and advances `read` past it.
     void take_batch(TopicRead& read, const EntryHeader& header, ByteView entry, Frame& frame);
-    /// Handles missing records between the position of `read` and the position `available`. Returns true if the tail
-    /// now continues at `available`, or has reached its stop. Otherwise the tail has ended or will
-    /// search again.
-    bool skip_gap(TopicRead& read, Position available);
+    /// Handles missing records between the position of `read` and the position `available`, whose LSN is at most
+    /// `available_lsn`. Returns true if the tail now continues at `available`, or has reached its stop. Otherwise the
+    /// tail has ended or will search again.
+    bool skip_gap(TopicRead& read, Position available, Lsn available_lsn);
 
 private:
     void search_again(const TopicRead& read);

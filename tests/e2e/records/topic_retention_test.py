@@ -211,6 +211,20 @@ class TopicRetention(unittest.TestCase):
         self.assertRegex(delete("c"), "^deleted topic c; the checkpoint for LSN 2 keeps .*checkpoint delete 2")
 
     @long_tier
+    def test_cursor_of_a_compacted_topic_fails_after_an_expiry(self):
+        self.start(1)
+        self.rule("t", "--compact")
+        self.run_("append", "--topic", "t", "--key-separator", "=", "a=1", "b=2")
+        self.run_("cursor", "set", "old", 2, "--topic", "t")
+        self.rule("t", "--compact", "--age", "1s", "--yes")
+        until(lambda: self.run_("tail", "--topic", "t").stdout == "", "the expiry")
+        consume = "tail", "--topic", "t", "--exec", "cat", "--cursor"
+        self.assertIn("the oldest available position is 3", self.run_(*consume, "old", check=6).stderr)
+        until(lambda: self.document("cursor", "list")["cursors"][0]["trimmed"], "the report of the loss")
+        self.run_(*consume, "old", "--skip-trimmed")
+        self.run_(*consume, "new")
+
+    @long_tier
     def test_erasure_mentions_tombstones(self):
         self.start(1)
         self.rule("table", "--compact")

@@ -82,6 +82,13 @@ struct KeptTails : TopicFixture {
     void trim_topic(TopicId topic, uint64_t before) {
         ASSERT_TRUE(rpc(fmt::format("trim_topic {{ topic: {} before: {} }}", topic, before)).has_retained());
     }
+    /// Sets a cursor of `topic`, which must be the only cursor, and returns whether the member lists it as trimmed.
+    bool is_cursor_trimmed(TopicId topic, uint64_t position) {
+        EXPECT_TRUE(
+            rpc(fmt::format("change_cursor {{ name: 'c' lsn: {} topic: {} }}", position, topic)).has_retained());
+        for (int i = 0; i < 2; ++i) rpc("cursors {}"), harness.run_for(seconds(2));
+        return rpc("cursors {}").retained().cursors(0).is_trimmed();
+    }
     void grant(uint32_t stream, uint64_t bytes) {
         send_fixed(proto::FrameType::tail_credit, stream, proto::TailCredit{sizeof(proto::TailCredit), 0, bytes});
     }
@@ -335,6 +342,44 @@ TEST_F(KeptTails, TableEndsAfterItsLastPositionsWithoutARecord) {
     EXPECT_EQ(collect_from_set(set, a), (TailResult{{1, 2}, Code::end, 0}));
     EXPECT_EQ(read(table, {}), (TailResult{range(1, 9), Code::end, 11}));
     EXPECT_EQ(read(table, {Start::lsn, 10}), (TailResult{{}, Code::end, 11}));
+}
+
+TEST_F(KeptTails, TableThatCompactionHasNotReachedReportsEveryLoss) {
+    const TopicId table = create_table();
+    add(table, 2), add(a, 50), add(table);
+    ASSERT_TRUE(rpc("change_rule { op: REMOVE pattern: 'table' }").has_retained());
+    trim(10);
+    for (const bool is_cleaned : {false, true}) {
+        SCOPED_TRACE(is_cleaned);
+        if (is_cleaned) wait_for_files();
+        EXPECT_EQ(read(table, {Start::lsn, 2}), trimmed(3));
+        EXPECT_EQ(read(table, {}), through(3, 3));
+        EXPECT_TRUE(is_cursor_trimmed(table, 2));
+        EXPECT_FALSE(is_cursor_trimmed(table, 3));
+    }
+    EXPECT_EQ(collect_from_set(open_set({table}), table).code, Code::trimmed);
+}
+
+// Positions equal LSNs up to 30. Compaction removes 11 to 20, and then the trim moves the floor into that gap.
+TEST_F(KeptTails, ReaderOfATablePassesOnlyTheLivePartOfAGap) {
+    const TopicId table = create_table();
+    add(table, 10), write_keys(table), write_keys(table), add(a, 5), add(table);
+    wait_for_files();
+    ASSERT_TRUE(rpc("change_rule { op: REMOVE pattern: 'table' }").has_retained());
+    trim(15);
+    for (const bool is_cleaned : {false, true}) {
+        SCOPED_TRACE(is_cleaned);
+        if (is_cleaned) wait_for_files();
+        EXPECT_EQ(read(table, {}), through(21, 31));
+        for (const uint64_t position : {1, 10, 14, 15, 20}) {
+            const bool is_dead = position < 15;
+            EXPECT_EQ(read(table, {Start::lsn, position}), is_dead ? trimmed(21) : through(21, 31)) << position;
+            EXPECT_EQ(is_cursor_trimmed(table, position), is_dead) << position;
+        }
+    }
+    trim_topic(table, 18);
+    EXPECT_EQ(read(table, {Start::lsn, 18}), through(21, 31));
+    EXPECT_EQ(read(table, {Start::lsn, 17}), trimmed(21));
 }
 
 // An installed snapshot can be behind the plan. A reader could get a value here, and then miss its tombstone elsewhere.
