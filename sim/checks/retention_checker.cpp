@@ -233,6 +233,7 @@ void RetentionChecker::allow_compaction(const EntryHeader& header) {
     for (const TopicId id : existing_) {
         const std::span<const Lsn> lsns(topics_.at(id).lsns);
         compaction_.allow_removal(lsns.first(tracked_.at(id).next_position() - Position{1}), demands_of(id), header);
+        if (demands_of(id).is_compacted()) tracked_.at(id).compacted_end = Lsn{records_.size()};
     }
 }
 
@@ -401,7 +402,7 @@ bool RetentionChecker::may_be_missing(Lsn lsn, Index at) const {
 }
 
 bool RetentionChecker::may_vanish(Lsn lsn, Index seen) const {
-    if (!is_dead(lsn, committed()) || !tracked_.at(topics_.locate(lsn).topic).was_compacted) return false;
+    if (!is_dead(lsn, committed()) || lsn >= tracked_.at(topics_.locate(lsn).topic).compacted_end) return false;
     return !records_[raw(lsn)].was_trimmed || !is_dead(lsn, seen);
 }
 

@@ -68,7 +68,7 @@ public:
     /// Returns true if the record is dead as of the entry `at`, or if compaction may have removed it by then.
     bool may_be_missing(Lsn lsn, Index at) const;
     /// Returns true if a reader that reflects the entry `seen` may pass the record without an error, because the record
-    /// is dead and its topic was compacted. A member cannot tell an expired record from a superseded one.
+    /// is dead and a plan may have compacted its topic past it. A member cannot always tell it from a superseded one.
     bool may_vanish(Lsn lsn, Index seen) const;
     /// Describes the record and its fate for a failure message.
     std::string describe(Lsn lsn) const;
@@ -106,6 +106,7 @@ private:
         std::map<Position, uint64_t> batch_bytes{};   // the encoded size, by the position after the batch
         std::map<Index, Position> first_positions{};  // by the entry that changed the value
         bool was_compacted = false;
+        Lsn compacted_end{};  // no plan has compacted the topic past this LSN
         Position next_position() const { return batch_bytes.empty() ? Position{1} : batch_bytes.rbegin()->first; }
         uint64_t bytes_from(Position first) const;
     };
