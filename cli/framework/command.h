@@ -137,18 +137,18 @@ private:
     std::string text_;
 };
 
-/// Returns true once SIGINT (Ctrl-C) or SIGTERM has been received. A command that waits must check this at
+/// Returns true once SIGINT (Ctrl-C), SIGTERM or SIGHUP has been received. A command that waits must check this at
 /// least every 100 ms.
 bool is_interrupted();
-/// Returns a file descriptor, for use with poll(), that becomes readable when SIGINT or SIGTERM is received.
+/// Returns a file descriptor, for use with poll(), that becomes readable when one of those signals is received.
 int interrupt_fd();
 /// Forgets the signal, so that a command can complete a last step. Another signal interrupts that step.
 void clear_interrupt();
 /// Terminates the process with the signal that interrupted it. Call this after all cleanup. A shell aborts a
 /// loop when its child dies from SIGINT, but would continue after a plain exit code 130.
 void reraise_interrupt();
-/// Installs the SIGINT and SIGTERM handlers and ignores SIGPIPE. Also opens /dev/null on any closed standard
-/// descriptor, so that no file or socket gets its number. main() calls this first.
+/// Installs the handlers for is_interrupted() and ignores SIGPIPE. SIGHUP stays ignored under nohup. Also opens
+/// /dev/null on any closed standard descriptor, so that no file or socket gets its number. main() calls this first.
 void init_process();
 
 /// Returns the hint for a file permission error that has no hint of its own, or an empty string. Set by

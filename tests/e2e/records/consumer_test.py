@@ -8,7 +8,7 @@ import subprocess
 import time
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 
 PRINT = "cat; echo"
 # Prints the record. For LSN 3, then waits until the test writes a line to the named pipe `resume`.
@@ -125,6 +125,16 @@ class Consumer(unittest.TestCase):
         until(lambda: self.position() == 7, "the new record to be processed")
         process.terminate()
         self.assertEqual((process.wait(TIMEOUT), process.stdout.read()), (-signal.SIGTERM, numbers(4, 6)))
+
+    @long_tier
+    def test_a_hangup_interrupts_the_consumer_unless_it_is_ignored(self):
+        self.ctl("append", stdin=numbers(1, 5))
+        words = ["raftctl", "tail", "--cursor", "jobs", "--exec", "kill -HUP $PPID"]
+        for flag, expected in (("--default-signal=HUP", (-signal.SIGHUP, 4)), ("--ignore-signal=HUP", (0, 6))):
+            self.ctl("cursor", "set", "jobs", 3)
+            done = subprocess.run(["env", flag, *words], cwd=self.cluster.dir, env=ENVIRONMENT, capture_output=True,
+                                  timeout=TIMEOUT, check=False)
+            self.assertEqual((done.returncode, self.position()), expected)
 
     def test_consumer_stops_if_another_process_moves_the_cursor(self):
         self.ctl("append", stdin=numbers(1, 5))
