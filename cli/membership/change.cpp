@@ -228,8 +228,10 @@ private:
         TRY_VOID(check_distinct_ids());
         for (conf::MemberSpec& member : edit_.upserts) {
             if (member.data.empty() || !(is_joining(member) || is_replacement(member))) continue;
-            TRY_VOID(create_local_member(context_, cluster_, list_, member));
+            TRY(local, create_local_member(context_, cluster_, list_, member));
+            // The file comes first, so that a failure to write it leaves no daemon running.
             TRY_VOID(write_new_members(cluster_, list_, {{member}, {}}));
+            TRY_VOID(start_local_member(context_, cluster_, list_, member, std::move(local)));
             TRY_VOID(wait_until_up(member));
         }
         remove_replaced_members();

@@ -229,8 +229,8 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
     return is_resumed;
 }
 
-Result<void> create_local_member(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
-                                 conf::MemberSpec& member) {
+Result<LocalMember> create_local_member(const Context& context, const LocatedCluster& cluster,
+                                        const pb::MemberList& list, conf::MemberSpec& member) {
     std::optional<LocalMember> local = find_unfinished_member(cluster, list, member.name);
     if (!local) {
         TRY_VOID(check_can_sign(cluster));
@@ -250,16 +250,21 @@ Result<void> create_local_member(const Context& context, const LocatedCluster& c
     // An earlier run may have exited before it issued the certificate.
     TRY_VOID(set_up_tls_if_enabled(cluster, cluster.dir, member, tls_builder));
     tls_builder.commit();
+    return *local;
+}
+
+Result<void> start_local_member(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                const conf::MemberSpec& member, LocalMember local) {
     const bool has_joined = find_by_id(list, member.id) != nullptr;
-    if (running_pid(*local) != 0 && has_joined) return {};
-    TRY_VOID(stop_members(context, {*local}));  // an earlier run may have chosen different addresses
-    local->spec = member;
-    TRY(unit, find_unit(*local));
+    if (running_pid(local) != 0 && has_joined) return {};
+    TRY_VOID(stop_members(context, {local}));  // an earlier run may have chosen different addresses
+    local.spec = member;
+    TRY(unit, find_unit(local));
     TRY(daemon, find_daemon());
-    TRY(launched, launch_joining_member(daemon, *local));
+    TRY(launched, launch_joining_member(daemon, local));
     print_note(context, fmt::format("{} started (pid {})", member.name, launched.pid));
     const auto others = local_members(cluster, {});
-    print_enable_unit_hint(context, *local, others ? *others : std::vector<LocalMember>{}, unit);
+    print_enable_unit_hint(context, local, others ? *others : std::vector<LocalMember>{}, unit);
     return {};
 }
 

@@ -19,11 +19,15 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
 /// cannot join without a certificate, so its directory must be created on that machine.
 Result<void> check_can_sign(const LocatedCluster& cluster);
 
-/// Creates the directory of a new local member if necessary, issues its certificate if the cluster uses TLS,
-/// and starts its daemon. `member.data` must be set, and changes if that directory is in use; see
-/// place_member(). Errors: conflict, io and the errors of query_leader().
-Result<void> create_local_member(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
-                                 conf::MemberSpec& member);
+/// Creates the directory of a new local member if necessary, and issues its certificate if the cluster uses TLS.
+/// `member.data` must be set, and changes if that directory is in use; see place_member(). Errors: conflict, io and the
+/// errors of query_leader().
+Result<LocalMember> create_local_member(const Context& context, const LocatedCluster& cluster,
+                                        const pb::MemberList& list, conf::MemberSpec& member);
+/// Starts the daemon in `local`, which create_local_member() has returned, at the addresses of `member`. Does nothing
+/// if the member is running and has joined.
+Result<void> start_local_member(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                                const conf::MemberSpec& member, LocalMember local);
 
 /// Creates `dir`/NAME and `dir`/cluster.toml for a new member on another machine, for the user to move there.
 /// Reuses the result of an earlier run for the same member. Returns a `conflict` error if `dir` belongs to

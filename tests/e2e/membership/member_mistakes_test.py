@@ -306,6 +306,19 @@ class Add(unittest.TestCase):
             hint = last_hint(cluster.run("member", "add", "n2", check=2))
             self.assertIn("use --local to run the member on this machine", hint)
 
+    @long_tier
+    def test_no_daemon_is_started_if_the_file_cannot_be_written(self):
+        with Cluster(1) as cluster:
+            file, limit = cluster.dir / "cluster.toml", 3 << 20  # only cluster.toml exceeds this limit
+            file.write_text(file.read_text() + "#" * limit + "\n")
+            words = ["member", "add", "n2", "--local", "--http", "off"]
+            done = subprocess.run(["prlimit", f"--fsize={limit}", "raftctl", *words], cwd=cluster.dir, env=ENVIRONMENT,
+                                  text=True, capture_output=True, timeout=TIMEOUT, check=False)
+            self.assertEqual(done.returncode, 1, done.stderr)
+            self.assertIn(f"cannot write {file}", done.stderr)
+            self.assertNotIn("n2 started", done.stderr)
+            cluster.run(*words)
+
 
 @long_tier
 class SeveralMachines(unittest.TestCase):
