@@ -75,6 +75,23 @@ std::vector<io::asio::SocketAddress> find_listening_sockets(pid_t pid, uint16_t 
     return found;
 }
 
+/// Returns the process among `processes` that has one of `sockets` open, or 0 if none has.
+pid_t find_socket_owner(std::span<const pid_t> processes,
+                        const std::map<std::string, io::asio::SocketAddress>& sockets) {
+    std::error_code ec;
+    for (pid_t pid : processes)
+        for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec))
+            if (sockets.contains(fs::read_symlink(entry.path(), ec).string())) return pid;
+    return 0;
+}
+
+/// Returns true if a listener on the IP address `outer` also occupies its port on `inner`.
+bool covers_host(const io::asio::SocketAddress& outer, const io::asio::SocketAddress& inner) {
+    const std::string outer_host = io::asio::host_of(outer), inner_host = io::asio::host_of(inner);
+    if (outer_host == "0.0.0.0") return !inner_host.starts_with('[');
+    return outer_host == "[::]" || outer_host == inner_host;
+}
+
 }  // namespace
 
 int probe_listen_errno(const std::string& address) {
@@ -117,12 +134,21 @@ bool accepts_connections(const std::string& address, Duration timeout) {
 pid_t find_listener(std::span<const pid_t> processes, const std::string& address) {
     const auto parsed = conf::parse_host_port(address);
     if (!parsed) return 0;
-    const auto sockets = list_listening_sockets("self", parsed->port);
-    std::error_code ec;
-    for (pid_t pid : processes)
-        for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec))
-            if (sockets.contains(fs::read_symlink(entry.path(), ec).string())) return pid;
-    return 0;
+    return find_socket_owner(processes, list_listening_sockets("self", parsed->port));
+}
+
+pid_t find_conflicting_listener(std::span<const pid_t> processes, const std::string& address) {
+    const auto parsed = conf::parse_host_port(address);
+    if (!parsed) return 0;
+    const auto resolution =
+        io::asio::resolve_blocking({false, parsed->host, std::to_string(parsed->port)}, io::asio::kBlockingLookupWait);
+    auto sockets = list_listening_sockets("self", parsed->port);
+    std::erase_if(sockets, [&](const auto& socket) {
+        return std::ranges::none_of(resolution.addresses, [&](const io::asio::SocketAddress& wanted) {
+            return covers_host(socket.second, wanted) || covers_host(wanted, socket.second);
+        });
+    });
+    return find_socket_owner(processes, sockets);
 }
 
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address) {

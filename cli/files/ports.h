@@ -28,6 +28,8 @@ bool can_listen(const std::string& address);
 bool accepts_connections(const std::string& address, Duration timeout);
 /// Returns the process among `processes` that listens on the port of `address`, or 0 if none is found.
 pid_t find_listener(std::span<const pid_t> processes, const std::string& address);
+/// Like find_listener(), but ignores a process that has the port only on another IP address. Resolves the host name.
+pid_t find_conflicting_listener(std::span<const pid_t> processes, const std::string& address);
 /// Returns the IP address to which `pid` has bound the port of `address`, or std::nullopt if the process
 /// does not listen on that port or cannot be inspected.
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address);

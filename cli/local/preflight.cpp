@@ -112,10 +112,10 @@ Result<void> check_can_listen(const LocalMember& member, const std::string& clus
     }
     const int err = probe_listen_errno(listener.address);
     if (err == EADDRNOTAVAIL && wait == AddressWait::unresolved_or_not_local) return {};
-    if (err == 0 || (err == EADDRINUSE && find_listener(running, listener.address) != 0)) return {};
+    if (err == 0 || (err == EADDRINUSE && find_conflicting_listener(running, listener.address) != 0)) return {};
     const std::string message =
         fmt::format("{} cannot start: {}", member.spec.name, describe_listen_error(listener.address, err));
-    if (const pid_t pid = find_listener(list_processes(), listener.address); has_lost_directory(pid))
+    if (const pid_t pid = find_conflicting_listener(list_processes(), listener.address); has_lost_directory(pid))
         return error(Errc::conflict, message, fmt::format("kill -9 {}", pid));  // suspended, or stuck on its disk
     return error(
         Errc::conflict, message,
@@ -131,7 +131,7 @@ std::string describe_listen_error(const std::string& address, int err) {
     if (err == EADDRNOTAVAIL) return address + " is not an address of this machine";
     if (err == EACCES) return address + " uses a privileged port that this user cannot bind";
     if (err != EADDRINUSE) return fmt::format("{}: {}", address, std::strerror(err));
-    const pid_t pid = find_listener(list_processes(), address);
+    const pid_t pid = find_conflicting_listener(list_processes(), address);
     return fmt::format("{} is in use by {}", address, pid == 0 ? "another process" : describe_process(pid));
 }
 

@@ -55,7 +55,7 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
     if (err == 0 || is_at_new_address(cluster, member)) return {};
     // The member itself may be listening there under another name, such as `localhost` for 127.0.0.1.
     const pid_t own_pid = local == nullptr ? 0 : running_pid(*local);
-    if (own_pid > 0 && find_listener(std::array{own_pid}, address) != 0) return {};
+    if (own_pid > 0 && find_conflicting_listener(std::array{own_pid}, address) != 0) return {};
     return error(Errc::conflict, describe_listen_error(address, err) + "; nothing was changed",
                  "choose another address for " + member.name);
 }

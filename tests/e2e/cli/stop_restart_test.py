@@ -126,6 +126,13 @@ class RestartPreflight(unittest.TestCase):
             edit(file, "[listen]\n", '[listen]\npeer = "192.0.2.1:7101"\n')
             self.refused("192.0.2.1:7101 is not an address of this machine", 7)
 
+    @long_tier
+    def test_rejects_a_busy_address_whose_port_a_member_has_on_another_host(self):
+        port = int((self.cluster.dir / "cluster.toml").read_text().split('peer = "127.0.0.1:')[1].split('"')[0])
+        with self.changed("n2/raftd.toml") as file, socket.create_server(("127.0.0.2", port)):
+            edit(file, "[listen]\n", f'[listen]\npeer = "127.0.0.2:{port}"\n')
+            self.refused(f"(pid {os.getpid()})", 7)
+
     def test_restart_prints_one_json_document(self):
         for flags in ([], ["--rolling"]):
             done = json.loads(self.cluster.run("restart", *flags, "-o", "json").stdout)
