@@ -1,4 +1,5 @@
 // `raftctl restart`: stops and starts this machine's members.
+#include <algorithm>
 #include <optional>
 
 #include "base/format.h"
@@ -43,6 +44,21 @@ ExitCode stop_and_start(const Context& context, const std::vector<LocalMember>& 
     return invoke_start(context, members);
 }
 
+bool has_running_gateway(const LocalMember& member) {
+    return conf::has_gateway(member.spec) && running_pid(gateway_process_of(member)) != 0;
+}
+
+/// Restarts all `members` at once. Fails if a gateway that was running has exited, of which `start` only warns.
+ExitCode restart_together(const Context& context, const std::vector<LocalMember>& members) {
+    std::vector<LocalMember> with_gateway;
+    std::ranges::copy_if(members, std::back_inserter(with_gateway), has_running_gateway);
+    if (const ExitCode exit = stop_and_start(context, members); exit != ExitCode::success) return exit;
+    const auto lost = std::ranges::find_if_not(with_gateway, has_running_gateway);
+    if (lost == with_gateway.end()) return ExitCode::success;
+    return fail_after_result(
+        context, error(Errc::degraded, lost->spec.name + " was restarted, but its gateway is down", "raftctl why"));
+}
+
 Result<std::vector<LocalMember>> check_restartable(const Context& context, const LocatedCluster& cluster,
                                                    const RestartOptions& options) {
     TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
@@ -53,6 +69,8 @@ Result<std::vector<LocalMember>> check_restartable(const Context& context, const
     for (const LocalMember& member : members)
         if (const pid_t pid = running_pid(member); pid > 0) running.push_back(pid);
     TRY_VOID(check_ready_to_start(members, running));
+    for (const LocalMember& member : members)
+        if (has_running_gateway(member)) TRY_VOID(check_gateway_settings(member.dir, member.spec));
     return members;
 }
 
@@ -85,7 +103,7 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
     }
     if (auto ready = wait_until_safe_to_stop(context, cluster, member); !ready)
         return is_interrupted() ? ExitCode::interrupted : fail(context, ready.error());
-    const bool had_gateway = conf::has_gateway(member.spec) && running_pid(gateway_process_of(member)) != 0;
+    const bool had_gateway = has_running_gateway(member);
     std::string error_output;
     ExitCode exit = ExitCode::success;
     {
@@ -121,7 +139,7 @@ Result<ExitCode> run_restart(const Context& context, const RestartOptions& optio
         warn_of_missing_dirs(context, cluster);
         warn_of_unlisted_members(context, cluster);
     }
-    if (!options.rolling) return stop_and_start(context, members);
+    if (!options.rolling) return restart_together(context, members);
     for (const LocalMember& member : members)
         if (ExitCode exit = restart_member(context, cluster, member); exit != ExitCode::success) return exit;
     return context.output == Output::text ? ExitCode::success : invoke_start(context, members);

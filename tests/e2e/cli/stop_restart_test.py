@@ -202,5 +202,19 @@ class Addresses(unittest.TestCase):
             self.assertRegex(cluster.run("start").stderr, r"HTTP: \S+ \S+\nKafka brokers: \S+,\S+\n")
 
 
+@long_tier
+class GatewaySettings(unittest.TestCase):
+    def test_a_misspelled_setting_stops_nothing(self):
+        with Cluster(1) as cluster:
+            (cluster.dir / "n1/gateway.toml").write_text("format = 1\nconections_max = 100\n")
+            self.assertIn("conections_max", cluster.run("restart", check=2).stderr)
+            cluster.run("wait", "healthy")
+
+    def test_a_restart_fails_if_the_gateway_does_not_come_back(self):
+        with Cluster(1) as cluster:
+            (cluster.dir / "n1/gateway.toml").write_text('format = 1\ncertificate = "none.pem"\nkey = "none.key"\n')
+            self.assertIn("its gateway is down", cluster.run("restart", "-q", check=10).stderr)
+
+
 if __name__ == "__main__":
     main()
