@@ -25,6 +25,7 @@
 #include "cli/files/staging_dir.h"
 #include "cli/local/credentials.h"
 #include "cli/local/local_member.h"
+#include "cli/local/supervision.h"
 #include "cli/membership/survivor.h"
 #include "cli/records/location_argument.h"
 #include "cli/tls/tls_files.h"
@@ -55,20 +56,43 @@ using snapshot::RestoreTarget;
 /// A restore to a time does not warn of a smaller error, which the members' clocks may have at any time.
 constexpr uint64_t kRestoreErrorMsMax = 10'000;
 
+Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
+    return conf::load_node_settings(source.member_dir + "/raftd.toml");
+}
+
+/// Returns the path of the stopped member's cluster.toml.
+std::string original_cluster_file(const RestoreSource& source) {
+    const auto settings = load_member_settings(source);
+    return conf::resolve_relative_to_file(source.member_dir + "/raftd.toml",
+                                          settings ? settings->cluster : "../cluster.toml");
+}
+
+/// Returns the stopped member's block in its cluster.toml, or an empty block for a backup or without that file.
+conf::MemberSpec load_original_member(const RestoreSource& source) {
+    if (source.member_dir.empty()) return {};
+    const auto spec = conf::load_cluster_spec(original_cluster_file(source));
+    if (!spec || spec->id != source.dir.genesis.cluster_id) return {};
+    const conf::MemberSpec* listed = conf::find_member(*spec, source.dir.identity.name);
+    return listed != nullptr ? *listed : conf::MemberSpec();
+}
+
 /// Returns the spec of a new cluster whose members all run on this machine.
 Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const RestoreOptions& options,
                                           const fs::path& directory) {
     conf::ClusterSpec spec;
     spec.name = source.dir.genesis.cluster_name;
     spec.id = {random_number(), random_number()};  // random, so that two recoveries never share an ID
+    const std::string former_http = load_original_member(source).http;
     if (options.is_single_member()) {
         const snapshot::MemberInfo& self = source.self();
         spec.members.push_back(
             {.id = NodeId{1}, .name = self.name, .peer = self.peer, .client = self.client, .data = self.name});
+        spec.members.back().http = inherited_http_address(spec.members.back(), former_http);
         return spec;
     }
     InitialMembers initial;
     initial.voters = options.nodes;
+    if (former_http == conf::kListenerOff) initial.http_host.clear();
     if (options.base_port != 0) initial.base_port = options.base_port;
     initial.parent_directory = directory.parent_path().string();
     // The new cluster may take over the original's ports if the original is lost or the user chose the ports.
@@ -85,10 +109,6 @@ Error same_cluster_id_error(const RestoreSource& source, const std::string& conf
                              "different records",
                              config, to_hex(source.dir.genesis.cluster_id)),
                  "set id under [cluster] to a new value of 32 hex digits, and use that value on all machines");
-}
-
-Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
-    return conf::load_node_settings(source.member_dir + "/raftd.toml");
 }
 
 /// Returns whether the original cluster used TLS, or std::nullopt if that cannot be determined.
@@ -119,6 +139,23 @@ conf::NodeSettings make_restored_settings(const RestoreSource& source, const Res
     // A certificate from another CA has no cluster ID and remains valid.
     if (settings.tls.members.empty()) settings.tls.dir = "tls";
     return settings;
+}
+
+/// Adds a warning to `source` for each file or listener of the stopped member that the new `cluster` does not inherit.
+void add_settings_warnings(const RestoredCluster& cluster, RestoreSource& source) {
+    if (source.member_dir.empty()) return;
+    if (const auto settings = load_member_settings(source); !settings && settings.error().code != Errc::not_found)
+        source.warnings.push_back(
+            "the new members get the default settings, which may turn off TLS, because raftd.toml is unusable: " +
+            settings.error().message);
+    const std::string gateway_file = source.member_dir + "/gateway.toml";
+    if (std::error_code ec; fs::exists(gateway_file, ec) && !is_generated(gateway_file))
+        source.warnings.push_back(gateway_file + " is not copied; provide it again before you start the new cluster");
+    const bool has_kafka = std::ranges::any_of(cluster.spec.members, conf::has_kafka_listener);
+    const bool had_kafka = conf::has_kafka_listener(load_original_member(source));
+    if (had_kafka && !has_kafka && !is_generated(original_cluster_file(source)))
+        source.warnings.push_back(
+            "the new cluster has no Kafka listener; add one with raftctl member set NAME --kafka HOST:PORT");
 }
 
 Result<void> check_restore_target_is_empty(const std::string& dir) {
@@ -289,9 +326,7 @@ void locate_member(const Context& context, const std::string& argument, RestoreS
         for (const LocalMember& local : scan_member_dirs(*cluster))
             if (fs::equivalent(local.data_dir, source.dir.path, ec)) source.member_dir = local.dir;
     if (fs::exists(argument + "/raftd.toml", ec)) source.member_dir = argument;
-    const auto settings = load_member_settings(source);
-    const std::string cluster_file = settings ? settings->cluster : "../cluster.toml";
-    source.cluster_dir = parent_dir(conf::resolve_relative_to_file(source.member_dir + "/raftd.toml", cluster_file));
+    source.cluster_dir = parent_dir(original_cluster_file(source));
 }
 
 /// Opens a backup or a member's data directory. For a data directory, also acquires `lock`, which prevents
@@ -605,6 +640,7 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
         TRY(planned, plan_restore(source, options));
         cluster = std::move(planned);
         if (options.recover) add_old_member_warning(cluster, source);
+        add_settings_warnings(cluster, source);
     }
     if (lock && upto && upto->by == RestoreTarget::By::lsn) ignore_log_after(files, source, Lsn{upto->value});
     // A bucket verifies each object as the restore copies it, which saves a second download.

@@ -106,6 +106,11 @@ std::string default_http_address(const conf::MemberSpec& member, const std::vect
     return find_unused_address(member, others, host, uint32_t{client->port} + kClientPortOffset, is_local);
 }
 
+std::string inherited_http_address(const conf::MemberSpec& member, const std::string& former) {
+    const auto address = conf::parse_host_port(former);
+    return address ? find_unused_address(member, {}, address->host, address->port, true) : former;
+}
+
 std::string default_kafka_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
                                   bool is_local) {
     const auto http = conf::parse_host_port(member.http);

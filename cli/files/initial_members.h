@@ -40,6 +40,9 @@ Result<void> check_member_addresses(const std::vector<conf::MemberSpec>& members
 /// invalid or no port is free.
 std::string default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
                                  bool uses_tls, bool is_local);
+/// Returns `http` for a local `member` whose predecessor had the value `former`. Keeps the host, and takes the next
+/// free port if that port is in use. Returns `former` if it is not an address.
+std::string inherited_http_address(const conf::MemberSpec& member, const std::string& former);
 /// Returns the default `kafka` for a new member. The host is that of the member's `http` address, and the port is
 /// chosen as in default_http_address(), starting 50 above the HTTP port. Returns "off" if the member has no gateway or
 /// no port is free.

@@ -368,5 +368,33 @@ class Survivor(unittest.TestCase):
             self.assertEqual(cluster.records("n2"), [(1, "a"), (2, "b"), (3, "c")])
 
 
+@long_tier
+class Settings(unittest.TestCase):
+    def recover(self, cluster, into, *flags):
+        """Recovers n1 quietly. Returns the warnings and each new member's `http`."""
+        done = cluster.run("recover", "--force-new-cluster", "n1", "--yes", "-q", "--into", f"../{into}", *flags)
+        members = tomllib.loads((cluster.work / into / "cluster.toml").read_text())["member"]
+        return done.stderr, [member["http"] for member in members]
+
+    def test_a_gateway_that_was_off_stays_off(self):
+        with Cluster(1, start=False, flags=["--no-http"]) as cluster:
+            self.assertEqual(self.recover(cluster, "one"), ("", ["off"]))
+            self.assertEqual(self.recover(cluster, "two", "--nodes", 2), ("", ["off", "off"]))
+
+    def test_the_gateway_keeps_its_address(self):
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            file, address = cluster.dir / "cluster.toml", f"127.0.0.2:{BASE_PORT + 9}"
+            file.write_text(re.sub(r'http = ".*"', f'http = "{address}"', file.read_text()))
+            self.assertEqual(self.recover(cluster, "new")[1], [address])
+
+    def test_lost_settings_are_reported(self):
+        with Cluster(1, start=False, flags=["--tls", "--kafka"]) as cluster:
+            (cluster.dir / "n1/gateway.toml").write_text("format = 1\nkafka_auto_create_topics = false\n")
+            cluster.configure("n1", "raft", election_timeot="1s")
+            warnings, _ = self.recover(cluster, "new")
+            for text in ("may turn off TLS", "n1/gateway.toml is not copied", "no Kafka listener"):
+                self.assertIn(text, warnings)
+
+
 if __name__ == "__main__":
     main()
