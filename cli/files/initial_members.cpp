@@ -12,7 +12,7 @@
 namespace raftd::cli {
 
 Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec& spec) {
-    uint32_t count = options.voters + options.learners;
+    const uint64_t count = uint64_t{options.voters} + options.learners;
     if (options.voters == 0 || options.voters > conf::kVotersMax)
         return error(Errc::bad_input, fmt::format("--nodes {}: a cluster must have 1 to 9 voters", options.voters),
                      "three voters tolerate one failure, and five tolerate two");

@@ -101,6 +101,7 @@ class Init(unittest.TestCase):
     def test_invalid_arguments_create_no_files(self):
         with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
             for arguments in (["--nodes", 0], ["--nodes", 10], ["--nodes", 9, "--learners", 8],
+                              ["--nodes", 3, "--learners", 2**32 - 2], ["--member", "tls=127.0.0.1:22000"],
                               ["--member", "n1=127.0.0.1"], ["--member", "a b=127.0.0.1:7000"],
                               ["--member", "n1=127.0.0.1:22000", "--member", "n1=127.0.0.1:22001"],
                               ["--member", "n1=127.0.0.1:22000", "--member", "n2=127.0.0.1:22000"]):
