@@ -196,6 +196,8 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
     const auto check_list = [&](std::string_view key, AccessList::Role role, const std::string& text) {
         if (const auto added = AccessList().add(role, text); !added)
             report_conflict("tls", key, key, added.error().message);
+        else if (!text.empty() && settings.tls.dir.empty())
+            report_conflict("tls", key, key, "restricts nobody unless tls.dir enables TLS");
     };
     check_list("members", AccessList::Role::member, settings.tls.members);
     check_list("gateways", AccessList::Role::gateway, settings.tls.gateways);

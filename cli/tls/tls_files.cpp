@@ -432,10 +432,11 @@ Result<void> set_up_external_tls(DirectoryBuilder& builder, const fs::path& clus
                 tls.members += (tls.members.empty() ? "" : ",") + address->host;
     }
     TRY(text, conf::read_text_file(file));
-    for (const conf::StringSetting& setting : {conf::StringSetting{"tls", "clients", tls.clients},
+    // Each edit must leave a valid file, and the lists require `dir`.
+    for (const conf::StringSetting& setting : {conf::StringSetting{"tls", "dir", tls.dir},
+                                               {"tls", "clients", tls.clients},
                                                {"tls", "gateways", tls.gateways},
-                                               {"tls", "members", tls.members},
-                                               {"tls", "dir", tls.dir}}) {
+                                               {"tls", "members", tls.members}}) {
         TRY(edited, conf::edit_node_toml(text, setting));
         text = std::move(edited);
     }

@@ -139,6 +139,14 @@ TEST(NodeSettings, RenderedFileRoundTrips) {
     EXPECT_EQ(explicit_keys.size(), 6u);
 }
 
+// The member would otherwise serve everyone without TLS, although its file lists who may connect.
+TEST(NodeSettings, ListsOfNamesRequireTls) {
+    for (const char* line : {"members = \"a\"\n", "gateways = \"a\"\n", "clients = \"a=read\"\n"}) {
+        EXPECT_NE(first_node_problem(std::string("[tls]\n") + line).find("unless tls.dir"), std::string::npos) << line;
+        EXPECT_EQ(first_node_problem(std::string("[tls]\ndir = \"tls\"\n") + line), "");
+    }
+}
+
 TEST(SettingsTable, DefaultsAreInRange) {
     for (const Setting& setting : settings_table()) {
         if (setting.is_required || setting.section == "listen") continue;
