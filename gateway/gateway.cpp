@@ -134,8 +134,10 @@ std::vector<std::string> Gateway::alarms() const {
     return all;
 }
 
+// Anyone can request /healthz, so the result omits the alarms that name a client. Those reach only the leader.
 view::GatewayHealth Gateway::health() const {
-    view::GatewayHealth result{.alarms = alarms(), .registration = view::kRegistrationPending};
+    view::GatewayHealth result{.registration = view::kRegistrationPending};
+    add_limit_alarms(limits(), result.alarms);
     if (registration_.state() == Registration::State::live) result.registration = view::kRegistrationLive;
     for (const conf::KafkaListenerSettings& listener : settings_.kafka)
         if (listener.name == conf::kDefaultListener) result.kafka = listener.listen;

@@ -4,12 +4,14 @@
 #include <filesystem>
 #include <set>
 
+#include "base/alarm.h"
 #include "base/format.h"
 #include "conf/gateway.h"
 #include "conf/listeners.h"
 #include "conf/units.h"
 #include "proto/gateways.h"
 #include "view/cluster.h"
+#include "view/limits.h"
 
 namespace raftd::view {
 namespace {
@@ -35,11 +37,19 @@ std::string describe_registration(const GatewayView& gateway) {
     return has_lease ? "" : "it has no lease from the leader";
 }
 
+/// Returns true if a gateway's `alarm` has the name of a client, so that a health check does not report it.
+bool names_client(std::string_view alarm) {
+    const AlarmParts parts = split_alarm(alarm);
+    const bool is_about_share = is_limit_alarm(alarm) && !split_alarm(parts.detail).detail.empty();
+    return is_about_share || parts.name == alarm_name(AlarmKind::client_delays_others);
+}
+
 /// Sets the state of `gateway` from its row. A failed health check is more recent and more specific than the row, and a
 /// successful one is more recent than a stale table.
 void apply_row(GatewayView& gateway, bool is_stale, bool is_configured) {
     if (gateway.row.state() == pb::GatewayInfo::LIVE && gateway.row.id() != 0) gateway.url = gateway.row.url();
-    if (!gateway.health) gateway.alarms.assign(gateway.row.alarms().begin(), gateway.row.alarms().end());
+    for (const std::string& alarm : gateway.row.alarms())
+        if (!gateway.health || names_client(alarm)) gateway.alarms.push_back(alarm);
     const bool ignores_registration = is_stale && (gateway.health || gateway.row.id() == 0);
     if (gateway.state == State::down || ignores_registration) return;
     gateway.failure = describe_registration(gateway);

@@ -21,8 +21,8 @@ inline constexpr const char *kRegistrationLive = "live", *kRegistrationPending =
 
 /// The result of a gateway's health check.
 struct GatewayHealth {
-    std::string failure = {};  // empty if the gateway responds
-    std::vector<std::string> alarms = {};
+    std::string failure = {};              // empty if the gateway responds
+    std::vector<std::string> alarms = {};  // except those that name a client
     std::string registration = {};
     std::string kafka = {};  // the address of the default Kafka listener, if any, even while its port is closed
 };

@@ -1,5 +1,6 @@
 """Lets one limited credential do enough work to fill a table at its real size. Another team must not notice."""
 
+import contextlib
 import itertools
 import json
 import socket
@@ -12,7 +13,8 @@ from tests.harness.cluster import BASE_PORT, TIMEOUT, long_tier, main, until
 from tests.harness.kafka import KafkaCluster
 
 OPEN_PRODUCER, CLOSE_PRODUCER = 20, 21  # field numbers in the messages Request and Response
-OFFSET_COMMIT, OFFSET_METADATA_TOO_LARGE, INVALID_COMMIT_OFFSET_SIZE = 8, 12, 28
+OFFSET_COMMIT, JOIN_GROUP = 8, 11  # Kafka's requests
+OFFSET_METADATA_TOO_LARGE, INVALID_COMMIT_OFFSET_SIZE = 12, 28
 
 
 def field(number, value):
@@ -91,6 +93,33 @@ class TableShares(unittest.TestCase):
         self.assertEqual(codes, [0] * 25 + [INVALID_COMMIT_OFFSET_SIZE] * 203)
         self.assertIn("client shop has used up its share of the committed offsets", self.why())
         self.assertEqual(self.commit("shop", "shop-0", partitions=1000, offset=1), 0)
+
+    @long_tier
+    def test_the_health_check_does_not_name_a_team_at_its_share_of_the_groups(self):
+        numbers = itertools.count()
+
+        def is_named_after_more_groups():
+            self.join_groups("shop", [f"shop-{next(numbers)}" for _ in range(90)])
+            return "client shop has used up its share of the Kafka groups" in self.why()
+
+        until(is_named_after_more_groups, "the alarm")
+        with self.connect("bank", BASE_PORT + 200) as gateway:
+            gateway.sendall(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            head = b"".join(itertools.takewhile(bytes.strip, gateway.makefile("rb")))
+        self.assertIn(b"Raftd-Registration", head)
+        self.assertNotIn(b"shop", head)
+
+    def join_groups(self, team, groups):
+        """Asks to join each group for an hour, and waits for the responses."""
+        with contextlib.ExitStack() as stack:
+            connections = [stack.enter_context(self.connect(team, BASE_PORT + 250)) for _ in groups]
+            for connection, group in zip(connections, groups):
+                body = struct.pack(">hhih", JOIN_GROUP, 0, 1, 0) + kafka_string(group)
+                body += struct.pack(">ih", 3_600_000, 0) + kafka_string("consumer")
+                body += struct.pack(">i", 1) + kafka_string("range") + struct.pack(">i", 0)
+                connection.sendall(struct.pack(">i", len(body)) + body)
+            for connection in connections:
+                connection.recv(1)
 
     @long_tier
     def test_producer_names_do_not_keep_another_team_from_resuming(self):

@@ -435,6 +435,19 @@ TEST_F(GatewayTableView, SaysThatAnUnregisteredGatewayIsRunning) {
     EXPECT_TRUE(view::diagnose(view, {}, 0).at(0).hint.starts_with("the gateway is running; "));
 }
 
+TEST_F(GatewayTableView, OnlyTheAlarmsThatNameAClientAreAddedToAHealthCheck) {
+    const std::string share = "limit_reached kafka_groups shop";
+    const std::string delay = "client_delays_others client=shop resource=turns";
+    row(1).add_alarms("limit_near streams");
+    row(1).add_alarms(share);
+    row(1).add_alarms(delay);
+    view::ConfiguredGateways configured = list_gateways(spec_, "/nonexistent", true);
+    configured.gateways.at(0).set_result({.alarms = {"limit_reached streams"}});
+    ClusterView view = build();
+    add_gateways(view, configured);
+    EXPECT_EQ(view.gateways[0].alarms, (std::vector<std::string>{"limit_reached streams", share, delay}));
+}
+
 TEST_F(GatewayTableView, AGatewayThatWasTurnedOffIsNoProblem) {
     row(2).set_state(pb::GatewayInfo::DISCONNECTED);
     spec_.members[1].http = "off";
