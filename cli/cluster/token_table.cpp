@@ -30,7 +30,9 @@ Result<TokenChange> replicate_change(const Context& context, const LocatedCluste
             const Result<pb::Response> waited = query_leader(context, cluster, request);
             return TokenChange{table.version(), waited && waited->has_tokens()};
         }
-        if (deadline.has_expired()) return error(Errc::unavailable, "the leader did not accept the change in time");
+        has_sent = false;  // the table lacks the change, and the precondition of any earlier attempt has expired
+        if (deadline.has_expired())
+            return error(Errc::unavailable, "the leader did not accept the change in time", "raftctl why");
         *request.mutable_change_tokens() = std::move(change);
         has_sent = true;
         TRY(response, query_leader(context, cluster, request));

@@ -108,6 +108,17 @@ class Tokens(unittest.TestCase):
             cluster.run("start", "--wait", "ready")
             self.assertEqual(names(cluster.dir), ["bob"])
 
+    def test_a_token_that_a_full_disk_refuses_is_not_reported_as_uncertain(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            cluster.configure("n1", "log", disk_free_min="1TiB", disk_free_reserve="1TiB")
+            cluster.run("stop")
+            cluster.run("start", "--wait", "ready")
+            until(lambda: "disk_full" in cluster.run("why", "-o", "json", check=False).stdout, "the disk is full")
+            words = ["token", "create", "alice", "--permissions", "read", "--timeout", "1s"]
+            # If the timeout expires while an attempt is in flight, the outcome is indeed unknown.
+            until(lambda: cluster.run(*words, check=False).returncode == 4, "a refusal")
+            self.assertEqual(names(cluster.dir), [])
+
     def test_a_paused_gateway_does_not_reject_a_new_token(self):
         """With this --timeout, raftctl also gives up on its first attempt and has to repeat the request."""
         with Cluster(1, flags=["--tls"]) as cluster:
