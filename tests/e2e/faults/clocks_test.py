@@ -1,15 +1,14 @@
 """Moves the wall clocks of real members with libfaketime. A jump must not expire records after a restart, and nothing
 may delete or restore by a time without a word while the timestamps are unreliable."""
 
-import glob
 import json
-import os
 import subprocess
 import time
 import unittest
 import unittest.mock
 
 from client.python import raftd
+from tests.harness import clocks
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, Cluster, main, raftctl, until
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, erase_all, wait_for_uptime
@@ -19,23 +18,16 @@ DAY_S = 24 * 3600
 
 class Clocks(unittest.TestCase):
     def setUp(self):
-        libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
-        self.assertTrue(libraries, "libfaketime is missing; run scripts/setup --long")
-        self.library = libraries[0]
         self.cluster = self.enterContext(Cluster(3, start=False))
         self.set_clock("shared", 0)
 
     def set_clock(self, clock, offset_s):
         """Moves the clock with the name `clock`, also for the processes that already use it."""
-        file = self.cluster.work / f"{clock}.new"
-        file.write_text(f"{offset_s:+}\n")
-        os.replace(file, self.cluster.work / clock)
+        clocks.set_clock(self.cluster.work / clock, offset_s)
 
     def variables(self, clock):
         """Returns the environment variables with which a process uses the clock `clock`."""
-        return {"LD_PRELOAD": self.library, "FAKETIME_TIMESTAMP_FILE": str(self.cluster.work / clock),
-                "FAKETIME_NO_CACHE": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1",
-                "FAKETIME_FORCE_MONOTONIC_FIX": "0", "ASAN_OPTIONS": "verify_asan_link_order=0"}
+        return clocks.clock_variables(self.cluster.work / clock)
 
     def run_with(self, clock, *arguments):
         """Runs raftctl, whose members then use the clock `clock`."""
