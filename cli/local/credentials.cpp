@@ -41,6 +41,8 @@ const std::shared_ptr<const io::asio::TlsKeys>& current_credentials() {
     return loaded_tls_keys;
 }
 
+bool has_explicit_credentials(const Context& context) { return !find_credentials(context, "").dir.empty(); }
+
 Result<std::string> load_credentials(const Context& context, const std::string& cluster_dir) {
     const CredentialsSource source = find_credentials(context, cluster_dir);
     loaded_tls_keys.reset();

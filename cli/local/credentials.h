@@ -16,6 +16,8 @@ namespace raftd::cli {
 /// Returns the directory, or an empty string if there is none and TLS is not used. Fails if the files are
 /// unreadable or invalid.
 Result<std::string> load_credentials(const Context& context, const std::string& cluster_dir);
+/// Returns true if --credentials or $RAFTCTL_CREDENTIALS selects the certificate.
+bool has_explicit_credentials(const Context& context);
 /// Returns the keys loaded by the last call to load_credentials(), or null if there are none. Reloads them if their
 /// files have changed.
 const std::shared_ptr<const io::asio::TlsKeys>& current_credentials();

@@ -162,7 +162,8 @@ void add_unlisted_endpoints(LocatedCluster& cluster) {
 
 Result<LocatedCluster> locate_cluster(const Context& context, bool local_only, SpecLoader load) {
     TRY(cluster, search_cluster(context, local_only, load));
-    add_unlisted_endpoints(cluster);
+    // An admin socket permits everything, so it would ignore the certificate that the user has chosen.
+    if (!has_explicit_credentials(context)) add_unlisted_endpoints(cluster);
     print_verbose(context, "cluster found via " + cluster.origin);
     auto tls = load_credentials(context, cluster.dir);
     if (tls) cluster.tls_dir = std::move(*tls);

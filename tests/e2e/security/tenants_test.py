@@ -7,7 +7,7 @@ import struct
 import unittest
 
 from tests.harness import wire
-from tests.harness.cluster import BASE_PORT, TIMEOUT, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, EXPIRING, TIMEOUT, long_tier, main, until
 from tests.harness.kafka import KafkaCluster
 
 # Field numbers in the messages Request and Response.
@@ -151,6 +151,16 @@ class Tenants(unittest.TestCase):
         covered = ["part", "part:1", "part:10", "part:2", "part:3"]
         self.cluster.run("topic", "create", *covered, "part.x", "part:0", "part:1a", "part:x")
         self.assertEqual(list(self.topics("exact")), covered)
+
+    @long_tier
+    def test_credentials_are_not_bypassed_after_an_unapplied_edit_of_the_addresses(self):
+        self.cluster.run("append", "--topic", "bank-moved", "secret")
+        file = self.cluster.dir / "cluster.toml"
+        text = file.read_text()
+        self.addCleanup(file.write_text, text)
+        file.write_text(text.replace(f':{BASE_PORT + 100}"', f':{BASE_PORT + 199}"'))
+        self.assertEqual(self.cluster.run("tail", "--topic", "bank-moved").stdout, "secret\n")  # through admin.sock
+        self.cluster.run("--credentials", "shop-tls", "tail", "--topic", "bank-moved", *EXPIRING, check=3)
 
 
 if __name__ == "__main__":
