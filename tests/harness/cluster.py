@@ -68,10 +68,11 @@ def with_own_ports(words):
     return words
 
 
-def raftctl(*arguments, cwd=None, stdin="", check=True, timeout=TIMEOUT):
-    """Runs raftctl and returns the completed process. `check` is the required exit code: True for 0, False for any."""
-    done = subprocess.run(["raftctl", *with_own_ports([*map(str, arguments)])], cwd=cwd, input=stdin, env=ENVIRONMENT,
-                          text=True, capture_output=True, timeout=timeout, check=False)
+def raftctl(*arguments, cwd=None, stdin="", check=True, timeout=TIMEOUT, prefix=()):
+    """Runs raftctl and returns the completed process. `check` is the required exit code: True for 0, False for any.
+    `prefix` is a command that runs raftctl, such as `env`."""
+    done = subprocess.run([*prefix, "raftctl", *with_own_ports([*map(str, arguments)])], cwd=cwd, input=stdin,
+                          env=ENVIRONMENT, text=True, capture_output=True, timeout=timeout, check=False)
     expected = 0 if check is True else check
     if expected is not False and done.returncode != expected:
         raise AssertionError(f"raftctl {' '.join(map(str, arguments))}: exit {done.returncode}, expected {expected}\n"
@@ -114,7 +115,7 @@ class Cluster:
         self._gateways = gateways
 
     def __enter__(self):
-        raftctl("init", "demo", "--nodes", len(self.names), "--base-port", BASE_PORT, *self._flags, cwd=self.work)
+        raftctl("init", "demo", *self.layout(), *self._flags, cwd=self.work)
         Cluster.entered.append(self)
         try:
             text = (self.dir / "cluster.toml").read_text()
@@ -143,6 +144,10 @@ class Cluster:
         shutil.rmtree(self.work, ignore_errors=True)
         if bugs:
             raise AssertionError("\n".join(bugs))
+
+    def layout(self):
+        """Returns the flags of `raftctl init` that give the members their addresses."""
+        return ["--nodes", len(self.names), "--base-port", BASE_PORT]
 
     def print_logs(self):
         for log in sorted(self.logs_to_print()):

@@ -19,13 +19,14 @@ import urllib.parse
 
 from tests.e2e.faults.mixed_model import Row, name_of, partition_of
 from tests.e2e.storage.erasure_test import read_contents
-from tests.harness import kafka_wire
+from tests.harness import clocks, kafka_wire
 from tests.harness.cluster import BASE_PORT, TIMEOUT, running, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.saver import Saver
 
-HTTP_PORT, KAFKA_PORT = BASE_PORT + 200, BASE_PORT + 250  # These are the ports of the first gateway.
+CLIENT_PORT, HTTP_PORT, KAFKA_PORT = BASE_PORT + 100, BASE_PORT + 200, BASE_PORT + 250  # of the first member
 OUT_OF_RANGE, UNKNOWN_TOPIC, TIMED_OUT, TOPIC_DENIED, GROUP_DENIED, WRONG_TOKEN = 1, 3, 7, 29, 30, 58
+JUMP_S = 12 * 3600  # Certificates are valid from a day before their creation, so clocks can go back this far.
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
 
@@ -70,8 +71,8 @@ def call(connection, api, *fields, allowed=(), retriable=()):
 
 def parse_rows(text):
     return [Row(line.get("topic"), line.get("position"), line.get("key"),
-                None if line.get("tombstone") else line["data"], line["lsn"])
-            for line in map(json.loads, text.strip().splitlines())]
+                None if line.get("tombstone") else line["data"], line["lsn"], line["timestamp_ms"])
+            for line in map(json.loads, text.strip().splitlines()) if not line.keys() & {"gap", "error"}]
 
 
 def produce_request(name, pairs):
@@ -89,23 +90,32 @@ def fetch_once(connection, offsets, wait_ms=0, bytes_max=1 << 20, allowed=(OUT_O
         for index, error, high_watermark, *_, data in partitions:
             name, (records, end) = name_of(topic, index), kafka_wire.decode_batches(data)
             assert end is None or end <= high_watermark, f"{name} has a batch beyond offset {high_watermark}"
-            rows = [Row(name, offset + 1, *pair, None) for offset, *pair in records if offset >= offsets[name]]
+            rows = [Row(name, offset + 1, *pair) for offset, *pair in records if offset >= offsets[name]]
             yield name, error, rows, end or offsets[name]
 
 
 class MixedCluster(KafkaCluster):
-    """A cluster with TLS. A gateway is identified by the index of its member."""
+    """A cluster with TLS. A gateway is identified by the index of its member, and shares that member's clock and host.
 
-    def __init__(self, nodes):
+    `hosts` is a namespaces.Hosts with a host for each member, or None if all members listen on loopback."""
+
+    def __init__(self, nodes, hosts):
         super().__init__(nodes, start=False, flags=["--tls"])
+        self.hosts = hosts
+        self.offset_s = 0  # Log time is at most this far ahead of the real time, and so are the clocks between faults.
         self.pids, self.saver, self.idle = {}, None, collections.defaultdict(list)
         self.cleanup = contextlib.ExitStack()
         self.tokens = {}  # The keys are the tenants.
+        self.auditor_token = None  # may read the entire log
         self.victim = None  # The current fault affects the member with this name.
 
     def __enter__(self):
         super().__enter__()
-        for name in self.names:
+        self.set_clocks(self.names, 0)
+        file = self.dir / "cluster.toml"
+        for index, name in enumerate(self.names):
+            for port in HTTP_PORT + index, KAFKA_PORT + index:  # `init` puts the gateways on loopback.
+                file.write_text(file.read_text().replace(f"127.0.0.1:{port}", f"{self.address(name)}:{port}"))
             self.configure(name, "raft", election_timeout="500ms")  # A gateway's lease then lasts for 2 s.
             self.configure(name, "log", segment_bytes="1MiB")
             self.configure(name, "snapshot", wal_keep_bytes="0")  # Lagging members need snapshots.
@@ -115,8 +125,25 @@ class MixedCluster(KafkaCluster):
         self.cleanup.__exit__(*failure)
         super().__exit__(*failure)
 
+    def layout(self):
+        return [word for index, name in enumerate(self.names)
+                for word in ("--member", f"{name}={self.address(name)}:{BASE_PORT + index}")]
+
     def logs_to_print(self):
         return self.dir.glob("n*/raft*.log")
+
+    def address(self, name):
+        return self.hosts.address[name] if self.hosts else "127.0.0.1"
+
+    def endpoints(self):
+        """Returns the flags with which raftctl connects like a client on another machine."""
+        return [f"--endpoint={self.address(name)}:{CLIENT_PORT + index}" for index, name in enumerate(self.names)]
+
+    def prefix(self, name):
+        """Returns the prefix with which raftctl starts the member `name` on its host and with its clock. raftctl itself
+        keeps the real time, because it creates certificates."""
+        variables = clocks.clock_variables(self.work / f"{name}.clock") | {"FAKETIME_SKIP_CMDS": "raftctl"}
+        return [*(self.hosts.inside(name) if self.hosts else []), "env", *map("=".join, variables.items())]
 
     def gateway(self):
         """Returns any gateway but the victim's."""
@@ -139,13 +166,14 @@ class MixedCluster(KafkaCluster):
 
     def connect(self, port, token, timeout=TIMEOUT):
         """Returns a new HTTP or Kafka connection, or None if Kafka refuses the token."""
+        address = self.address(self.names[port - (HTTP_PORT if port < KAFKA_PORT else KAFKA_PORT)])
         try:
             if port < KAFKA_PORT:
-                connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=timeout, context=TLS)
+                connection = http.client.HTTPSConnection(address, port, timeout=timeout, context=TLS)
                 self.cleanup.callback(connection.close)
                 connection.connect()
                 return connection
-            connection, errors = kafka_wire.Connection(("127.0.0.1", port), TLS, timeout), set()
+            connection, errors = kafka_wire.Connection((address, port), TLS, timeout), set()
             self.cleanup.callback(connection.close)
             connection.authenticate(token, errors)
         except OSError as error:
@@ -225,6 +253,34 @@ class MixedCluster(KafkaCluster):
         assert status in (200, 404, 410), text
         return parse_rows(text) if status == 200 else None
 
+    def read_log(self, via, start, is_strict):
+        """Reads the entire log. Returns the rows and the LSNs that were reported as gaps. Only an HTTP read that is not
+        strict reports more than the first one."""
+        if via != "http":
+            done = self.raftctl("tail", "--from", start, *["--strict"] * is_strict,
+                                *["--member", via] * (via != "native"), "-o", "jsonl", allowed=[6] * is_strict)
+            gaps = re.findall(r"(?:has a gap at|skipping) LSN (\d+)", done.stdout + done.stderr)
+            assert bool(done.returncode) == (is_strict and bool(gaps)), done.stdout[-500:] + done.stderr
+            return parse_rows(done.stdout), list(map(int, gaps))
+        query = {"from": start} | ({"allow_gaps": "false"} if is_strict else {})
+        try:
+            status, text = self.http(self.gateway(), self.auditor_token, "/v1/records", **query)
+        except Aborted as error:  # If a strict read has reached a gap, its continuation reports that.
+            rows = parse_rows(str(error))
+            if not is_strict or not rows or rows[-1].lsn == self.retention()["last_lsn"]:
+                raise
+            rest, gaps = self.read_log(via, rows[-1].lsn + 1, is_strict)
+            return rows + rest, gaps
+        if is_strict and status == 410:
+            return [], [json.loads(text)["error"]["gap_lsn"]]
+        assert status == 200, text
+        gaps = [line["gap"] for line in map(json.loads, text.splitlines()) if "gap" in line]
+        assert not (is_strict and gaps), f"a strict read has skipped {gaps}"
+        return parse_rows(text), [lsn for gap in gaps for lsn in range(gap["first_lsn"], gap["last_lsn"] + 1)]
+
+    def retention(self):
+        return json.loads(retry(self.raftctl, "retention", "show", "-o", "json").stdout)
+
     # Faults. Each affects the member `name` and calls wait() while it lasts. repair() ends it.
 
     def set_victim(self, name):
@@ -238,7 +294,9 @@ class MixedCluster(KafkaCluster):
         """Starts the processes that are not running, and waits until the cluster is healthy."""
         exited = [process for process, pid in self.pids.items() if not running(pid)]
         assert not exited, f"{exited} exited without a fault"
-        self.run("start", "--timeout", "50s")
+        for name in self.names:
+            if not {f"raftd {name}", f"raftgate {name}"} <= self.pids.keys():
+                self.run("start", name, "--wait", "ready", "--timeout", "50s", prefix=self.prefix(name))
         self.run("wait", "healthy", "--timeout", "50s")
         if not self.saver or self.saver.process.returncode == -signal.SIGKILL:
             self.saver = self.cleanup.enter_context(Saver(self))
@@ -287,4 +345,50 @@ class MixedCluster(KafkaCluster):
         shutil.rmtree(self.dir / name / "data")
         words = "member", "replace", name, "--yes", "--timeout", "50s"
         # The leader refuses the change while another voter is too slow for the write check.
-        until(lambda: retry(self.raftctl, *words, allowed=[7]).returncode == 0, f"the replacement of {name}")
+        until(lambda: retry(self.raftctl, *words, allowed=[7], prefix=self.prefix(name)).returncode == 0,
+              f"the replacement of {name}")
+
+    def cut(self, senders, receivers):
+        for sender, receiver in itertools.product(senders, receivers):
+            if sender != receiver:
+                self.hosts.cut(sender, receiver)
+
+    def cut_outgoing(self, name, wait):
+        self.cut([name], self.names)
+        wait()
+        self.hosts.repair_all()
+
+    def cut_incoming(self, name, wait):
+        self.cut(self.names, [name])
+        wait()
+        self.hosts.repair_all()
+
+    def cut_both_ways(self, name, wait):
+        self.cut(self.names, [name])
+        self.cut_outgoing(name, wait)
+
+    def set_clocks(self, names, error_s):
+        for name in names:
+            clocks.set_clock(self.work / f"{name}.clock", self.offset_s + error_s)
+
+    def move_clocks(self, names, error_s, wait):
+        self.set_clocks(names, error_s)
+        wait()
+        self.set_clocks(names, 0)
+        # A jump that is not in the log yet would look like downtime after kill_all, so commit an entry.
+        retry(self.raftctl, "cursor", "set", "clock", "end")
+        retry(self.raftctl, "cursor", "delete", "clock", "--yes", allowed=[6])
+
+    def one_clock_ahead(self, name, wait):
+        self.move_clocks([name], JUMP_S, wait)
+
+    def one_clock_back(self, name, wait):
+        self.move_clocks([name], -JUMP_S, wait)
+
+    def all_clocks_ahead(self, _name, wait):
+        """The clocks stay ahead. Otherwise, no later record could expire before the end of the run."""
+        self.offset_s += JUMP_S
+        self.move_clocks(self.names, 0, wait)
+
+    def all_clocks_back(self, _name, wait):
+        self.move_clocks(self.names, -JUMP_S, wait)

@@ -1,5 +1,6 @@
-"""Mixes random operations of two tenants and an administrator with kills, pauses and replaced members, and compares
-the responses with mixed_model.py. Ends by restoring the continuous backup. Finds bugs in combinations of features.
+"""Mixes random operations of two tenants and an administrator with kills, pauses, replaced members, partitions and
+jumps of the clocks, and compares the responses with mixed_model.py. Ends by restoring the continuous backup. Finds bugs
+in combinations of features.
 
 The steps run one at a time while another thread injects a fault and repairs it. An append is sent only once, so its
 outcome can stay unknown. Other requests are repeated until they get a definite response.
@@ -18,26 +19,34 @@ import sys
 import threading
 import time
 import unittest
+import unittest.mock
 
-from tests.e2e.faults.mixed_cluster import (GROUP_DENIED, KAFKA_PORT, OUT_OF_RANGE, TOPIC_DENIED, UNKNOWN_TOPIC,
-                                            MixedCluster, Unavailable, Unknown, call, fetch_once, parse_rows,
-                                            produce_request, retry)
-from tests.e2e.faults.mixed_model import COMPACT, Batch, Model, marker, name_of, partition_of
+from tests.e2e.faults.mixed_cluster import (GROUP_DENIED, JUMP_S, KAFKA_PORT, OUT_OF_RANGE, TOPIC_DENIED,
+                                            UNKNOWN_TOPIC, MixedCluster, Unavailable, Unknown, call, fetch_once,
+                                            parse_rows, produce_request, retry)
+from tests.e2e.faults.mixed_model import (COMPACT, LONG_AGE, AgeLimit, Batch, Model, SizeLimit, data_bytes, marker,
+                                          name_of, partition_of)
+from tests.harness import namespaces
 from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, start_restored
 
 TOPICS = {"shop": ["shop.orders", "shop.orders:1", "shop.orders:2", "shop.users"],
           "bank": ["bank.accounts", "bank.accounts:1", "bank.audit"]}
-RULES = {"shop.*": COMPACT, "shop.users": ("--age", "7y"), "bank.accounts": COMPACT, "bank.*": None}  # at the start
-# Each round of 72 steps has these operations and faults in a random order.
-OPERATIONS = {"append": 18, "read_topic": 8, "read_pattern": 5, "fetch": 10, "commit": 4, "create_topics": 2,
-              "delete_topic": 2, "set_rule": 3, "trim_log": 3, "trim_topic": 2, "erase": 2, "snapshot": 2,
-              "replace_token": 1, "trespass": 2}
+RULES = {"shop.*": COMPACT, "shop.users": LONG_AGE, "bank.accounts": COMPACT, "bank.*": None}  # at the start
+EXPIRIES = ["expire_topic_by_age", "expire_topic_by_size", "expire_log_by_age", "expire_log_by_size"]
+OPERATIONS = {"append": 11, "read_topic": 7, "read_pattern": 5, "read_log": 3, "fetch": 8, "commit": 3,
+              "create_topics": 2, "delete_topic": 2, "set_rule": 3, "trim_log": 2, "trim_topic": 2, "erase": 1,
+              "make_gaps": 1, "snapshot": 1, "replace_token": 1, "trespass": 2, **dict.fromkeys(EXPIRIES, 1)}
+NO_NAMESPACES = namespaces.skip_reason()
+NETWORK_FAULTS = [] if NO_NAMESPACES else ["cut_outgoing", "cut_incoming", "cut_both_ways"]
+CLOCK_FAULTS = ["one_clock_ahead", "one_clock_back", "all_clocks_ahead", "all_clocks_back"]
 FAULTS = ["kill_member", "kill_gateway", "kill_all", "kill_saver", "pause_member", "pause_gateway", "restart_member",
-          "replace_member"]
+          "replace_member", *NETWORK_FAULTS, *CLOCK_FAULTS]
+ROUND = [*FAULTS, *collections.Counter(OPERATIONS).elements()]  # Each round has these steps in a random order.
 REQUIRED = [*OPERATIONS, *FAULTS, "native append", "http append", "kafka append", "unknown outcome",
-            "kept record read", "compacted record skipped", "record erased"]
+            "kept record read", "compacted record skipped", "record erased", "gap reported", "timestamp after a jump"]
+PADDINGS, LARGE = [0] * 20 + [300] * 10 + [20_000], [20_000]  # bytes
 NOT_A_MEMBER = {22, 25, 27, 82}  # an old generation, an unknown member, a rebalance or a fenced member
 
 
@@ -49,9 +58,12 @@ class World:
     """A cluster, its model and the steps. A step acts for `tenant`, and returns False if it has achieved nothing."""
 
     def __init__(self, stack, nodes=3):
+        names = [f"n{number}" for number in range(1, nodes + 1)]
+        hosts = None if NO_NAMESPACES else stack.enter_context(namespaces.Hosts(names))
         stack.enter_context(stack.enter_context(StubServer()).configured())
         self.pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor(8))
-        self.cluster, self.model = stack.enter_context(MixedCluster(nodes)), Model(itertools.chain(*TOPICS.values()))
+        self.cluster = stack.enter_context(MixedCluster(nodes, hosts))
+        self.model = Model(itertools.chain(*TOPICS.values()))
         self.random, self.serials, self.journal = random.Random(0), itertools.count(1), []
         self.fault, self.must_heal = None, threading.Event()
         self.tokens, self.revoked, self.group_members = self.cluster.tokens, [], {}
@@ -59,6 +71,8 @@ class World:
         self.consumers = {}  # by tenant: a Kafka connection, and the Topic and next offset of each name it has fetched
         stack.callback(self.heal)
         self.cluster.repair()
+        self.cluster.auditor_token = self.admin("token", "create", "auditor", "--permissions", "read").stdout.strip()
+        self.admin("retention", "set", *LONG_AGE, "--yes")
         for self.tenant in TOPICS:
             self.cluster.run("tls", "client", self.tenant, *grants(self.tenant))
             self.replace_token()
@@ -88,7 +102,7 @@ class World:
         done = retry(self.cluster.raftctl, "tail", "--from", len(self.model.log) + 1, "--strict", "-o", "jsonl",
                      allowed=[6])  # no new record
         assert "has a gap" not in done.stdout + done.stderr, done.stdout + done.stderr
-        self.model.learn([] if done.returncode else parse_rows(done.stdout))
+        self.model.learn([] if done.returncode else parse_rows(done.stdout), self.cluster.offset_s)
 
     # Faults
 
@@ -121,16 +135,16 @@ class World:
 
     # Writes
 
-    def append(self, topic=None):
+    def append(self, topic=None, paddings=PADDINGS):
         """Sends up to four batches at once, each through a random interface and gateway."""
         sends = []
         for via in self.random.choices(["native", "http", "kafka"], k=self.random.randint(1, 4)):
             keys = ["a", "b", "c"] + [None] * (via != "kafka")  # Kafka needs keys in compacted topics.
             # Without its random part, a marker could appear by chance in the literals of a compressed file.
             pairs = [(self.random.choice(keys), f"mark{next(self.serials)}.{random.getrandbits(32):08x}" + "x" * size)
-                     for size in self.random.choices([0, 300, 20_000], [20, 10, 1], k=self.random.randint(1, 6))]
+                     for size in self.random.choices(paddings, k=self.random.randint(1, 6))]
             pairs += [(self.random.choice("abc"), None)] * (self.random.random() < 0.4)  # a tombstone
-            batch = self.model.unread[pairs[0][1]] = Batch(topic or self.pick_topic(), pairs)
+            batch = self.model.unread[pairs[0][1]] = Batch(topic or self.pick_topic(), pairs, self.cluster.offset_s)
             if ":" in batch.topic.name and not batch.topic.exists:  # A tenant may not add partitions.
                 self.admin("topic", "create", batch.topic.name)
                 batch.topic.exists = True
@@ -151,10 +165,11 @@ class World:
             self.note(via, batch.topic.name, [(key, marker(data)) for key, data in batch.pairs], repr(outcome))
         self.learn()
 
-    def extend(self, topic, count):
+    def extend(self, topic, count, paddings=PADDINGS):
         """Appends at least `count` records."""
         length = len(topic.records) + count
-        until(lambda: self.append(topic) or len(topic.records) >= length, f"{topic.name} has {length} records")
+        until(lambda: self.append(topic, paddings) or len(topic.records) >= length,
+              f"{topic.name} has {length} records")
 
     def create_topics(self):
         self.admin("topic", "create", *TOPICS[self.tenant])
@@ -170,41 +185,167 @@ class World:
         return was_found
 
     def set_rule(self):
-        self.change_rule(self.random.choice(list(RULES)), self.random.choice([COMPACT, COMPACT, ("--forever",), None]))
+        pattern = self.random.choice(list(RULES))
+        self.change_rule(pattern, self.random.choice([COMPACT, COMPACT, LONG_AGE, ("--forever",), None]))
 
     def change_rule(self, pattern, rule):
         self.admin("retention", "set", "--topic", pattern, *rule or ["--remove"], "--yes", allowed=[] if rule else [6])
         self.model.rules[pattern] = rule
         self.model.apply_retention()
 
-    def trim_log(self, before=None, *flags):
-        before = before or self.random.randint(self.model.first_lsn, len(self.model.log) + 1)
-        done = self.admin("trim", "--before", before, *flags, "--yes", "-o", "json")
-        result = json.loads(done.stdout)
+    def trim_log(self):
+        before = self.random.randint(self.model.first_lsn, len(self.model.log) + 1)
+        result = json.loads(self.admin("trim", "--before", before, "--yes", "-o", "json").stdout)
         assert result["first_lsn"] == before, result
-        self.model.first_lsn = before
-        self.model.apply_retention()
-        return result
+        self.model.trim(before)
 
     def trim_topic(self):
         if (topic := self.pick_topic()).exists:
-            topic.first = self.random.randint(topic.first, len(topic.records) + 1)
-            self.admin("trim", "--topic", topic.name, "--before", topic.first, "--yes")
+            self.trim_topic_before(topic, self.random.randint(topic.first, len(topic.records) + 1))
         return topic.exists
 
-    def erase(self):
+    def trim_topic_before(self, topic, before):
+        self.admin("trim", "--topic", topic.name, "--before", before, "--yes")
+        topic.trim(before)
+
+    @contextlib.contextmanager
+    def hold(self):
+        """Keeps the records that the model has not learned yet in the log. Yields the first LSN that is held."""
+        self.learn()
+        self.admin("cursor", "set", "model", len(self.model.log) + 1, "--hold")
+        yield len(self.model.log) + 1
+        self.admin("cursor", "delete", "model", "--yes", allowed=[6])
+
+    def erase(self, should_trim=True):
+        """Erases the trimmed, deleted and superseded records, by default after a trim to the end of the log."""
+        def attempt():
+            with self.hold() as end:
+                done = self.admin("trim", *["--before", end, "--yes"] * should_trim, "--erase", "-o", "json",
+                                  allowed=[7])
+                if done.returncode:  # The hold keeps an append with an unknown outcome that has just arrived.
+                    self.learn()
+                    return False
+            assert json.loads(done.stdout)["erased"], done.stdout
+            if should_trim:
+                self.model.trim(end)
+            return True
+
         before = self.cluster.markers_on_disk()
-        assert self.trim_log(len(self.model.log) + 1, "--erase")["erased"]
-        due = self.model.erasable_markers()
+        until(attempt, "an erasure")
+        due = self.model.erase()
         left = {found: file for found, file in self.cluster.markers_on_disk().items() if found in due}
         assert not left, f"erased records are still in a file: {left}"
         self.model.seen["record erased"] += len(due & before.keys())
-        return True
+
+    def make_gaps(self):
+        topic = self.pick_topic()
+        self.append()
+        self.extend(topic, 2)
+        self.trim_topic_before(topic, self.random.randint(topic.first + 1, len(topic.records)))
+        self.erase(should_trim=False)
+        for via, is_strict in itertools.product(["native", "http"], [False, True]):
+            self.check_log(via, self.model.first_lsn, is_strict)
 
     def snapshot(self):
         self.admin("snapshot", "take", allowed=[10])  # a member is down
 
+    # Expiry. A limit that records can reach applies only during one step, so the other steps know where topics start.
+
+    def learn_first_position(self, topic, limit):
+        end = len(topic.records) + 1
+        rows = retry(self.cluster.read, self.random.choice(["native", "http"]), self.tenant, topic.name, "first", None)
+        self.learn()
+        if rows is not None:  # The expiry can overtake the read.
+            self.model.expire_topic(topic, rows[0].position if rows else end, limit)
+        return topic.first
+
+    def learn_first_lsn(self, limit):
+        first_lsn = self.cluster.retention()["first_lsn"]
+        self.learn()
+        self.model.expire_log(first_lsn, limit)
+        return first_lsn
+
+    def expire_topic(self, topic, before, limit):
+        """Sets a rule with `limit` until the positions before `before` are unreadable."""
+        name = partition_of(topic.name)[0]
+        previous = self.model.rules.get(name)
+        self.change_rule(name, limit.flags)
+        until(lambda: self.learn_first_position(topic, limit) >= before, f"{topic.name} expires before {before}")
+        self.change_rule(name, previous)
+        self.learn()
+        for each in self.model.topics.values():
+            if partition_of(each.name)[0] == name and each.records:
+                each.had_age_limit |= isinstance(limit, AgeLimit)
+                first = self.learn_first_position(each, limit)
+                if each.was_compacted:  # A read cannot tell expiry from compaction.
+                    self.trim_topic_before(each, first)
+
+    def expire_log(self, before, limit, *restoring_flags):
+        """Adds `limit` to the default policy until the LSNs before `before` are unreadable."""
+        with self.hold() as held_lsn:
+            self.admin("retention", "set", *limit.flags, "--yes")
+            until(lambda: self.learn_first_lsn(limit) >= before, f"the log expires before {before}")
+            self.admin("retention", "set", *restoring_flags, "--yes")
+            assert self.learn_first_lsn(limit) <= held_lsn, f"the log was trimmed past the hold at {held_lsn}"
+        done = retry(self.cluster.raftctl, "tail", "--from", before - 1, "--strict", allowed=[6])
+        assert "were trimmed" in done.stderr, f"LSN {before - 1} is still readable"
+        assert self.check_scope(self.random.choice(["native", "http"]), f"{self.tenant}.*")
+
+    def end_archive(self, topic):
+        """Appends to `topic`, and returns the next LSN, up to which the default policy can then trim."""
+        self.extend(topic, 1)
+        self.admin("snapshot", "take")
+        return len(self.model.log) + 1
+
+    def disturb_clocks(self):
+        if self.random.random() < 0.5:
+            self.begin_fault(self.random.choice(CLOCK_FAULTS))
+
+    def expire_topic_by_age(self):
+        self.extend(topic := self.pick_topic(), 1)
+        self.disturb_clocks()
+        self.expire_topic(topic, len(topic.records) + 1, AgeLimit(2))
+
+    def expire_topic_by_size(self):
+        self.extend(topic := self.pick_topic(), 1, LARGE)
+        before = len(topic.records) + 1
+        self.extend(topic, 3, LARGE)
+        size = data_bytes(topic.records[before - 1:]) * 8 // 9  # A topic may exceed its limit by an eighth.
+        self.expire_topic(topic, before, SizeLimit(size))
+
+    def expire_log_by_age(self):
+        before = self.end_archive(self.pick_topic())
+        self.disturb_clocks()
+        self.append()
+        self.expire_log(before, AgeLimit(2), *LONG_AGE)
+
+    def expire_log_by_size(self):
+        self.tenant, topic = "bank", self.model.topics["bank.audit"]
+        self.change_rule("bank.*", None)  # The limit counts only the records that follow the default's age.
+        before, length = self.end_archive(topic), len(topic.records)
+        self.extend(topic, 3, LARGE)  # The other entries of the open archive stay far below this size.
+        self.expire_log(before, SizeLimit(data_bytes(topic.records[length:])), "--bytes", "off")
+
     # Reads
+
+    def check_log(self, via, start, is_strict=False):
+        """Reads the entire log, and checks that the reported gaps are the missing LSNs."""
+        self.note("read the log through", via, "from", start, "strictly" * is_strict)
+        known_end = len(self.model.log) + 1
+        rows, gaps = retry(self.cluster.read_log, via, start, is_strict)
+        gapless_lsn = self.cluster.retention()["gapless_lsn"]
+        self.learn()
+        end = gaps[0] + 1 if is_strict and gaps else max([known_end, *(row.lsn + 1 for row in rows)])
+        missing = self.model.check_log(start, end, rows, gapless_lsn)
+        expected = missing if is_strict or via == "http" else missing[:1]
+        assert gaps == expected, f"the log lacks the LSNs {missing}, but the read has reported {gaps}"
+        self.model.seen["gap reported"] += len(gaps)
+
+    def read_log(self):
+        if has_records := self.model.first_lsn <= len(self.model.log):
+            start = self.random.randint(self.model.first_lsn, len(self.model.log))
+            self.check_log(self.random.choice(["native", "http"]), start, self.random.random() < 0.5)
+        return has_records
 
     def check_scope(self, via, scope, start="first", growing=None):
         """Reads a topic or a pattern, and returns True if it was found and has the right records. If `growing` is a
@@ -217,8 +358,9 @@ class World:
         if growing:
             self.extend(growing, 3)
         rows, seconds = reading.result(), time.monotonic() - began
-        if rows is not None:
+        if rows and rows[-1].lsn > len(self.model.log):
             self.learn()
+        if rows is not None:
             records = [record for record in self.model.select(scope) if not record.is_trimmed()
                        and (1 if start == "first" else start) <= getattr(record.row, field) <= (to or math.inf)]
             self.model.check_read(rows, records, required_lsn, seconds)
@@ -235,7 +377,10 @@ class World:
         topic = self.pick_topic()
         existed = topic.exists
         start, is_found = self.read_randomly(topic.name, topic, topic.first, len(topic.records))
-        assert is_found == (start == "first" or start >= topic.first) or not existed, f"is_found is {is_found}"
+        if start == "first" or start >= topic.first:
+            assert is_found or not existed, "the read has failed"
+        else:
+            assert not is_found or start >= topic.reported_first, "the read has not reported the trimmed records"
         return is_found
 
     def read_pattern(self):
@@ -245,7 +390,8 @@ class World:
         if start != "first" and any(each.is_trimmed() and each.row.lsn >= start for each in self.model.select(pattern)):
             assert not is_found, "the read has not reported the trimmed records"
         else:  # Before the start of the log, a member knows only a bound on the lost records.
-            assert is_found or (start != "first" and start < self.model.first_lsn), "the read has failed"
+            ends = [each.loss_end() for each in {record.topic for record in self.model.select(pattern)}]
+            assert is_found or (start != "first" and start < max([self.model.first_lsn, *ends])), "the read has failed"
         return is_found
 
     # Kafka consumers
@@ -311,10 +457,11 @@ class World:
         self.learn()
         for name, error in errors.items():
             topic = self.model.topics[name]
-            expected = OUT_OF_RANGE if starts[name] + 1 < topic.first else 0
-            assert error == expected or (error == UNKNOWN_TOPIC and name not in visible), f"{name} has error {error}"
+            expected = {OUT_OF_RANGE if starts[name] + 1 < at else 0 for at in (topic.first, topic.reported_first)}
+            assert error in expected or (error == UNKNOWN_TOPIC and name not in visible), f"{name} has error {error}"
             assert offsets[name] <= len(topic.records), f"{name} has no offset {offsets[name]}"
-            self.model.check_read(rows[name], topic.records[starts[name]:offsets[name]], seconds=seconds)
+            records = topic.records[max(starts[name], topic.first - 1):offsets[name]]
+            self.model.check_read(rows[name], records, seconds=seconds)
         return sum(map(bool, rows.values())) > 1
 
     def commit(self):
@@ -374,7 +521,8 @@ class World:
                 found = [cluster.http(gateway, each, "/v1/records", body, topic=scope)[0] for each in (token, revoked)]
                 assert found == [403, 401], f"a forbidden request for {scope} has the statuses {found}"
             assert not cluster.connect(KAFKA_PORT + gateway, revoked), "Kafka accepts a revoked token"
-            assert cluster.raftctl("tail", "--topic", name, tenant=other, allowed=[9]).returncode == 9
+            done = cluster.raftctl("tail", "--topic", name, *cluster.endpoints(), tenant=other, allowed=[9])
+            assert done.returncode == 9, f"{other} can read {name}: {done.stdout[:500]}"
             with cluster.connection(KAFKA_PORT + gateway, token) as kafka:
                 assert next(fetch_once(kafka, {name: 0}, allowed=[TOPIC_DENIED]))[1:3] == (TOPIC_DENIED, [])
                 call(kafka, *produce_request(name, [("key", "forbidden")]), allowed=[TOPIC_DENIED])
@@ -394,6 +542,8 @@ class World:
         for self.tenant, member in itertools.product(TOPICS, self.cluster.names):
             for scope in f"{self.tenant}.*", *(name for name in TOPICS[self.tenant] if self.model.topics[name].exists):
                 assert self.check_scope(member, scope), f"{member} lacks {scope}"
+        for member in self.cluster.names if self.model.first_lsn <= len(self.model.log) else []:
+            self.check_log(member, self.model.first_lsn)
         cursors = json.loads(self.admin("cursor", "list", "-o", "json").stdout)["cursors"]
         self.model.check_offsets({cursor["topic"]: cursor["position"] - 1 for cursor in cursors}, self.model.topics)
 
@@ -407,8 +557,11 @@ class World:
         self.cluster.saver.wait_for(len(self.model.log))
         self.cluster.saver.stop()
         self.admin("snapshot", "verify", LOCATION)
-        lsns = list(start_restored(self.cluster))
-        assert lsns[:1] == [self.model.first_lsn], f"the restored log has the LSNs {lsns}"
+        start_restored(self.cluster)  # with the real time, so all clocks have gone back
+        first_lsn = self.cluster.retention()["first_lsn"]
+        assert first_lsn == self.model.first_lsn, f"the restored log starts at {first_lsn}"
+        for record in self.model.log:
+            record.is_erased = False  # The backup may still have it.
         assert not json.loads(self.admin("token", "list", "-o", "json").stdout)["tokens"], "tokens were restored"
         for tenant in TOPICS:
             self.cluster.run("tls", "client", tenant, *grants(tenant))
@@ -430,9 +583,10 @@ def run(seed, steps):
                     break
                 assert number < steps + 1000, f"the run has not had {missing}"
                 if not kinds:
-                    kinds = [*FAULTS, *collections.Counter(OPERATIONS).elements()]
-                    shuffler.shuffle(kinds)
-                world.step(kinds.pop(), f"{seed}/{number}")
+                    kinds = shuffler.sample(ROUND, len(ROUND))
+                kind = kinds.pop()
+                if number < steps or kind in missing or kind not in EXPIRIES:  # An expiry takes seconds.
+                    world.step(kind, f"{seed}/{number}")
             world.finish()
         except Exception:
             print(*world.journal, f"repeat: RAFTD_MIXED_SEED={seed} RAFTD_MIXED_STEPS={steps} python3 -m "
@@ -445,12 +599,60 @@ class Mixed(unittest.TestCase):
     def test_cluster_matches_the_model(self):
         seed = int(os.environ.get("RAFTD_MIXED_SEED", random.getrandbits(32)))
         print(f"seed {seed}", file=sys.stderr)
-        print(run(seed, int(os.environ.get("RAFTD_MIXED_STEPS", 72))), file=sys.stderr)
+        if NO_NAMESPACES:
+            print(f"NOT TESTED: partitions in combination with other features ({NO_NAMESPACES})")
+        print(run(seed, int(os.environ.get("RAFTD_MIXED_STEPS", len(ROUND)))), file=sys.stderr)
+
+    def bypass_gaps(self, world):
+        expect, raftctl = functools.partial(self.assertRaisesRegex, AssertionError), world.cluster.run
+        world.tenant = "shop"
+        world.extend(topic := world.model.topics["shop.users"], 3)
+        raftctl("trim", "--topic", topic.name, "--before", 2, "--yes")
+        raftctl("trim", "--erase")
+        expect("lacks the live record", world.check_log, "native", 1)
+        topic.trim(2)
+        with unittest.mock.patch("tests.e2e.faults.mixed_model.CLEAN_DELAY_S", math.inf):
+            expect("cleaned early", world.check_log, "http", 1, is_strict=True)
+        world.model.erase()
+        rows, gaps = retry(world.cluster.read_log, "http", 1, False)
+        expect("is gapless from", world.model.check_log, 1, rows[-1].lsn + 1, rows, 1)
+        for wrong_gaps in [], [*gaps, 2]:
+            with unittest.mock.patch.object(world.cluster, "read_log", return_value=(rows, wrong_gaps)):
+                expect("the read has reported", world.check_log, "http", 1)
+        topic.trim(3)
+        world.model.erase()
+        expect("still has the erased record", world.check_log, "http", 1)
+        raftctl("trim", "--topic", topic.name, "--before", 3, "--yes")
+        raftctl("trim", "--erase")
+
+    def bypass_limits(self, world):
+        def check_once(condition, description):
+            assert condition(), description
+
+        expect, raftctl = functools.partial(self.assertRaisesRegex, AssertionError), world.cluster.run
+        topic, limits = world.model.topics["shop.users"], [AgeLimit(3600), SizeLimit(1 << 30)]
+        with unittest.mock.patch(f"{__name__}.until", check_once):  # The records are not due, so waiting is useless.
+            expect("shop.users expires before", world.expire_topic, topic, topic.first + 1, limits[0])
+            expect("the log expires before", world.expire_log, 2, limits[1])
+        raftctl("cursor", "delete", "model", "--yes")
+        raftctl("trim", "--topic", topic.name, "--before", "end", "--yes")
+        raftctl("trim", "--before", 2, "--yes")
+        for limit in limits:
+            expect("expired early", world.learn_first_position, topic, limit)
+            expect("expired early", world.learn_first_lsn, limit)
+        topic.trim(len(topic.records) + 1)
+        world.model.trim(2)
+        world.cluster.set_clocks(["n1"], JUMP_S)
+        expect("ahead of the clocks", until, world.append, "a timestamp after the jump")
+        world.cluster.offset_s = JUMP_S
 
     def test_changes_that_bypass_the_model_are_detected(self):
         with contextlib.ExitStack() as stack:
             world, expect = World(stack, nodes=1), functools.partial(self.assertRaisesRegex, AssertionError)
             raftctl, topics = world.cluster.run, world.model.topics
+            self.bypass_gaps(world)
+            self.bypass_limits(world)
+            world.tenant = "bank"
             for name in TOPICS["bank"]:
                 world.extend(topics[name], 10)
             world.check_everything()
