@@ -5,6 +5,7 @@
 
 #include "base/checksum.h"
 #include "base/format.h"
+#include "cli/files/directory_builder.h"
 #include "cli/files/staging_dir.h"
 #include "conf/edit.h"
 #include "conf/load.h"
@@ -22,6 +23,7 @@ Result<void> check_restore_dirs(const RestoredCluster& cluster) {
     for (const conf::MemberSpec& member : cluster.spec.members) {
         if (member.data.empty()) continue;
         has_local_member = true;
+        TRY_VOID(check_dir_not_reserved(member));
         if (!conf::is_valid_name(member.data))
             return error(
                 Errc::bad_input,

@@ -50,8 +50,6 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
         if (!conf::is_valid_name(name) || !peer || peer->port > 65535 - kClientPortOffset)
             return error(Errc::bad_input, fmt::format("invalid value `{}` for --member: expected NAME=HOST:PORT", text),
                          "raftctl init DIR --member n1=10.0.0.1:7101 --member n2=10.0.0.2:7101");
-        if (name == "tls")  // moving that member's directory to its machine would move the CA's keys too
-            return error(Errc::bad_input, "the name `tls` is reserved for the directory of certificates");
         conf::MemberSpec member;
         member.id = NodeId{spec.members.size() + 1};
         member.name = member.data = name;

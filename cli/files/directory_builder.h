@@ -58,11 +58,15 @@ std::string cluster_file_setting(const std::filesystem::path& cluster_file, cons
 /// `path`, which need not exist. See can_redirect_to().
 Result<void> check_can_place(const std::filesystem::path& dir, const std::filesystem::path& path);
 
+/// Fails with bad_input if the directory of `member` would be the cluster's directory of certificates. Moving or
+/// removing that member would take the CA's keys along.
+Result<void> check_dir_not_reserved(const conf::MemberSpec& member);
+
 /// Creates the member's directory, `dir`/`member.data`, with raftd.toml and a data directory that holds
 /// the member's identity, the genesis `manifest` (the cluster's initial configuration) and an empty log.
 /// Keeps an existing raftd.toml and follows its `data_dir`. The new files are removed again unless the caller commits
 /// `builder`. Errors: conflict if the data directory is not empty; not_found if its parent is missing; bad_input if
-/// raftd.toml is invalid; denied; io.
+/// raftd.toml is invalid or the directory is reserved; denied; io.
 Result<void> create_member_dir(DirectoryBuilder& builder, const std::filesystem::path& dir,
                                const conf::MemberSpec& member, const snapshot::Genesis& manifest,
                                Incarnation incarnation);

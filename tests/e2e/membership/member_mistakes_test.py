@@ -307,6 +307,16 @@ class Add(unittest.TestCase):
             self.assertIn("use --local to run the member on this machine", hint)
 
     @long_tier
+    def test_no_member_gets_the_directory_of_certificates(self):
+        with Cluster(1, gateways=0, flags=["--tls"]) as cluster:
+            before = sorted((cluster.dir / "tls").rglob("*"))
+            for flags in (["--local"], ["--peer", f"127.0.0.1:{BASE_PORT + 1}", "--prepare-dir", "for-tls"]):
+                done = cluster.run("member", "add", "tls", "--learner", "--http", "off", *flags, check=2)
+                self.assertIn("reserved for certificates", done.stderr)
+            self.assertEqual(sorted((cluster.dir / "tls").rglob("*")), before)
+            self.assertFalse((cluster.dir / "for-tls").exists())
+
+    @long_tier
     def test_no_daemon_is_started_if_the_file_cannot_be_written(self):
         with Cluster(1) as cluster:
             file, limit = cluster.dir / "cluster.toml", 3 << 20  # only cluster.toml exceeds this limit
