@@ -27,7 +27,7 @@ struct S3Storage {
 ///
 /// Each call of the bucket refreshes credentials that expire soon, and retries timeouts, server errors and failures to
 /// obtain credentials. If the server rejects the credentials, the call obtains them again, and retries once if they
-/// have changed. After SIGINT or SIGTERM, all calls fail until clear_interrupt().
+/// have changed. Once is_interrupted(), all calls fail until clear_interrupt().
 ///
 /// If `storage` requests encryption, nothing is uploaded until the server has confirmed it for a test object. An upload
 /// without that confirmation fails and repeats the test, and get() returns its objects as empty until they are

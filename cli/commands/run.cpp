@@ -423,7 +423,8 @@ Result<ExitCode> run_from_environment(const Context& context, Environment enviro
 }
 
 Result<ExitCode> run_member(const Context& context, const RunOptions& options) {
-    ::signal(SIGHUP, SIG_IGN);  // The signal means "reload" here, and nothing runs until a Supervisor takes it over.
+    // SIGHUP requests a reload, and there is nothing to reload until a Supervisor installs its handler.
+    ::signal(SIGHUP, SIG_IGN);
     Environment environment = read_environment();
     if (!options.member.empty() &&
         environment.try_emplace("RAFTD_NAME", options.member).first->second != options.member)
