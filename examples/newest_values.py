@@ -32,7 +32,7 @@ class Table:
         idle_ms = (started_at - self.refreshed_at) * 1000
         if topic.id != self.topic_id or idle_ms > topic.policy.tombstone_age_ms / 2:
             self.values, self.position, self.topic_id = {}, 0, topic.id
-        for record in log.tail(self.position + 1, topic=topic):
+        for record in log.tail(self.position + 1 if self.position else "first", topic=topic):
             if record.is_tombstone:
                 self.values.pop(record.key, None)
             else:

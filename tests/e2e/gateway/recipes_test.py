@@ -209,6 +209,10 @@ class Recipes(unittest.TestCase):
         until(is_tombstone_gone, "compaction removes the tombstone")
         self.assertEqual(look_up("tea", "cake"), ["3", "(none)"])
 
+        self.cluster.run("trim", "--yes", "--topic", "prices", "--before", 2)
+        reader = self.start("newest_values.py look-up")
+        self.assertEqual(look_up("tea"), ["3"])
+
     def test_retention(self):
         def files_with(text):
             return [search(self.cluster, name, text) for name in self.cluster.names]
