@@ -286,10 +286,9 @@ KeepResult TopicRetention::trim_topic(const pb::TrimTopic& trim, Lsn trim_point,
     const bool was_exact = is_position_floor_exact(details, trim_point);
     details.first_position = before;
     const LsnRange died = raise_floor(details, lsn, trim_point);
-    // A trim that removes a live record leaves all later ones, so the topic starts at `before`. With gaps, the leader
-    // may have chosen the LSN of a later record.
-    const bool has_removed_record = !died.empty() && details.has_gaps == 0;
-    details.has_unknown_start = !was_exact && !has_removed_record;
+    // A trim that removes a live record leaves all later ones, so the topic starts at `before`. Within a gap, the
+    // leader raises the LSN only if a reader could have passed that gap.
+    details.has_unknown_start = !was_exact && died.empty();
     return {.needs_plan = true, .is_expiry = trim.bytes_max() != 0, .died = died};
 }
 

@@ -244,9 +244,11 @@ void TrimFinder::finish_scan(Search& search) {
     // The last trimmed position has no record. Unless it was compacted or is unreadable, it was already dead.
     const state::TopicDetails& details = topic->details;
     const Lsn highest = details.end_lsn - (topic->record.next_position - search.cut.before);
-    // Each compacted position after the cut keeps an LSN, so that GapRule does not take it for dead.
-    Lsn lsn = remaining ? Lsn{remaining->lsn_first - (remaining->position - search.cut.before)} : highest;
-    if (details.has_gaps == 0 && !search.has_skipped) lsn = state::live_range_of(details, state_.trim_point()).begin;
+    const Lsn readable_lsn = remaining ? Lsn{remaining->lsn_first} : details.end_lsn;
+    const GapRule gaps(state_, *topic, state_.trim_point());
+    const bool may_be_live = search.has_skipped || gaps.allows(search.cut.before - 1, readable, readable_lsn);
+    const Lsn lsn = may_be_live ? readable_lsn - (readable - search.cut.before)
+                                : state::live_range_of(details, state_.trim_point()).begin;
     search.cut.lsn = std::min(lsn, highest);
 }
 

@@ -377,9 +377,11 @@ TEST_F(KeptTails, ReaderOfATablePassesOnlyTheLivePartOfAGap) {
             EXPECT_EQ(is_cursor_trimmed(table, position), is_dead) << position;
         }
     }
+    trim_topic(table, 13);
+    EXPECT_EQ(read(table, {Start::lsn, 13}), trimmed(21));
     trim_topic(table, 18);
     EXPECT_EQ(read(table, {Start::lsn, 18}), through(21, 31));
-    EXPECT_EQ(read(table, {Start::lsn, 17}), trimmed(21));
+    EXPECT_EQ(read(table, {Start::lsn, 17}), trimmed(18));
 }
 
 // An installed snapshot can be behind the plan. A reader could get a value here, and then miss its tombstone elsewhere.
