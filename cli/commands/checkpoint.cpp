@@ -212,6 +212,38 @@ Result<Lsn> parse_upto(const std::string& text) {
         "pass the LSN of the last record that the application has applied");
 }
 
+std::string describe_stored(const Checkpoint& checkpoint) {
+    return fmt::format("checkpoint for LSN {}: {}", checkpoint.upto, format_bytes(checkpoint.size));
+}
+
+/// Trims the records that the stored `checkpoint` covers, and prints the result. A hold that stops the trim early is
+/// not an error, because holds and checkpoints are used together.
+ExitCode trim_covered_records(const Context& context, ClusterConnection& connection, const Checkpoint& checkpoint) {
+    // The records cannot be brought back, so first read back the bytes that will replace them.
+    const auto verified =
+        download_verified(context, connection.client, checkpoint, [](ByteView) { return Result<void>(); });
+    if (!verified)
+        return fail_with_cluster(context, connection, verified.error(),
+                                 "the checkpoint was stored, but nothing was trimmed: ");
+    const auto trimmed = connection.client.trim(checkpoint.upto + 1);
+    if (!trimmed) {
+        const char* const outcome = trimmed.error().code == Errc::unknown ? "may have failed" : "failed";
+        return fail_with_cluster(context, connection, trimmed.error(),
+                                 fmt::format("the checkpoint was stored, but the trim {}: ", outcome));
+    }
+    const bool is_held = trimmed->first_lsn <= checkpoint.upto;
+    print_result(context, checkpoint_to_json(checkpoint)
+                              .add("first_lsn", trimmed->first_lsn)
+                              .add("held_by", is_held ? std::optional(trimmed->held_by) : std::nullopt));
+    print_note(context, fmt::format("{}; the first record is LSN {}", describe_stored(checkpoint), trimmed->first_lsn));
+    Context unquiet = context;  // -q must not hide that records remain
+    unquiet.quiet = false;
+    if (is_held)
+        print_note(unquiet, fmt::format("warning: cursor {} still holds the records starting at LSN {}",
+                                        trimmed->held_by, trimmed->first_lsn));
+    return finish_output(ExitCode::success);
+}
+
 Result<ExitCode> checkpoint_put(const Context& context, const CheckpointOptions& options) {
     TRY(upto, parse_upto(options.upto));
     auto file = HashedFile::open(options.file);
@@ -230,18 +262,9 @@ Result<ExitCode> checkpoint_put(const Context& context, const CheckpointOptions&
     });
     if (!result && is_interrupted()) return ExitCode::interrupted;
     if (!result) return fail_with_cluster(context, connection, result.error());
-    if (options.trim) {
-        // The records cannot be brought back, so first read back the bytes that will replace them.
-        auto verified = download_verified(context, client, *result, [](ByteView) { return Result<void>(); });
-        if (!verified) return fail_with_cluster(context, connection, verified.error(), "nothing was trimmed: ");
-        auto trimmed = client.trim(upto + 1);
-        if (!trimmed) return fail_with_cluster(context, connection, trimmed.error());
-        if (trimmed->first_lsn <= upto)
-            print_note(context, fmt::format("warning: cursor {} still holds the records starting at LSN {}",
-                                            trimmed->held_by, trimmed->first_lsn));
-    }
+    if (options.trim) return trim_covered_records(context, connection, *result);
     print_result(context, checkpoint_to_json(*result));
-    print_note(context, fmt::format("checkpoint for LSN {}: {}", upto, format_bytes(file->size())));
+    print_note(context, describe_stored(*result));
     return finish_output(ExitCode::success);
 }
 
@@ -342,7 +365,7 @@ void add_checkpoint(Command& raftctl) {
     put.add_string("FILE", options.file, "file containing the state, or `-` for standard input").required();
     put.add_string("--upto LSN", options.upto, "LSN of the last record included in the state").required();
     put.add_flag("--trim", options.trim,
-                 "after confirmation, verify the stored checkpoint and delete the records up to LSN");
+                 "after confirmation, verify the stored checkpoint and delete the records up to LSN or the first hold");
     put.add_confirm_flags(options.confirm);
     Command& get =
         checkpoint.add_subcommand({.name = "get",

@@ -211,29 +211,32 @@ Result<ExitCode> topic_describe(const Context& context, const TopicOptions& opti
     return finish_output(ExitCode::success);
 }
 
-/// Creates each of `names` with `count` partitions, unless it already has that many, and returns all partitions. Never
-/// adds partitions to an existing topic, because Kafka producers would then send a key to another partition.
-Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std::vector<std::string>& names,
-                                                      int64_t count) {
+/// Creates `name` with `count` partitions, unless it already has that many, and returns all partitions. Never adds
+/// partitions to an existing topic, because Kafka producers would then send a key to another partition.
+Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std::string& name, int64_t count) {
+    auto partitions = client::create_partitioned_topic(client, name, count);
+    if (!partitions && partitions.error().reason == Reason::topic_exists) {
+        const Error exists = partitions.error();
+        partitions = client::find_partitions(client, name);
+        if (!partitions && partitions.error().reason == Reason::no_topic)
+            return wrap_error(
+                exists, Errc::conflict, fmt::format("cannot create topic {}: {}", name, exists.message),
+                fmt::format("delete the partitions that remain with raftctl topic delete {} --all-partitions", name));
+    }
+    if (!partitions || std::ssize(*partitions) == count) return partitions;
+    return error(Errc::conflict, Reason::topic_exists,
+                 fmt::format("topic {} already exists with {}", name, format_count(partitions->size(), "partition")),
+                 "raftctl topic describe " + name);
+}
+
+/// Calls create_with_partitions() for each of `names` until one fails. Adds the names of the new topics to `created`.
+Result<std::vector<TopicInfo>> create_each(Client& client, const std::vector<std::string>& names, int64_t count,
+                                           std::vector<std::string>& created) {
     std::vector<TopicInfo> topics;
     for (const std::string& name : names) {
-        auto partitions = client::create_partitioned_topic(client, name, count);
-        if (!partitions && partitions.error().reason == Reason::topic_exists) {
-            const Error exists = partitions.error();
-            partitions = client::find_partitions(client, name);
-            if (!partitions && partitions.error().reason == Reason::no_topic)
-                return wrap_error(
-                    exists, Errc::conflict, fmt::format("cannot create topic {}: {}", name, exists.message),
-                    fmt::format("delete the partitions that remain with raftctl topic delete {} --all-partitions",
-                                name));
-        }
-        if (!partitions) return partitions.error();
-        if (std::ssize(*partitions) != count)
-            return error(
-                Errc::conflict, Reason::topic_exists,
-                fmt::format("topic {} already exists with {}", name, format_count(partitions->size(), "partition")),
-                "raftctl topic describe " + name);
-        topics.insert(topics.end(), partitions->begin(), partitions->end());
+        TRY(partitions, create_with_partitions(client, name, count));
+        if (partitions.front().is_new) created.push_back(name);
+        topics.insert(topics.end(), partitions.begin(), partitions.end());
     }
     return topics;
 }
@@ -241,9 +244,12 @@ Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std:
 Result<ExitCode> topic_create(const Context& context, const TopicOptions& options) {
     TRY(names, check_topic_arguments(options));
     TRY(connection, connect(context));
+    std::vector<std::string> created;
     const auto topics = options.partitions == 0 ? connection.client.create_topics(names)
-                                                : create_with_partitions(connection.client, names, options.partitions);
-    if (!topics) return fail_with_cluster(context, connection, topics.error());
+                                                : create_each(connection.client, names, options.partitions, created);
+    if (!topics)
+        return fail_with_cluster(context, connection, topics.error(),
+                                 created.empty() ? "" : fmt::format("created {}, but ", fmt::join(created, ", ")));
     const auto with_created = [](const TopicInfo& topic) {
         return topic_identity_json(topic).add("created", topic.is_new);
     };

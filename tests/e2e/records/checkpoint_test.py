@@ -7,7 +7,7 @@ import subprocess
 import unittest
 
 from tests.harness import wire
-from tests.harness.cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
+from tests.harness.cluster import ENVIRONMENT, Cluster, Load, PacedWriter, long_tier, main, until
 
 
 class Checkpoints(unittest.TestCase):
@@ -42,6 +42,15 @@ class Checkpoints(unittest.TestCase):
         self.run_("checkpoint", "delete", 2, "--yes")
         self.assertEqual(self.fetched(), first)
 
+    @long_tier
+    def test_a_trim_reports_the_hold_that_stopped_it(self):
+        self.run_("append", "a", "b", "c")
+        self.run_("cursor", "set", "slow", 2, "--hold")
+        put = ("checkpoint", "put", "-", "--upto", 3, "--trim", "--yes")
+        self.assertIn("cursor slow still holds the records starting at LSN 2", self.run_(*put, "-q", stdin="x").stderr)
+        result = json.loads(self.run_(*put, "-o", "json", stdin="x").stdout)
+        self.assertEqual((result["first_lsn"], result["held_by"]), (2, "slow"))
+
     def test_reader_continues_from_downloaded_checkpoint(self):
         self.run_("append", stdin="".join(f"{n}\n" for n in range(1, 31)))
         self.run_("checkpoint", "get", check=6)
@@ -51,6 +60,7 @@ class Checkpoints(unittest.TestCase):
         done = self.run_("checkpoint", "put", "state.bin", "--upto", 20, "--trim", "--yes", "-o", "json")
         put = json.loads(done.stdout)
         self.assertEqual((put["upto"], put["size"], put["complete"]), (20, len(data), True))
+        self.assertEqual((put["first_lsn"], put["held_by"]), (21, None))
         self.assertEqual(put["sha256"], hashlib.sha256(data).hexdigest())
         self.assertEqual(self.fetched(), data)
         out = subprocess.run(["raftctl", "checkpoint", "get"], cwd=self.cluster.dir, env=ENVIRONMENT,

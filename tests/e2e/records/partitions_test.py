@@ -36,6 +36,8 @@ class Partitions(unittest.TestCase):
                           "v" * 250 + " --partitions 2"):
             self.run_line("topic create " + arguments, check=2)
         self.assertEqual(self.names(), ["t", "t:1", "t:2", "u:1", "u:2"])
+        self.assertIn("created a, b, but topic t already exists",
+                      self.run_line("topic create a b t c --partitions 2", check=7).stderr)
 
     def test_list_and_describe_show_one_topic(self):
         self.run_line("topic create a/b a/b:1 t-old")
