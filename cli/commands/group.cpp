@@ -97,6 +97,17 @@ Error partial_change_error(const Error& cause, size_t done, size_t total) {
                       "raftctl group list; then repeat the command");
 }
 
+/// Returns true if `offsets` are what `targets` ask for. Targets without any offset delete the group, so no offset may
+/// remain then, even in another partition.
+bool has_reached(const GroupOffsets& offsets, const GroupOffsets& targets) {
+    if (std::ranges::none_of(targets, [](const auto& target) { return target.second.offset.has_value(); }))
+        return offsets.empty();
+    return std::ranges::all_of(targets, [&](const auto& target) {
+        const auto found = offsets.find(target.first);
+        return found != offsets.end() && found->second.offset == target.second.offset;
+    });
+}
+
 /// Stores each of `targets`, or removes the cursor if the target has no offset.
 Result<void> change_offsets(Client& client, const std::string& name, const GroupOffsets& targets) {
     const std::string cursor = std::string(kGroupCursorPrefix) + name;
@@ -113,11 +124,7 @@ Result<void> change_offsets(Client& client, const std::string& name, const Group
     // A member is stored before it can fetch offsets, so this read detects every consumer that may have an old one.
     const Result<GroupDetails> group = read_group(client, name);
     if (!group) return partial_change_error(group.error(), done, targets.size());
-    const bool is_intact = std::ranges::all_of(targets, [&](const auto& target) {
-        const auto found = group->offsets.find(target.first);
-        return target.second.offset == (found == group->offsets.end() ? std::nullopt : found->second.offset);
-    });
-    if (is_intact && (!group->summary || group->summary->members == 0)) return {};
+    if (has_reached(group->offsets, targets) && (!group->summary || group->summary->members == 0)) return {};
     return error(Errc::conflict, fmt::format("a consumer used group {} while its offsets were being changed", name),
                  "stop the consumers and repeat the command");
 }

@@ -106,6 +106,16 @@ class Groups(GroupTest):
         code, seen = run_on_tty(self.cluster.dir, lambda: self.join("late", "jobs") or "y", "group", "delete", "late")
         self.assertEqual((code, self.offsets("late")), (7, [("jobs", 0, 0)]), seen)
 
+    @long_tier
+    def test_an_offset_that_appears_during_the_confirmation_fails_the_deletion(self):
+        def commit(topic):
+            self.cluster.run("group", "reset", "grown", "end", "--topic", topic, "--yes")
+
+        self.cluster.run("topic", "create", "old", "new")
+        commit("old")
+        code, seen = run_on_tty(self.cluster.dir, lambda: commit("new") or "y", "group", "delete", "grown")
+        self.assertEqual((code, self.offsets("grown")), (7, [("new", 0, 0)]), seen)
+
     def test_hostile_names_are_escaped(self):
         self.cluster.run("append", "--topic", "odd", "x")
         raw = b"-a/\x1b[2J\n\xff*"
