@@ -62,9 +62,14 @@ Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
             print_json(to_json(observe(cluster, std::min(context.timeout, kWaitQueryTimeout))));
         return finish_output(ExitCode::success);
     }
+    std::optional<ClusterId> first_id;  // without cluster.toml, any cluster can respond at the endpoints
     while (true) {
         ClusterView view = observe(cluster, std::min(context.timeout, kWaitQueryTimeout));
         TRY_VOID(check_status_allowed());
+        if (!first_id) first_id = view.id;
+        if (view.id && view.id != first_id)
+            return error(Errc::conflict, "another cluster has taken the members' addresses during the wait",
+                         "raftctl status");
         if (view.is_intact && options.condition == WaitCondition::healthy)
             check_gateways(cluster, view, std::min(context.timeout, kWaitQueryTimeout));
         if (options.condition == WaitCondition::leader && view.leader != nullptr) wait_for_kafka(context, cluster);

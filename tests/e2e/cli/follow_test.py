@@ -2,6 +2,7 @@
 
 A process that failed to exit would poll the cluster forever and waste CPU time."""
 
+import contextlib
 import os
 import pty
 import select
@@ -12,7 +13,7 @@ import unittest
 import unittest.mock
 
 from client.python import raftd
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 
 FOLLOWERS = (["tail", "-f"], ["events", "-f"], ["events", "-f", "-o", "jsonl"], ["logs", "-f"], ["status", "--watch"],
              ["append"])
@@ -33,6 +34,18 @@ def tcp():
     with socket.create_server(("127.0.0.1", 0)) as server:
         peer = socket.create_connection(server.getsockname())
         return server.accept()[0], peer.detach()
+
+
+def relay(listener, path):
+    """Forwards one connection to the Unix socket at `path`, until either side closes it."""
+    with listener.accept()[0] as client, socket.socket(socket.AF_UNIX) as member, contextlib.suppress(ConnectionError):
+        member.connect(str(path))
+        while True:
+            source = select.select([client, member], [], [], TIMEOUT)[0][0]
+            data = source.recv(1 << 16)
+            if not data:
+                return
+            (member if source is client else client).sendall(data)
 
 
 class ClosedOutput(unittest.TestCase):
@@ -154,6 +167,25 @@ class Outage(unittest.TestCase):
                 self.check_consumed(cluster, cursor, consumer)
             self.assertTrue(events.stdout.readline())
             self.assertEqual(failing.wait(TIMEOUT), 6)
+
+    def test_wait_ends_when_another_cluster_takes_the_endpoint(self):
+        with Cluster(1, gateways=0) as cluster, socket.create_server(("127.0.0.1", 0)) as listener:
+            other = cluster.work / "other"
+            raftctl("init", other, "--nodes", 1, "--no-http")
+            raftctl("start", cwd=other)
+            raftctl("append", "one", cwd=other)
+            endpoint = f"127.0.0.1:{listener.getsockname()[1]}"
+            waiter = self.enterContext(subprocess.Popen(
+                ["raftctl", "--endpoint", endpoint, "wait", "lsn", "1", "--timeout", f"{TIMEOUT}s"], env=ENVIRONMENT,
+                stderr=subprocess.DEVNULL))
+            self.addCleanup(waiter.kill)
+            connections = 0
+            while waiter.poll() is None:
+                if select.select([listener], [], [], 0.1)[0]:
+                    connections += 1
+                    relay(listener, (cluster.dir if connections <= 5 else other) / "n1/data/admin.sock")
+            raftctl("stop", cwd=other)
+            self.assertEqual(waiter.returncode, 7)
 
     def test_python_consumer_repeats_the_creation_of_its_cursor(self):
         with Cluster(1) as cluster, raftd.Log(cluster.url()) as log:
