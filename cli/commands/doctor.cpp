@@ -62,17 +62,32 @@ std::string data_location(const LocalMember& member) {
     return std::filesystem::canonical(exists ? member.data_dir : member.dir, ec).string();
 }
 
-void report_sync_times(const LocalMember& member, const conf::NodeSettings& settings, const SyncTimes& times,
+/// Returns the election timeout with which the member runs, or the `configured` one if it does not respond. Warns if
+/// they differ.
+Duration examine_election_timeout(const LocalMember& member, Duration configured, DoctorFindings& findings) {
+    if (running_pid(member) == 0) return configured;
+    const MemberResponse reply = query_status(member.admin_endpoint(), kDoctorQueryTimeout);
+    if (!reply.has_status()) return configured;
+    const auto running_ms = static_cast<int64_t>(reply.response->status().election_timeout_ms());
+    if (running_ms == configured.ns / milliseconds(1).ns) return configured;
+    const Duration running = milliseconds(running_ms);
+    findings.push_back({Verdict::warning, member.spec.name,
+                        fmt::format("raftd.toml sets election_timeout to {}, but the member uses {} until it restarts",
+                                    format_duration(configured), format_duration(running))});
+    return running;
+}
+
+void report_sync_times(const LocalMember& member, Duration election_timeout, const SyncTimes& times,
                        DoctorFindings& findings) {
     const Duration p50 = times.quantile(500), p99 = times.quantile(990), p999 = times.quantile(999),
                    worst = times.sorted.back();
     const Duration minimum = recommend_election_timeout(p999);
-    const bool is_timeout_tight = settings.raft.election_timeout < minimum, is_too_fast = p50 < kPlausibleSyncMin;
+    const bool is_timeout_tight = election_timeout < minimum, is_too_fast = p50 < kPlausibleSyncMin;
     DoctorFinding finding{is_timeout_tight || is_too_fast ? Verdict::warning : Verdict::good, member.spec.name, {}, {}};
     finding.what = fmt::format(
         "sync latency p50 {}, p99 {}, max {} over {} syncs; election_timeout is {} (recommended minimum {})",
         format_duration(p50), format_duration(p99), format_duration(worst), times.sorted.size(),
-        format_duration(settings.raft.election_timeout), format_duration(minimum));
+        format_duration(election_timeout), format_duration(minimum));
     if (is_timeout_tight) finding.what += ": raise raft.election_timeout on all members";
     if (is_too_fast)
         finding.what +=
@@ -86,12 +101,12 @@ void report_sync_times(const LocalMember& member, const conf::NodeSettings& sett
                            .add("sync_p99_us", us(p99))
                            .add("sync_p999_us", us(p999))
                            .add("sync_max_us", us(worst))
-                           .add("election_timeout_ms", us(settings.raft.election_timeout) / 1000)
+                           .add("election_timeout_ms", us(election_timeout) / 1000)
                            .add("election_timeout_min_ms", us(minimum) / 1000);
     findings.push_back(std::move(finding));
 }
 
-void examine_sync(const LocalMember& member, const conf::NodeSettings& settings, DoctorFindings& findings) {
+void examine_sync(const LocalMember& member, Duration election_timeout, DoctorFindings& findings) {
     const std::string dir = data_location(member);
     const SyncTimes times = measure_syncs(dir, kSyncsMax, kSyncTimeMax, kSyncHangTimeout);
     if (times.is_hung)
@@ -104,7 +119,7 @@ void examine_sync(const LocalMember& member, const conf::NodeSettings& settings,
                             fmt::format("cannot write and sync a file in {}: {}", dir,
                                         times.failure.empty() ? "no response" : times.failure)});
     else
-        report_sync_times(member, settings, times, findings);
+        report_sync_times(member, election_timeout, times, findings);
 }
 
 void examine_disk(const LocalMember& member, const conf::NodeSettings& settings, DoctorFindings& findings) {
@@ -235,7 +250,8 @@ void examine_member(const LocatedCluster& cluster, const LocalMember& member, Do
         findings.push_back({Verdict::bad, member.spec.name, checked.error().message + "; " + checked.error().hint});
     examine_ports(member, *settings, findings);
     examine_disk(member, *settings, findings);
-    examine_sync(member, *settings, findings);
+    const Duration election_timeout = examine_election_timeout(member, settings->raft.election_timeout, findings);
+    examine_sync(member, election_timeout, findings);
     examine_fd_limit(member, *settings, findings);
 }
 
@@ -243,6 +259,7 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
     std::vector<CertificateFile> certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
     if (certificates.empty()) return;
     mark_revoked(certificates, query_revoked_keys(cluster));
+    const bool can_sign_here = can_sign(cluster.dir, *cluster.spec);
     const size_t before = findings.size();
     std::string first_expiry;
     for (const CertificateFile& certificate : certificates) {
@@ -255,7 +272,7 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
             findings.push_back({Verdict::bad, "tls",
                                 certificate.file + ": " +
                                     (certificate.info ? certificate.problem : certificate.info.error().message) + ": " +
-                                    renewal_hint(certificate)});
+                                    renewal_hint(certificate, can_sign_here)});
             continue;
         }
         const std::string expiry = format_expiry(*certificate.info).substr(0, 10);
@@ -264,7 +281,7 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
             findings.push_back({certificate.info->remaining_s > 0 ? Verdict::warning : Verdict::bad, "tls",
                                 fmt::format("{} {} on {}: {}", certificate.file,
                                             certificate.info->remaining_s > 0 ? "expires" : "expired", expiry,
-                                            renewal_hint(certificate))});
+                                            renewal_hint(certificate, can_sign_here))});
     }
     if (findings.size() == before)
         findings.push_back(

@@ -15,7 +15,7 @@
 namespace raftd::cli {
 void add_tls_users(Command& tls);   // client, gateway
 void add_tls_revoke(Command& tls);  // revoke, revoked, unrevoke
-conf::Tokens load_shown_tokens(Context context);
+std::optional<conf::Tokens> load_shown_tokens(Context context);
 
 namespace fs = std::filesystem;
 namespace {
@@ -204,8 +204,8 @@ void print_certificates(const Context& context, const LocatedCluster& cluster,
         if (certificate.info && certificate.problem.empty() && !certificate.info->expires_soon()) continue;
         print_note(context,
                    "warning: " + relative_to_cluster(cluster, certificate.file) + describe_problem(certificate));
-        if (std::string hint = renewal_hint(certificate); std::ranges::find(hints, hint) == hints.end())
-            hints.push_back(std::move(hint));
+        std::string hint = renewal_hint(certificate, can_sign(cluster.dir, *cluster.spec));
+        if (std::ranges::find(hints, hint) == hints.end()) hints.push_back(std::move(hint));
     }
     for (const std::string& hint : hints) print_hint(context, hint);
 }
@@ -258,6 +258,10 @@ Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
     return finish_output(ExitCode::success);
 }
 
+Json token_to_json(const conf::Token& token) {
+    return Json::object().add("name", token.name).add("permissions", text_of(token.permissions));
+}
+
 void print_tokens(const conf::Tokens& tokens) {
     if (tokens.empty()) return;
     std::vector<std::vector<std::string>> rows{{"TOKEN", "PERMISSIONS"}};
@@ -270,15 +274,14 @@ Result<ExitCode> tls_show(const Context& context) {
     std::vector<CertificateFile> certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
     if (certificates.empty())
         return error(Errc::not_found, cluster.spec->name + " has no certificates on this machine", "raftctl tls init");
-    const conf::Tokens tokens = load_shown_tokens(context);  // also loads raftctl's credentials
+    const std::optional<conf::Tokens> tokens = load_shown_tokens(context);  // also loads raftctl's credentials
     mark_revoked(certificates, query_revoked_keys(cluster));
-    Json list = Json::array(), token_list = Json::array();
+    Json list = Json::array();
     for (const CertificateFile& certificate : certificates) list.add(certificate_to_json(cluster, certificate));
-    for (const conf::Token& token : tokens)
-        token_list.add(Json::object().add("name", token.name).add("permissions", text_of(token.permissions)));
+    const auto token_list = tokens ? std::optional(Json::array_of(*tokens, token_to_json)) : std::nullopt;
     print_result(context, Json::object().add("certificates", list).add("tokens", token_list), [&] {
         print_certificates(context, cluster, certificates);
-        print_tokens(tokens);
+        if (tokens) print_tokens(*tokens);
     });
     return finish_output(ExitCode::success);
 }

@@ -179,8 +179,7 @@ Result<ExitCode> tls_revoke(const Context& context, const RevokeOptions& options
         print_note(context,
                    "raftctl's own certificate is revoked now; --endpoint unix:DATA_DIR/admin.sock needs none if "
                    "DATA_DIR is the leader's");
-        const bool can_reissue =
-            keys.name == "admin" && cluster.spec && locate_ca(cluster.dir, *cluster.spec) == CaLocation::local;
+        const bool can_reissue = keys.name == "admin" && cluster.spec && can_sign(cluster.dir, *cluster.spec);
         print_hint(context, can_reissue
                                 ? fmt::format("rm {}/client.* && raftctl tls init", shell_quote(cluster.dir + "/tls"))
                                 : "get a certificate with a new key from the CA; see raftctl tls revoke --help");

@@ -117,18 +117,18 @@ Result<ExitCode> token_list(const Context& context) {
 }  // namespace
 
 /// Returns the tokens for `raftctl tls show`, which must also work while the cluster is down or its certificates are
-/// invalid. Prints a note and returns no tokens in that case.
-conf::Tokens load_shown_tokens(Context context) {
+/// invalid. Prints a note and returns std::nullopt in that case.
+std::optional<conf::Tokens> load_shown_tokens(Context context) {
     context.timeout = std::min(context.timeout, kChangeQueryTimeout);
     const auto cluster = find_cluster(context);
     if (!cluster || !cluster->spec || is_election_impossible(*cluster)) {
         print_note(context, "tokens and revocations are shown only while the cluster is running");
-        return {};
+        return std::nullopt;
     }
     const auto table = query_tokens(context, *cluster);
     if (table) return tokens_of(*table);
     print_note(context, "warning: cannot list the cluster's tokens: " + table.error().message);
-    return {};
+    return std::nullopt;
 }
 
 void add_token(Command& raftctl) {

@@ -292,6 +292,10 @@ Result<ClusterCas> require_local_cas(const fs::path& cluster_dir, const conf::Cl
     return error(Errc::not_found, spec.name + " has no certificates", "raftctl tls init");
 }
 
+bool can_sign(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
+    return require_local_cas(cluster_dir, spec, {}).has_value();
+}
+
 CertificateHolder admin_holder(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
     return {cluster_dir / kTlsDir, {spec.id, {}, Permissions::all(), kAdminName}, kAdminName};
 }
@@ -526,23 +530,31 @@ void mark_revoked(std::vector<CertificateFile>& certificates, const std::vector<
     }
 }
 
-std::string renewal_hint(const CertificateFile& certificate) {
+/// Returns the command, without --into, that issues a certificate like `info` to the user `principal`.
+static std::string format_issue_command(const CertificateInfo& info, const Principal& principal) {
+    std::string hosts;
+    for (const std::string& host : info.hosts) hosts += " --host " + host;
+    return fmt::format("raftctl tls {} {}{} {}", hosts.empty() ? "client" : "gateway", principal.name, hosts,
+                       format_permission_flags(principal.permissions));
+}
+
+std::string renewal_hint(const CertificateFile& certificate, bool can_sign_here) {
     if (certificate.file.ends_with(".crt"))
         return fmt::format("get a new certificate{} from its CA and replace the files",
                            certificate.is_revoked ? " with a new key" : "");
     const fs::path dir = fs::path(certificate.file).parent_path();
     const auto principal = certificate.info ? parse_principal(certificate.info->uri) : std::nullopt;
-    if (principal && !certificate.info->hosts.empty() && dir.filename().string().ends_with(kUserTlsDirSuffix)) {
-        std::string hosts;
-        for (const std::string& host : certificate.info->hosts) hosts += " --host " + host;
-        return fmt::format("rm -r {0} && raftctl tls gateway {1}{2} {3} --into {0}", shell_quote(dir.string()),
-                           principal->name, hosts, format_permission_flags(principal->permissions));
+    if (principal && dir.filename().string().ends_with(kUserTlsDirSuffix)) {
+        const std::string command = format_issue_command(*certificate.info, *principal);
+        if (can_sign_here) return fmt::format("rm -r {0} && {1} --into {0}", shell_quote(dir.string()), command);
+        return fmt::format(
+            "on a machine with the CA's keys, run {} --into DIR, then move the files from DIR to {} here", command,
+            shell_quote(dir.string()));
     }
-    if (principal && dir.filename().string().ends_with(kUserTlsDirSuffix))
-        return fmt::format("rm -r {0} && raftctl tls client {1} {2} --into {0}", shell_quote(dir.string()),
-                           principal->name, format_permission_flags(principal->permissions));
     // A renewal keeps the key, so a revoked certificate must be deleted.
     if (dir.filename() != kCaDir && !certificate.is_revoked) return "raftctl tls renew";
+    if (dir.filename() != kCaDir && !can_sign_here)
+        return "get a certificate with a new key from a machine with the CA's keys, and replace the files";
     return fmt::format("rm {}.* && raftctl tls init",
                        shell_quote(certificate.file.substr(0, certificate.file.rfind('.'))));
 }

@@ -145,8 +145,11 @@ std::vector<CertificateFile> list_certificates(const std::vector<std::filesystem
 /// Like list_certificates(), for all certificates of the cluster on this machine, including those from another CA.
 std::vector<CertificateFile> list_cluster_certificates(const std::filesystem::path& cluster_dir,
                                                        const conf::ClusterSpec& spec);
-/// Returns the shell command that replaces `certificate`, or advice if it is from another CA.
-std::string renewal_hint(const CertificateFile& certificate);
+/// Returns true if this user can issue the cluster's certificates on this machine.
+bool can_sign(const std::filesystem::path& cluster_dir, const conf::ClusterSpec& spec);
+/// Returns the shell command that replaces `certificate`, or advice if the replacement must be issued elsewhere.
+/// `can_sign_here` is the result of can_sign().
+std::string renewal_hint(const CertificateFile& certificate, bool can_sign_here);
 /// Returns the path of MEMBER/tls for each member whose directory is on this machine.
 std::vector<std::filesystem::path> member_tls_dirs(const std::filesystem::path& cluster_dir,
                                                    const conf::ClusterSpec& spec);

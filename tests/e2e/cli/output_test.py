@@ -116,11 +116,20 @@ class Inspection(unittest.TestCase):
         self.assertIn("member=n1", self.cluster.run("debug", "dump", "n1").stdout)
         segment = min((self.cluster.dir / "n1" / "data" / "wal").glob("*.wal"))
         self.assertIn("entries=1", self.cluster.run("debug", "wal", segment).stdout)
-        findings = json.loads(self.cluster.run("doctor", "-o", "json", check=False).stdout)["findings"]
+        settings = self.cluster.dir / "n1/raftd.toml"
+        self.addCleanup(settings.write_text, settings.read_text())
+        self.cluster.configure("n1", "raft", election_timeout="7s")
+
+        def examine():
+            report = self.cluster.run("doctor", "-o", "json", check=False).stdout
+            return "sets election_timeout to 7s, but the member uses" in report and json.loads(report)["findings"]
+
+        findings = until(examine, "doctor reports the running member's election timeout")
         self.assertIn("clock", [finding["subject"] for finding in findings])
         measured = [finding["measured"] for finding in findings if "sync_p50_us" in finding.get("measured", {})]
         self.assertEqual(len(measured), 3)
         for one in measured:
+            self.assertNotEqual(one["election_timeout_ms"], 7000)
             self.assertTrue(0 < one["syncs"] <= 1000)
             self.assertTrue(one["sync_p50_us"] <= one["sync_p99_us"] <= one["sync_p999_us"] <= one["sync_max_us"])
             self.assertGreaterEqual(one["election_timeout_min_ms"] * 1000, one["sync_p999_us"] * 10)

@@ -93,6 +93,7 @@ class Certificates(unittest.TestCase):
             connect(self.dir / "n1/tls", self.dir / "tls", "client", "members-ca.pem")
         self.run_("config", "check")
         self.run_("fsck")
+        self.assertIsNone(json.loads(self.run_("tls", "show", "-o", "json").stdout)["tokens"], "no member is running")
         open_files = [path for path in self.dir.rglob("*.key") if path.stat().st_mode & 0o077]
         self.assertEqual(open_files, [])
         self.run_("destroy", "--yes")
@@ -161,6 +162,15 @@ class Certificates(unittest.TestCase):
         for file in self.dir.glob("tls/authority/clients-ca.*"):
             file.unlink()
         self.run_("tls", "init")
+        authority = self.dir / "tls/authority"
+        authority.rename(self.work / "authority")
+        mismatched = self.dir / "app-tls/client.key"
+        key = mismatched.read_bytes()
+        shutil.copy(self.dir / "tls/client.key", mismatched)
+        self.assertIn("hint: on a machine with the CA's keys, run raftctl tls client ingest",
+                      self.run_("tls", "show").stderr)
+        mismatched.write_bytes(key)
+        (self.work / "authority").rename(authority)
         for line in self.run_("tls", "show").stderr.splitlines():
             if line.startswith("hint: "):
                 subprocess.run(line.removeprefix("hint: "), shell=True, cwd=self.dir, env=ENVIRONMENT,
