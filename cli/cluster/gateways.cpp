@@ -390,6 +390,13 @@ Result<void> check_gateway_addresses(const LocatedCluster& cluster, const conf::
 
 Result<void> check_gateway_settings(const std::string& member_dir, const conf::MemberSpec& member) {
     TRY(settings, conf::load_member_gateway(member_dir, member));
+    const auto node = conf::load_node_settings(member_dir + "/raftd.toml");
+    if (!settings.certificate.empty() && node && node->tls.dir.empty())
+        return error(Errc::bad_input,
+                     fmt::format("cannot use the certificate {}: HTTPS requires a cluster with TLS to authenticate "
+                                 "callers",
+                                 settings.certificate),
+                     "raftctl tls init");
     if (can_listen_remotely(member_dir)) return {};
     for (const conf::KafkaListenerSettings& listener : settings.kafka)
         TRY_VOID(conf::require_loopback(listener.listen, &member));

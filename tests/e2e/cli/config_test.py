@@ -137,6 +137,8 @@ class ConfigCheck(unittest.TestCase):
             for line in ('exposure = "unencrypted"', 'client = "127.0.0.1:7201"'):
                 settings.write_text(original.replace("[listen]\n", f"[listen]\n{line}\n"))
                 cluster.run("config", "check")
+            (cluster.dir / "n1/gateway.toml").write_text('format = 1\nkey = "a"\ncertificate = "b"\n')
+            self.assertIn("requires a cluster with TLS", cluster.run("config", "check", check=2).stderr)
 
     def test_reports_every_error_with_its_location(self):
         with Cluster(2, start=False) as cluster:
