@@ -361,10 +361,14 @@ private:
         if (unread_.contains("RAFTD_GATEWAY_BROKER_ID"))
             return variable_error("RAFTD_GATEWAY_BROKER_ID", "a member's gateway has the member's ID");
         GeneratedToml toml;
-        for (const conf::GatewayKey& key : conf::gateway_keys())
-            if (const std::string variable = variable_for(fmt::format("gateway.{}", key.name));
-                unread_.contains(variable))
-                toml.add(variable, key.name, key.type, read(variable));
+        for (const conf::GatewayKey& key : conf::gateway_keys()) {
+            const std::string variable = variable_for(fmt::format("gateway.{}", key.name));
+            if (!unread_.contains(variable)) continue;
+            toml.add(variable, key.name, key.type, read(variable));
+            // This is not an error, because the chart always sets some of these variables.
+            if (!conf::has_gateway(settings_.self))
+                settings_.warnings.push_back(variable + " has no effect, because RAFTD_HTTP is off");
+        }
         TRY_VOID(add_kafka_listeners(toml));
         std::vector<conf::Problem> problems;
         settings_.gateway_toml = toml.text();

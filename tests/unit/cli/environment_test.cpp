@@ -34,6 +34,12 @@ TEST(RunEnvironment, ExposedClusterOfOneBindsAllAddressesAndAdvertisesLocalhost)
     EXPECT_TRUE(settings.warnings.empty());
 }
 
+TEST(RunEnvironment, WarnsOfAGatewaySettingWithoutAGateway) {
+    const Environment variables{{"LISTEN_EXPOSURE", "unencrypted"}, {"HTTP", "off"}, {"GATEWAY_HOSTS", "a"}};
+    EXPECT_EQ(parse_variables(variables)->warnings,
+              std::vector<std::string>{"RAFTD_GATEWAY_HOSTS has no effect, because RAFTD_HTTP is off"});
+}
+
 TEST(RunEnvironment, TrustsTheDomainAndTheInitialMembersByDefault) {
     Environment variables{{"INITIAL_MEMBERS", "a,b,c=other:8000"}, {"TLS_DIR", "/tls"}};
     EXPECT_EQ(parse_variables(variables)->node.tls.members, "a,b,other");
