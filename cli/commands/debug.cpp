@@ -105,7 +105,8 @@ void add_debug(Command& raftctl) {
     Command& wal = command.add_subcommand({.name = "wal",
                                            .summary = "list a log segment's groups and entries, and report corruption",
                                            .examples = "raftctl debug wal n1/data/wal/0000000000000001.wal\n"
-                                                       "raftctl debug wal FILE -o jsonl"});
+                                                       "raftctl debug wal FILE -o jsonl",
+                                           .is_local = true});
     wal.add_string("FILE", wal.set_handler(debug_wal).file,
                    "a segment file, or a member name or data directory to list all of its segments")
         .required();

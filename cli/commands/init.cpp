@@ -42,6 +42,16 @@ std::string cluster_name_from_dir(const fs::path& dir) {
     return conf::is_valid_name(name) ? name : "cluster";
 }
 
+/// Fails if `member` lacks a listener that `options` ask for, because its port would be too high.
+Result<void> check_listeners(const InitOptions& options, const conf::MemberSpec& member) {
+    const bool lacks_http = !options.has_no_gateways && !conf::has_gateway(member);
+    const bool lacks_kafka = options.local.has_kafka && !conf::has_kafka_listener(member);
+    if (!lacks_http && !lacks_kafka) return {};
+    return error(Errc::bad_input,
+                 fmt::format("the {} port of {} would be above 65535", lacks_http ? "HTTP" : "Kafka", member.name),
+                 "choose a lower port; the HTTP port is PORT + 200, and the Kafka port is PORT + 250");
+}
+
 Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& spec) {
     for (const std::string& text : options.members) {
         size_t equals = std::min(text.find('='), text.size());
@@ -63,6 +73,7 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
                                               : default_http_address(member, spec.members, options.tls, false);
     for (conf::MemberSpec& member : spec.members)
         if (options.local.has_kafka) member.kafka = default_kafka_address(member, spec.members, false);
+    for (const conf::MemberSpec& member : spec.members) TRY_VOID(check_listeners(options, member));
     return {};
 }
 
@@ -288,7 +299,8 @@ void add_init(Command& raftctl) {
                                 .group = "everyday",
                                 .summary = "create cluster.toml and a directory for each member",
                                 .examples = "raftctl init demo\nraftctl init demo --nodes 5 --base-port 9100",
-                                .is_local = true});
+                                .is_local = true,
+                                .creates_cluster = true});
     InitOptions& options = command.set_handler(run_init);
     command.add_string("DIR", options.dir, "directory for the new cluster").required();
     Flag nodes = command.add_number("--nodes N", options.local.voters, "number of voters, 1 to 9; default 3");

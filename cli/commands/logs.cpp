@@ -36,10 +36,10 @@ public:
     }
 
     /// Appends the lines logged since the previous call to `out`. The first call yields at least the last
-    /// `count` lines, if that many exist. Fails with Errc::denied if the log is not readable.
+    /// `count` lines, if that many exist. Errors: not_found, or denied if the log is not readable.
     Result<void> read(std::vector<MemberLogLine>& out, size_t count) {
         if (journal_) return read_journal(out, count);
-        if (::access(file_.c_str(), R_OK) != 0) return os_error(Errc::denied, "cannot read " + file_, errno);
+        if (::access(file_.c_str(), R_OK) != 0) return read_error(errno);
         struct stat current {};
         if (::stat(file_.c_str(), &current) != 0 || !S_ISREG(current.st_mode)) return {};
         if (current.st_ino != inode_ || current.st_size < offset_) {
@@ -55,6 +55,12 @@ public:
     }
 
 private:
+    Error read_error(int err) const {
+        if (err != ENOENT) return os_error(Errc::denied, "cannot read " + file_, err);
+        return os_error(Errc::not_found, "cannot read " + file_, err,
+                        "the member has never been started, or it logs to its standard output");
+    }
+
     void read_new_lines(const std::string& path, std::vector<MemberLogLine>& out) {
         std::ifstream file(path, std::ios::binary);
         file.seekg(offset_);
@@ -115,6 +121,7 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
     if (options.nodes.empty()) warn_of_unlisted_members(context, cluster);
     std::vector<MemberLogReader> readers;
     std::vector<MemberLogLine> entries;
+    std::vector<Error> failures;
     for (const LocalMember& member : members) {
         TRY(unit, find_unit(member));
         const auto read = readers.emplace_back(member, unit).read(entries, options.lines);
@@ -122,7 +129,10 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
             print_note(context, "the current log of " + member.spec.name + " is the standard output of raftctl run");
         else if (!read)
             print_note(context, "warning: " + read.error().message);
+        const bool may_appear = !read && options.follow && read.error().code == Errc::not_found;
+        if (!read && !may_appear) failures.push_back(read.error());
     }
+    if (!failures.empty() && failures.size() == members.size()) return failures.front();
     print_log_lines(context, entries, options.lines);
     while (options.follow && write_stdout("")) {
         if (!sleep_while_following(kLogPollInterval)) break;

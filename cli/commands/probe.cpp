@@ -158,10 +158,12 @@ void add_probe(Command& raftctl) {
                                              .examples = "raftctl probe live\nraftctl probe ready"});
     Command& live = probe.add_subcommand({.name = "live",
                                           .summary = "exit with 1 if the member is not running or does not respond",
-                                          .examples = "raftctl probe live\nraftctl probe live n2"});
+                                          .examples = "raftctl probe live\nraftctl probe live n2",
+                                          .is_local = true});
     Command& ready = probe.add_subcommand({.name = "ready",
                                            .summary = "exit with 1 unless the member has a leader and has caught up",
-                                           .examples = "raftctl probe ready\nraftctl probe ready n2"});
+                                           .examples = "raftctl probe ready\nraftctl probe ready n2",
+                                           .is_local = true});
     for (Command* command : {&live, &ready})
         command->add_string("MEMBER", command->set_handler(run_probe, {.checks_readiness = command == &ready}).member,
                             "needed only if this machine has several members");

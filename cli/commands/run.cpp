@@ -450,7 +450,8 @@ void add_run(Command& raftctl) {
          .arguments = "[MEMBER]",
          .group = "containers",
          .summary = "run one member and its gateway in the foreground",
-         .examples = "raftctl run\nRAFTD_INITIAL_MEMBERS=a,b,c RAFTD_TLS_DIR=/etc/raftd/tls raftctl run"});
+         .examples = "raftctl run\nRAFTD_INITIAL_MEMBERS=a,b,c RAFTD_TLS_DIR=/etc/raftd/tls raftctl run",
+         .is_local = true});
     command.add_string(
         "MEMBER", command.set_handler(run_member).member,
         "the member to run; default: $RAFTD_NAME. Without a cluster, the command creates or joins one in "

@@ -87,10 +87,12 @@ bool is_color_enabled(const Context& context, int fd) {
 
 /// Returns the flags that direct the command `words` to the user's cluster, each followed by a space.
 static std::string format_target_flags(const Context& context, const std::string& words) {
+    if (context.cluster.empty() && context.endpoints.empty()) return {};
+    const Command* command = context.raftctl == nullptr ? nullptr : context.raftctl->find_named_command(words);
+    if (command != nullptr && command->help().creates_cluster) return {};
     std::string flags;
     if (!context.cluster.empty()) flags += "--cluster " + shell_quote(context.cluster) + " ";
-    if (context.endpoints.empty() || context.raftctl == nullptr || !context.raftctl->accepts_endpoint(words))
-        return flags;
+    if (context.endpoints.empty() || command == nullptr || command->help().is_local) return flags;
     flags += "--endpoint " + shell_quote(fmt::format("{}", fmt::join(context.endpoints, ","))) + " ";
     if (!context.credentials.empty()) flags += "--credentials " + shell_quote(context.credentials) + " ";
     return flags;

@@ -240,12 +240,15 @@ Flag Command::add_integer(const std::string& name, const std::string& descriptio
         const char* end = text.data() + text.size();
         auto [parsed_end, ec] = std::from_chars(text.data(), end, value);
         const bool is_number = ec == std::errc() && parsed_end == end;
-        if (!is_number || value < bounds.low || value > high)
-            // The maximum of a large type is of no interest to the user, so the message omits it.
-            return high >= INT32_MAX ? fmt::format("`{}` is not a number greater than or equal to {}", text, bounds.low)
-                                     : fmt::format("`{}` is not a number between {} and {}", text, bounds.low, high);
-        store(value);
-        return std::string();
+        if (is_number && value >= bounds.low && value <= high) {
+            store(value);
+            return std::string();
+        }
+        // The maximum of a large type is of interest only to a user who has exceeded it.
+        const bool is_too_large = ec == std::errc::result_out_of_range || value > high;
+        if (high >= INT32_MAX && !is_too_large)
+            return fmt::format("`{}` is not a number greater than or equal to {}", text, bounds.low);
+        return fmt::format("`{}` is not a number between {} and {}", text, bounds.low, high);
     });
 }
 
@@ -281,7 +284,7 @@ const Command* Command::find_subcommand(const std::string& name) const {
     return nullptr;
 }
 
-bool Command::accepts_endpoint(const std::string& words) {
+const Command* Command::find_named_command(const std::string& words) {
     if (prepare_nested_run_) std::exchange(prepare_nested_run_, {})();
     const Command* command = this;
     std::istringstream split(words);
@@ -290,7 +293,7 @@ bool Command::accepts_endpoint(const std::string& words) {
         if (next == nullptr) break;
         command = next;
     }
-    return command != this && !command->help_.is_local;
+    return command == this ? nullptr : command;
 }
 
 const Command& Command::selected() const {
@@ -429,6 +432,12 @@ ExitCode Command::run(const Context& context, const std::vector<std::string>& ar
                     error(Errc::bad_input, Reason::usage,
                           fmt::format("`{}` acts only on this machine, so it cannot use --endpoint", command.path()),
                           "run the command without --endpoint, on the machine that has the files"));
+    const bool names_cluster = !context.cluster.empty() || !context.credentials.empty();
+    if (command.help_.creates_cluster && names_cluster && !is_nested)
+        return fail(context, error(Errc::bad_input, Reason::usage,
+                                   fmt::format("`{}` creates a new cluster, so it cannot use {}", command.path(),
+                                               context.cluster.empty() ? "--credentials" : "--cluster"),
+                                   "omit the flag; the argument DIR is the new cluster's directory"));
     return command.run_handler(context);
 }
 

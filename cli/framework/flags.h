@@ -65,7 +65,8 @@ struct Bounds {
 /// help`) apply only to top-level commands. `examples` holds up to two command lines, separated by a newline.
 struct CommandHelp {
     std::string name{}, arguments{}, group{}, summary{}, examples{};
-    bool is_local = false;  // the command acts on this machine's files and processes, so it refuses --endpoint
+    bool is_local = false;         // the command acts on this machine's files and processes, so it refuses --endpoint
+    bool creates_cluster = false;  // the command uses no existing cluster, so it refuses --cluster and --credentials
 };
 
 /// A node in the command tree: the program itself, a command (`member`) or a subcommand (`member add`). The
@@ -151,9 +152,9 @@ public:
     /// Reports a usage error, with a suggestion if possible, if `args` is invalid. Commands may call this to
     /// run other commands, as `restart` does with `stop` and `start`.
     ExitCode run(const Context& context, const std::vector<std::string>& args);
-    /// Returns true if `words`, the text after `raftctl`, begins with a command that accepts --endpoint. Call this only
-    /// on the root command.
-    bool accepts_endpoint(const std::string& words);
+    /// Returns the command with which `words`, the text after `raftctl`, begins, or nullptr if there is none. Call this
+    /// only on the root command.
+    const Command* find_named_command(const std::string& words);
     /// Sets a function that is called once, if a handler needs another command, as in a call of run().
     void before_nested_run(std::function<void()> prepare) { prepare_nested_run_ = std::move(prepare); }
 

@@ -60,6 +60,7 @@ class Usage(unittest.TestCase):
         for line, message in ((["trim", "--before", "x"], '"x" is not a valid location; use a number'),
                               (["init", "x", "--max-members", "99"], "`99` is not a number between 1 and 16"),
                               (["init", "x", "--nodes", "x"], "--nodes: `x` is not a number"),
+                              (["init", "x", "--nodes", "4294967297"], "is not a number between 0 and 4294967295"),
                               (["tail", "--count", "-1"], "`-1` is not a number"),
                               (["status", "--timeout", "0s"], "--timeout"),
                               (["status", "--endpoint"], "--endpoint requires a value: HOST:PORT")):

@@ -60,6 +60,14 @@ class Defaults(InTemporaryDirectory):
         self.assertIn("wildcard address", self.init("--host", "0.0.0.0", check=2).stderr)
         self.assertEqual(os.listdir(self.work), [])
 
+    def test_the_hint_to_create_a_cluster_omits_the_missing_one(self):
+        done = raftctl("--cluster", "missing", "status", cwd=self.work, check=6)
+        self.assertEqual(last_hint(done), "to create a cluster, run raftctl init DIR")
+
+    def test_logs_fails_before_the_first_start(self):
+        self.init("--nodes", 1)
+        self.assertIn("never been started", raftctl("logs", cwd=self.work / "x", check=6).stderr)
+
     def test_invalid_host_is_rejected(self):
         for host in ("my host", "http://localhost", "", "localhost:80", "a,b"):
             self.assertIn(f"`{host}` is not a valid host name" if host else "is empty",

@@ -98,7 +98,7 @@ class IgnoredInput(unittest.TestCase):
         local = ("init ../new", "start", "stop", "restart", "destroy", "logs", "fsck", "tls init", "tls renew",
                  "tls client u --permissions read", "tls gateway n1", "snapshot inspect", "snapshot verify none",
                  "snapshot restore none ../new", "recover --force-new-cluster n1", "doctor", "config check",
-                 "config show")
+                 "config show", "run", "probe live", "probe ready", "debug wal n1")
         cases = [(line + " --endpoint 127.0.0.1:1", "cannot use --endpoint") for line in local]
         cases += [(f"init ../new --member a=127.0.0.1:7101 {flag}", "cannot be used together")
                   for flag in ("--learners 1", "--host 127.0.0.2", "--base-port 2000")]
@@ -106,6 +106,10 @@ class IgnoredInput(unittest.TestCase):
                   ("recover --force-new-cluster n1 --base-port 2000", "requires --nodes"),
                   ("bench append --rate 1 --in-flight 2 --duration 1ms", "cannot be used together"),
                   ("member replace n1 --prepare-dir ../new --yes", "--prepare-dir requires"),
+                  ("init ../new --cluster .", "cannot use --cluster"),
+                  ("init ../new --credentials .", "cannot use --credentials"),
+                  ("init ../new --member a=127.0.0.1:65435", "HTTP port of a would be above"),
+                  ("init ../new --member a=127.0.0.1:65300 --kafka", "Kafka port of a would be above"),
                   ("checkpoint get --force", "--force requires FILE"),
                   ("debug bundle - -o json", "cannot write both"),
                   ("member list --toml -o json", "--toml cannot be used")]
