@@ -99,7 +99,7 @@ class KeptFiles(unittest.TestCase):
                 until(lambda: is_noted(*command), f"the note of {command}")
             cluster.run("retention", "set", "--topic", "audit", "--forever", "--yes")
             self.assertFalse(is_noted("status"))
-            cluster.run("retention", "set", "--topic", "audit", *AGE_LIMIT)
+            cluster.run("retention", "set", "--topic", "audit", *AGE_LIMIT, "--yes")
             self.assertTrue(is_noted("status"))
             cluster.run("retention", "set", "--resume", "--yes")
             self.assertFalse(is_noted("status") or is_noted("topic", "describe", "audit"))
