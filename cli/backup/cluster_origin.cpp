@@ -84,7 +84,8 @@ Result<void> ClusterOrigin::report(const SaverProgress& progress) {
     had_gap_ = progress.has_gap;
     if (report.has_followed() && printed_lsn_ != report.followed().lsn()) print_restorable(report.followed());
     if (may_report_) send_report(report);
-    if (!may_report_ && progress.restorable) report_stored(*progress.restorable);
+    // The members do not learn of this saver's problems, so only the age of the last backup can reveal them.
+    if (!may_report_ && progress.restorable && !progress.problem) report_stored(*progress.restorable);
     if (options_.hold.empty() || !progress.saved_lsn_next) return {};
     const Result<void> held = keep_hold(progress);
     if (held) return {};

@@ -504,5 +504,25 @@ class Holds(unittest.TestCase):
                 until(has_warned, "the warning")
 
 
+@long_tier
+class ReadOnlySaver(unittest.TestCase):
+    def test_the_last_backup_ages_while_uploads_fail(self):
+        with StubServer() as server, server.configured(), Cluster(1, flags=["--tls"], gateways=0) as cluster:
+            def last_backup():
+                return re.search(r"(?m)^raftd_backup_timestamp_seconds.*", cluster.run("debug", "metrics").stdout)[0]
+
+            append(cluster, "saved")
+            cluster.run("tls", "client", "saver", "--permissions", "read", "--into", cluster.work / "saver")
+            remote = "--credentials", "saver", "--endpoint", document(cluster, "member", "list")["members"][0]["client"]
+            with Saver(cluster, *remote, cwd=cluster.work) as saver:
+                saver.wait_for(1)
+                server.is_full = True
+                append(cluster, "unsaved")
+                until(lambda: "retrying" in saver.errors(), "the failure")
+                before, requests = last_backup(), len(server.requests)
+                until(lambda: len(server.requests) >= requests + 4, "further attempts")
+                self.assertEqual(last_backup(), before)
+
+
 if __name__ == "__main__":
     main()
