@@ -257,8 +257,9 @@ Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) 
     cursor.accepted_loss = accepted->accepted_loss;
     cursor.as_of = accepted->as_of;
     const std::optional<std::string> skipped = describe_skipped(options, previous, cursor);
+    const bool moves_previous = previous && options.expected().value_or(previous->position) == previous->position;
     // Even if the policy would delete nothing now, it will later.
-    const bool releases_hold = previous && previous->hold && !cursor.hold;
+    const bool releases_hold = moves_previous && previous->hold && !cursor.hold;
     if (releases_hold && loss)
         *loss += fmt::format("{}release the hold of cursor {} (repeat --hold or --hold-max to keep it)",
                              loss->empty() ? "" : ", and ", cursor.name);

@@ -98,6 +98,8 @@ class Records(unittest.TestCase):
             cluster.run("append", "a", "b")
             cluster.run("cursor", "set", "audit", 2, "--hold")
             self.assertIn("release the hold of cursor audit", cluster.run("cursor", "set", "audit", 1, check=2).stderr)
+            for elsewhere in 0, 1:  # A condition that fails releases nothing.
+                cluster.run("cursor", "set", "audit", 1, "--expect-lsn", elsewhere, check=7)
             self.assertTrue(has_hold())
             cluster.run("cursor", "set", "audit", 1, "--yes")
             self.assertFalse(has_hold())
