@@ -88,8 +88,7 @@ Result<void> check_member_gateway(const std::string& path) {
 /// Checks that the data directory belongs to this member of `spec`. Accepts a missing or unreadable identity.
 Result<void> check_identity(const conf::NodeSettings& settings, const conf::ClusterSpec& spec,
                             const std::string& cluster_file) {
-    const auto text = conf::read_text_file(settings.data_dir + "/identity.toml");
-    const auto identity = text ? snapshot::parse_identity(*text) : text.error();
+    const auto identity = read_identity(settings.data_dir);
     if (!identity) return {};
     if (const auto owned = snapshot::check_owner(*identity, settings.data_dir, spec.id, settings.name); !owned)
         return error(owned.error().code, "data_dir: " + owned.error().message, owned.error().hint);

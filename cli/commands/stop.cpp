@@ -94,8 +94,7 @@ conf::ClusterSpec find_members_on_disk(const std::string& file) {
         const auto settings = conf::load_node_settings(config);
         if (settings && !fs::equivalent(conf::resolve_relative_to_file(config, settings->cluster), file, ec)) continue;
         const LocalMember local{{}, dir.string(), settings ? settings->data_dir : (dir / "data").string()};
-        const auto text = conf::read_text_file(local.data_dir + "/identity.toml");
-        const auto identity = text ? snapshot::parse_identity(*text) : text.error();
+        const auto identity = read_identity(local.data_dir);
         if (!identity || (!settings && dir.parent_path() != cluster_dir)) continue;
         spec.id = identity->cluster_id;
         spec.name = identity->cluster_name;

@@ -19,7 +19,6 @@
 #include "conf/load.h"
 #include "conf/units.h"
 #include "io/asio/directory.h"
-#include "snapshot/datadir/identity.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -254,9 +253,14 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
     return {};
 }
 
-Result<void> check_data_owner(const LocatedCluster& cluster, const LocalMember& member) {
-    const auto text = conf::read_text_file(member.data_dir + "/identity.toml");
+std::optional<snapshot::Identity> read_identity(const std::string& data_dir) {
+    const auto text = conf::read_text_file(data_dir + "/identity.toml");
     const auto identity = text ? snapshot::parse_identity(*text) : text.error();
+    return identity ? std::optional(*identity) : std::nullopt;
+}
+
+Result<void> check_data_owner(const LocatedCluster& cluster, const LocalMember& member) {
+    const auto identity = read_identity(member.data_dir);
     if (!identity) return {};
     return snapshot::check_owner(*identity, member.data_dir, cluster.spec->id, member.spec.name);
 }

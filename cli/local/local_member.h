@@ -11,6 +11,7 @@
 #include "base/result.h"
 #include "cli/files/processes.h"
 #include "cli/local/discover.h"
+#include "snapshot/datadir/identity.h"
 
 namespace raftd::cli {
 
@@ -45,6 +46,9 @@ std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster);
 /// Checks only `names`, or all members if `names` is empty. Missing data is accepted, because it may be lost
 /// or not created yet. Fails with bad_input and names the setting to correct.
 Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<std::string>& names);
+
+/// Returns the identity in `data_dir`, or std::nullopt if it is missing, unreadable or invalid.
+std::optional<snapshot::Identity> read_identity(const std::string& data_dir);
 
 /// Fails with conflict if the data directory of `member` belongs to another cluster or member. Accepts a directory
 /// whose identity is missing or unreadable.

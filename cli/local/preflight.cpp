@@ -17,12 +17,6 @@ namespace raftd::cli {
 namespace fs = std::filesystem;
 namespace {
 
-std::optional<snapshot::Identity> read_identity(const std::string& data_dir) {
-    const auto text = conf::read_text_file(data_dir + "/identity.toml");
-    const auto identity = text ? snapshot::parse_identity(*text) : text.error();
-    return identity ? std::optional(*identity) : std::nullopt;
-}
-
 /// Checks the member's certificates as the daemon does. Validity dates are checked only if `is_running`: a
 /// wrong clock after a power loss must not prevent a start, but a working member should not be restarted with
 /// an expired certificate.
