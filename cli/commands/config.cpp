@@ -62,8 +62,7 @@ Result<std::vector<std::string>> select_config_files(const Context& context, con
     }
     TRY(cluster, std::move(located));
     TRY(members, local_members(cluster, {}));
-    warn_of_missing_dirs(context, cluster);
-    warn_of_unlisted_members(context, cluster);
+    warn_of_skipped_members(context, cluster);
     std::vector<std::string> files;
     if (with_cluster) files.push_back(cluster.file);
     for (const LocalMember& member : members) {

@@ -338,8 +338,7 @@ void print_doctor_findings(const Context& context, const DoctorFindings& finding
 Result<ExitCode> run_doctor(const Context& context) {
     TRY(cluster, find_local_cluster(context));
     TRY(members, local_members(cluster, {}));
-    warn_of_missing_dirs(context, cluster);
-    warn_of_unlisted_members(context, cluster);
+    warn_of_skipped_members(context, cluster);
     DoctorFindings findings;
     auto daemon = find_daemon();
     findings.push_back({daemon ? Verdict::good : Verdict::bad, "raftd", daemon ? *daemon : daemon.error().message});

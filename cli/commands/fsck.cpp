@@ -29,8 +29,7 @@ Result<std::vector<std::string>> select_data_dirs(const Context& context, const 
     if (!options.dirs.empty()) return dirs;
     TRY(cluster, find_local_cluster(context));
     TRY(members, local_members(cluster, {}));
-    warn_of_missing_dirs(context, cluster);
-    warn_of_unlisted_members(context, cluster);
+    warn_of_skipped_members(context, cluster);
     for (const LocalMember& member : members) dirs.push_back(member.data_dir);
     return dirs;
 }

@@ -135,10 +135,7 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
 Result<ExitCode> run_restart(const Context& context, const RestartOptions& options) {
     TRY(cluster, find_local_cluster(context));
     TRY(members, check_restartable(context, cluster, options));
-    if (options.nodes.empty()) {
-        warn_of_missing_dirs(context, cluster);
-        warn_of_unlisted_members(context, cluster);
-    }
+    if (options.nodes.empty()) warn_of_skipped_members(context, cluster);
     if (!options.rolling) return restart_together(context, members);
     for (const LocalMember& member : members)
         if (ExitCode exit = restart_member(context, cluster, member); exit != ExitCode::success) return exit;

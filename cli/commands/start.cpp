@@ -84,10 +84,7 @@ Result<StartPlan> make_start_plan(const Context& context, const StartOptions& op
     TRY_VOID(check_member_dirs(plan.cluster, options.nodes));
     TRY(members, local_members(plan.cluster, options.nodes));
     TRY_VOID(check_accessible(members));
-    if (options.nodes.empty()) {
-        warn_of_missing_dirs(context, plan.cluster);
-        warn_of_unlisted_members(context, plan.cluster);
-    }
+    if (options.nodes.empty()) warn_of_skipped_members(context, plan.cluster);
     wait_for_orphans(plan.cluster.dir);
     for (LocalMember& member : members) {
         pid_t pid = running_pid(member);

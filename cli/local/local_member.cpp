@@ -109,6 +109,11 @@ void warn_of_unlisted_members(const Context& context, const LocatedCluster& clus
     }
 }
 
+void warn_of_skipped_members(const Context& context, const LocatedCluster& cluster) {
+    warn_of_missing_dirs(context, cluster);
+    warn_of_unlisted_members(context, cluster);
+}
+
 Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster, const std::vector<std::string>& names) {
     std::vector<std::string_view> known;
     for (const conf::MemberSpec& member : cluster.spec->members) known.push_back(member.name);

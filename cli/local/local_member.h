@@ -59,9 +59,10 @@ Result<void> check_cluster_name(const conf::ClusterSpec& spec, const std::string
 
 /// Prints a warning for each member that cluster.toml places on this machine but whose directory is missing.
 void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster);
-/// Prints a warning for each member that runs on this machine but is missing from cluster.toml. Commands that act on
-/// all local members skip such a member.
+/// Prints a warning for each member that runs on this machine but is missing from cluster.toml.
 void warn_of_unlisted_members(const Context& context, const LocatedCluster& cluster);
+/// Prints both kinds of warnings above, for a command that acts on all of local_members() and so skips these members.
+void warn_of_skipped_members(const Context& context, const LocatedCluster& cluster);
 
 /// Fails with denied if this user cannot access the data directory of one of `members`, and therefore cannot
 /// tell whether that member is running.
