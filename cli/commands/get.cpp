@@ -106,9 +106,7 @@ void add_get(Command& raftctl) {
     add_topic_flag(command, options.topic,
                    "read from this topic, or by LSN from the topics that match a pattern such as 'order/*'",
                    Patterns::accepted);
-    command.add_choice(
-        "--data", options.data, encoding_names(),
-        "data encoding in JSON output: auto, text or base64; text replaces bytes that are not UTF-8 with U+FFFD");
+    add_data_flag(command, options.data);
     options.columns.add_flags(command);
     command.add_flag("--stale", options.stale, "read the member's local copy without contacting the leader");
     command.add_duration("--max-lag DUR", options.max_lag,

@@ -631,9 +631,7 @@ void add_tail(Command& raftctl) {
     command.add_number("--count N", options.count, "stop after this many records");
     Flag format =
         command.add_choice("--format", options.framing, framing_names(), "record format, as for append; default lines");
-    command.add_choice(
-        "--data", options.data, encoding_names(),
-        "data encoding in JSON output: auto, text or base64; text replaces bytes that are not UTF-8 with U+FFFD");
+    add_data_flag(command, options.data);
     Flag with_lsn = command.add_flag("--with-lsn", options.with_lsn, "show the LSN before each record");
     Flag with_position =
         command.add_flag("--with-position", options.with_position, "show the position in the topic before each record")

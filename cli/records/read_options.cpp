@@ -45,6 +45,12 @@ void MetadataColumns::write(std::string& into, const Record& record) const {
     if (!record.is_tombstone) into += '\t';
 }
 
+void add_data_flag(Command& command, DataEncoding& encoding) {
+    command.add_choice(
+        "--data", encoding, encoding_names(),
+        "data encoding in JSON output: auto, text or base64; text replaces bytes that are not UTF-8 with U+FFFD");
+}
+
 std::string last_record_to_json(const Tail& tail, DataEncoding data) {
     const client::StreamRecord& record = client::Admin::last_record(tail);
     return format_record_json(raw(record.lsn), record.timestamp_ms, record.data, data, UINT64_MAX,

@@ -34,6 +34,9 @@ struct MetadataColumns {
     void write(std::string& into, const Record& record) const;
 };
 
+/// Declares --data, which selects the `encoding` of records in JSON output.
+void add_data_flag(Command& command, DataEncoding& encoding);
+
 /// Returns the record that `tail` has just returned as a JSON object that starts with the schema version, without a
 /// newline.
 std::string last_record_to_json(const Tail& tail, DataEncoding data);
