@@ -122,7 +122,7 @@ class Inspection(unittest.TestCase):
 
         def examine():
             report = self.cluster.run("doctor", "-o", "json", check=False).stdout
-            return "sets election_timeout to 7s, but the member uses" in report and json.loads(report)["findings"]
+            return "sets election_timeout to 7 s, but the member uses" in report and json.loads(report)["findings"]
 
         findings = until(examine, "doctor reports the running member's election timeout")
         self.assertIn("clock", [finding["subject"] for finding in findings])
