@@ -147,7 +147,7 @@ class Api(OneMember):
     def test_consumer_commits_when_caught_up_and_when_closed(self):
         (log, first), worker = self.prepare("live", 2), self.log()
         thread = threading.Thread(target=worker.consume, daemon=True,
-                                  args=("live", lambda record: record.data == b"stop" and worker.close()))
+                                  args=("live", lambda record: worker.close() if record.data == b"stop" else None))
         thread.start()
         until(lambda: log.cursor("live") == first + 2, "the consumer catches up")
         log.append("stop", "unprocessed")
