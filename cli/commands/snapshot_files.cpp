@@ -45,7 +45,14 @@ Inspection inspect_archive(io::Files& files, const std::string& path, bool verif
     return {path, reader->info()};
 }
 
-/// Returns one result for the backup itself, followed by one for each kept file and archive in the backup.
+Result<void> verify_backup_archive(const snapshot::BackupReader& backup, size_t number) {
+    if (is_interrupted()) return error(Errc::failed, "interrupted");
+    TRY(reader, backup.open_archive(backup.snapshot().file(number)));
+    return reader.verify();
+}
+
+/// Returns one result for the backup itself, followed by one for each kept file and archive in the backup. With
+/// `verify_contents`, the backup is good only if all of its files are.
 std::vector<Inspection> inspect_backup(Result<snapshot::BackupReader> backup, const std::string& path,
                                        bool verify_contents) {
     if (!backup) return {{path, backup.error()}};
@@ -57,12 +64,18 @@ std::vector<Inspection> inspect_backup(Result<snapshot::BackupReader> backup, co
     }
     if (!verify_contents) return inspections;
     size_t current_archive = 0;
-    auto result = backup->verify([&](size_t archive) {
+    const Result<void> result = backup->verify([&](size_t archive) {
         current_archive = archive;
         return !is_interrupted();
     });
-    if (!result && inspections[current_archive + 1].info) inspections[current_archive + 1].info = result.error();
-    if (result || !backup->verify_entries([](size_t) { return !is_interrupted(); })) return inspections;
+    if (result) return inspections;
+    inspections.front().info = result.error();
+    // The verification has stopped at the first failure, so nothing is known about the remaining archives.
+    for (size_t i = current_archive; i < backup->snapshot().file_count(); ++i) {
+        const Result<void> verified = verify_backup_archive(*backup, i);
+        if (!verified) inspections[i + 1].info = verified.error();
+    }
+    if (!backup->verify_entries([](size_t) { return !is_interrupted(); })) return inspections;
     for (Inspection& inspection : inspections) {
         if (inspection.info) continue;
         Error failure = inspection.info.error();
@@ -182,13 +195,9 @@ ExitCode report_inspections(const Context& context, const std::vector<Inspection
         if (!inspection.info && first_bad == nullptr) first_bad = &inspection;
     }
     print_result(context, Json::object().add("ok", first_bad == nullptr).add("files", list), [&] {
-        for (auto inspection = inspections.begin(); inspection != inspections.end(); ++inspection) {
-            if (!inspection->info) continue;
-            // A backup is good only if its archives, which directly follow it, are good.
-            const size_t count = verify_contents && inspection->backup ? inspection->backup->file_count() : 0;
-            if (std::ranges::all_of(std::span(inspection + 1, count),
-                                    [](const Inspection& archive) { return archive.info.has_value(); }))
-                write_text(verify_contents ? inspection->path + "  good\n" : format_inspection(*inspection));
+        for (const Inspection& inspection : inspections) {
+            if (!inspection.info) continue;
+            write_text(verify_contents ? inspection.path + "  good\n" : format_inspection(inspection));
         }
         if (first_bad != nullptr) return;
         const auto archives = static_cast<uint64_t>(

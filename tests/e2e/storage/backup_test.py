@@ -577,6 +577,28 @@ class Incremental(unittest.TestCase):
             self.assertEqual(verified_lsn(cluster, directory), 3)
 
     @long_tier
+    def test_verify_calls_only_intact_files_good(self):
+        with Cluster(1) as cluster:
+            original, directory = cluster.work / "original", cluster.work / "backup"
+            for n in range(3):
+                cluster.run("append", f"record {n}")
+                save_into(cluster, original)
+            archives = sorted((path.name for path in original.glob("*.zst")), key=lambda name: int(name.split("-")[0]))
+            state = next(original.glob("state-*")).name
+            for corrupt in ({archives[0], archives[-1]}, {state}):
+                with self.subTest(corrupt=corrupt):
+                    shutil.copytree(original, directory, dirs_exist_ok=True)
+                    for name in corrupt:
+                        content = bytearray((directory / name).read_bytes())
+                        content[40] ^= 1
+                        (directory / name).write_bytes(content)
+                    intact = [str(directory / name) for name in archives if name not in corrupt]
+                    text = cluster.run("snapshot", "verify", directory, check=8).stdout
+                    self.assertEqual(text.splitlines(), [f"{file}  good" for file in intact])
+                    report = json.loads(cluster.run("snapshot", "verify", directory, "-o", "json", check=8).stdout)
+                    self.assertEqual([item["file"] for item in report["files"] if item["ok"]], intact)
+
+    @long_tier
     def test_interrupted_save_leaves_a_usable_backup(self):
         with Cluster(1) as cluster:
             original, directory = cluster.work / "original", cluster.work / "backup"
