@@ -191,7 +191,7 @@ Result<ExitCode> save_to_file(const Context& context, const LocatedCluster& clus
     if (!to_stdout && std::filesystem::exists(*path, ec)) {
         if (!options.force)
             return error(Errc::conflict, options.file + " already exists", "use --force to replace an existing backup");
-        if (!std::filesystem::is_empty(*path, ec) && !snapshot::looks_like_backup(files, path->string()))
+        if (!std::filesystem::is_empty(*path, ec) && !snapshot::starts_with_backup_file(files, path->string()))
             return error(Errc::conflict, options.file + " is not a backup, so --force will not replace it",
                          "choose a different file name");
     }

@@ -140,4 +140,14 @@ bool looks_like_backup(io::Files& files, const std::string& path) {
     return result.error == 0 && std::string_view(magic, sizeof magic) == "ustar";
 }
 
+bool starts_with_backup_file(io::Files& files, const std::string& path) {
+    if (!looks_like_backup(files, path)) return false;
+    const io::ScopedFile file(files, path, io::OpenMode::read);
+    if (!file) return false;
+    char name[kNameBytesMax + 1] = {};
+    // A tar header starts with the name, which is padded with zeros.
+    const io::FileResult result = files.read(file.id(), 0, {reinterpret_cast<std::byte*>(name), kNameBytesMax});
+    return result.error == 0 && tar_entry_bytes_max(name) != 0;
+}
+
 }  // namespace raftd::snapshot

@@ -83,5 +83,8 @@ private:
 /// Returns true if the file starts with a tar header, which distinguishes a backup from a log archive.
 /// Returns false if the file cannot be read.
 bool looks_like_backup(io::Files& files, const std::string& path);
+/// Returns true if the file is a tar file whose first entry has the name of a backup's file. This distinguishes a
+/// backup, even a truncated one, from other tar files. Returns false if the file cannot be read.
+bool starts_with_backup_file(io::Files& files, const std::string& path);
 
 }  // namespace raftd::snapshot

@@ -382,9 +382,15 @@ class Backup(unittest.TestCase):
                 self.assertTrue(link.is_symlink())
                 cluster.run("snapshot", "verify", cluster.work / "real.tar")
             settings = cluster.dir / "cluster.toml"
-            before = settings.read_bytes()
-            self.assertIn("is not a backup", cluster.run("snapshot", "save", settings, "--force", check=7).stderr)
-            self.assertEqual(settings.read_bytes(), before)
+            other_tar = cluster.work / "other.tar"
+            with tarfile.open(other_tar, "w", format=tarfile.USTAR_FORMAT) as tar:
+                tar.add(settings, settings.name)
+            for file in (settings, other_tar):
+                before = file.read_bytes()
+                self.assertIn("is not a backup", cluster.run("snapshot", "save", file, "--force", check=7).stderr)
+                self.assertEqual(file.read_bytes(), before)
+            os.truncate(link, tarfile.BLOCKSIZE)
+            cluster.run("snapshot", "save", link, "--force")  # a truncated backup is still a backup
             state = cluster.work / "state"
             state.write_text("state")
             cluster.run("checkpoint", "put", state, "--upto", 1)
