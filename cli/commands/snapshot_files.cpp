@@ -114,8 +114,8 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
     };
     std::error_code ec;  // a path that cannot be examined is reported as an unreadable archive
     for (const std::string& argument : options.files) {
-        if (argument == "-")
-            return error(Errc::bad_input, "this command cannot read standard input",
+        if (argument == "-" || std::filesystem::is_fifo(argument, ec))
+            return error(Errc::bad_input, "this command cannot read standard input or a pipe",
                          "to verify a stream, use raftctl snapshot restore - DIR --dry-run");
         TRY(named, resolve_data_path(context, argument));
         TRY(file, std::filesystem::is_directory(named, ec) ? Result<std::string>(named) : follow_argument(named));

@@ -337,6 +337,9 @@ Result<RestoreSource> open_restore_source(const Context& context, const RestoreO
     if (options.from.empty() || (options.dir.empty() && !options.recover))
         return error(Errc::bad_input, "a file or directory name is empty", "raftctl snapshot restore backup.tar fresh");
     std::error_code ec;
+    if (!options.recover && fs::is_fifo(options.from, ec))
+        return error(Errc::bad_input, options.from + " is a pipe, which a restore can read only as standard input",
+                     "pipe the backup into raftctl snapshot restore - DIR");
     const fs::path path = resolve_data_dir(normalize_restore_path(options.from));
     const fs::path real = fs::canonical(path, ec);  // symbolic links are allowed
     const std::string command = options.recover ? "raftctl recover --force-new-cluster " : "raftctl snapshot restore ";

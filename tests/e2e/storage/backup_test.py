@@ -408,6 +408,10 @@ class Backup(unittest.TestCase):
             for description, change, code in self.hostile(good):
                 with self.subTest(description):
                     self.expect_refused(cluster, good, change, code)
+            pipe = cluster.work / "pipe"
+            os.mkfifo(pipe)
+            self.assertIn("restore - DIR", restore(cluster, pipe, cluster.work / "bad", check=2).stderr)
+            self.assertIn("restore - DIR", cluster.run("snapshot", "verify", pipe, check=2).stderr)
             notes = cluster.work / "notes.txt"
             notes.write_text("nothing\n" * 100)
             restore(cluster, notes, cluster.work / "bad", check=2)
