@@ -259,39 +259,44 @@ Result<void> fill_volume(Supervisor& supervisor, Volume& volume) {
     return must_restore ? restore_volume(supervisor, volume) : Result<void>();
 }
 
-Error pin_in_use_error(ClusterId pin) {
-    return error(
-        Errc::conflict,
-        fmt::format("RAFTD_RECOVER: cluster {} already exists, so this volume cannot create it again", to_hex(pin)),
-        "unset RAFTD_RECOVER, and mount the volume that this member used last; or keep a copy of this volume, "
-        "and then use a blank one");
+/// Fails if `reply` has the genesis of the pinned cluster, or of another recovery of the cluster in RAFTD_RECOVER.
+Result<void> check_genesis_is_unrelated(const RunSettings& settings, const MemberResponse& reply) {
+    if (!reply.response) return {};
+    const auto genesis = snapshot::parse_genesis(reply.response->genesis().manifest());
+    if (!genesis) return {};
+    if (genesis->cluster_id != settings.cluster_id && !genesis->replaces(*settings.recover_from)) return {};
+    return error(Errc::conflict,
+                 fmt::format("RAFTD_RECOVER: cluster {} already exists at {}, so this volume would start a second one",
+                             to_hex(genesis->cluster_id), reply.endpoint),
+                 "unset RAFTD_RECOVER, and mount the volume that this member used last; or keep a copy of this volume, "
+                 "and then use a blank one");
 }
 
-/// Fails if an initial member already belongs to the pinned cluster. The volume is then a copy from before the
-/// recovery, or another survivor's, and would start a second history under the same ID. Waits while a member accepts
-/// connections but does not respond. Also succeeds if the command is interrupted.
-Result<void> check_pin_is_unused(const Context& context, Supervisor& supervisor, const Volume& volume) {
+/// Fails if an initial member already belongs to a recovered cluster. The volume is then a copy from before the
+/// recovery, or another survivor's, and would start a second history. Waits while a member accepts connections but does
+/// not respond. Also succeeds if the command is interrupted.
+Result<void> check_not_recovered_yet(const Context& context, Supervisor& supervisor, const Volume& volume) {
     const RunSettings& settings = volume.settings();
-    if (!settings.cluster_id) return {};
     std::vector<std::string> endpoints;
     for (const conf::MemberSpec& member : settings.initial_members) endpoints.push_back(member.client);
+    if (endpoints.empty()) return {};
     if (current_credentials() == nullptr) (void)load_credentials(context, volume.dir());
     pb::Request request;
-    request.mutable_list_members();
+    request.mutable_genesis();
     // Once its backlog is full, a stalled process looks like a machine that is down, so it must be remembered.
     std::set<std::string> stalled;
     while (!is_interrupted()) {
-        for (const MemberResponse& reply : query_each(endpoints, request, kRunCheckInterval, *settings.cluster_id)) {
-            if (reply.response) return pin_in_use_error(*settings.cluster_id);
+        for (const MemberResponse& reply : query_each(endpoints, request, kRunCheckInterval, std::nullopt)) {
+            TRY_VOID(check_genesis_is_unrelated(settings, reply));
             if (reply.reason != Reason::response_timeout) {
                 stalled.erase(reply.endpoint);
             } else if (!stalled.contains(reply.endpoint) && accepts_connections(reply.endpoint, kRunCheckInterval)) {
-                const Error reason = error(
-                    Errc::unavailable,
-                    fmt::format(
-                        "RAFTD_RECOVER: {} accepts connections but does not respond, and may belong to cluster {}",
-                        reply.endpoint, to_hex(*settings.cluster_id)),
-                    "resume or stop that process; if its machine is gone, restart this member");
+                const Error reason =
+                    error(Errc::unavailable,
+                          fmt::format(
+                              "RAFTD_RECOVER: {} accepts connections but does not respond, and may have been recovered",
+                              reply.endpoint),
+                          "resume or stop that process; if its machine is gone, restart this member");
                 LogLine(supervisor, LogLevel::warn, "recovery_waiting")("message", reason.message)("hint", reason.hint);
                 supervisor.set_waiting_reason(volume.dir(), reason);
                 stalled.insert(reply.endpoint);
@@ -366,7 +371,7 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
     if (!volume.identity()) {
         TRY_VOID(fill_volume(supervisor, volume));
     } else if (volume.identity()->cluster_id == settings.recover_from) {
-        TRY_VOID(check_pin_is_unused(context, supervisor, volume));
+        TRY_VOID(check_not_recovered_yet(context, supervisor, volume));
         if (!is_interrupted()) TRY_VOID(recover_volume(supervisor, volume));
     }
     if (is_interrupted()) return ExitCode::success;

@@ -610,6 +610,16 @@ class Recovery(RunTest):
         self.assertRegex(n2.log(), f"start_failed .*cluster {OTHER_ID} already exists.* exit=7")
 
     @long_tier
+    def test_a_cluster_is_recovered_only_once_without_a_pin(self):
+        n1, n2, n3 = self.three(HTTP="off")
+        old_id = n1.status()["cluster_id"]
+        n1.stop(), n2.stop(), n3.stop()
+        n1.start(RECOVER=f"n1:{old_id}").ready()
+        n2.start(RECOVER=f"n2:{old_id}")
+        until(lambda: n2.process.poll() is not None or "cluster_recovered" in n2.log(), "n2 has decided")
+        self.assertRegex(n2.log(), f"start_failed .*cluster {n1.status()['cluster_id']} already exists.* exit=7")
+
+    @long_tier
     def test_a_silent_process_delays_a_recovery_until_it_exits(self):
         n1, n2, n3 = self.three(HTTP="off")
         setting = f"n1:{n1.status()['cluster_id']}"
