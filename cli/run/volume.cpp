@@ -121,10 +121,11 @@ Result<void> Volume::check_blank() const {
     if (pinned && settings_.initial_members.empty())
         return error(Errc::conflict, fmt::format("{} has no data of cluster {}", dir_, to_hex(*pinned)),
                      "restore a backup; to start an empty cluster instead, unset RAFTD_CLUSTER_ID and delete " + dir_);
-    if (settings_.recover_from && settings_.initial_members.empty())
-        return error(Errc::conflict,
-                     fmt::format("RAFTD_RECOVER names {}, but its volume has no data to recover", member_.spec.name),
-                     "mount the member's volume");
+    if (settings_.survivor && settings_.initial_members.empty())
+        return error(
+            Errc::conflict,
+            fmt::format("RAFTD_RECOVER names {}, but {} has no data to recover", settings_.survivor->name, dir_),
+            "mount that member's volume, or set RAFTD_INITIAL_MEMBERS to join its cluster");
     return {};
 }
 

@@ -639,6 +639,12 @@ class Recovery(RunTest):
         n1.start(RECOVER="").wait_for("ready", "waiting until n2 has found this member")
 
     @long_tier
+    def test_a_blank_volume_without_a_list_creates_no_cluster_during_a_recovery(self):
+        one = self.container("n1", HTTP="off").start(RECOVER=f"n2:{OTHER_ID}")
+        until(lambda: one.process.poll() is not None or (one.dir / "n1/data").exists(), "n1 has decided")
+        self.assertEqual(one.process.poll(), 7)
+
+    @long_tier
     def test_a_kill_at_any_rename_loses_nothing(self):
         if not shutil.which("strace") or subprocess.run(["strace", "true"], capture_output=True).returncode != 0:
             self.skipTest("NOT TESTED: a crash during a recovery (needs strace)")
