@@ -413,6 +413,17 @@ Error Bootstrap::describe_unreachable() const {
     return keep_waiting(fmt::format("waiting for {}", fmt::join(failures, ", ")));
 }
 
+/// Fails if this volume has a backup and is asked to found an empty cluster, which cannot start without its pledge.
+Result<void> Bootstrap::check_backup_is_not_ignored(const std::string& genesis_text) const {
+    if (!options_.has_backup || genesis_text == genesis_) return {};
+    TRY(genesis, snapshot::parse_genesis(genesis_text));
+    if (find_founder_id(genesis, incarnation_) == NodeId{}) return {};
+    return keep_waiting(
+        options_.initial_members.front().name + " is creating an empty cluster, but this member has RAFTD_RESTORE",
+        "stop all members, delete their volumes, which have no records yet, and set RAFTD_RESTORE everywhere; to keep "
+        "the empty cluster instead, unset it");
+}
+
 /// Continues a round in which no member of a started cluster has responded. Every decision here needs a response from
 /// each initial member, because a silent one may belong to a cluster.
 Result<void> Bootstrap::form_cluster() {
@@ -429,6 +440,7 @@ Result<void> Bootstrap::form_cluster() {
     if (pledged.size() > 1) return describe_conflict(pledged);
     std::optional<snapshot::Genesis> genesis;
     if (!pledged.empty()) {
+        TRY_VOID(check_backup_is_not_ignored(pledged.begin()->first));
         TRY(parsed, pledge(pledged.begin()->first));
         genesis = std::move(parsed);
     }

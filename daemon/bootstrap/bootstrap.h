@@ -114,6 +114,7 @@ private:
     void ignore_foreign_response();
     void ignore_replaced_clusters();
     Result<void> join_started(const std::string& genesis_text);
+    Result<void> check_backup_is_not_ignored(const std::string& genesis_text) const;
     Result<void> form_cluster();
     Result<void> create_genesis();
     Result<snapshot::Genesis> pledge(const std::string& genesis_text);

@@ -763,6 +763,16 @@ class Restore(RunTest):
         self.assertEqual(n3.start(RECOVER=setting).ready().records("n3")[-1], (4, "new"))
 
     @long_tier
+    def test_a_member_with_a_backup_founds_no_empty_cluster(self):
+        n1, n2, n3 = (self.member(name, RESTORE=self.backup, HTTP="off") for name in ("n1", "n2", "n3"))
+        n1.start(RESTORE=""), n2.start(), n3.start()
+        n2.wait_for("ready", "^ready|creating an empty cluster")
+        self.assertIn("n1 is creating an empty cluster, but this member has RAFTD_RESTORE", n2.log())
+        n1.wipe(), n2.wipe(), n3.wipe()
+        self.assert_healthy(n1.start(), n2.start(), n3.start())
+        self.assertEqual(len(n2.records("n2")), 3)
+
+    @long_tier
     def test_a_failed_restore_creates_no_cluster(self):
         one = self.container("n1", RESTORE=self.backup, HTTP="off")
         self.assertIn("RAFTD_RESTORE is not set", one.refusal(2, RESTORE="", RESTORE_TO=1))
