@@ -62,7 +62,7 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
     if (!cluster) return fail(context, cluster.error());
     options.endpoints = cluster->endpoints;
     options.tls_dir = cluster->tls_dir;
-    if (cluster->spec && cluster->spec->id != ClusterId{}) options.cluster = cluster->spec->id;
+    if (const auto id = known_cluster_id(*cluster); id && *id != ClusterId{}) options.cluster = id;
     options.timeout = context.timeout;
     options.fail_fast = true;
     if (!options.should_cancel) options.should_cancel = is_interrupted;

@@ -177,7 +177,7 @@ Result<std::string> find_responsive_endpoint(const std::vector<std::string>& end
 }
 
 std::optional<ClusterId> known_cluster_id(const LocatedCluster& cluster) {
-    if (!cluster.spec) return std::nullopt;
+    if (!cluster.spec) return cluster.expected_id;
     return cluster.spec->id;
 }
 

@@ -57,7 +57,7 @@ using LeaderQuery = std::function<Result<pb::Response>(const std::vector<std::st
 Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, const LeaderQuery& query,
                                   const std::function<view::ClusterView()>& observe_cluster);
 
-/// Returns the cluster ID from cluster.toml, or std::nullopt if the cluster was located without that file.
+/// Returns the ID that the members must have, or std::nullopt if any cluster may respond at the endpoints.
 std::optional<ClusterId> known_cluster_id(const LocatedCluster& cluster);
 /// Returns the error for a command that was interrupted while the leader may be carrying out its request.
 Error change_interrupted_error();

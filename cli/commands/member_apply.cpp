@@ -86,9 +86,9 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
             command_line(context) + " cluster.toml");
     TRY(spec, conf::load_complete_cluster_spec(desired.path));
     desired.spec = std::move(spec);
-    if (cluster.spec && cluster.spec->id != desired.spec.id)
+    if (const auto id = known_cluster_id(cluster); id && *id != desired.spec.id)
         return error(Errc::conflict, fmt::format("{} belongs to cluster {}, but this is cluster {}", desired.path,
-                                                 to_hex(desired.spec.id), to_hex(cluster.spec->id)));
+                                                 to_hex(desired.spec.id), to_hex(*id)));
     if (!cluster.spec) {  // only endpoints were given, so treat FILE as the cluster's own file
         cluster.file = desired.path;
         cluster.dir = std::filesystem::absolute(desired.path).parent_path().lexically_normal().string();

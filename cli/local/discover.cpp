@@ -165,7 +165,13 @@ Result<LocatedCluster> locate_cluster(const Context& context, bool local_only, S
     // An admin socket permits everything, so it would ignore the certificate that the user has chosen.
     if (!has_explicit_credentials(context)) add_unlisted_endpoints(cluster);
     print_verbose(context, "cluster found via " + cluster.origin);
-    auto tls = load_credentials(context, cluster.dir);
+    std::string credentials_parent = cluster.dir;
+    if (!cluster.spec && !context.cluster.empty()) {
+        TRY(named, search_cluster(context, true, load));
+        cluster.expected_id = named.spec->id;
+        credentials_parent = named.dir;
+    }
+    auto tls = load_credentials(context, credentials_parent);
     if (tls) cluster.tls_dir = std::move(*tls);
     if (tls || !local_only) return tls ? Result<LocatedCluster>(std::move(cluster)) : tls.error();
     // Commands that manage local processes and files work without a certificate.

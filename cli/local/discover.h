@@ -1,6 +1,7 @@
 // Determines which cluster a command applies to. The sources are, in order: --endpoint, --cluster,
 // $RAFTCTL_ENDPOINTS, $RAFTCTL_CLUSTER, and cluster.toml in the working directory or its parents. The first
-// source that is present is used, and there is no fallback if it fails.
+// source that is present is used, and there is no fallback if it fails. Next to --endpoint, --cluster supplies only
+// the cluster's ID and the default certificate.
 #pragma once
 
 #include <optional>
@@ -20,6 +21,7 @@ struct LocatedCluster {
     std::optional<conf::ClusterSpec> spec;  // set if a cluster.toml was found
     std::string dir;                        // absolute path of the directory of cluster.toml
     std::string file;                       // path of cluster.toml
+    std::optional<ClusterId> expected_id;   // without `spec`, the only cluster that may respond, if that is known
     std::string tls_dir;                    // directory of the client certificate; empty without TLS
 };
 /// Reads the cluster.toml at `file`, and decides which mistakes in the file are errors.

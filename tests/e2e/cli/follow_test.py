@@ -168,6 +168,18 @@ class Outage(unittest.TestCase):
             self.assertTrue(events.stdout.readline())
             self.assertEqual(failing.wait(TIMEOUT), 6)
 
+    @long_tier
+    def test_an_endpoint_gets_the_id_and_the_certificate_of_the_named_cluster(self):
+        with Cluster(1, gateways=0, flags=["--tls"]) as cluster:
+            other = cluster.work / "other"
+            raftctl("init", other, "--nodes", 1, "--no-http")
+            socket_path = f"unix:{cluster.dir}/n1/data/admin.sock"
+            for words in (["append", "wrong"], ["status"], ["wait", "members-stable"]):
+                raftctl("--cluster", other, "--endpoint", socket_path, *words, cwd="/", check=7)
+            endpoint = cluster.status()["members"][0]["client"]
+            done = raftctl("--cluster", cluster.dir, "--endpoint", endpoint, "append", "one", cwd="/")
+            self.assertEqual(done.stdout, "1\n")
+
     def test_wait_ends_when_another_cluster_takes_the_endpoint(self):
         with Cluster(1, gateways=0) as cluster, socket.create_server(("127.0.0.1", 0)) as listener:
             other = cluster.work / "other"
