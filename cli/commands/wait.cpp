@@ -30,11 +30,26 @@ bool is_condition_met(const ClusterView& view, const WaitOptions& options) {
     return false;
 }
 
+/// Waits until a member responds, and makes later requests refuse any other cluster. Does nothing if the ID is known.
+Result<void> pin_cluster_id(const Context& context, LocatedCluster& cluster, const Deadline& deadline) {
+    while (!known_cluster_id(cluster)) {
+        const ClusterView view = observe(cluster, std::min(context.timeout, kWaitQueryTimeout));
+        TRY_VOID(check_status_allowed());
+        cluster.expected_id = view.id;
+        if (view.id) break;
+        const Errc code = cluster_error_code(view);
+        if (code != Errc::unreachable || !deadline.wait_to_poll(kWaitPollInterval))
+            return error(code, format_summary(view), next_step_hint(view, cluster));
+    }
+    return {};
+}
+
 /// Waits for the `caught-up` and `members-stable` conditions, which depend on the leader's member list. The
 /// timeout restarts when there is progress. Retries while there is no leader, because a script may call this
 /// right after starting the cluster.
-Result<void> wait_for_members(const Context& context, const LocatedCluster& cluster, const WaitOptions& options) {
+Result<void> wait_for_members(const Context& context, LocatedCluster& cluster, const WaitOptions& options) {
     const Deadline deadline(context.timeout);
+    TRY_VOID(pin_cluster_id(context, cluster, deadline));
     auto settled = wait_for_stable_members(context, cluster);
     auto is_retryable = [&settled] {
         return !settled && (settled.error().code == Errc::unavailable || settled.error().code == Errc::unreachable);

@@ -140,6 +140,8 @@ Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluste
     std::optional<uint64_t> target_index;
     for (;;) {
         ClusterView view = observe(cluster, kChangeQueryTimeout);
+        if (cluster_error_code(view) == Errc::conflict)
+            return error(Errc::conflict, format_summary(view), kWrongClusterHint);
         if (view.leader != nullptr) {
             if (view.leader->id == id) return {};
             if (!target_index) target_index = view.leader->status->commit_index();

@@ -199,6 +199,25 @@ class Outage(unittest.TestCase):
             raftctl("stop", cwd=other)
             self.assertEqual(waiter.returncode, 7)
 
+    @long_tier
+    def test_a_wait_for_members_ends_when_another_cluster_takes_the_endpoint(self):
+        with Cluster(1, gateways=0) as cluster, socket.create_server(("127.0.0.1", 0)) as listener:
+            other = cluster.work / "other"
+            raftctl("init", other, "--nodes", 1, "--no-http")
+            raftctl("start", cwd=other)
+            endpoint = f"127.0.0.1:{listener.getsockname()[1]}"
+            waiter = self.enterContext(subprocess.Popen(
+                ["raftctl", "--endpoint", endpoint, "wait", "caught-up", "n1", "--timeout", f"{TIMEOUT}s"],
+                env=ENVIRONMENT, stderr=subprocess.DEVNULL))
+            self.addCleanup(waiter.kill)
+            directory = cluster.dir
+            while waiter.poll() is None:
+                if select.select([listener], [], [], 0.1)[0]:
+                    relay(listener, directory / "n1/data/admin.sock")
+                    directory = other
+            raftctl("stop", cwd=other)
+            self.assertEqual(waiter.returncode, 7)
+
     def test_python_consumer_repeats_the_creation_of_its_cursor(self):
         with Cluster(1) as cluster, raftd.Log(cluster.url()) as log:
             log.append("a")
