@@ -414,7 +414,8 @@ std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, s
     conf::ClusterSpec candidates;
     std::vector<conf::MemberSpec> known = cluster.spec->members;
     for (conf::MemberSpec& member : members) {
-        member.http = default_http_address(member, known, !cluster.tls_dir.empty(), false);
+        const auto http = default_http_address(member, known, !cluster.tls_dir.empty(), false);
+        member.http = http ? *http : conf::kListenerOff;
         known.push_back(member);
     }
     candidates.members = members;

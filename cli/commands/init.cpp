@@ -42,16 +42,6 @@ std::string cluster_name_from_dir(const fs::path& dir) {
     return conf::is_valid_name(name) ? name : "cluster";
 }
 
-/// Fails if `member` lacks a listener that `options` ask for, because its port would be too high.
-Result<void> check_listeners(const InitOptions& options, const conf::MemberSpec& member) {
-    const bool lacks_http = !options.has_no_gateways && !conf::has_gateway(member);
-    const bool lacks_kafka = options.local.has_kafka && !conf::has_kafka_listener(member);
-    if (!lacks_http && !lacks_kafka) return {};
-    return error(Errc::bad_input,
-                 fmt::format("the {} port of {} would be above 65535", lacks_http ? "HTTP" : "Kafka", member.name),
-                 "choose a lower port; the HTTP port is PORT + 200, and the Kafka port is PORT + 250");
-}
-
 Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& spec) {
     for (const std::string& text : options.members) {
         size_t equals = std::min(text.find('='), text.size());
@@ -68,12 +58,17 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
         member.client = conf::format_host_port(*peer);
         spec.members.push_back(std::move(member));
     }
-    for (conf::MemberSpec& member : spec.members)
-        member.http = options.has_no_gateways ? conf::kListenerOff
-                                              : default_http_address(member, spec.members, options.tls, false);
-    for (conf::MemberSpec& member : spec.members)
-        if (options.local.has_kafka) member.kafka = default_kafka_address(member, spec.members, false);
-    for (const conf::MemberSpec& member : spec.members) TRY_VOID(check_listeners(options, member));
+    for (conf::MemberSpec& member : spec.members) {
+        member.http = conf::kListenerOff;
+        if (options.has_no_gateways) continue;
+        TRY(http, default_http_address(member, spec.members, options.tls, false));
+        member.http = std::move(http);
+    }
+    if (!options.local.has_kafka) return {};
+    for (conf::MemberSpec& member : spec.members) {
+        TRY(kafka, default_kafka_address(member, spec.members, false));
+        member.kafka = std::move(kafka);
+    }
     return {};
 }
 

@@ -87,7 +87,8 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
         const snapshot::MemberInfo& self = source.self();
         spec.members.push_back(
             {.id = NodeId{1}, .name = self.name, .peer = self.peer, .client = self.client, .data = self.name});
-        spec.members.back().http = inherited_http_address(spec.members.back(), former_http);
+        TRY(http, inherited_http_address(spec.members.back(), former_http));
+        spec.members.back().http = std::move(http);
         return spec;
     }
     InitialMembers initial;
@@ -224,10 +225,12 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
     }
     cluster.settings = make_restored_settings(source, options);
     // With --config, all machines must choose the same addresses, regardless of which ports are free there.
-    for (conf::MemberSpec& member : cluster.spec.members)
-        if (member.http.empty())
-            member.http = default_http_address(member, cluster.spec.members, !cluster.settings.tls.dir.empty(),
-                                               options.config.empty());
+    for (conf::MemberSpec& member : cluster.spec.members) {
+        if (!member.http.empty()) continue;
+        TRY(http, default_http_address(member, cluster.spec.members, !cluster.settings.tls.dir.empty(),
+                                       options.config.empty()));
+        member.http = std::move(http);
+    }
     cluster.salt_seed = random_number();
     cluster.should_continue = [] { return !is_interrupted(); };
     TRY_VOID(check_restore_target(source, cluster));

@@ -74,9 +74,10 @@ Result<void> check_member_addresses(const std::vector<conf::MemberSpec>& members
 namespace {
 
 /// Returns the first address on `host`, from `first_port` upward, that neither `member` nor any of `others` on the same
-/// machine uses and, if `is_local`, that is free now. Returns "off" if there is none.
-std::string find_unused_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
-                                const std::string& host, uint32_t first_port, bool is_local) {
+/// machine uses and, if `is_local`, that is free now. `protocol` names the listener in the error.
+Result<std::string> find_unused_address(std::string_view protocol, const conf::MemberSpec& member,
+                                        const std::vector<conf::MemberSpec>& others, const std::string& host,
+                                        uint32_t first_port, bool is_local) {
     const auto client = conf::parse_host_port(member.client);
     std::set<uint32_t> used_ports;
     const auto reserve = [&](const conf::MemberSpec& other) {
@@ -93,29 +94,32 @@ std::string find_unused_address(const conf::MemberSpec& member, const std::vecto
         const std::string address = conf::format_host_port(conf::HostPort{host, static_cast<uint16_t>(port)});
         if (!used_ports.contains(port) && (!is_local || can_listen(address))) return address;
     }
-    return conf::kListenerOff;
+    return error(
+        Errc::bad_input, fmt::format("the {} port of {} would be above 65535", protocol, member.name),
+        "choose lower ports; by default, the HTTP port is the peer port + 200, and the Kafka port is 50 higher");
 }
 
 }  // namespace
 
-std::string default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
-                                 bool uses_tls, bool is_local) {
+Result<std::string> default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
+                                         bool uses_tls, bool is_local) {
     const auto client = conf::parse_host_port(member.client);
-    if (!client) return conf::kListenerOff;
+    if (!client) return std::string(conf::kListenerOff);
     const std::string host = uses_tls || conf::is_loopback(member.client) ? client->host : "127.0.0.1";
-    return find_unused_address(member, others, host, uint32_t{client->port} + kClientPortOffset, is_local);
+    return find_unused_address("HTTP", member, others, host, uint32_t{client->port} + kClientPortOffset, is_local);
 }
 
-std::string inherited_http_address(const conf::MemberSpec& member, const std::string& former) {
+Result<std::string> inherited_http_address(const conf::MemberSpec& member, const std::string& former) {
     const auto address = conf::parse_host_port(former);
-    return address ? find_unused_address(member, {}, address->host, address->port, true) : former;
+    if (!address) return former;
+    return find_unused_address("HTTP", member, {}, address->host, address->port, true);
 }
 
-std::string default_kafka_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
-                                  bool is_local) {
+Result<std::string> default_kafka_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
+                                          bool is_local) {
     const auto http = conf::parse_host_port(member.http);
-    if (!http) return conf::kListenerOff;
-    return find_unused_address(member, others, http->host, uint32_t{http->port} + kKafkaPortOffset, is_local);
+    if (!http) return std::string(conf::kListenerOff);
+    return find_unused_address("Kafka", member, others, http->host, uint32_t{http->port} + kKafkaPortOffset, is_local);
 }
 
 }  // namespace raftd::cli

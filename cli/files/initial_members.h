@@ -37,16 +37,16 @@ Result<void> check_member_addresses(const std::vector<conf::MemberSpec>& members
 /// Returns the default `http` for a new member: the first port from 100 above its client port that neither
 /// `member` nor any of `others` on the same host uses and, if `is_local`, that is free now. Without TLS, a
 /// gateway cannot authenticate its callers and listens on loopback. Returns "off" if the client address is
-/// invalid or no port is free.
-std::string default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
-                                 bool uses_tls, bool is_local);
+/// invalid. Errors: bad_input if no port is free.
+Result<std::string> default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
+                                         bool uses_tls, bool is_local);
 /// Returns `http` for a local `member` whose predecessor had the value `former`. Keeps the host, and takes the next
-/// free port if that port is in use. Returns `former` if it is not an address.
-std::string inherited_http_address(const conf::MemberSpec& member, const std::string& former);
+/// free port if that port is in use. Returns `former` if it is not an address. Errors: as above.
+Result<std::string> inherited_http_address(const conf::MemberSpec& member, const std::string& former);
 /// Returns the default `kafka` for a new member. The host is that of the member's `http` address, and the port is
-/// chosen as in default_http_address(), starting 50 above the HTTP port. Returns "off" if the member has no gateway or
-/// no port is free.
-std::string default_kafka_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
-                                  bool is_local);
+/// chosen as in default_http_address(), starting 50 above the HTTP port. Returns "off" if the member has no gateway.
+/// Errors: bad_input if no port is free.
+Result<std::string> default_kafka_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
+                                          bool is_local);
 
 }  // namespace raftd::cli

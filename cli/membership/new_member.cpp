@@ -96,28 +96,29 @@ bool is_same_location(const conf::MemberSpec& old, const conf::MemberSpec& membe
 
 /// Returns `http` for a new member that specifies none. A replacement in the same place keeps the address of
 /// its predecessor, and a cluster in which all gateways are turned off stays that way.
-std::string choose_http(const LocatedCluster& cluster, const conf::MemberSpec& member, const MemberEdit& edit) {
+Result<std::string> choose_http(const LocatedCluster& cluster, const conf::MemberSpec& member, const MemberEdit& edit) {
     std::vector<conf::MemberSpec> others = cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>();
     if (const conf::MemberSpec* old = find_listed_member(cluster, member.name)) {
         if (old->http == conf::kListenerOff || (is_same_location(*old, member) && !old->http.empty())) return old->http;
     }
     std::erase_if(others, [&](const conf::MemberSpec& other) { return other.id == NodeId{} && other.http.empty(); });
     const auto is_off = [](const conf::MemberSpec& other) { return other.http == conf::kListenerOff; };
-    if (!others.empty() && std::ranges::all_of(others, is_off)) return conf::kListenerOff;
+    if (!others.empty() && std::ranges::all_of(others, is_off)) return std::string(conf::kListenerOff);
     others.insert(others.end(), edit.upserts.begin(), edit.upserts.end());
     return default_http_address(member, others, !cluster.tls_dir.empty(), !member.data.empty());
 }
 
 /// Returns `kafka` for a new member that specifies none. A replacement in the same place keeps the value of its
 /// predecessor. Otherwise the member gets a Kafka listener only if another member has one.
-std::string choose_kafka(const LocatedCluster& cluster, const conf::MemberSpec& member, const MemberEdit& edit) {
-    if (!cluster.spec || !conf::has_gateway(member)) return {};
+Result<std::string> choose_kafka(const LocatedCluster& cluster, const conf::MemberSpec& member,
+                                 const MemberEdit& edit) {
+    if (!cluster.spec || !conf::has_gateway(member)) return std::string();
     if (const conf::MemberSpec* old = find_listed_member(cluster, member.name)) {
         const bool can_reuse_address = is_same_location(*old, member) && !old->kafka.empty();
         if (old->kafka == conf::kListenerOff || can_reuse_address) return old->kafka;
     }
     std::vector<conf::MemberSpec> others = cluster.spec->members;
-    if (std::ranges::none_of(others, conf::has_kafka_listener)) return {};
+    if (std::ranges::none_of(others, conf::has_kafka_listener)) return std::string();
     others.insert(others.end(), edit.upserts.begin(), edit.upserts.end());
     return default_kafka_address(member, others, !member.data.empty());
 }
@@ -223,8 +224,14 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
             member.client = old->client();
         }
         if (member.peer.empty()) TRY_VOID(choose_ports(cluster, member));
-        if (member.http.empty()) member.http = choose_http(cluster, member, edit);
-        if (member.kafka.empty()) member.kafka = choose_kafka(cluster, member, edit);
+        if (member.http.empty()) {
+            TRY(http, choose_http(cluster, member, edit));
+            member.http = std::move(http);
+        }
+        if (member.kafka.empty()) {
+            TRY(kafka, choose_kafka(cluster, member, edit));
+            member.kafka = std::move(kafka);
+        }
     }
     return is_resumed;
 }

@@ -317,6 +317,18 @@ class Add(unittest.TestCase):
             self.assertFalse((cluster.dir / "for-tls").exists())
 
     @long_tier
+    def test_a_gateway_is_not_turned_off_for_lack_of_a_port(self):
+        with Cluster(1) as cluster:
+            config = cluster.work / "high.toml"
+            config.write_text(f'format = 1\n[cluster]\nname = "high"\nid = "{"1" * 32}"\n'
+                              '[[member]]\nid = 1\nname = "n2"\npeer = "127.0.0.1:65435"\ndata = "n2"\n')
+            cluster.run("snapshot", "save", "backup.tar")
+            for line in (f"snapshot restore backup.tar ../high --config {config}",
+                         "member add n2 --learner --peer 127.0.0.1:65435 --prepare-dir ../for-n2"):
+                with self.subTest(line):
+                    self.assertIn("HTTP port of n2 would be above", cluster.run(*line.split(), check=2).stderr)
+
+    @long_tier
     def test_no_daemon_is_started_if_the_file_cannot_be_written(self):
         with Cluster(1) as cluster:
             file, limit = cluster.dir / "cluster.toml", 3 << 20  # only cluster.toml exceeds this limit
