@@ -97,7 +97,8 @@ Result<void> check_can_place(const fs::path& dir, const fs::path& path) {
 }
 
 Result<void> check_dir_not_reserved(const conf::MemberSpec& member) {
-    if (fs::path(member.data).lexically_normal() != "tls") return {};
+    const fs::path path = fs::path(member.data).lexically_normal();
+    if (path.empty() || *path.begin() != "tls") return {};
     return error(Errc::bad_input, "the directory `tls` is reserved for certificates, so no member can use it",
                  "choose another name for the member and its directory");
 }

@@ -315,6 +315,12 @@ class Add(unittest.TestCase):
                 self.assertIn("reserved for certificates", done.stderr)
             self.assertEqual(sorted((cluster.dir / "tls").rglob("*")), before)
             self.assertFalse((cluster.dir / "for-tls").exists())
+            original = (cluster.dir / "cluster.toml").read_text()
+            for data in ("tls/x", "tls/"):
+                (cluster.dir / "cluster.toml").write_text(
+                    f'{original}\n[[member]]\nname = "n2"\npeer = "127.0.0.1:{BASE_PORT + 1}"\nrole = "learner"\n'
+                    f'http = "off"\ndata = "{data}"\n')
+                self.assertIn("reserved for certificates", cluster.run("member", "apply", "--yes", check=2).stderr)
 
     @long_tier
     def test_a_gateway_is_not_turned_off_for_lack_of_a_port(self):
