@@ -122,17 +122,21 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
     std::vector<MemberLogReader> readers;
     std::vector<MemberLogLine> entries;
     std::vector<Error> failures;
+    std::vector<std::string> warnings;
     for (const LocalMember& member : members) {
         TRY(unit, find_unit(member));
         const auto read = readers.emplace_back(member, unit).read(entries, options.lines);
         if (is_supervised(member.dir))
             print_note(context, "the current log of " + member.spec.name + " is the standard output of raftctl run");
         else if (!read)
-            print_note(context, "warning: " + read.error().message);
+            warnings.push_back(read.error().message);
         const bool may_appear = !read && options.follow && read.error().code == Errc::not_found;
         if (!read && !may_appear) failures.push_back(read.error());
     }
-    if (!failures.empty() && failures.size() == members.size()) return failures.front();
+    const bool has_failed = !failures.empty() && failures.size() == members.size();
+    if (has_failed) std::erase(warnings, failures.front().message);
+    for (const std::string& warning : warnings) print_note(context, "warning: " + warning);
+    if (has_failed) return failures.front();
     print_log_lines(context, entries, options.lines);
     while (options.follow && write_stdout("")) {
         if (!sleep_while_following(kLogPollInterval)) break;

@@ -66,7 +66,9 @@ class Defaults(InTemporaryDirectory):
 
     def test_logs_fails_before_the_first_start(self):
         self.init("--nodes", 1)
-        self.assertIn("never been started", raftctl("logs", cwd=self.work / "x", check=6).stderr)
+        message = raftctl("logs", cwd=self.work / "x", check=6).stderr
+        self.assertIn("never been started", message)
+        self.assertEqual(message.count("cannot read"), 1)
 
     def test_invalid_host_is_rejected(self):
         for host in ("my host", "http://localhost", "", "localhost:80", "a,b"):
