@@ -49,7 +49,7 @@ function(raftd_e2e_programs directory)
 endfunction()
 
 raftd_e2e_programs(cli append_tail arguments completion config confirm debug draft follow help init output run run_hang
-    run_retention running slow_member start status stop_restart timeline transcript why)
+    run_restore run_retention running slow_member start status stop_restart timeline transcript why)
 raftd_e2e_programs(records checkpoint consumer data exactly_once ignored_input keys kv lag locations partitions
     patterns retention tail time topic_retention topics)
 raftd_e2e_programs(membership apply churn feature member member_change member_layout member_limits
