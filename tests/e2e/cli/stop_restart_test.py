@@ -211,7 +211,7 @@ class GatewaySettings(unittest.TestCase):
             cluster.run("wait", "healthy")
 
     def test_a_restart_fails_if_the_gateway_does_not_come_back(self):
-        with Cluster(1) as cluster:
+        with Cluster(1, flags=["--tls"]) as cluster:
             (cluster.dir / "n1/gateway.toml").write_text('format = 1\ncertificate = "none.pem"\nkey = "none.key"\n')
             self.assertIn("its gateway is down", cluster.run("restart", "-q", check=10).stderr)
 
