@@ -174,8 +174,9 @@ class Outage(unittest.TestCase):
             other = cluster.work / "other"
             raftctl("init", other, "--nodes", 1, "--no-http")
             socket_path = f"unix:{cluster.dir}/n1/data/admin.sock"
-            for words in (["append", "wrong"], ["status"], ["wait", "members-stable"]):
-                raftctl("--cluster", other, "--endpoint", socket_path, *words, cwd="/", check=7)
+            for words, code in ((["append", "wrong"], 7), (["status"], 3),
+                                (["wait", "members-stable", "--timeout", "2s"], 3)):
+                raftctl("--cluster", other, "--endpoint", socket_path, *words, cwd="/", check=code)
             endpoint = cluster.status()["members"][0]["client"]
             done = raftctl("--cluster", cluster.dir, "--endpoint", endpoint, "append", "one", cwd="/")
             self.assertEqual(done.stdout, "1\n")
@@ -200,15 +201,15 @@ class Outage(unittest.TestCase):
             self.assertEqual(waiter.returncode, 7)
 
     @long_tier
-    def test_a_wait_for_members_ends_when_another_cluster_takes_the_endpoint(self):
+    def test_a_wait_for_members_is_not_satisfied_by_another_cluster(self):
         with Cluster(1, gateways=0) as cluster, socket.create_server(("127.0.0.1", 0)) as listener:
             other = cluster.work / "other"
             raftctl("init", other, "--nodes", 1, "--no-http")
             raftctl("start", cwd=other)
             endpoint = f"127.0.0.1:{listener.getsockname()[1]}"
             waiter = self.enterContext(subprocess.Popen(
-                ["raftctl", "--endpoint", endpoint, "wait", "caught-up", "n1", "--timeout", f"{TIMEOUT}s"],
-                env=ENVIRONMENT, stderr=subprocess.DEVNULL))
+                ["raftctl", "--endpoint", endpoint, "wait", "caught-up", "n1", "--timeout", "2s"], env=ENVIRONMENT,
+                stderr=subprocess.DEVNULL))
             self.addCleanup(waiter.kill)
             directory = cluster.dir
             while waiter.poll() is None:
@@ -216,7 +217,7 @@ class Outage(unittest.TestCase):
                     relay(listener, directory / "n1/data/admin.sock")
                     directory = other
             raftctl("stop", cwd=other)
-            self.assertEqual(waiter.returncode, 7)
+            self.assertEqual(waiter.returncode, 3)
 
     def test_python_consumer_repeats_the_creation_of_its_cursor(self):
         with Cluster(1) as cluster, raftd.Log(cluster.url()) as log:

@@ -316,7 +316,7 @@ class Add(unittest.TestCase):
             self.assertEqual(sorted((cluster.dir / "tls").rglob("*")), before)
             self.assertFalse((cluster.dir / "for-tls").exists())
             original = (cluster.dir / "cluster.toml").read_text()
-            for data in ("tls/x", "tls/"):
+            for data in ("tls/x", "./tls"):
                 (cluster.dir / "cluster.toml").write_text(
                     f'{original}\n[[member]]\nname = "n2"\npeer = "127.0.0.1:{BASE_PORT + 1}"\nrole = "learner"\n'
                     f'http = "off"\ndata = "{data}"\n')
