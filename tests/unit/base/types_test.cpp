@@ -20,8 +20,11 @@ constexpr bool kCanCompare = requires(A a, B b) {
 || requires(A a, B b) { a - b; };
 
 static_assert(kCanInitialize<Lsn, uint64_t> && kCanCompare<Lsn, Lsn>);
-static_assert(!kCanInitialize<Lsn, Position> && !kCanInitialize<Position, Lsn> && !kCanCompare<Lsn, Position>);
+static_assert(!kCanCompare<Lsn, Position>);
+#ifndef __clang__  // Clang 14 lets braces initialize an enumeration from any other enumeration.
+static_assert(!kCanInitialize<Lsn, Position> && !kCanInitialize<Position, Lsn>);
 static_assert(!kCanInitialize<TopicId, Position> && !kCanInitialize<Position, TopicId>);
+#endif
 static_assert(!std::is_convertible_v<uint64_t, Position> && !std::is_convertible_v<Position, uint64_t>);
 static_assert(!std::is_convertible_v<uint64_t, TopicId> && !std::is_convertible_v<TopicId, uint64_t>);
 static_assert(std::is_convertible_v<Lsn, Location> && std::is_convertible_v<Position, Location>);
