@@ -35,6 +35,7 @@ struct KeptTails : TopicFixture {
     void wait_for_files() {
         const Index requested{rpc("erase {}").retained().erase_index()};
         const auto is_settled = [&] {
+            if (harness.node().snapshot() == nullptr) return false;
             const state::CleaningState& cleaning = harness.node().state().cleaning();
             const snapshot::SnapshotManifest& snapshot = *harness.node().snapshot();
             return cleaning.erasure().purged_at >= requested && snapshot.at.index >= cleaning.plan()->index &&
