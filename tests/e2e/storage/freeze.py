@@ -14,7 +14,6 @@ member and without TLS, which also contains:
     issued.json                     values that clients hold, and the times of the cluster's history"""
 
 import contextlib
-import glob
 import json
 import os
 import re
@@ -29,7 +28,7 @@ import unittest.mock
 
 from client.python import raftd
 from tests.e2e.storage.definitions import describe_definitions
-from tests.harness import kafka_wire, wire
+from tests.harness import clocks, kafka_wire, wire
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, run_foreground, stop_processes_in, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.s3_server import StubServer
@@ -56,21 +55,15 @@ MEMBER_ID_REQUIRED = 79
 
 def set_clock(cluster, time_s):
     """Sets the clock of own_clock(), also for the processes that already use it."""
-    (cluster.work / "clock.new").write_text(f"{round(time_s - time.time()):+}\n")
-    os.replace(cluster.work / "clock.new", cluster.work / "clock")
+    clocks.set_clock(cluster.work / "clock", round(time_s - time.time()))
 
 
 def own_clock(cluster, time_s):
     """Returns a context manager in which new processes have a clock that starts at the Unix time `time_s`.
 
     `raftctl tail` and `run` cannot use a clock that is ahead, for which libfaketime breaks their absolute timers."""
-    libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
-    assert libraries, "libfaketime is missing; run scripts/setup --long"
     set_clock(cluster, time_s)
-    return unittest.mock.patch.dict(ENVIRONMENT, {
-        "LD_PRELOAD": libraries[0], "FAKETIME_TIMESTAMP_FILE": str(cluster.work / "clock"), "FAKETIME_NO_CACHE": "1",
-        "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0",
-        "ASAN_OPTIONS": "verify_asan_link_order=0"})
+    return unittest.mock.patch.dict(ENVIRONMENT, clocks.clock_variables(cluster.work / "clock"))
 
 
 def curl(*arguments):
