@@ -99,6 +99,11 @@ def is_running(pid):
         return False
 
 
+def is_sanitized(process):
+    """Returns true if the process with the /proc directory `process` has a sanitizer that changes its use of memory."""
+    return re.search(rb"__[at]san_init", (process / "exe").read_bytes()) is not None
+
+
 class Cluster:
     """A context manager that creates and starts a cluster named demo in the directory `dir`.
 

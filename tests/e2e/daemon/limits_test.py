@@ -7,7 +7,7 @@ import struct
 import unittest
 
 from tests.harness import wire
-from tests.harness.cluster import Cluster, main, until
+from tests.harness.cluster import Cluster, is_sanitized, main, until
 
 MIB = 1 << 20
 
@@ -49,7 +49,7 @@ class Memory(unittest.TestCase):
     def test_clients_cannot_exhaust_member_memory(self):
         with Cluster(1) as cluster:
             process = pathlib.Path("/proc") / str(cluster.pid("n1"))
-            sanitized = b"__asan_init" in (process / "exe").read_bytes()
+            sanitized = is_sanitized(process)
 
             def resident():
                 lines = (process / "status").read_text().splitlines()

@@ -18,7 +18,7 @@ import ssl
 import subprocess
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, is_sanitized, long_tier, main, until
 
 MIB = 1 << 20
 ADDRESS = ("127.0.0.1", BASE_PORT + 200)
@@ -66,7 +66,7 @@ class GatewayCase(unittest.TestCase):
 
     def assert_peak_memory_below(self, limit):
         process = pathlib.Path("/proc", (self.node / "raftgate.pid").read_text().strip())
-        if re.search(r"lib[at]san", (process / "maps").read_text()):
+        if is_sanitized(process):
             self.skipTest("NOT TESTED: the gateway's memory limit (a sanitizer multiplies memory use)")
         peak = int(re.search(r"VmHWM:\s*(\d+)", (process / "status").read_text())[1]) << 10
         print(f"peak memory: {peak // MIB} MiB")

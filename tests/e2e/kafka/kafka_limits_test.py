@@ -14,7 +14,7 @@ import unittest
 import urllib.request
 import zlib
 
-from tests.harness.cluster import TIMEOUT, main, until
+from tests.harness.cluster import TIMEOUT, is_sanitized, main, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.kafka_wire import Client, crc32c, encode_batch
 
@@ -105,7 +105,7 @@ class GatewayCase(unittest.TestCase):
 
     def assert_peak_memory_below(self, limit):
         process = pathlib.Path(f"/proc/{self.cluster.gateway_pid('n1')}")
-        if re.search(r"lib[at]san", (process / "maps").read_text()):
+        if is_sanitized(process):
             self.skipTest("NOT TESTED: the gateway's memory limit (a sanitizer multiplies memory use)")
         peak = int(re.search(r"VmHWM:\s*(\d+)", (process / "status").read_text())[1]) << 10
         print(f"peak memory: {peak // MIB} MiB")
