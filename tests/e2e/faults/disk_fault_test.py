@@ -75,7 +75,7 @@ class DiskFaults(unittest.TestCase):
         if process.poll() is None:
             process.send_signal(signal.SIGTERM)
         try:
-            return process.wait(8)
+            return process.wait(TIMEOUT)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait(TIMEOUT)
