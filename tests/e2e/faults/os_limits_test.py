@@ -16,7 +16,8 @@ UNUSED_USER = 2_000_000 + os.getpid()  # root is exempt from the limit on thread
 
 
 def run_limited(cluster, words, limit, value, **options):
-    return subprocess.run(words, cwd=cluster.dir, env=ENVIRONMENT, text=True, capture_output=True, timeout=TIMEOUT,
+    environment = ENVIRONMENT | {"LSAN_OPTIONS": "detect_leaks=0"}  # the search for leaks needs a thread
+    return subprocess.run(words, cwd=cluster.dir, env=environment, text=True, capture_output=True, timeout=TIMEOUT,
                           preexec_fn=lambda: resource.setrlimit(limit, (value, value)), check=False, **options)
 
 
