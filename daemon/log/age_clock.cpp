@@ -60,8 +60,8 @@ uint64_t AgeClock::elapsed_ms_since(Instant at) const {
     return static_cast<uint64_t>((context_.now - at).ns / 1'000'000);
 }
 
-/// While log time stands still, only the order of the entries tells when a producer was used or an archive ended.
-/// Followers also keep this record, so that an election does not restart the wait.
+/// While log time does not advance, only the order of the entries shows when a producer was used or an archive ended.
+/// Followers also record the progress, so that an election does not restart the wait.
 void AgeClock::record_progress() {
     if (history().status() == HistoryStatus::in_sync) return progress_.clear();
     if (!progress_.empty() && context_.now < progress_.back().at + kClockCheckInterval) return;

@@ -25,7 +25,7 @@ namespace raftd::daemon {
 /// - The recorded progress is in order, and is not ahead of the applied state.
 class AgeClock final : public Component, public LogListener {
 public:
-    /// The longest age that idle_limit() can measure while log time stands still.
+    /// The longest age that idle_limit() can measure while log time does not advance.
     static constexpr Duration kIdleAgeMax = seconds(3600);
 
     AgeClock(Context& context, Replica& replica, const state::State& state)
@@ -35,7 +35,7 @@ public:
     /// follower and while the clocks are in doubt. The caller must log the result of its decision.
     LogTime expired_before(uint64_t age_ms) const;
     /// Returns which entries are older than `age_ms`, by expired_before() or by this leader's monotonic clock. Wrong
-    /// clocks thus cannot fill the table of producers, or the disks with dead records. No record may die by the result.
+    /// clocks thus cannot fill the table of producers, or the disks with dead records. Do not use it to expire records.
     state::IdleLimit idle_limit(uint64_t age_ms) const;
     /// Returns the latest time that this member has reason to trust, for state::ClockHistory::expired_before().
     WallTime trusted_time() const;

@@ -36,10 +36,10 @@ private:
 
 /// The size limits of partitions, and what can grow in spite of them. All sizes are before compression.
 struct PartitionLimits {
-    double sum_bytes = 0;      // of all limits; 0 if there is none
+    double sum_bytes = 0;      // the sum of all limits; 0 if there is none
     double missing_bytes = 0;  // how much the partitions can grow until each has reached its limit
-    double other_bytes = 0;    // of all records that were ever appended elsewhere; only differences matter
-    double held_bytes = 0;     // of the records that a hold or a checkpoint keeps on the disk, even beyond a limit
+    double other_bytes = 0;    // the size of all records ever appended without such a limit; only differences matter
+    double held_bytes = 0;     // the size of the records that a hold or a checkpoint keeps, even beyond a limit
 };
 
 /// The state of a member's disk at one moment.

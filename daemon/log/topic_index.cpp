@@ -55,8 +55,8 @@ GapRule::GapRule(const state::State& state, const state::NamedTopic& topic, Lsn 
 bool GapRule::allows(Position missing, Position next, Lsn next_lsn) const {
     if (!floor_.has_gaps || missing < floor_.position) return false;
     if (is_floor_exact_) return true;
-    // An expiry or a trim of the log has taken the first record and an unknown number of later ones. Each position up
-    // to `next` takes at least one LSN.
+    // An expiry or a trim of the log has removed the first record and an unknown number of later ones. Each position up
+    // to `next` uses at least one LSN.
     const bool may_be_live = missing > Position{1} && next_lsn >= floor_.lsn + (next - missing);
     return may_be_live && compact_before_ > floor_.lsn;
 }

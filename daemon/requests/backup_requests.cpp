@@ -79,7 +79,7 @@ void BackupRequests::handle_request(const Requester& from, const pb::Request& re
         const pb::ReadBackup& params = request.read_backup();
         enqueue(params.id(), conn, {stream, params.file(), params.bytes_max(), params.offset()});
     } else {
-        // A report decides what the status says and whether an alert pages, and the member cannot verify it.
+        // A report determines the reported status and whether an alert pages, and the member cannot verify it.
         if (request.end_backup().saver() != 0 && !check_permission(clients_, from, Permission::admin)) return;
         if (find(request.end_backup().id(), conn.id) != nullptr) end(request.end_backup().id(), "done");
         on_report(request.end_backup());
@@ -102,7 +102,7 @@ void BackupRequests::on_report(const pb::EndBackup& report) {
                        sanitize_problem(report.hint()), report.hold()});
     if (!report.has_followed() || report.evidence_age_ms() >= count_millis(kReportLifetime)) return;
     const pb::BackupPoint& point = report.followed();
-    // A saver that reads from a follower cannot tell that it has caught up, but the leader can.
+    // A saver that reads from a follower does not know whether it has all entries, but the leader does.
     const bool is_caught_up = has_current_commit() && point.index() >= raw(context_.committed.index);
     const uint64_t complete_until_ms = is_caught_up ? now_ms : std::min(point.time_ms(), now_ms);
     // The limits keep a wrong report from hiding the lag.

@@ -46,7 +46,7 @@ private:
     struct Sample {
         Position at{};     // the cursor's position; 0 if no read has succeeded
         Position found{};  // the first position from `at` on that a batch covers; 0 if there is none
-        Lsn record_lsn{};  // the LSN of `found`; 0 if the log no longer contains the record, and no other stands in
+        Lsn record_lsn{};  // the LSN of `found`; 0 if the log no longer contains that record
         uint64_t timestamp_ms = 0;
         Instant read_at = kDistantPast, requested_at = kDistantPast;
     };

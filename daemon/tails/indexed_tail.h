@@ -43,8 +43,8 @@ struct TopicRead {
         stop = topic.record.next_position;
         stop_lsn = topic.details.end_lsn;
     }
-    /// Returns true if the read takes it for the work of compaction that the positions before `available` have no live
-    /// record. The LSN of that position is at most `available_lsn`.
+    /// Returns true if compaction can explain why the positions before `available` have no live record. The LSN of
+    /// `available` is at most `available_lsn`.
     bool accepts_gap(Position available, Lsn available_lsn) const;
 };
 
