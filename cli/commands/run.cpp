@@ -333,6 +333,54 @@ Result<void> recover_volume(Supervisor& supervisor, Volume& volume) {
     return {};
 }
 
+/// Loads the member's certificate, if it uses TLS. Returns false if that fails, because anyone could then answer for
+/// the other members.
+bool load_member_credentials(const Context& context, const Volume& volume) {
+    if (current_credentials() == nullptr) (void)load_credentials(context, volume.dir());
+    return current_credentials() != nullptr || volume.settings().node.tls.dir.empty();
+}
+
+/// Returns true if the member at `endpoint` knows of an admission that the local member, the only voter, has not made.
+bool has_unknown_admission(const Volume& volume, const std::string& endpoint) {
+    pb::Request request;
+    request.mutable_list_members();
+    const auto query_next_id = [&](const std::string& address) -> uint64_t {
+        const auto replies = query_each({address}, request, kRunCheckInterval, volume.identity()->cluster_id);
+        return replies.front().response ? replies.front().response->member_list().next_id() : 0;
+    };
+    // The local member is asked last, because it may admit a member at any time.
+    const uint64_t remote = query_next_id(endpoint);
+    const uint64_t local = query_next_id(volume.member().admin_endpoint());
+    return local == raw(volume.identity()->id) + 1 && remote > local;
+}
+
+/// Returns a reason to stop if the volume is the only member of a recovered cluster, and an initial member runs in
+/// another recovery of the same cluster. check_not_recovered_yet() misses one that is down or still in progress.
+std::optional<Error> find_second_recovery(const Context& context, const Volume& volume) {
+    const snapshot::Genesis* own = volume.find_lone_recovery();
+    if (own == nullptr || !load_member_credentials(context, volume)) return std::nullopt;
+    const ClusterId old_id = own->replaced_clusters.back();
+    std::vector<std::string> endpoints;
+    for (const conf::MemberSpec& member : volume.settings().initial_members)
+        if (member.name != volume.member().spec.name) endpoints.push_back(member.client);
+    pb::Request request;
+    request.mutable_genesis();
+    for (const MemberResponse& reply : query_each(endpoints, request, kRunCheckInterval, std::nullopt)) {
+        if (!reply.response) continue;
+        const auto other = snapshot::parse_genesis(reply.response->genesis().manifest());
+        if (!other || !other->replaces(old_id)) continue;
+        // Two recoveries of the same data under a pinned ID have the same genesis.
+        const bool has_same_genesis = snapshot::genesis_hash(*other) == snapshot::genesis_hash(*own);
+        if (has_same_genesis && !has_unknown_admission(volume, reply.endpoint)) continue;
+        return error(Errc::conflict,
+                     fmt::format("cluster {} was recovered twice: {} has another history than this volume",
+                                 to_hex(old_id), reply.endpoint),
+                     "choose one history, and unset RAFTD_RECOVER; keep a copy of the other's volumes, which may have "
+                     "acknowledged records, replace them with blank ones, and restart the members that have stopped");
+    }
+    return std::nullopt;
+}
+
 /// Returns true if the local member is gone from the newest committed membership that any member reports.
 bool has_been_removed(const Context& context, const Volume& volume, const pb::Status& status) {
     if (status.leader() != 0 && std::ranges::count(status.members(), status.node_id(), &pb::MemberInfo::id) != 0)
@@ -340,10 +388,7 @@ bool has_been_removed(const Context& context, const Volume& volume, const pb::St
     std::set<std::string> endpoints{volume.member().admin_endpoint()};
     for (const conf::MemberSpec& member : volume.settings().initial_members) endpoints.insert(member.client);
     for (const pb::MemberInfo& member : status.members()) endpoints.insert(member.client());
-    if (current_credentials() == nullptr) (void)load_credentials(context, volume.dir());
-    // Without the certificate, anyone could answer for the other members.
-    if (current_credentials() == nullptr && !volume.settings().node.tls.dir.empty())
-        endpoints = {volume.member().admin_endpoint()};
+    if (!load_member_credentials(context, volume)) endpoints = {volume.member().admin_endpoint()};
     pb::Request request;
     request.mutable_list_members();
     const auto replies =
@@ -376,6 +421,8 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
     }
     if (is_interrupted()) return ExitCode::success;
     TRY_VOID(volume.finish());
+    std::optional<Error> second_recovery = find_second_recovery(context, volume);
+    if (second_recovery) return wait_until_stopped(supervisor, volume, "volume_rejected", *second_recovery);
     supervisor.clear_waiting_reason();
 
     std::vector<std::string> args{daemon,           "--config", member.config_file(), "--peer",
@@ -389,9 +436,11 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
             LogLine(supervisor, LogLevel::warn, "cluster_file_failed")("message", recorded.error().message);
         is_recorded = recorded.has_value();
         is_removed = has_been_removed(context, volume, status);
-        return !is_removed;
+        if (status.members().size() == 1) second_recovery = find_second_recovery(context, volume);
+        return !is_removed && !second_recovery;
     };
     TRY(exit, supervise_member(supervisor, volume.dir() + "/cluster.toml", member, std::move(args), check_status));
+    if (second_recovery) return wait_until_stopped(supervisor, volume, "volume_rejected", *second_recovery);
     if (is_removed)
         return wait_until_stopped(supervisor, volume, "volume_removed",
                                   error(Errc::unavailable, member.spec.name + " was removed from the cluster",

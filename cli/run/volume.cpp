@@ -253,15 +253,23 @@ Result<void> Volume::finish_recovery() {
 Result<void> Volume::finish() {
     TRY_VOID(read_identity());
     member_.spec.id = identity_->id;
+    const Result<snapshot::DataDir> data = snapshot::inspect_data_dir(files_, member_.data_dir);
+    if (data) genesis_ = data->genesis;
     auto spec = conf::load_cluster_spec(dir_ + "/cluster.toml");
     if (spec && spec->id == identity_->cluster_id) return write_cluster_file(std::move(*spec));
+    if (!data) return data.error();
     // These members serve as endpoints until the local member reports the current ones.
-    TRY(data, snapshot::inspect_data_dir(files_, member_.data_dir));
     conf::ClusterSpec initial{identity_->cluster_name, identity_->cluster_id, 0, {}};
-    for (const snapshot::GenesisMember& founder : data.genesis.members)
+    for (const snapshot::GenesisMember& founder : data->genesis.members)
         initial.members.push_back(
             {founder.id, founder.name, founder.peer, founder.client, founder.learner, founder.priority, {}});
     return write_cluster_file(std::move(initial));
+}
+
+const snapshot::Genesis* Volume::find_lone_recovery() const {
+    if (!genesis_ || genesis_->replaced_clusters.empty()) return nullptr;
+    const auto spec = conf::load_cluster_spec(dir_ + "/cluster.toml");
+    return spec && spec->members.size() == 1 ? &*genesis_ : nullptr;
 }
 
 Result<void> Volume::record_members(const pb::Status& status) {

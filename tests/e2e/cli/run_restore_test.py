@@ -1,8 +1,8 @@
-"""Tests RAFTD_RESTORE, with which `raftctl run` creates a new cluster from a backup."""
+"""Tests RAFTD_RESTORE, with which `raftctl run` creates a cluster from a backup, and a repeated RAFTD_RECOVER."""
 
 import shutil
 
-from tests.e2e.cli.run_test import RunTest, address
+from tests.e2e.cli.run_test import OTHER_ID, RunTest, address, files_in
 from tests.harness.cluster import Cluster, long_tier, main, until
 
 
@@ -90,6 +90,56 @@ class Restore(RunTest):
         one.stop()
         shutil.rmtree(self.backup)
         self.assertEqual(len(one.start().ready().records("n1")), 4)
+
+
+class SecondRecovery(RunTest):
+    """A recovery cannot see an earlier one whose members are down. Both would then issue the same LSNs."""
+
+    def setUp(self):
+        super().setUp()
+        self.members = self.three(HTTP="off")
+        self.members[0].run("append", "one")
+        self.assert_healthy(*self.members)
+        self.old_id = self.members[0].status()["cluster_id"]
+        for member in self.members:
+            member.stop()
+
+    def recover(self, member, **settings):
+        return member.start(RECOVER=f"{member.name}:{self.old_id}", **settings).ready()
+
+    def assert_rejected(self, member):
+        member.wait_for("ready", f"cluster {self.old_id} was recovered twice")
+        self.assertEqual(member.children(), [])
+
+    @long_tier
+    def test_two_survivors(self):
+        n1, n2, n3 = self.members
+        self.recover(n2).stop()
+        self.recover(n1).run("append", "two")
+        before = files_in(n2.dir / "n2" / "data")
+        self.assert_rejected(n2.start())
+        self.assertEqual(files_in(n2.dir / "n2" / "data"), before)
+        n2.wipe(), shutil.rmtree(n3.dir)
+        self.assert_healthy(n1, n2.start(), n3.start())
+        self.assertEqual(n2.records("n2"), [(1, "one"), (2, "two")])
+
+    @long_tier
+    def test_an_old_copy_of_the_survivor(self):
+        n1, n2, n3 = self.members
+        shutil.copytree(n1.dir, self.work / "old")
+        shutil.rmtree(n2.dir), shutil.rmtree(n3.dir)
+        self.assert_healthy(self.recover(n1, CLUSTER_ID=OTHER_ID), n2.start(), n3.start())
+        n1.run("append", "two")
+        n1.wipe(), n2.stop(), n3.stop()
+        (self.work / "old").rename(n1.dir)
+        self.recover(n1, CLUSTER_ID=OTHER_ID)  # This recovery even has the same genesis as the first.
+        n2.start(), n3.start()
+        self.assert_rejected(n1)
+        n1.stop()
+        self.assert_rejected(n1.start())
+        n1.wipe()
+        self.assert_healthy(n1.start(), n2, n3)
+        self.assertEqual(n1.records("n1"), [(1, "one"), (2, "two")])
 
 
 if __name__ == "__main__":
