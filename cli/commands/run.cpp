@@ -340,26 +340,38 @@ bool load_member_credentials(const Context& context, const Volume& volume) {
     return current_credentials() != nullptr || volume.settings().node.tls.dir.empty();
 }
 
-/// Returns true if the member at `endpoint` knows of an admission that the local member, the only voter, has not made.
-bool has_unknown_admission(const Volume& volume, const std::string& endpoint) {
+/// Returns the membership that the member at `endpoint` knows, or an empty list if no member of `cluster` responds.
+pb::MemberList query_known_members(const std::string& endpoint, ClusterId cluster) {
     pb::Request request;
     request.mutable_list_members();
-    const auto query_next_id = [&](const std::string& address) -> uint64_t {
-        const auto replies = query_each({address}, request, kRunCheckInterval, volume.identity()->cluster_id);
-        return replies.front().response ? replies.front().response->member_list().next_id() : 0;
-    };
-    // The local member is asked last, because it may admit a member at any time.
-    const uint64_t remote = query_next_id(endpoint);
-    const uint64_t local = query_next_id(volume.member().admin_endpoint());
-    return local == raw(volume.identity()->id) + 1 && remote > local;
+    const MemberResponse reply = query_each({endpoint}, request, kRunCheckInterval, cluster).front();
+    return reply.response ? reply.response->member_list() : pb::MemberList();
 }
 
-/// Returns a reason to stop if the volume is the only member of a recovered cluster, and an initial member runs in
-/// another recovery of the same cluster. check_not_recovered_yet() misses one that is down or still in progress.
-std::optional<Error> find_second_recovery(const Context& context, const Volume& volume) {
+/// Returns true if the member at `endpoint`, whose genesis is `other`, continues a cluster that the volume's genesis
+/// `own` has replaced too, but with another history.
+bool is_second_recovery(const Volume& volume, const snapshot::Genesis& own, const std::string& endpoint,
+                        const snapshot::Genesis& other) {
+    const auto is_shared = [&](ClusterId ancestor) { return other.replaces(ancestor); };
+    if (own.replaces(other.cluster_id) || std::ranges::none_of(own.replaced_clusters, is_shared)) return false;
+    // An outdated DNS record can lead to a recovered copy, or to this member.
+    const pb::MemberList remote = query_known_members(endpoint, other.cluster_id);
+    const auto is_dialed = [&](const pb::MemberInfo& info) { return conf::is_same_address(info.client(), endpoint); };
+    if (std::ranges::none_of(remote.members(), is_dialed)) return false;
+    if (snapshot::genesis_hash(other) != snapshot::genesis_hash(own)) return true;
+    // Two recoveries of the same data under a pinned ID have the same genesis, but only one founder has admitted the
+    // other member. The local member is asked last, because it may admit a member at any time.
+    const pb::MemberList local = query_known_members(volume.member().admin_endpoint(), own.cluster_id);
+    const NodeId id = volume.identity()->id;
+    const bool is_sole_founder = own.members.size() == 1 && own.members.front().id == id;
+    return is_sole_founder && local.next_id() == raw(id) + 1;
+}
+
+/// If the volume is the only member of a recovered cluster, and an initial member runs in a second recovery, marks the
+/// volume as replaced and returns the reason. check_not_recovered_yet() misses a recovery that is down or in progress.
+std::optional<Error> yield_to_second_recovery(const Context& context, Volume& volume) {
     const snapshot::Genesis* own = volume.find_lone_recovery();
     if (own == nullptr || !load_member_credentials(context, volume)) return std::nullopt;
-    const ClusterId old_id = own->replaced_clusters.back();
     std::vector<std::string> endpoints;
     for (const conf::MemberSpec& member : volume.settings().initial_members)
         if (member.name != volume.member().spec.name) endpoints.push_back(member.client);
@@ -368,15 +380,17 @@ std::optional<Error> find_second_recovery(const Context& context, const Volume& 
     for (const MemberResponse& reply : query_each(endpoints, request, kRunCheckInterval, std::nullopt)) {
         if (!reply.response) continue;
         const auto other = snapshot::parse_genesis(reply.response->genesis().manifest());
-        if (!other || !other->replaces(old_id)) continue;
-        // Two recoveries of the same data under a pinned ID have the same genesis.
-        const bool has_same_genesis = snapshot::genesis_hash(*other) == snapshot::genesis_hash(*own);
-        if (has_same_genesis && !has_unknown_admission(volume, reply.endpoint)) continue;
-        return error(Errc::conflict,
-                     fmt::format("cluster {} was recovered twice: {} has another history than this volume",
-                                 to_hex(old_id), reply.endpoint),
-                     "choose one history, and unset RAFTD_RECOVER; keep a copy of the other's volumes, which may have "
-                     "acknowledged records, replace them with blank ones, and restart the members that have stopped");
+        if (!other || !is_second_recovery(volume, *own, reply.endpoint, *other)) continue;
+        Error reason = error(
+            Errc::conflict,
+            fmt::format("the cluster was recovered twice, and {} has the other history", reply.endpoint),
+            fmt::format("keep a copy of this volume, which may have acknowledged records, and then use a blank one; to "
+                        "keep this history instead, do that with all other volumes and delete {}/{}; finally unset "
+                        "RAFTD_RECOVER and restart",
+                        volume.member().data_dir, snapshot::kReplacedFile));
+        if (const Result<void> marked = volume.mark_replaced(other->cluster_id); !marked)
+            reason.message += "; do not restart this volume: " + marked.error().message;
+        return reason;
     }
     return std::nullopt;
 }
@@ -421,7 +435,7 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
     }
     if (is_interrupted()) return ExitCode::success;
     TRY_VOID(volume.finish());
-    std::optional<Error> second_recovery = find_second_recovery(context, volume);
+    std::optional<Error> second_recovery = yield_to_second_recovery(context, volume);
     if (second_recovery) return wait_until_stopped(supervisor, volume, "volume_rejected", *second_recovery);
     supervisor.clear_waiting_reason();
 
@@ -436,7 +450,7 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
             LogLine(supervisor, LogLevel::warn, "cluster_file_failed")("message", recorded.error().message);
         is_recorded = recorded.has_value();
         is_removed = has_been_removed(context, volume, status);
-        if (status.members().size() == 1) second_recovery = find_second_recovery(context, volume);
+        if (status.members().size() == 1) second_recovery = yield_to_second_recovery(context, volume);
         return !is_removed && !second_recovery;
     };
     TRY(exit, supervise_member(supervisor, volume.dir() + "/cluster.toml", member, std::move(args), check_status));

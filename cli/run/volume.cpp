@@ -272,6 +272,10 @@ const snapshot::Genesis* Volume::find_lone_recovery() const {
     return spec && spec->members.size() == 1 ? &*genesis_ : nullptr;
 }
 
+Result<void> Volume::mark_replaced(ClusterId successor) {
+    return snapshot::mark_replaced(files_, member_.data_dir, successor);
+}
+
 Result<void> Volume::record_members(const pb::Status& status) {
     // A joiner replays configurations from before its admission.
     if (status.config_joint() || std::ranges::count(status.members(), status.node_id(), &pb::MemberInfo::id) == 0)

@@ -51,6 +51,8 @@ public:
     Result<void> install_restore();
     /// Reads the identity and creates or corrects cluster.toml. Call this once there is a data directory.
     Result<void> finish();
+    /// Keeps the member from starting again, because the cluster `successor` continues the log. Errors: io.
+    Result<void> mark_replaced(ClusterId successor);
     /// Makes cluster.toml describe the membership in the local member's `status`. Errors: io; denied; bad_input.
     Result<void> record_members(const pb::Status& status);
 

@@ -2,7 +2,7 @@
 
 import shutil
 
-from tests.e2e.cli.run_test import OTHER_ID, RunTest, address, files_in
+from tests.e2e.cli.run_test import OTHER_ID, RunTest, address
 from tests.harness.cluster import Cluster, long_tier, main, until
 
 
@@ -108,20 +108,47 @@ class SecondRecovery(RunTest):
         return member.start(RECOVER=f"{member.name}:{self.old_id}", **settings).ready()
 
     def assert_rejected(self, member):
-        member.wait_for("ready", f"cluster {self.old_id} was recovered twice")
+        member.wait_for("ready", "the cluster was recovered twice")
         self.assertEqual(member.children(), [])
+
+    def assert_stays_rejected(self, member):
+        member.stop()
+        member.start().wait_for("ready", "^ready|recovered twice|a recovery has replaced its cluster")
+        self.assertNotIn("wal_recovered", member.log())
 
     @long_tier
     def test_two_survivors(self):
         n1, n2, n3 = self.members
-        self.recover(n2).stop()
-        self.recover(n1).run("append", "two")
-        before = files_in(n2.dir / "n2" / "data")
+        self.recover(n2).run("append", "two")
+        n2.stop()
+        self.recover(n1).run("append", "other")
         self.assert_rejected(n2.start())
-        self.assertEqual(files_in(n2.dir / "n2" / "data"), before)
-        n2.wipe(), shutil.rmtree(n3.dir)
-        self.assert_healthy(n1, n2.start(), n3.start())
-        self.assertEqual(n2.records("n2"), [(1, "one"), (2, "two")])
+        self.assertNotIn("wal_recovered", n2.log())
+        n1.wipe(), shutil.rmtree(n3.dir)
+        self.assert_stays_rejected(n2)
+        n2.stop()
+        (n2.dir / "n2" / "data" / "replaced").unlink()  # The operator keeps the rejected history.
+        self.assert_healthy(n2.start(), n1.start(), n3.start())
+        self.assertEqual(n1.records("n1"), [(1, "one"), (2, "two")])
+
+    @long_tier
+    def test_a_further_recovery_does_not_hide_the_conflict(self):
+        n1, n2, _ = self.members
+        recovered_id = self.recover(n1).status()["cluster_id"]
+        n1.stop()
+        n1.start(RECOVER=f"n1:{recovered_id}").ready().stop()
+        self.recover(n2)
+        n1.start().wait_for("ready", "^ready|recovered twice")
+        self.assertIn("recovered twice", n1.log())
+
+    @long_tier
+    def test_an_address_that_leads_to_a_copy_has_no_effect(self):
+        n1, n2, _ = self.members
+        self.recover(n1).stop()
+        self.recover(n2)
+        alias = address("n2").replace("127.0.0.1", "localhost")
+        n1.start(INITIAL_MEMBERS=f"n1={address('n1')},n2={alias}").wait_for("ready", "^ready|recovered twice")
+        self.assertNotIn("recovered twice", n1.log())
 
     @long_tier
     def test_an_old_copy_of_the_survivor(self):
@@ -135,8 +162,7 @@ class SecondRecovery(RunTest):
         self.recover(n1, CLUSTER_ID=OTHER_ID)  # This recovery even has the same genesis as the first.
         n2.start(), n3.start()
         self.assert_rejected(n1)
-        n1.stop()
-        self.assert_rejected(n1.start())
+        self.assert_stays_rejected(n1)
         n1.wipe()
         self.assert_healthy(n1.start(), n2, n3)
         self.assertEqual(n1.records("n1"), [(1, "one"), (2, "two")])
