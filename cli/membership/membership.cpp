@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "cli/framework/deadline.h"
 #include "proto/errors.h"
+#include "view/diagnosis.h"
 
 namespace raftd::cli {
 namespace {
