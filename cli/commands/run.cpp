@@ -348,30 +348,30 @@ pb::MemberList query_known_members(const std::string& endpoint, ClusterId cluste
     return reply.response ? reply.response->member_list() : pb::MemberList();
 }
 
-/// Returns true if the member at `endpoint`, whose genesis is `other`, continues a cluster that the volume's genesis
-/// `own` has replaced too, but with another history.
-bool is_second_recovery(const Volume& volume, const snapshot::Genesis& own, const std::string& endpoint,
-                        const snapshot::Genesis& other) {
+/// Returns true if the member at `endpoint`, whose genesis is `other`, continues a cluster that the volume has
+/// recovered too, but with another history.
+bool is_second_recovery(const Volume& volume, const std::string& endpoint, const snapshot::Genesis& other) {
+    const snapshot::Genesis& own = *volume.own_recovery();
     const auto is_shared = [&](ClusterId ancestor) { return other.replaces(ancestor); };
     if (own.replaces(other.cluster_id) || std::ranges::none_of(own.replaced_clusters, is_shared)) return false;
     // An outdated DNS record can lead to a recovered copy, or to this member.
     const pb::MemberList remote = query_known_members(endpoint, other.cluster_id);
     const auto is_dialed = [&](const pb::MemberInfo& info) { return conf::is_same_address(info.client(), endpoint); };
     if (std::ranges::none_of(remote.members(), is_dialed)) return false;
+    // The remains of an abandoned recovery accept no appends, and must not stop the only cluster that does.
+    if (remote.leader() == 0) return false;
     if (snapshot::genesis_hash(other) != snapshot::genesis_hash(own)) return true;
     // Two recoveries of the same data under a pinned ID have the same genesis, but only one founder has admitted the
     // other member. The local member is asked last, because it may admit a member at any time.
     const pb::MemberList local = query_known_members(volume.member().admin_endpoint(), own.cluster_id);
-    const NodeId id = volume.identity()->id;
-    const bool is_sole_founder = own.members.size() == 1 && own.members.front().id == id;
-    return is_sole_founder && local.next_id() == raw(id) + 1;
+    return local.next_id() == raw(volume.identity()->id) + 1;
 }
 
-/// If the volume is the only member of a recovered cluster, and an initial member runs in a second recovery, marks the
-/// volume as replaced and returns the reason. check_not_recovered_yet() misses a recovery that is down or in progress.
+/// If the volume has recovered its cluster, and an initial member runs in a second recovery, marks the volume as
+/// replaced and returns the reason. check_not_recovered_yet() misses a recovery that is down or in progress.
+/// Requires: the member is alone in its cluster.
 std::optional<Error> yield_to_second_recovery(const Context& context, Volume& volume) {
-    const snapshot::Genesis* own = volume.find_lone_recovery();
-    if (own == nullptr || !load_member_credentials(context, volume)) return std::nullopt;
+    if (!volume.own_recovery() || !load_member_credentials(context, volume)) return std::nullopt;
     std::vector<std::string> endpoints;
     for (const conf::MemberSpec& member : volume.settings().initial_members)
         if (member.name != volume.member().spec.name) endpoints.push_back(member.client);
@@ -380,7 +380,7 @@ std::optional<Error> yield_to_second_recovery(const Context& context, Volume& vo
     for (const MemberResponse& reply : query_each(endpoints, request, kRunCheckInterval, std::nullopt)) {
         if (!reply.response) continue;
         const auto other = snapshot::parse_genesis(reply.response->genesis().manifest());
-        if (!other || !is_second_recovery(volume, *own, reply.endpoint, *other)) continue;
+        if (!other || !is_second_recovery(volume, reply.endpoint, *other)) continue;
         Error reason = error(
             Errc::conflict,
             fmt::format("the cluster was recovered twice, and {} has the other history", reply.endpoint),
@@ -435,7 +435,8 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
     }
     if (is_interrupted()) return ExitCode::success;
     TRY_VOID(volume.finish());
-    std::optional<Error> second_recovery = yield_to_second_recovery(context, volume);
+    std::optional<Error> second_recovery;
+    if (!volume.has_met_peer()) second_recovery = yield_to_second_recovery(context, volume);
     if (second_recovery) return wait_until_stopped(supervisor, volume, "volume_rejected", *second_recovery);
     supervisor.clear_waiting_reason();
 

@@ -254,7 +254,12 @@ Result<void> Volume::finish() {
     TRY_VOID(read_identity());
     member_.spec.id = identity_->id;
     const Result<snapshot::DataDir> data = snapshot::inspect_data_dir(files_, member_.data_dir);
-    if (data) genesis_ = data->genesis;
+    if (data) {  // The daemon reports a corrupt directory.
+        const snapshot::Genesis& genesis = data->genesis;
+        const bool is_sole_founder = genesis.members.size() == 1 && genesis.members.front().id == identity_->id;
+        if (is_sole_founder && !genesis.replaced_clusters.empty()) own_recovery_ = genesis;
+        has_met_peer_ = !data->boots.peers.empty();
+    }
     auto spec = conf::load_cluster_spec(dir_ + "/cluster.toml");
     if (spec && spec->id == identity_->cluster_id) return write_cluster_file(std::move(*spec));
     if (!data) return data.error();
@@ -264,12 +269,6 @@ Result<void> Volume::finish() {
         initial.members.push_back(
             {founder.id, founder.name, founder.peer, founder.client, founder.learner, founder.priority, {}});
     return write_cluster_file(std::move(initial));
-}
-
-const snapshot::Genesis* Volume::find_lone_recovery() const {
-    if (!genesis_ || genesis_->replaced_clusters.empty()) return nullptr;
-    const auto spec = conf::load_cluster_spec(dir_ + "/cluster.toml");
-    return spec && spec->members.size() == 1 ? &*genesis_ : nullptr;
 }
 
 Result<void> Volume::mark_replaced(ClusterId successor) {

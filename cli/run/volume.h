@@ -29,9 +29,10 @@ public:
     const std::optional<snapshot::Identity>& identity() const { return identity_; }
     /// Returns the only cluster that a blank volume may join, or std::nullopt if it may also create one.
     std::optional<ClusterId> pinned_cluster_id() const;
-    /// Returns the genesis if a recovery has created the cluster and cluster.toml lists no other member, and otherwise
-    /// nullptr. Call finish() first.
-    const snapshot::Genesis* find_lone_recovery() const;
+    /// Returns the genesis if this member alone has founded its cluster through a recovery. Call finish() first.
+    const std::optional<snapshot::Genesis>& own_recovery() const { return own_recovery_; }
+    /// Returns true if another member had ever connected to this one when finish() was called.
+    bool has_met_peer() const { return has_met_peer_; }
     /// Returns the files that open() has copied before replacing them, because `raftctl run` did not generate them.
     const std::vector<std::string>& saved_files() const { return saved_files_; }
 
@@ -75,7 +76,8 @@ private:
     HeldDirectory held_dir_;
     std::optional<ClusterDirLock> lock_;
     std::optional<snapshot::Identity> identity_;
-    std::optional<snapshot::Genesis> genesis_;  // set by finish(), unless the data directory is corrupt
+    std::optional<snapshot::Genesis> own_recovery_;
+    bool has_met_peer_ = false;
     std::vector<std::string> saved_files_;
     io::asio::FileTable table_;
     OwnerFiles files_{table_};

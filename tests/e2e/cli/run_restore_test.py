@@ -151,6 +151,20 @@ class SecondRecovery(RunTest):
         self.assertNotIn("recovered twice", n1.log())
 
     @long_tier
+    def test_only_a_working_recovery_stops_a_survivor_that_is_alone(self):
+        n1, n2, n3 = self.members
+        self.recover(n1).stop()
+        shutil.rmtree(n3.dir)
+        self.assert_healthy(self.recover(n2), n3.start())
+        n2.kill(), n3.kill()
+        n3.start().wait_for("ready", "has no leader")
+        n1.start().wait_for("ready", "^ready|recovered twice")
+        self.assertNotIn("recovered twice", n1.log())
+        (n2.dir / "cluster.toml").unlink()  # The next one lists only the founder at first.
+        self.assert_healthy(n2.start(), n3)
+        self.assert_rejected(n1)
+
+    @long_tier
     def test_an_old_copy_of_the_survivor(self):
         n1, n2, n3 = self.members
         shutil.copytree(n1.dir, self.work / "old")
