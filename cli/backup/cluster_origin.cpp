@@ -121,9 +121,7 @@ std::vector<MemberResponse> ClusterOrigin::tell_members(const pb::EndBackup& rep
 }
 
 void ClusterOrigin::warn(const std::string& warning) {
-    Context unquiet = context_;
-    unquiet.quiet = false;
-    if (warning != warning_ && !is_ending()) print_note(unquiet, "warning: " + warning);
+    if (warning != warning_ && !is_ending()) print_important_warning(warning);
     warning_ = warning;
 }
 

@@ -192,7 +192,7 @@ Result<void> start_gateway(const Context& context, const LocatedCluster& cluster
 template <class Value>
 bool warn_if_failed(const Context& context, const LocalMember& member, const Result<Value>& result) {
     if (result) return true;
-    print_note(context, fmt::format("warning: {}: {}", gateway_process_of(member).spec.name, result.error().message));
+    print_important_warning(fmt::format("{}: {}", gateway_process_of(member).spec.name, result.error().message));
     if (!result.error().hint.empty()) print_hint(context, result.error().hint);
     return false;
 }
@@ -240,7 +240,7 @@ ClusterView wait_for_gateways(const Context& context, const LocatedCluster& clus
         }
         if (is_waiting && deadline.wait_to_poll(kGatewayPollInterval)) continue;
         for (const GatewayView* gateway : required) {
-            print_note(context, fmt::format("warning: {} has not registered with the leader", gateway->subject()));
+            print_important_warning(fmt::format("{} has not registered with the leader", gateway->subject()));
             print_hint(context, fmt::format("look for the reason in {}'s raftgate.log", gateway->member));
         }
         return view;

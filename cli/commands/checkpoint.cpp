@@ -236,11 +236,9 @@ ExitCode trim_covered_records(const Context& context, ClusterConnection& connect
                               .add("first_lsn", trimmed->first_lsn)
                               .add("held_by", is_held ? std::optional(trimmed->held_by) : std::nullopt));
     print_note(context, fmt::format("{}; the first record is LSN {}", describe_stored(checkpoint), trimmed->first_lsn));
-    Context unquiet = context;  // -q must not hide that records remain
-    unquiet.quiet = false;
     if (is_held)
-        print_note(unquiet, fmt::format("warning: cursor {} still holds the records starting at LSN {}",
-                                        trimmed->held_by, trimmed->first_lsn));
+        print_important_warning(
+            fmt::format("cursor {} still holds the records starting at LSN {}", trimmed->held_by, trimmed->first_lsn));
     return finish_output(ExitCode::success);
 }
 

@@ -120,10 +120,8 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::write));
     BackupDirWriter writer(files, dir, [&](uint64_t bytes) { return check_writable_dir(dir, bytes); });
     TRY_VOID(writer.open(known_cluster_id(cluster), [] { return !is_interrupted(); }));
-    Context unquiet = context;  // -q must not hide a failing disk
-    unquiet.quiet = false;
     for (const std::string& corruption : writer.corruptions())
-        print_note(unquiet, "warning: " + corruption + "; the archive will be fetched again if it is still needed");
+        print_important_warning(corruption + "; the archive will be fetched again if it is still needed");
     TRY(session, begin_current_backup(context, cluster, options.node, writer.finished_round()));
     TRY_VOID(record_tls_usage(session.connection, writer));
     client::BackupFetcher fetcher(session.info, writer);

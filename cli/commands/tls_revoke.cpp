@@ -169,12 +169,11 @@ Result<ExitCode> tls_revoke(const Context& context, const RevokeOptions& options
     print_result(context, result.add("unconfirmed", Json::string_array(unconfirmed)));
     print_note(context, fmt::format("revoked {} of {}: {}", format_count(ids.size(), "key"),
                                     escape_unprintable(keys.name), fmt::join(ids, " ")));
-    Context unquiet = context;  // -q must not hide that the certificate may still work
-    unquiet.quiet = false;
     if (!unconfirmed.empty())
-        print_note(unquiet, fmt::format("warning: not confirmed by {}, which may still accept the client for requests "
-                                        "that need no leader, such as stale reads",
-                                        fmt::join(unconfirmed, ", ")));
+        print_important_warning(
+            fmt::format("not confirmed by {}, which may still accept the client for requests "
+                        "that need no leader, such as stale reads",
+                        fmt::join(unconfirmed, ", ")));
     if (is_own_key) {
         print_note(context,
                    "raftctl's own certificate is revoked now; --endpoint unix:DATA_DIR/admin.sock needs none if "

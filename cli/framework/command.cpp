@@ -198,6 +198,7 @@ ExitCode fail_interruptible(const Context& context, const Error& error) {
 void print_note(const Context& context, std::string_view line) {
     if (!context.quiet) write_stderr_line(escape_message(line));
 }
+void print_important_warning(const std::string& message) { write_stderr_line(escape_message("warning: " + message)); }
 void print_hint(const Context& context, const std::string& hint) {
     print_note(context, "hint: " + add_cluster_flag(context, hint));
 }

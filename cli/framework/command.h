@@ -66,6 +66,8 @@ ExitCode fail_interruptible(const Context& context, const Error& error);
 void record_endpoint_result(const std::string& endpoint, std::string result);
 /// Prints `line` to standard error unless -q was given. The caller adds any `warning:` prefix.
 void print_note(const Context& context, std::string_view line);
+/// Prints a warning to standard error even with -q. Use this for a partial failure that the exit code does not show.
+void print_important_warning(const std::string& message);
 /// Adds the user's --cluster flag to each raftctl command in `hint` that accepts it, so that the commands work when
 /// pasted. Does the same for --endpoint, together with --credentials.
 std::string add_cluster_flag(const Context& context, const std::string& hint);

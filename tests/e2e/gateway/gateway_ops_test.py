@@ -239,6 +239,9 @@ class Monitoring(unittest.TestCase):
             with tarfile.open(cluster.work / "report.tar") as report:
                 self.assertIn(b" started ", report.extractfile("report/n2.raftgate.log").read())
                 self.assertIn("report/n2.gateway.toml", report.getnames())
+            (cluster.dir / "n2/gateway.toml").write_text("format = 1\nhosts = 1\n")
+            self.assertIn("warning: the gateway for n2: exited", cluster.run("start", "n2", "-q").stderr)
+            (cluster.dir / "n2/gateway.toml").write_text("format = 1\n")
             self.assertIn("started the gateway for n2\n", cluster.run("start", "n2").stderr)
             cluster.run("wait", "healthy")
             self.assertIn("n2/gateway.toml: ok", cluster.run("config", "check").stderr)
