@@ -342,6 +342,7 @@ Result<ExitCode> checkpoint_delete(const Context& context, const CheckpointOptio
         if (const auto deleted = connection.client.delete_checkpoint(checkpoint); !deleted)
             return fail_with_cluster(context, connection, deleted.error());
     print_summary(context, Json::object().add("upto", upto).add("deleted", true), "deleted " + subject + "\n");
+    print_note(context, "its data can stay on disk until records that were appended after it are erased");
     return finish_output(ExitCode::success);
 }
 

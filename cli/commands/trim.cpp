@@ -13,7 +13,7 @@
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kErasedSummary = "all members have erased what was due\n";
+constexpr const char* kErasedSummary = "all members have erased the records that were due\n";
 constexpr const char* kWholeFilesNote =
     "a trim may free less disk space than it removes, or none, because records stay on disk while they share a file "
     "with records that are kept";
@@ -76,20 +76,6 @@ std::string describe_remaining_records(Lsn lsn) {
         lsn);
 }
 
-Result<ExitCode> run_erase(const Context& context, const TrimOptions& options) {
-    TRY(connection, connect(context));
-    if (auto exit = confirm_trim(context, connection, options.confirm, predict_erasure(connection, {}))) return *exit;
-    const Result<Erasure> erasure = erase_and_wait(context, connection, {});
-    if (!erasure) return fail_with_cluster(context, connection, erasure.error());
-    print_summary(context, Json::object().add("erasable_before_lsn", erasure->erasable_before).add("erased", true),
-                  kErasedSummary);
-    if (erasure->erasable_before)
-        print_note(context, "warning: " + describe_remaining_records(*erasure->erasable_before));
-    note_compaction_leftovers(context, connection.client, {});
-    warn_of_paused_rules(context, connection.client);
-    return finish_output(ExitCode::success);
-}
-
 /// Erases the records that the trim of `scope` with the result `trimmed` has removed. In a compacted topic, also erases
 /// the superseded records, which can lie anywhere in the topic.
 Result<Erasure> erase_trimmed(const Context& context, ClusterConnection& connection, const Scope& scope,
@@ -102,10 +88,11 @@ Result<Erasure> erase_trimmed(const Context& context, ClusterConnection& connect
     return erase_and_wait(context, connection, before);
 }
 
-/// Prints `json` with the outcome of the `erasure` after a trim. Succeeds only if none of the trimmed records remains.
+/// Prints `json` with the outcome of `erasure`. Succeeds only if none of the trimmed records remains. The message of
+/// a failure starts with `prefix`.
 ExitCode report_erasure(const Context& context, ClusterConnection& connection, const Result<Erasure>& erasure,
-                        const std::string& topic, Json json) {
-    if (!erasure) return fail_with_cluster(context, connection, erasure.error(), "the trim succeeded, but ");
+                        const std::string& topic, Json json, const std::string& prefix) {
+    if (!erasure) return fail_with_cluster(context, connection, erasure.error(), prefix);
     const std::optional<Lsn> erasable_before = erasure->erasable_before;
     json.add("erasable_before_lsn", erasable_before).add("erased", !erasable_before);
     print_summary(context, json, erasable_before ? "" : kErasedSummary);
@@ -116,7 +103,13 @@ ExitCode report_erasure(const Context& context, ClusterConnection& connection, c
     text_context.output = Output::text;
     const Error obstacle = error(Errc::conflict, describe_remaining_records(*erasable_before),
                                  fmt::format("raftctl trim --before {} --erase", *erasable_before));
-    return finish_output(fail_with_cluster(text_context, connection, obstacle, "the trim succeeded, but "));
+    return finish_output(fail_with_cluster(text_context, connection, obstacle, prefix));
+}
+
+Result<ExitCode> run_erase(const Context& context, const TrimOptions& options) {
+    TRY(connection, connect(context));
+    if (auto exit = confirm_trim(context, connection, options.confirm, predict_erasure(connection, {}))) return *exit;
+    return report_erasure(context, connection, erase_and_wait(context, connection, {}), {}, Json::object(), {});
 }
 
 /// Returns `given`, which the user wrote as `text`. A relative time counts back from log time instead if that is
@@ -173,7 +166,7 @@ Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
     json.add("overtaken_cursors", overtaken_cursors_json(effect));
     if (options.erase)
         return report_erasure(context, connection, erase_trimmed(context, connection, *scope, *result), options.topic,
-                              std::move(json));
+                              std::move(json), "the trim succeeded, but ");
     const bool is_unchanged = effect && effect->loss.empty();
     if (result->erasable_before && !is_unchanged)
         print_note(context, describe_remaining_records(*result->erasable_before));

@@ -39,7 +39,7 @@ class Checkpoints(unittest.TestCase):
         self.assertIn("delete the checkpoint for LSN 2", self.run_("checkpoint", "delete", 2, check=2).stderr)
         self.run_("checkpoint", "delete", 2, "--dry-run")
         self.assertEqual(len(self.listed()), 2)
-        self.run_("checkpoint", "delete", 2, "--yes")
+        self.assertIn("its data can stay on disk", self.run_("checkpoint", "delete", 2, "--yes").stderr)
         self.assertEqual(self.fetched(), first)
 
     @long_tier

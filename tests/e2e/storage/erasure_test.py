@@ -73,7 +73,9 @@ class Erasure(unittest.TestCase):
             # A trim that ends inside an archive erases nothing from that archive.
             refused = cluster.run("trim", "--before", 3, "--erase", "--yes", "-q", check=7)
             self.assertIn("hint: raftctl trim --before 4 --erase", refused.stderr)
-            self.assertIn("until the log is trimmed before LSN 4", cluster.run("trim", "--erase").stderr)
+            refused = cluster.run("trim", "--erase", "-o", "json", check=7)
+            self.assertIn("until the log is trimmed before LSN 4", refused.stderr)
+            self.assertIn('"erased":false', refused.stdout)
             self.expect_found(cluster, second, ".zst")
             self.assertEqual(cluster.records("n1"), [(3, "b")])
             cluster.run("trim", "--before", 2, "--erase", "--yes")
