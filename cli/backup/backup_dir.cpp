@@ -192,6 +192,7 @@ Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
                                           shell_quote(dir_ + "/CURRENT")));
         if (!current) return current.error();
         previous_ = std::move(current->snapshot);
+        genesis_index_ = current->genesis.at.index;
     }
     int err = 0;
     for (const std::string& name : files_.list(dir_, err)) {
@@ -238,16 +239,39 @@ Result<void> BackupDirWriter::write(ByteView bytes) {
     return {};
 }
 
+/// Fails without evidence that the cluster existed at the end of the previous backup. A trim can have removed the entry
+/// that check_backup_continues() compares, and the save would then delete the only copy of another history.
+Result<void> BackupDirWriter::check_not_created_again() const {
+    const LogPoint& old_end = previous_->at;
+    if (old_end.index == genesis_index_ || old_end == manifest_->at) return {};
+    const auto is_as_old = [&](const LogPoint& point) {
+        return point.index > genesis_index_ && point.index <= old_end.index &&
+               point.timestamp_ms <= old_end.timestamp_ms;
+    };
+    for (size_t i = 0; i < manifest_->file_count(); ++i)
+        if (is_as_old(manifest_->file(i).before) || is_as_old(manifest_->file(i).end)) return {};
+    TRY(was_running, checks_.was_running_at(old_end.timestamp_ms));
+    if (was_running) return {};
+    return error(Errc::conflict,
+                 fmt::format("cannot confirm that {} contains a backup of this history: since that backup, all members "
+                             "have restarted and all of its records were deleted",
+                             dir_),
+                 fmt::format("if the cluster was created again, choose a new directory; otherwise delete {} and save "
+                             "again, which replaces the backup",
+                             shell_quote(dir_ + "/CURRENT")));
+}
+
 /// Decides whether the save may proceed. The manifest is the first file, so nothing has been written yet.
 Result<void> BackupDirWriter::accept_manifest() {
     TRY(manifest, parse_downloaded_manifest(current_line_, name_, text_));
     manifest_ = std::move(manifest);
     TRY_VOID(check_cluster(manifest_->cluster_id));
     if (previous_) TRY_VOID(check_backup_continues(dir_, *previous_, *manifest_));
+    if (previous_) TRY_VOID(check_not_created_again());
     uint64_t bytes = text_.size() + manifest_->state.bytes;
     for (size_t i = 0; i < manifest_->file_count(); ++i)
         if (!has_file(manifest_->file(i).name())) bytes += manifest_->file(i).file_bytes;
-    TRY_VOID(check_space_(bytes));
+    TRY_VOID(checks_.check_space(bytes));
     // The label must be durable before any snapshot file, or the next save would refuse the directory.
     const BackupLabel label{to_hex(manifest_->cluster_id), has_tls_};
     return label == label_ ? Result<void>() : write_small_file(kLabelName, encode_label(label));

@@ -74,10 +74,17 @@ Result<snapshot::BackupReader> open_backup_dir(io::Files& files, const std::stri
 /// reuses the archives that were completed.
 class BackupDirWriter final : public client::BackupSink {
 public:
-    /// Creates a writer for the existing directory `dir`. `check_space` receives the number of bytes to download
-    /// before anything is written, and can cancel the save by returning an error.
-    BackupDirWriter(io::Files& files, std::string dir, std::function<Result<void>(uint64_t bytes)> check_space)
-        : files_(files), dir_(std::move(dir)), check_space_(std::move(check_space)) {}
+    /// What the writer asks its caller before it writes anything. An error cancels the save.
+    struct Checks {
+        /// Receives the number of bytes to download.
+        std::function<Result<void>(uint64_t bytes)> check_space;
+        /// See BackupOrigin::was_running_at(). Called only if the snapshot has nothing as old as the previous backup.
+        std::function<Result<bool>(LogTime time)> was_running_at;
+    };
+
+    /// Creates a writer for the existing directory `dir`.
+    BackupDirWriter(io::Files& files, std::string dir, Checks checks)
+        : files_(files), dir_(std::move(dir)), checks_(std::move(checks)) {}
     /// Removes the partially downloaded file, if any.
     ~BackupDirWriter() override;
     BackupDirWriter(const BackupDirWriter&) = delete;
@@ -98,7 +105,7 @@ public:
     bool has_file(const std::string& name) const override { return archives_.contains(name); }
     Result<void> begin_file(std::string_view name, uint64_t bytes) override;
     /// Appends `bytes` to the current file. Fails with conflict, before modifying the directory, if the manifest
-    /// belongs to another cluster or history or is older than the previous backup. Other errors: damaged if the
+    /// may belong to another cluster or history or is older than the previous backup. Other errors: damaged if the
     /// member sent an invalid file; too_new; io.
     Result<void> write(ByteView bytes) override;
     /// Durably switches to the new backup, and then removes the files that are no longer needed. Errors: damaged
@@ -113,6 +120,7 @@ public:
 
 private:
     Result<void> check_cluster(const ClusterId& cluster_id) const;
+    Result<void> check_not_created_again() const;
     Result<void> accept_manifest();
     Result<void> accept_genesis();
     Result<void> accept_data_file();
@@ -121,9 +129,10 @@ private:
 
     io::Files& files_;
     std::string dir_;
-    std::function<Result<void>(uint64_t)> check_space_;
+    Checks checks_;
     std::optional<BackupLabel> label_;
     std::optional<snapshot::SnapshotManifest> previous_, manifest_;
+    Index genesis_index_{};  // of the previous backup
     /// This maps the names of the directory's verified archives to their descriptions.
     std::map<std::string, snapshot::ArchiveInfo> archives_;
     std::vector<std::string> corruptions_;

@@ -472,15 +472,19 @@ Result<BucketSaver::Summary> BucketSaver::save_snapshot(const Contents& contents
     return Summary{info, upload.fetched_archives(), *evidence};
 }
 
-/// The chain cannot be compared across a gap, and a cluster that is created again from one cluster file has the same
-/// genesis. But a running member never changes its history, so one that started before the entry `position_` was
-/// written belongs to the saved cluster. Without such a member, only an operator can tell.
-Result<void> BucketSaver::mark_gap_unless_verified() {
-    TRY(uptime, origin_.find_longest_uptime());
-    TRY(member, origin_.read_entries(Index{UINT64_MAX}));  // In this order, a delay makes the start appear later.
-    const WallTime now{member.time_ms()}, written_at = wall_time_if_in_sync(position_->timestamp_ms);
+Result<bool> BackupOrigin::was_running_at(LogTime time) {
+    TRY(uptime, find_longest_uptime());
+    TRY(member, read_entries(Index{UINT64_MAX}));  // In this order, a delay makes the start appear later.
+    const WallTime now{member.time_ms()}, written_at = wall_time_if_in_sync(time);
     constexpr uint64_t kAheadMsMax = 10'000;  // a later timestamp comes from a clock that was wrong, and proves nothing
-    if (now <= written_at + to_millis(uptime) && written_at <= now + kAheadMsMax) return {};
+    return now <= written_at + to_millis(uptime) && written_at <= now + kAheadMsMax;
+}
+
+/// The chain cannot be compared across a gap. Unless a member has outlasted the gap, only an operator can tell whether
+/// the cluster is still the same.
+Result<void> BucketSaver::mark_gap_unless_verified() {
+    TRY(is_verified, origin_.was_running_at(position_->timestamp_ms));
+    if (is_verified) return {};
     const Bucket::Upload marker{kUnverifiedGapName, describe_unverified_gap(bucket_) + "\n"};
     TRY_VOID(put({&marker, 1}));
     origin_.warn(describe_unverified_gap(bucket_));

@@ -45,6 +45,10 @@ public:
     virtual Result<void> report(const SaverProgress& progress) = 0;
     /// Shows `warning` to the operator.
     virtual void warn(const std::string& warning) = 0;
+
+    /// Returns true if a member has been running since `time`. A cluster that is created again from one cluster file
+    /// has the same genesis, but a running member never changes its history, so it continues a backup of that time.
+    Result<bool> was_running_at(LogTime time);
 };
 
 struct SaverOptions {

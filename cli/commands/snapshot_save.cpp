@@ -118,7 +118,10 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     // Check before locking, so that LOCK is never created in a directory that is refused.
     TRY_VOID(BackupDirWriter(files, dir, {}).check_ownership(known_cluster_id(cluster)));
     TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::write));
-    BackupDirWriter writer(files, dir, [&](uint64_t bytes) { return check_writable_dir(dir, bytes); });
+    ClusterOrigin origin(context, cluster, {.node = options.node, .hold = {}}, dir);
+    BackupDirWriter writer(files, dir,
+                           {.check_space = [&](uint64_t bytes) { return check_writable_dir(dir, bytes); },
+                            .was_running_at = [&](LogTime time) { return origin.was_running_at(time); }});
     TRY_VOID(writer.open(known_cluster_id(cluster), [] { return !is_interrupted(); }));
     for (const std::string& corruption : writer.corruptions())
         print_important_warning(corruption + "; the archive will be fetched again if it is still needed");

@@ -335,6 +335,39 @@ class Commands(unittest.TestCase):
                 self.assertEqual(MARKER in self.server.objects, len(restarted) == 2)
 
     @long_tier
+    def test_directory_keeps_the_backup_of_a_cluster_that_was_created_again(self):
+        into_directory = "snapshot", "save", "--into", "../backup"
+        with Cluster(1, start=False, gateways=0) as cluster:
+            shutil.copytree(cluster.dir / "n1/data", cluster.work / "empty")
+            cluster.run("start")
+            append(cluster, "old")
+            cluster.run(*into_directory)
+            old = sorted((cluster.work / "backup").iterdir())
+            create_again(cluster)
+            wait_for_uptime(cluster)
+            cluster.run("retention", "set", "--topic", "kept", "--forever")
+            cluster.run("append", "--topic", "kept", "newer than the backup")
+            append(cluster, *"abcdefgh")
+            erase_all(cluster)
+            self.assertRegex(cluster.run(*into_directory, check=7).stderr, "cannot confirm.*\nhint: .*CURRENT")
+            self.assertEqual(sorted((cluster.work / "backup").iterdir()), old)
+            (cluster.work / "backup/CURRENT").unlink()
+            cluster.run(*into_directory)
+
+            # A member that has kept running is evidence of the same history.
+            cluster.run("topic", "delete", "kept", "--yes")
+            append(cluster, "i")
+            erase_all(cluster)
+            cluster.run("append", "--topic", "kept", "as old as the backup")
+            cluster.run(*into_directory)
+            # So is an old record.
+            cluster.run("stop")
+            cluster.run("start")
+            append(cluster, "j")
+            erase_all(cluster)
+            cluster.run(*into_directory)
+
+    @long_tier
     def test_history_with_fewer_records_is_refused_after_a_trim(self):
         with Cluster(1, start=False, gateways=0) as cluster:
             shutil.copytree(cluster.dir / "n1/data", cluster.work / "empty")

@@ -184,7 +184,7 @@ BackupContents grown_backup_files(uint64_t rounds, uint32_t added_archives) {
 }
 
 Result<void> save_into_test_dir(io::Files& files, const BackupContents& contents) {
-    BackupDirWriter writer(files, "/backup", [](uint64_t) { return Result<void>(); });
+    BackupDirWriter writer(files, "/backup", {[](uint64_t) { return Result<void>(); }, [](LogTime) { return true; }});
     TRY_VOID(writer.open(std::nullopt, [] { return true; }));
     for (const auto& [name, content] : contents) {
         if (writer.has_file(name)) continue;
@@ -300,10 +300,11 @@ TEST(BackupDir, WritesNothingIfInterruptedOrOutOfSpace) {
     ASSERT_TRUE(save_into_test_dir(files, grown_backup_files(1, 0)));
     const std::vector<std::string> before = list_backup_dir(storage);
     uint64_t needed = 0;
-    BackupDirWriter writer(files, "/backup", [&](uint64_t bytes) {
+    const auto check_space = [&](uint64_t bytes) {
         needed = bytes;
         return Result<void>(error(Errc::io, "full"));
-    });
+    };
+    BackupDirWriter writer(files, "/backup", {check_space, [](LogTime) { return true; }});
     EXPECT_EQ(writer.open(std::nullopt, [] { return false; }).error().code, Errc::failed);
     ASSERT_TRUE(writer.open(std::nullopt, [] { return true; }));
     ASSERT_TRUE(writer.begin_file(next[0].first, next[0].second.size()) && writer.write(as_bytes(next[0].second)));
