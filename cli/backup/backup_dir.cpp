@@ -250,11 +250,10 @@ Result<void> BackupDirWriter::check_not_created_again() const {
     };
     for (size_t i = 0; i < manifest_->file_count(); ++i)
         if (is_as_old(manifest_->file(i).before) || is_as_old(manifest_->file(i).end)) return {};
-    TRY(was_running, checks_.was_running_at(old_end.timestamp_ms));
-    if (was_running) return {};
+    if (checks_.was_running_at(old_end.timestamp_ms)) return {};
     return error(Errc::conflict,
-                 fmt::format("cannot confirm that {} contains a backup of this history: since that backup, all members "
-                             "have restarted and all of its records were deleted",
+                 fmt::format("cannot confirm that {} contains a backup of this history: the log no longer has that "
+                             "backup's end, and no member is known to have been running since",
                              dir_),
                  fmt::format("if the cluster was created again, choose a new directory; otherwise delete {} and save "
                              "again, which replaces the backup",

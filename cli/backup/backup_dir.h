@@ -74,12 +74,12 @@ Result<snapshot::BackupReader> open_backup_dir(io::Files& files, const std::stri
 /// reuses the archives that were completed.
 class BackupDirWriter final : public client::BackupSink {
 public:
-    /// What the writer asks its caller before it writes anything. An error cancels the save.
+    /// What the writer asks its caller before it writes anything.
     struct Checks {
-        /// Receives the number of bytes to download.
+        /// Receives the number of bytes to download, and can cancel the save by returning an error.
         std::function<Result<void>(uint64_t bytes)> check_space;
         /// See BackupOrigin::was_running_at(). Called only if the snapshot has nothing as old as the previous backup.
-        std::function<Result<bool>(LogTime time)> was_running_at;
+        std::function<bool(LogTime time)> was_running_at;
     };
 
     /// Creates a writer for the existing directory `dir`.

@@ -472,12 +472,16 @@ Result<BucketSaver::Summary> BucketSaver::save_snapshot(const Contents& contents
     return Summary{info, upload.fetched_archives(), *evidence};
 }
 
-Result<bool> BackupOrigin::was_running_at(LogTime time) {
-    TRY(uptime, find_longest_uptime());
-    TRY(member, read_entries(Index{UINT64_MAX}));  // In this order, a delay makes the start appear later.
-    const WallTime now{member.time_ms()}, written_at = wall_time_if_in_sync(time);
+bool Uptime::includes(LogTime time) const {
     constexpr uint64_t kAheadMsMax = 10'000;  // a later timestamp comes from a clock that was wrong, and proves nothing
-    return now <= written_at + to_millis(uptime) && written_at <= now + kAheadMsMax;
+    const WallTime written_at = wall_time_if_in_sync(time);
+    return until <= written_at + to_millis(length) && written_at <= until + kAheadMsMax;
+}
+
+Result<bool> BackupOrigin::was_running_at(LogTime time) {
+    TRY(length, find_longest_uptime());
+    TRY(member, read_entries(Index{UINT64_MAX}));
+    return Uptime{length, WallTime{member.time_ms()}}.includes(time);
 }
 
 /// The chain cannot be compared across a gap. Unless a member has outlasted the gap, only an operator can tell whether

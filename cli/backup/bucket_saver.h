@@ -24,6 +24,15 @@ struct SaverProgress {
     bool has_gap = false;  // Within the last hour, retention has overtaken the saver or a gap has blocked expiry.
 };
 
+/// The period for which a member has been running. A cluster that is created again from one cluster file has the same
+/// genesis, but its members started after the end of the earlier cluster's backup.
+struct Uptime {
+    Duration length{};
+    WallTime until{};  // a member's clock; read after `length`, so that a delay makes the start appear later
+    /// Returns true if the member was running when an entry got the timestamp `time`.
+    bool includes(LogTime time) const;
+};
+
 /// The cluster that a saver copies. The errors unavailable, unreachable and closed are temporary.
 class BackupOrigin {
 public:
@@ -46,8 +55,7 @@ public:
     /// Shows `warning` to the operator.
     virtual void warn(const std::string& warning) = 0;
 
-    /// Returns true if a member has been running since `time`. A cluster that is created again from one cluster file
-    /// has the same genesis, but a running member never changes its history, so it continues a backup of that time.
+    /// Returns true if the longest Uptime of a member includes `time`.
     Result<bool> was_running_at(LogTime time);
 };
 

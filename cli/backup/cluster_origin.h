@@ -1,4 +1,4 @@
-// The BackupOrigin of `raftctl snapshot save --into s3://...`: reads snapshots and log entries from a running cluster,
+// The BackupOrigin of `raftctl snapshot save --into`: reads snapshots and log entries from a running cluster,
 // reports the saver's progress to the members and the user, and moves the saver's hold. Every function blocks. See
 // cli/backup/bucket_saver.h for the caller.
 #pragma once

@@ -109,6 +109,16 @@ Result<std::string> create_backup_dir(io::Files& files, const std::string& argum
     return dir.string();
 }
 
+Result<Uptime> query_uptime(MemberConnection& connection) {
+    pb::Request request;
+    request.mutable_status();
+    TRY(status, query_member(connection, request));
+    request.mutable_read_entries()->set_after(UINT64_MAX);
+    TRY(log, query_member(connection, request));
+    return Uptime{milliseconds(static_cast<int64_t>(status.status().uptime_ms())),
+                  WallTime{log.log_entries().time_ms()}};
+}
+
 Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     TRY_VOID(check_backup_member_reachable(context, cluster, options.node));
     io::asio::FileTable table;
@@ -118,15 +128,23 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     // Check before locking, so that LOCK is never created in a directory that is refused.
     TRY_VOID(BackupDirWriter(files, dir, {}).check_ownership(known_cluster_id(cluster)));
     TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::write));
-    ClusterOrigin origin(context, cluster, {.node = options.node, .hold = {}}, dir);
-    BackupDirWriter writer(files, dir,
-                           {.check_space = [&](uint64_t bytes) { return check_writable_dir(dir, bytes); },
-                            .was_running_at = [&](LogTime time) { return origin.was_running_at(time); }});
+    Uptime source_uptime;
+    const auto was_running_at = [&](LogTime time) {
+        if (source_uptime.includes(time)) return true;
+        // The other members may be out of reach, for example for a client on the admin socket.
+        ClusterOrigin origin(context, cluster, {.node = options.node, .hold = {}}, dir);
+        const Result<bool> was_running = origin.was_running_at(time);
+        return was_running && *was_running;
+    };
+    const auto check_space = [&](uint64_t bytes) { return check_writable_dir(dir, bytes); };
+    BackupDirWriter writer(files, dir, {check_space, was_running_at});
     TRY_VOID(writer.open(known_cluster_id(cluster), [] { return !is_interrupted(); }));
     for (const std::string& corruption : writer.corruptions())
         print_important_warning(corruption + "; the archive will be fetched again if it is still needed");
     TRY(session, begin_current_backup(context, cluster, options.node, writer.finished_round()));
     TRY_VOID(record_tls_usage(session.connection, writer));
+    TRY(uptime, query_uptime(session.connection));
+    source_uptime = uptime;
     client::BackupFetcher fetcher(session.info, writer);
     TRY_VOID(download_backup(context, session.connection, fetcher));
     TRY_VOID(writer.finish());

@@ -368,6 +368,16 @@ class Commands(unittest.TestCase):
             cluster.run(*into_directory)
 
     @long_tier
+    def test_directory_gets_its_evidence_through_the_admin_socket(self):
+        with Cluster(1, flags=["--tls"], gateways=0) as cluster:
+            wait_for_uptime(cluster)
+            for _ in range(2):
+                append(cluster, "a")
+                erase_all(cluster)
+                raftctl("snapshot", "save", "--into", "backup", "--endpoint", f"unix:{cluster.dir}/n1/data/admin.sock",
+                        cwd=cluster.work)
+
+    @long_tier
     def test_history_with_fewer_records_is_refused_after_a_trim(self):
         with Cluster(1, start=False, gateways=0) as cluster:
             shutil.copytree(cluster.dir / "n1/data", cluster.work / "empty")
