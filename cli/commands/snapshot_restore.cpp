@@ -405,12 +405,6 @@ Json add_retention_json(Json json, const SuspendedRetention& retention) {
     return add_topic_losses(std::move(json), retention.topic_losses);
 }
 
-/// Prints a warning even with -q, which must not hide a loss of records.
-void warn_about_restore(Context context, const std::string& warning) {
-    context.quiet = false;
-    print_note(context, "warning: " + warning);
-}
-
 void warn_about_retention(const Context& context, const SuspendedRetention& retention) {
     std::vector<std::string> holds;
     for (const auto& [name, hold] : retention.dropped_holds)
@@ -436,7 +430,7 @@ void warn_about_retention(const Context& context, const SuspendedRetention& rete
 
 /// Warns if the member's log has a trim or a topic deletion that the original cluster may never have executed. The
 /// entry is kept, because a member does not record every commit, and an acknowledged deletion must not be undone.
-void warn_about_deletion(const Context& context, const RestoreSource& member, const EntryHeader& deletion) {
+void warn_about_deletion(const RestoreSource& member, const EntryHeader& deletion) {
     if (deletion.index <= known_commit_index(member).value_or(0)) return;
     std::string warning = fmt::format(
         "entry {} trims records or deletes topics. The new cluster applies the entry, even if it was "
@@ -444,15 +438,15 @@ void warn_about_deletion(const Context& context, const RestoreSource& member, co
         deletion.index);
     if (deletion.lsn_first > raw(member.gapless_lsn) && !(member.backup && member.backup->needs_later_log()))
         warning += fmt::format("; to end the log before that entry, use --to {}", deletion.lsn_first - 1);
-    warn_about_restore(context, warning);
+    print_important_warning(warning);
 }
 
 /// Warns if the timestamps may not tell which entries were written before `time`.
-void warn_about_clocks(const Context& context, const state::ClockHistory& history, WallTime time) {
+void warn_about_clocks(const state::ClockHistory& history, WallTime time) {
     if (history.error_ms_at(time) <= kRestoreErrorMsMax) return;
-    warn_about_restore(context,
-                       "the members' clocks jumped or disagreed, so the timestamps around the time in --to are "
-                       "unreliable, and the restore may end too early or too late; check the result, or give an LSN");
+    print_important_warning(
+        "the members' clocks jumped or disagreed, so the timestamps around the time in --to are "
+        "unreliable, and the restore may end too early or too late; check the result, or give an LSN");
 }
 
 /// Ends `source` at `upto`, if that is given, and prints the effect on the records.
@@ -461,7 +455,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     TRY(retention, read_source_retention(files, source));
     SuspendedRetention suspended;
     if (upto && upto->by == RestoreTarget::By::time_ms)
-        warn_about_clocks(context, retention.clock_history, WallTime{upto->value});
+        warn_about_clocks(retention.clock_history, WallTime{upto->value});
     if (upto) {
         if (!source.newest_tokens) source.newest_tokens = retention.tokens;
         TRY_VOID(truncate_source(files, source, *upto));
@@ -477,8 +471,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
                                         upto->value, last));
     else if (upto)
         print_note(context, fmt::format("the last restored record is LSN {}", last));
-    if (retention.last_deletion && source.bucket == nullptr)
-        warn_about_deletion(context, source, *retention.last_deletion);
+    if (retention.last_deletion && source.bucket == nullptr) warn_about_deletion(source, *retention.last_deletion);
     source.first_lsn = std::max(source.first_lsn, retention.first_lsn);
     source.gapless_lsn = std::max(source.gapless_lsn, retention.gapless_lsn);
     suspended.feature_level = retention.feature_level;
@@ -487,8 +480,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     suspended.resume_command = format_retention_command(retention.policy);
     suspended.has_paused_rules = retention.needs_pause;
     suspended.topic_losses = std::move(retention.topic_losses);
-    for (const std::string& warning : describe_topic_losses(suspended.topic_losses))
-        warn_about_restore(context, warning);
+    for (const std::string& warning : describe_topic_losses(suspended.topic_losses)) print_important_warning(warning);
     return suspended;
 }
 
@@ -651,7 +643,7 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     if (lock && upto && upto->by == RestoreTarget::By::lsn) ignore_log_after(files, source, Lsn{upto->value});
     // A bucket verifies each object as the restore copies it, which saves a second download.
     if (bucket == nullptr || options.dry_run) TRY_VOID(verify_with_progress(context, files, source));
-    for (const std::string& warning : source.warnings) warn_about_restore(context, warning);
+    for (const std::string& warning : source.warnings) print_important_warning(warning);
     const Lsn source_end = bucket != nullptr ? bucket->end_lsn_next() : source.last.lsn_next;
     TRY(retention, select_restored_log(context, files, source, upto));
     if (options.dry_run) warn_about_retention(context, retention);

@@ -101,8 +101,9 @@ ExitCode report_erasure(const Context& context, ClusterConnection& connection, c
     if (!erasable_before) return finish_output(ExitCode::success);
     Context text_context = context;  // The JSON output must remain a single document.
     text_context.output = Output::text;
-    const Error obstacle = error(Errc::conflict, describe_remaining_records(*erasable_before),
-                                 fmt::format("raftctl trim --before {} --erase", *erasable_before));
+    const Error obstacle = error(
+        Errc::conflict, describe_remaining_records(*erasable_before),
+        fmt::format("raftctl trim --before {} --erase, if no record before that LSN is needed", *erasable_before));
     return finish_output(fail_with_cluster(text_context, connection, obstacle, prefix));
 }
 

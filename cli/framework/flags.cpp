@@ -14,7 +14,7 @@ namespace {
 /// Returns the start of a command's help: the examples, followed by the summary.
 std::string format_description(const CommandHelp& help) {
     std::string text = "  " + help.examples;
-    text.insert(text.find('\n') + 1, "  ");
+    for (size_t end = text.find('\n'); end != text.npos; end = text.find('\n', end + 1)) text.insert(end + 1, "  ");
     return text + "\n\n" + help.summary + "\n";
 }
 
