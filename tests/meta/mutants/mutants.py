@@ -152,13 +152,14 @@ class Runs:
 
     def __init__(self, build):
         self.build = build
-        self.baseline, self.lock = {}, threading.Lock()
+        self.baseline, self.baseline_locks = {}, {}
         self.default_ports = threading.Lock()  # held by the tests that run commands from the documentation
 
     def run(self, test, directory):
         """Returns the test's exit code and the end of its output, or None if the test timed out."""
         words = shlex.split(test)
-        environment = dict(os.environ, RAFTD_BUILD=str(directory), PYTHONPATH=str(ROOT), PYTHONDONTWRITEBYTECODE="1")
+        environment = dict(os.environ, RAFTD_BUILD=str(directory), PYTHONPATH=str(ROOT), PYTHONDONTWRITEBYTECODE="1",
+                           GTEST_FAIL_FAST="1")
         if words[0] == "e2e":
             words = [sys.executable, "-m", e2e_module(words[1]), *words[2:]]
         else:
@@ -169,11 +170,11 @@ class Runs:
                                       errors="replace", timeout=TIMEOUT_SECONDS, stdin=subprocess.DEVNULL, check=False)
             except subprocess.TimeoutExpired:
                 return None
-        return done.returncode, (done.stdout + done.stderr)[-600:]
+        return done.returncode, done.stdout[-600:] + done.stderr[-600:]
 
     def passes(self, test):
         """Returns the cached result of run() for the unmodified code. A test that always fails detects nothing."""
-        with self.lock:
+        with self.baseline_locks.setdefault(test, threading.Lock()):
             if test not in self.baseline:
                 self.baseline[test] = self.run(test, self.build.directory)
             return self.baseline[test]
@@ -192,13 +193,18 @@ class Runs:
             for other in self.build.directory.iterdir():
                 if not (directory / other.name).exists():
                     (directory / other.name).symlink_to(other)
-            baseline = self.passes(mutant.test)
-            if baseline is None or baseline[0] != 0:
-                return False, f"the test also fails on the unmodified code: {baseline}"
-            if "NOT TESTED: " in baseline[1]:
-                return None, ""
             ended = self.run(mutant.test, directory)
-        return (False, f"timed out after {TIMEOUT_SECONDS} s") if ended is None else (ended[0] != 0, "")
+        if ended is None:
+            return False, f"timed out after {TIMEOUT_SECONDS} s"
+        code, output = ended
+        if code == 0:
+            return None if "NOT TESTED: " in output else False, ""
+        # A batch of simulations ends at its first failure, so only that seed has to pass without the mutant.
+        failed_seed = re.search(r"raftsim --seed .*(?= --trace$)", output, re.M)
+        baseline = self.passes(failed_seed[0] if failed_seed and mutant.test.startswith("raftsim ") else mutant.test)
+        if baseline is None or baseline[0] != 0:
+            return False, f"the test also fails on the unmodified code: {baseline}"
+        return True, ""
 
 
 def smallest(build, mutant, into):
