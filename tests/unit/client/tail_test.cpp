@@ -432,6 +432,14 @@ TEST_F(ClientTail, TrimOfConsumedRecordsIsNotAnError) {
     ASSERT_TRUE(read(10));
     expect_records(1, 10);
     EXPECT_FALSE(tail().failure());
+    // A real member would refuse the trimmed entry again, so the reader must ask for the LSN.
+    const auto is_by_lsn = [](const proto::TailOpen& open) {
+        return open.from == proto::TailFrom::lsn && open.value == 10;
+    };
+    const auto was_asked = [&](uint64_t member) {
+        return std::ranges::any_of(cluster.member(member).tail_requests, is_by_lsn);
+    };
+    EXPECT_TRUE(was_asked(1) || was_asked(2) || was_asked(3));
     trim_before_next_open(12);
     ASSERT_TRUE(read_to_end());
     EXPECT_EQ(tail().failure()->code, Errc::not_found);
