@@ -145,6 +145,7 @@ TEST_F(OnlineBackupTest, InterruptedSnapshotIsTakenAfterRestart) {
     };
     const auto archives_end = [&] { return cluster.node(member)->state().archives().open_first() - 1; };
     run_until([&] { return archives_end() > before; });
+    run_until([&] { return cluster.node(member)->state().archives().open().entries != 0; });
     writer->set_appending(false);
     run_until([&] { return writer->outstanding() == 0; });
     run_for(seconds(1));
@@ -166,6 +167,7 @@ TEST_F(OnlineBackupTest, CorruptStateFileDoesNotPreventStartup) {
         return DiskFault{fails ? ENOSPC : 0};
     };
     run_until([&] { return cluster.node(member)->state().archives().open_first() > before + 1; });
+    run_until([&] { return cluster.node(member)->state().archives().open().entries != 0; });
     const std::string state = cluster.node(member)->snapshot()->state.name;
     cluster.stop(member);
     run_until([&] { return !cluster.is_up(member); });

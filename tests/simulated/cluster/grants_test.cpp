@@ -83,7 +83,9 @@ TEST_F(SimGrants, OnlyTheOwnerResumesAnEvictedProducer) {
 }
 
 TEST_F(SimGrants, TopicLimitCountsCreationsInFlightAndAllProtocols) {
-    const Principal capped = identity("shop", "append:shop*+append:shop1+read:t+topics:3");
+    const Principal capped = identity("shop", "append:shop*+append:shop1+read:t+topics:4");
+    // This topic counts toward the limit, but not toward the client's share of the table.
+    administer(parse("create_topics { names: 'shopping' }"));
     connect_native(capped);
     std::vector<uint32_t> streams;
     for (int number = 0; number < 10; ++number)

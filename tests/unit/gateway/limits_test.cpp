@@ -243,10 +243,10 @@ TEST_F(GatewayLimits, UploadsThatOutgrowTheirReservationsWait) {
     start();
     post("/v1/records", "connects");
     // The first chunk of every body arrives before the empty lines, each of which takes eight bytes of memory.
-    const std::string body = std::string(20'000, 'x') + std::string(80'000, '\n');
-    for (int i = 0; i < 32; ++i) {
+    const std::string body = std::string(60'000, 'x') + std::string(65'000, '\n');
+    for (int i = 0; i < 30; ++i) {
         http.peer = "caller" + std::to_string(i);
-        http.stall_body(http.send_request("POST", "/v1/records?format=lines", body, {}, 20'000));
+        http.stall_body(http.send_request("POST", "/v1/records?format=lines", body, {}, 60'000));
     }
     run_until([] { return false; }, seconds(1));
     const double used = metric("raftgate_buffered_bytes{direction=\"upload\"}");

@@ -141,6 +141,15 @@ TEST_F(PermissionsTest, AppendsAndTailsRequirePermission) {
     }
 }
 
+// The check of a batch's topic would deny it too, but only after the member has parsed the batch.
+TEST_F(PermissionsTest, AppendIsDeniedBeforeItIsParsed) {
+    start();
+    harness.reconnect_client(make_principal(*parse_permissions("read")));
+    AppendDraft malformed = AppendDraft::of({"a"});
+    malformed.header.kind = EntryKind::noop;
+    EXPECT_EQ(harness.append_and_wait(malformed).code, proto::AppendCode::denied);
+}
+
 TEST_F(PermissionsTest, DenialNamesClientAndPermission) {
     start();
     harness.reconnect_client(make_principal(kReadOnly));

@@ -99,6 +99,8 @@ TEST_F(CursorRequestsTest, NewLeaderDoesNotCompareUntilFirstCommit) {
 // Another leader may already have moved the cursor to the expected LSN.
 TEST_F(CursorRequestsTest, IsolatedLeaderDoesNotReportMismatch) {
     start_as_leader();
+    harness.run_for(seconds(1));  // A leader that has not applied its first entry refuses in any case.
+    ASSERT_TRUE(is_mismatch(rpc(swap_request(1, 1))));
     for (uint64_t id : {2, 3}) harness.peer(id).mute = true;
     EXPECT_EQ(static_cast<Errc>(rpc(swap_request(1, 1)).error().code()), Errc::unavailable);
 }

@@ -2,7 +2,7 @@
 #include <gtest/gtest.h>
 
 #include "proto/proxied_producer.h"
-#include "tests/unit/daemon/node_harness.h"
+#include "tests/unit/daemon/fake_leader.h"
 
 namespace raftd::sim {
 namespace {
@@ -378,6 +378,29 @@ TEST_F(ProducerRequestsTest, LostLeadershipMakesOpenUnknownAndQueryUnavailable) 
     ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.size() == 2; }));
     EXPECT_EQ(static_cast<Errc>(harness.responses.control[opened].error().code()), Errc::unknown);
     EXPECT_EQ(static_cast<Errc>(harness.responses.control[queried].error().code()), Errc::unavailable);
+}
+
+// The retry would otherwise be taken for a duplicate of a batch that is no longer in the log.
+TEST_F(ProducerRequestsTest, ReelectedLeaderForgetsItsOverwrittenBatch) {
+    lead();
+    const pb::ProducerResponse producer = rpc_ok(open_request("job"));
+    const LogPoint common_end = harness.node().log_end();
+    for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = common_end.index;
+    for (uint64_t sequence = 1; sequence <= 5; ++sequence)
+        harness.send_append(AppendDraft::of({"a", "b"}).with_producer(producer.id(), producer.epoch(), sequence));
+    ASSERT_TRUE(harness.run_until([&] { return harness.node().core().last() == common_end.index + 5; }));
+    ScriptedLog other_log(common_end);
+    const Term term = harness.node().core().term() + 1;
+    const AppendDraft other = AppendDraft::of({"other"});
+    other_log.buffer.append(other.header, other.body, term, common_end.timestamp_ms);
+    harness.send_append_as(harness.peer(2), {term, common_end.id(), other_log.last(), Index{}, 1}, 1,
+                           other_log.bytes(other_log.last(), other_log.last()));
+    ASSERT_EQ(harness.node().core().last(), other_log.last());
+    for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = Index{UINT64_MAX};
+    ASSERT_TRUE(harness.wait_for_leadership());
+    connect_with_append_permission(false);
+    append(producer, 1);
+    EXPECT_EQ(harness.node().log_end().lsn_next, common_end.lsn_next + 3);
 }
 
 }  // namespace
