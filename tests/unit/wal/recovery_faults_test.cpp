@@ -108,6 +108,13 @@ TEST(WalRecoveryFaults, ReportsFailedCallAndSucceedsOnRetry) {
             EXPECT_EQ(attempt.error->code, Errc::io);
             EXPECT_NE(attempt.error->message.find("d/wal"), std::string::npos) << attempt.error->message;
         }
+        // Recovery skips corrupt segments before a snapshot, so a wrong order of removals causes only a warning.
+        const std::unique_ptr<WalRig> copy = attempt.rig->copy();
+        sim::SimFiles files(copy->storage);
+        RecoveryResult recovered;
+        const Result<RecoveredFiles> retried = recover(files, copy->options, recovered);
+        ASSERT_TRUE(retried) << retried.error().message;
+        EXPECT_EQ(retried->warnings, std::vector<std::string>());
         expect_usable_log(*attempt.rig);
     });
 }
