@@ -29,7 +29,14 @@ struct HostTable {
 /// forked child gets an empty table, because it does not inherit the threads of the lookups in flight.
 HostTable& host_table() {
     static HostTable* table = [] {
-        ::pthread_atfork(nullptr, nullptr, [] { new (&host_table()) HostTable; });
+        // Holding the mutex during the fork orders the reset after the last access of every lookup thread.
+        const auto lock = [] { host_table().mutex.lock(); };
+        const auto unlock = [] { host_table().mutex.unlock(); };
+        const auto reset = [] {
+            host_table().mutex.unlock();
+            new (&host_table()) HostTable;
+        };
+        ::pthread_atfork(lock, unlock, reset);
         return new HostTable;
     }();
     return *table;
