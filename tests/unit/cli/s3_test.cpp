@@ -404,8 +404,8 @@ TEST_F(S3, FrozenServerIsUnavailable) {
 TEST_F(S3, SignalAbortsAllCallsUntilItIsCleared) {
     const auto run = [] {
         init_process();
-        ScriptedServer server([](const std::string&, size_t index) {
-            if (index == 0) ::raise(SIGTERM);
+        ScriptedServer server([main_thread = ::pthread_self()](const std::string&, size_t index) {
+            if (index == 0) ::pthread_kill(main_thread, SIGTERM);
             return std::vector<std::string>{"", response(503), response(200)}.at(index);
         });
         const auto bucket = open();
