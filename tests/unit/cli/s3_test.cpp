@@ -413,9 +413,8 @@ TEST_F(S3, SignalAbortsAllCallsUntilItIsCleared) {
         CHECK(put_one(*bucket).error().code == Errc::failed);
         clear_interrupt();
         CHECK(put_one(*bucket).has_value());
-        ::_exit(0);
     };
-    EXPECT_EXIT(run(), testing::ExitedWithCode(0), "");  // init_process() cannot be undone.
+    EXPECT_EXIT((run(), ::_exit(0)), testing::ExitedWithCode(0), "");  // init_process() cannot be undone.
 }
 
 constexpr const char* kContainerAnswer =
