@@ -368,9 +368,11 @@ int closedir(DIR* stream) {
     return real(stream);
 }
 int close(int descriptor) {
+    // ThreadSanitizer must see the call, or it takes the next file with this descriptor for the same file.
+    static const auto real = reinterpret_cast<int (*)(int)>(dlsym(RTLD_NEXT, "close"));
     Lock lock;
     if (path_of(descriptor) != nullptr) state.paths[descriptor][0] = 0;
-    return static_cast<int>(syscall(SYS_close, descriptor));
+    return real(descriptor);
 }
 ssize_t write(int descriptor, const void* bytes, size_t count) {
     const iovec part{const_cast<void*>(bytes), count};
