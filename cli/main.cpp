@@ -27,7 +27,7 @@ void add_global_flags(Command& raftctl, Context& context) {
     raftctl.add_choice("--progress", context.progress, modes, "auto, always or never");
     raftctl.add_choice("--color", context.color, modes, "auto, always or never");
     raftctl.add_flag("-q,--quiet", context.quiet,
-                     "print only errors and data, such as LSNs, records, reports and JSON");
+                     "print only errors, serious warnings and data, such as LSNs, records, reports and JSON");
     raftctl.add_flag("-v,--verbose", context.verbose, "also show how the cluster was found");
     raftctl.add_version_flag();
 }

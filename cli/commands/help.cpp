@@ -70,8 +70,8 @@ std::string help_all(const CommandList& commands) {
            "  --timeout DUR                 give up after this long without progress (10s)\n"
            "  --progress auto|always|never  when to show progress\n"
            "  --color auto|always|never     when to use color\n"
-           "  -q, --quiet                   print only errors and data, such as LSNs,\n"
-           "                                records, reports and JSON\n"
+           "  -q, --quiet                   print only errors, serious warnings and data,\n"
+           "                                such as LSNs, records, reports and JSON\n"
            "  -v, --verbose                 also show how the cluster was found\n"
            "  -V, --version                 print the version\n"
            "  -h, --help                    show help and examples for the command\n";
