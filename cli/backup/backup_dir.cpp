@@ -255,8 +255,9 @@ Result<void> BackupDirWriter::check_not_created_again() const {
                  fmt::format("cannot confirm that {} contains a backup of this history: the log no longer has that "
                              "backup's end, and no member is known to have been running since",
                              dir_),
-                 fmt::format("if the cluster was created again, choose a new directory; otherwise delete {} and save "
-                             "again, which replaces the backup",
+                 fmt::format("retry if a member was unreachable or the save was interrupted; if the cluster was "
+                             "created again, choose a new directory; otherwise delete {} and save again, which "
+                             "replaces the backup",
                              shell_quote(dir_ + "/CURRENT")));
 }
 
