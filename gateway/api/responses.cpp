@@ -304,7 +304,7 @@ const ObjectSchema kMemberSchema{
      {"unsynced_ms", kInteger, "0", "The age of the oldest write that has not been synced, or 0.", kNullable},
      {"disk_free_bytes", kInteger, "66793508864", "The free space on the data disk.", kNullable},
      {"uptime_s", kInteger, "60", "The time since the member started.", kNullable},
-     {"version", kString, R"("0.4.0-dev")", "The version of raftd.", kNullable},
+     {"version", kString, R"("0.4.0")", "The version of raftd.", kNullable},
      {"install", kObject, "null", "The snapshot that the member is receiving.", kNullable, &kInstallSchema},
      {"scrub", kObject, "", "The counters of the background integrity check.", kNullable, &kScrubSchema},
      {"certificates_expiry_s", kInteger, "null", "When a certificate first expires, in Unix seconds.", kNullable},
@@ -336,7 +336,7 @@ const ObjectSchema kGatewaySchema{
      {"alarms", kStrings, "[]", "The gateway's active alarms."},
      {"error", kString, "null", "Why the gateway is not up.", kNullable},
      {"standalone", kBoolean, "false", "True if the gateway does not belong to a member."},
-     {"version", kString, R"("0.4.0-dev")", "The gateway's version, if it has registered.", kNullable},
+     {"version", kString, R"("0.4.0")", "The gateway's version, if it has registered.", kNullable},
      {"kafka", kObject, "", "Present if the gateway has registered a Kafka listener.", kOptional, &kKafkaSchema}}};
 
 const ObjectSchema kBackupSchema{
