@@ -46,6 +46,8 @@ endforeach()
 
 configure_file(cmake/libraftd.map.in libraftd.map @ONLY)
 target_link_options(raftd_shared PRIVATE -Wl,--version-script=${PROJECT_BINARY_DIR}/libraftd.map)
+# The thread of a name lookup can outlive its client, so dlclose() must not unmap the code.
+target_link_options(raftd_shared PRIVATE -Wl,-z,nodelete)
 if(NOT RAFTD_SANITIZE)  # clang links the sanitizer runtime only into programs.
     target_link_options(raftd_shared PRIVATE -Wl,-z,defs)
 endif()

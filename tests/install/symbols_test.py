@@ -22,6 +22,7 @@ def main(prefix):
         sections = run("readelf", "-SW", binary)
         assert ".symtab" in sections, f"{binary} has no symbols"
         assert ".debug_info" not in sections, f"{binary} has debug information"
+    assert "NODELETE" in run("readelf", "-d", libraries[1]), "dlclose() could unmap the code of a running lookup"
 
 
 if __name__ == "__main__":
