@@ -20,7 +20,7 @@ EXAMPLES = pathlib.Path(os.environ.get("RAFTD_EXAMPLES", BUILD / "examples"))
 def kv(server, *arguments, stdin="", check=0):
     done = subprocess.run([EXAMPLES / "kv", "--server", server, *map(str, arguments)], input=stdin, text=True,
                           capture_output=True, timeout=TIMEOUT, check=False)
-    if done.returncode != check:
+    if check is not None and done.returncode != check:
         raise AssertionError(f"kv {arguments}: exit {done.returncode}, expected {check}\n{done.stdout}{done.stderr}")
     return done
 

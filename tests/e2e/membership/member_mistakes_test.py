@@ -409,7 +409,8 @@ class SeveralMachines(unittest.TestCase):
 
     def test_a_gateway_change_fails_if_the_file_cannot_be_written(self):
         words = ["raftctl", "member", "set", "n1", "--http", f"127.0.0.1:{BASE_PORT + 9}"]
-        done = subprocess.run(["prlimit", "--fsize=0", *words], cwd=self.cluster.dir, env=ENVIRONMENT, text=True,
+        environment = ENVIRONMENT | {"TMPDIR": "/nonexistent"}  # ThreadSanitizer would write there before main()
+        done = subprocess.run(["prlimit", "--fsize=0", *words], cwd=self.cluster.dir, env=environment, text=True,
                               capture_output=True, timeout=TIMEOUT, check=False)
         self.assertEqual(done.returncode, 1, done.stderr)
         self.assertIn("the gateway of n1 was not changed", done.stderr)

@@ -294,7 +294,7 @@ class Server(unittest.TestCase):
         for name in self.cluster.names:
             self.cluster.run("restart", name)
         sleeper.process.send_signal(signal.SIGCONT)
-        until(lambda: kv(sleeper.address, "get", "a").stdout == "299\n", "the lagging server to catch up")
+        until(lambda: kv(sleeper.address, "get", "a", check=None).stdout == "299\n", "the lagging server to catch up")
         self.assertIn("starting from the newest checkpoint", sleeper.log.read_text())
         # A new server does not need the trimmed records either.
         new = self.start()
