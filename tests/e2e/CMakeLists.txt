@@ -5,7 +5,8 @@
 set(long_programs bounded catch_up chaos churn clocks confluent_kafka dashboard disk_fault examples failed_disk
     full_disk greedy_queries incidents ipv6 kafka kafka_clients kafka_frameworks kafka_limits kafka_net kafka_requests
     kv large_frames mixed net notes power_loss proxy python_combining python_retention python_sharing python_topics
-    recipes revocation run_hang run_retention running s3_follow s3_kill slow_member timeline tokens topic_counters)
+    recipes revocation run_hang run_retention running s3_follow s3_kill slow_member table_shares timeline tokens
+    topic_counters)
 
 function(raftd_e2e_test name module labels)
     raftd_add_test(e2e.${name} LABELS ${labels} COMMAND ${Python3_EXECUTABLE} -B -m ${module})

@@ -477,6 +477,12 @@ class TierLoader(unittest.TestLoader):
 
         return [name for name in super().getTestCaseNames(case) if os.environ.get("RAFTD_TIER") in (None, tier(name))]
 
+    def loadTestsFromModule(self, module, **options):
+        tests = super().loadTestsFromModule(module, **options)
+        if tests.countTestCases() == 0:  # before version 3.12, Python reports success
+            raise SystemExit("no case is selected; if all are long, use long_programs in tests/e2e/CMakeLists.txt")
+        return tests
+
 
 def print_logs_of_fixtures():
     """Explains a failure with the clusters that unittest will clean up, whose __exit__() never sees the exception."""

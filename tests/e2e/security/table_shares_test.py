@@ -9,7 +9,7 @@ import struct
 import unittest
 
 from tests.harness import wire
-from tests.harness.cluster import BASE_PORT, TIMEOUT, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster
 
 OPEN_PRODUCER, CLOSE_PRODUCER = 20, 21  # field numbers in the messages Request and Response
@@ -74,7 +74,6 @@ class TableShares(unittest.TestCase):
     def why(self):
         return self.cluster.run("why", check=False).stdout
 
-    @long_tier
     def test_commits_with_metadata_leave_room_for_another_team(self):
         codes = [self.commit("shop", f"shop-{number}", metadata="m" * 4096) for number in range(1024)]
         self.assertEqual(self.commit("bank", "bank-streams", metadata="m" * 12), 0)
@@ -84,7 +83,6 @@ class TableShares(unittest.TestCase):
         self.run_as("shop", "group", "delete", "shop-0", "--yes")
         self.assertEqual(self.commit("shop", "shop-new", metadata="m" * 4096), 0)
 
-    @long_tier
     def test_offsets_leave_room_for_a_new_group_of_another_team(self):
         self.cluster.run("topic", "create", *(f"shop:{index}" for index in range(1, 1000)))
         codes = [self.commit("shop", f"shop-{number}", partitions=1000) for number in range(100)]
@@ -94,7 +92,6 @@ class TableShares(unittest.TestCase):
         self.assertIn("client shop has used up its share of the committed offsets", self.why())
         self.assertEqual(self.commit("shop", "shop-0", partitions=1000, offset=1), 0)
 
-    @long_tier
     def test_the_health_check_does_not_name_a_team_at_its_share_of_the_groups(self):
         numbers = itertools.count()
 
@@ -121,7 +118,6 @@ class TableShares(unittest.TestCase):
             for connection in connections:
                 connection.recv(1)
 
-    @long_tier
     def test_producer_names_do_not_keep_another_team_from_resuming(self):
         (self.cluster.dir / "input").write_text("a\nb\n")
         resume = ["append", "--topic", "bank", "--resume", "--file", "input", "--producer"]
