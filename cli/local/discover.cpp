@@ -149,12 +149,12 @@ bool has_changed_since(const std::string& file, const std::string& other) {
 void add_unlisted_endpoints(LocatedCluster& cluster) {
     if (!cluster.spec) return;
     for (const LocalMember& member : scan_member_dirs(cluster)) {
-        const pid_t pid = running_pid(member);
-        if (pid <= 0) continue;
         const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.spec.name);
         const bool is_listed = listed != nullptr && listed->data == member.spec.data;
         if (is_listed && !has_changed_since(cluster.file, member.pid_file()))
             continue;  // the member read its addresses from the current file
+        const pid_t pid = running_pid(member);
+        if (pid <= 0) continue;
         if (!is_listed || find_listener(std::array{pid}, listed->client) == 0)
             cluster.endpoints.push_back(member.admin_endpoint());
     }
