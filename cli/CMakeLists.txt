@@ -137,4 +137,3 @@ set_source_files_properties(framework/flags.cpp PROPERTIES
     COMPILE_OPTIONS "${RAFTD_CLI11_OPTIONS}" SKIP_PRECOMPILE_HEADERS ON SKIP_UNITY_BUILD_INCLUSION ON)
 
 raftd_add_program(raftctl LINK raftd_cli)
-target_compile_options(raftctl PRIVATE ${RAFTD_CLI11_OPTIONS})
