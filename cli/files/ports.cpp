@@ -48,16 +48,14 @@ std::map<std::string, io::asio::SocketAddress> list_listening_sockets(const std:
     std::map<std::string, io::asio::SocketAddress> sockets;
     for (const char* list : {"/net/tcp", "/net/tcp6"}) {
         std::ifstream file("/proc/" + process + list);
-        std::string heading;
-        std::getline(file, heading);
         // `0: 0100007F:1BBD 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 4711 ...`
         for (std::string line; std::getline(file, line);) {
+            // A busy machine has thousands of connections, so they are skipped before parsing.
+            constexpr const char* kListenState = " 0A ";  // no other field can have this value
+            if (line.find(kListenState) == std::string::npos) continue;
             std::istringstream fields(line);
             std::string slot, local, remote, state, queues, timer, retries, user, timeout, inode;
             fields >> slot >> local >> remote >> state >> queues >> timer >> retries >> user >> timeout >> inode;
-            constexpr const char* kListenState = "0A";
-            // Listeners come before all connections (Linux, Documentation/networking/proc_net_tcp.rst).
-            if (state != kListenState) break;
             const auto bound = static_cast<uint16_t>(std::stoul(local.substr(local.rfind(':') + 1), nullptr, 16));
             if (port != 0 && bound != port) continue;
             io::asio::SocketAddress address = parse_proc_address(local.substr(0, local.rfind(':')));
