@@ -84,11 +84,11 @@ class Link:
 class Client(threading.Thread):
     """Sends random commands, one at a time, to any available kvd, and records the start and end time of each command.
 
-    The small set of keys changes every `key_s` seconds, which keeps each key's history short enough to check."""
+    The small set of keys changes whenever generation() does, which keeps each key's history short enough to check."""
 
-    def __init__(self, number, servers, keys=3, key_s=1.0):
+    def __init__(self, number, servers, generation, keys=3):
         super().__init__(daemon=True)
-        self.number, self.servers, self.keys, self.key_s = number, servers, keys, key_s
+        self.number, self.servers, self.generation, self.keys = number, servers, generation, keys
         self.random = random.Random(number)
         self.history = {}  # key -> [Op]
         self.seen = {}  # key -> last value seen, so that a cas has a chance to match
@@ -111,7 +111,7 @@ class Client(threading.Thread):
             self.stopping.wait(0.01)
 
     def choose(self):
-        key = f"{self.random.randrange(self.keys)}.{int(time.monotonic() / self.key_s)}"
+        key = f"{self.random.randrange(self.keys)}.{self.generation()}"
         self.values += 1
         value = f"{self.number}-{self.values}"
         drawn = self.random.random()

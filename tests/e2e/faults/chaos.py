@@ -141,7 +141,7 @@ class World(Cluster):
         self.probe.start()
         self.oracle.last_ack_at = time.monotonic()
         self.servers = [Kvd(self, number, "--checkpoint-every", 2000).start() for number in range(2)]
-        self.clients = [Client(number, self.servers) for number in range(3)]
+        self.clients = [Client(number, self.servers, lambda: int(time.monotonic())) for number in range(3)]
         self.workers = [*(Reader(self, f"r{number}") for number in range(5)),
                         *(Producer(self, f"p{number}") for number in range(6)),
                         *(Job(self, str(number)) for number in range(2))]

@@ -109,7 +109,11 @@ class Linearizable(unittest.TestCase):
     def test_history_is_linearizable_despite_kills(self):
         with Cluster(5) as cluster:
             servers = [Kvd(cluster, n, "--checkpoint-every", 700).start() for n in range(3)]
-            clients = [Client(n, servers) for n in range(6)]
+
+            def generation():  # gives each key about 300 commands, however slow the machine is
+                return sum(client.counts["done"] for client in clients) // 900
+
+            clients = [Client(n, servers, generation) for n in range(6)]
             try:
                 for client in clients:
                     client.start()
