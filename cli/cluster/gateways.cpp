@@ -374,11 +374,11 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
             return error(Errc::conflict, fmt::format("{} is already assigned to {}", address, other.name), hint);
     }
     if (member.data.empty() || (member.id != NodeId{} && !local)) return {};
-    const int err = probe_listen_errno(address);
     const pid_t own_pid = local ? inspectable_gateway_pid(*local) : 0;
-    const bool is_own_listener = err == EADDRINUSE && own_pid > 0 && bound_address(own_pid, address);
-    if (err == 0 || own_pid < 0 || is_own_listener) return {};
-    return error(Errc::conflict, "the gateway cannot listen: " + describe_listen_error(address, err), hint);
+    const std::vector stopping{own_pid};
+    const int err = probe_listen_errno(address, stopping);
+    if (err == 0 || own_pid < 0) return {};
+    return error(Errc::conflict, "the gateway cannot listen: " + describe_listen_error(address, err, stopping), hint);
 }
 
 Result<void> check_gateway_addresses(const LocatedCluster& cluster, const conf::MemberSpec& member) {

@@ -93,21 +93,57 @@ bool covers_host(const io::asio::SocketAddress& outer, const io::asio::SocketAdd
     return outer_host == "[::]" || outer_host == inner_host;
 }
 
+bool hosts_overlap(const io::asio::SocketAddress& first, const io::asio::SocketAddress& second) {
+    return covers_host(first, second) || covers_host(second, first);
+}
+
+/// Returns the socket address that a listener on `address` binds, or std::nullopt if this machine has none.
+std::optional<io::asio::SocketAddress> resolve_own_address(const conf::HostPort& address) {
+    const auto resolution =
+        io::asio::resolve_blocking({false, address.host, std::to_string(address.port)}, io::asio::kBlockingLookupWait);
+    const auto own = std::ranges::find_if(resolution.addresses, io::asio::is_own_address);
+    return own == resolution.addresses.end() ? std::nullopt : std::optional(*own);
+}
+
+/// Returns true if the busy `port` of `host` becomes free when `processes` exit.
+bool is_occupied_only_by(std::span<const pid_t> processes, const io::asio::SocketAddress& host, uint16_t port) {
+    if (processes.empty()) return false;
+    bool has_own = false;
+    bool has_foreign = false;
+    for (const auto& socket : list_listening_sockets("self", port)) {
+        if (!hosts_overlap(socket.second, host)) continue;
+        const bool is_own = find_socket_owner(processes, {socket}) != 0;
+        // The other sockets already coexist with this one. /proc does not show that one on [::] is IPv6-only.
+        if (is_own && covers_host(socket.second, host)) return true;
+        has_own |= is_own;
+        has_foreign |= !is_own;
+    }
+    return has_own && !has_foreign;
+}
+
 }  // namespace
 
-int probe_listen_errno(const std::string& address) {
+int probe_listen_errno(const std::string& address, std::span<const pid_t> stopping) {
     auto parsed = conf::parse_host_port(address);
     if (!parsed) return EINVAL;
-    const auto resolution =
-        io::asio::resolve_blocking({false, parsed->host, std::to_string(parsed->port)}, io::asio::kBlockingLookupWait);
-    const auto local_address = std::ranges::find_if(resolution.addresses, io::asio::is_own_address);
-    if (local_address == resolution.addresses.end()) return EADDRNOTAVAIL;
+    const auto local_address = resolve_own_address(*parsed);
+    if (!local_address) return EADDRNOTAVAIL;
     int err = 0;
-    const int probe = io::asio::bind_socket(*local_address, err);
-    if (probe < 0) return err;
-    err = io::asio::start_listening(probe);
-    ::close(probe);
+    if (const int probe = io::asio::bind_socket(*local_address, err); probe >= 0) {
+        err = io::asio::start_listening(probe);
+        ::close(probe);
+    }
+    if (err == EADDRINUSE && is_occupied_only_by(stopping, *local_address, parsed->port)) return 0;
     return err;
+}
+
+bool addresses_conflict(const std::string& first, const std::string& second) {
+    const auto first_parsed = conf::parse_host_port(first);
+    const auto second_parsed = conf::parse_host_port(second);
+    if (!first_parsed || !second_parsed || first_parsed->port != second_parsed->port) return false;
+    const auto first_host = resolve_own_address(*first_parsed);
+    const auto second_host = resolve_own_address(*second_parsed);
+    return first_host && second_host && hosts_overlap(*first_host, *second_host);
 }
 
 bool can_listen(const std::string& address) {
@@ -138,18 +174,16 @@ pid_t find_listener(std::span<const pid_t> processes, const std::string& address
     return find_socket_owner(processes, list_listening_sockets("self", parsed->port));
 }
 
-pid_t find_conflicting_listener(std::span<const pid_t> processes, const std::string& address) {
+pid_t find_conflicting_listener(const std::string& address, std::span<const pid_t> stopping) {
     const auto parsed = conf::parse_host_port(address);
     if (!parsed) return 0;
-    const auto resolution =
-        io::asio::resolve_blocking({false, parsed->host, std::to_string(parsed->port)}, io::asio::kBlockingLookupWait);
+    const auto host = resolve_own_address(*parsed);
+    if (!host) return 0;
     auto sockets = list_listening_sockets("self", parsed->port);
-    std::erase_if(sockets, [&](const auto& socket) {
-        return std::ranges::none_of(resolution.addresses, [&](const io::asio::SocketAddress& wanted) {
-            return covers_host(socket.second, wanted) || covers_host(wanted, socket.second);
-        });
-    });
-    return find_socket_owner(processes, sockets);
+    std::erase_if(sockets, [&](const auto& socket) { return !hosts_overlap(socket.second, *host); });
+    std::vector<pid_t> others = list_processes();
+    for (const pid_t pid : stopping) std::erase(others, pid);
+    return find_socket_owner(others, sockets);
 }
 
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address) {

@@ -18,8 +18,11 @@
 namespace raftd::cli {
 
 /// Tries to listen on `address`. Returns 0 on success, or the errno value on failure. EADDRNOTAVAIL means
-/// that the address does not belong to this machine or that its host name does not resolve.
-int probe_listen_errno(const std::string& address);
+/// that the address does not belong to this machine or that its host name does not resolve. The sockets of
+/// `stopping`, the processes that will have exited by the time that the address is needed, count as closed.
+int probe_listen_errno(const std::string& address, std::span<const pid_t> stopping = {});
+/// Returns true if listeners on `first` and `second` would exclude each other on this machine. Resolves host names.
+bool addresses_conflict(const std::string& first, const std::string& second);
 /// Returns true if a daemon could listen on `address` now. Also returns true if the address does not belong
 /// to this machine, because it cannot be tested then.
 bool can_listen(const std::string& address);
@@ -28,8 +31,8 @@ bool can_listen(const std::string& address);
 bool accepts_connections(const std::string& address, Duration timeout);
 /// Returns the process among `processes` that listens on the port of `address`, or 0 if none is found.
 pid_t find_listener(std::span<const pid_t> processes, const std::string& address);
-/// Like find_listener(), but ignores a process that has the port only on another IP address. Resolves the host name.
-pid_t find_conflicting_listener(std::span<const pid_t> processes, const std::string& address);
+/// Returns a process outside `stopping` that occupies `address`, or 0 if none is found. Resolves the host name.
+pid_t find_conflicting_listener(const std::string& address, std::span<const pid_t> stopping);
 /// Returns the IP address to which `pid` has bound the port of `address`, or std::nullopt if the process
 /// does not listen on that port or cannot be inspected.
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address);

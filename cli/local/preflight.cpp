@@ -91,6 +91,7 @@ Result<void> check_no_copy_running(const LocalMember& member, const conf::NodeSe
 }
 
 struct ListenAddress {
+    std::string member;
     std::string key, address;  // `key` is "peer" or "client"
     bool is_overridden;        // set in raftd.toml, not in cluster.toml
 };
@@ -104,12 +105,12 @@ Result<void> check_can_listen(const LocalMember& member, const std::string& clus
                      fmt::format("{} cannot start: cannot resolve {}: {}", member.spec.name, listener.address, reason),
                      "check the name, the name server and /etc/hosts");
     }
-    const int err = probe_listen_errno(listener.address);
+    const int err = probe_listen_errno(listener.address, running);
     if (err == EADDRNOTAVAIL && wait == AddressWait::unresolved_or_not_local) return {};
-    if (err == 0 || (err == EADDRINUSE && find_conflicting_listener(running, listener.address) != 0)) return {};
+    if (err == 0) return {};
     const std::string message =
-        fmt::format("{} cannot start: {}", member.spec.name, describe_listen_error(listener.address, err));
-    if (const pid_t pid = find_conflicting_listener(list_processes(), listener.address); has_lost_directory(pid))
+        fmt::format("{} cannot start: {}", member.spec.name, describe_listen_error(listener.address, err, running));
+    if (const pid_t pid = find_conflicting_listener(listener.address, running); has_lost_directory(pid))
         return error(Errc::conflict, message, fmt::format("kill -9 {}", pid));  // suspended, or stuck on its disk
     return error(
         Errc::conflict, message,
@@ -119,13 +120,25 @@ Result<void> check_can_listen(const LocalMember& member, const std::string& clus
                           listener.key, member.spec.name, cluster_file));
 }
 
+/// Fails if two of `listeners` need the same port, which probing one at a time does not reveal.
+Result<void> check_distinct(std::span<const ListenAddress> listeners) {
+    for (size_t i = 0; i < listeners.size(); ++i)
+        for (const ListenAddress& earlier : listeners.first(i))
+            if (addresses_conflict(listeners[i].address, earlier.address))
+                return error(Errc::conflict,
+                             fmt::format("{} cannot start: {} conflicts with the {} address of {}", listeners[i].member,
+                                         listeners[i].address, earlier.key, earlier.member),
+                             "change one of them, under [listen] in raftd.toml or in cluster.toml");
+    return {};
+}
+
 }  // namespace
 
-std::string describe_listen_error(const std::string& address, int err) {
+std::string describe_listen_error(const std::string& address, int err, std::span<const pid_t> stopping) {
     if (err == EADDRNOTAVAIL) return address + " is not an address of this machine";
     if (err == EACCES) return address + " uses a privileged port that this user cannot bind";
     if (err != EADDRINUSE) return fmt::format("{}: {}", address, std::strerror(err));
-    const pid_t pid = find_conflicting_listener(list_processes(), address);
+    const pid_t pid = find_conflicting_listener(address, stopping);
     return fmt::format("{} is in use by {}", address, pid == 0 ? "another process" : describe_process(pid));
 }
 
@@ -134,6 +147,7 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
     TRY(daemon, find_daemon());
     for (const LocalMember& member : members)
         if (const auto replacement = find_replacement(member)) return *replacement;
+    std::vector<ListenAddress> listeners;
     for (const LocalMember& member : members) {
         if (is_generated(member.config_file())) return environment_decides_error("start " + member.spec.name);
         if (is_supervised(member.dir))
@@ -151,10 +165,14 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
         TRY_VOID(check_member_certificates(member, settings, !running.empty()));
         const std::string &peer = settings.listen_peer, &client = settings.listen_client;
         for (const ListenAddress& listener :
-             {ListenAddress{"peer", peer.empty() ? member.spec.peer : peer, !peer.empty()},
-              ListenAddress{"client", client.empty() ? member.spec.client : client, !client.empty()}})
+             {ListenAddress{member.spec.name, "peer", peer.empty() ? member.spec.peer : peer, !peer.empty()},
+              ListenAddress{member.spec.name, "client", client.empty() ? member.spec.client : client,
+                            !client.empty()}}) {
             TRY_VOID(check_can_listen(member, cluster_file, listener, running, wait));
+            listeners.push_back(listener);
+        }
     }
+    if (wait == AddressWait::none) TRY_VOID(check_distinct(listeners));  // otherwise, their lookups may block
     return daemon;
 }
 

@@ -2,12 +2,14 @@
 // take down a running cluster. All calls block.
 #pragma once
 
+#include <span>
+
 #include "cli/local/local_member.h"
 
 namespace raftd::cli {
 
-/// Describes why listening on `address` fails with the errno value `err`, including who uses the port.
-std::string describe_listen_error(const std::string& address, int err);
+/// Describes the result `err` of probe_listen_errno(address, stopping), including who uses the port.
+std::string describe_listen_error(const std::string& address, int err, std::span<const pid_t> stopping = {});
 /// Which unavailable listen addresses check_ready_to_start() accepts, so that the daemon waits for them.
 enum class AddressWait : uint8_t { none, unresolved, unresolved_or_not_local };
 /// Checks the settings, cluster.toml, data directories, certificates and listen addresses of `members`.

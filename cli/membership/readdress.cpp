@@ -44,7 +44,9 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
     if (const std::string reason = lookup_error(address, io::asio::kBlockingLookupWait); !reason.empty())
         return error(Errc::conflict, fmt::format("cannot resolve {}: {}; nothing was changed", address, reason),
                      "check the name, the name server and /etc/hosts");
-    const int err = probe_listen_errno(address);
+    // The member itself may be listening there under another name, such as `localhost` for 127.0.0.1.
+    const pid_t own_pid = local == nullptr ? 0 : running_pid(*local);
+    const int err = probe_listen_errno(address, std::array{own_pid});
     if (err == EADDRNOTAVAIL)
         return error(
             Errc::conflict,
@@ -53,10 +55,7 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
             fmt::format("to move the member to another machine, run raftctl member replace {} --peer HOST:PORT",
                         member.name));
     if (err == 0 || is_at_new_address(cluster, member)) return {};
-    // The member itself may be listening there under another name, such as `localhost` for 127.0.0.1.
-    const pid_t own_pid = local == nullptr ? 0 : running_pid(*local);
-    if (own_pid > 0 && find_conflicting_listener(std::array{own_pid}, address) != 0) return {};
-    return error(Errc::conflict, describe_listen_error(address, err) + "; nothing was changed",
+    return error(Errc::conflict, describe_listen_error(address, err, std::array{own_pid}) + "; nothing was changed",
                  "choose another address for " + member.name);
 }
 

@@ -96,6 +96,9 @@ class RestartPreflight(unittest.TestCase):
         finally:
             file.write_text(text)
 
+    def first_peer_port(self):
+        return int((self.cluster.dir / "cluster.toml").read_text().split('peer = "127.0.0.1:')[1].split('"')[0])
+
     def test_rejects_misspelled_setting(self):
         with self.changed("n3/raftd.toml") as file:
             edit(file, "[raft]\n", '[raft]\nelection_timeot = "1s"\n')
@@ -128,10 +131,23 @@ class RestartPreflight(unittest.TestCase):
 
     @long_tier
     def test_rejects_a_busy_address_whose_port_a_member_has_on_another_host(self):
-        port = int((self.cluster.dir / "cluster.toml").read_text().split('peer = "127.0.0.1:')[1].split('"')[0])
+        port = self.first_peer_port()
         with self.changed("n2/raftd.toml") as file, socket.create_server(("127.0.0.2", port)):
             edit(file, "[listen]\n", f'[listen]\npeer = "127.0.0.2:{port}"\n')
             self.refused(f"(pid {os.getpid()})", 7)
+
+    @long_tier
+    def test_rejects_a_wildcard_whose_port_the_member_shares_with_another_process(self):
+        port = self.first_peer_port()
+        with self.changed("n1/raftd.toml") as file, socket.create_server(("127.0.0.2", port)):
+            edit(file, "[listen]\n", f'[listen]\npeer = "0.0.0.0:{port}"\nexposure = "unencrypted"\n')
+            self.refused(f"(pid {os.getpid()})", 7)
+
+    @long_tier
+    def test_rejects_an_address_that_another_member_keeps(self):
+        with self.changed("n2/raftd.toml") as file:
+            edit(file, "[listen]\n", f'[listen]\npeer = "127.0.0.1:{self.first_peer_port()}"\n')
+            self.refused("conflicts with the peer address of n1", 7)
 
     def test_restart_prints_one_json_document(self):
         for flags in ([], ["--rolling"]):

@@ -6,7 +6,7 @@ import json
 import socket
 import unittest
 
-from tests.harness.cluster import Cluster, main
+from tests.harness.cluster import Cluster, long_tier, main
 
 
 def occupy(address):
@@ -100,6 +100,26 @@ class Readdress(unittest.TestCase):
             self.assertIn("is not a loopback address", done.stderr)
             cluster.run("member", "set", "n2", "--peer", "nowhere", check=2)
             self.assertEqual(members(cluster), before)
+
+    @long_tier
+    def test_member_stays_reachable_after_an_edit_of_only_its_host(self):
+        with Cluster(1) as cluster:
+            file = cluster.dir / "cluster.toml"
+            file.write_text(file.read_text().replace('client = "127.0.0.1:', 'client = "127.0.0.2:'))
+            cluster.run("append", "before the edit is applied")
+            cluster.run("member", "apply")
+            self.assertTrue(members(cluster)["n1"]["client"].startswith("127.0.0.2:"))
+            cluster.run("wait", "healthy")
+
+    @long_tier
+    def test_gateway_cannot_move_to_a_host_where_its_port_is_busy(self):
+        with Cluster(1) as cluster:
+            old = (cluster.dir / "cluster.toml").read_text().split('\nhttp = "')[1].split('"')[0]
+            new = old.replace("127.0.0.1", "127.0.0.2")
+            with occupy(new):
+                done = cluster.run("member", "set", "n1", "--http", new, check=7)
+            self.assertIn(f"the gateway cannot listen: {new} is in use", done.stderr)
+            self.assertTrue(listens(old))
 
 
 if __name__ == "__main__":
