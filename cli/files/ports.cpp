@@ -109,16 +109,15 @@ std::optional<io::asio::SocketAddress> resolve_own_address(const conf::HostPort&
 bool is_occupied_only_by(std::span<const pid_t> processes, const io::asio::SocketAddress& host, uint16_t port) {
     if (processes.empty()) return false;
     bool has_own = false;
-    bool has_foreign = false;
     for (const auto& socket : list_listening_sockets("self", port)) {
         if (!hosts_overlap(socket.second, host)) continue;
         const bool is_own = find_socket_owner(processes, {socket}) != 0;
-        // The other sockets already coexist with this one. /proc does not show that one on [::] is IPv6-only.
-        if (is_own && covers_host(socket.second, host)) return true;
+        // A socket on [::] that coexists with an IPv4 socket is IPv6-only, which /proc does not show.
+        const bool may_coexist = host.storage.ss_family == AF_INET && io::asio::host_of(socket.second) == "[::]";
+        if (!is_own && !may_coexist) return false;
         has_own |= is_own;
-        has_foreign |= !is_own;
     }
-    return has_own && !has_foreign;
+    return has_own;
 }
 
 }  // namespace
@@ -191,6 +190,15 @@ std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::strin
     if (!parsed) return std::nullopt;
     const auto sockets = find_listening_sockets(pid, parsed->port);
     return sockets.empty() ? std::nullopt : std::optional(sockets.front());
+}
+
+bool listens_at(pid_t pid, const std::string& address) {
+    const auto parsed = conf::parse_host_port(address);
+    if (!parsed) return false;
+    const auto numeric = io::asio::numeric_addresses({false, parsed->host, std::to_string(parsed->port)});
+    return std::ranges::any_of(find_listening_sockets(pid, parsed->port), [&](const io::asio::SocketAddress& bound) {
+        return numeric.empty() || covers_host(bound, numeric.front());
+    });
 }
 
 std::vector<std::string> listening_addresses(pid_t pid) {

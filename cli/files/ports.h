@@ -36,6 +36,8 @@ pid_t find_conflicting_listener(const std::string& address, std::span<const pid_
 /// Returns the IP address to which `pid` has bound the port of `address`, or std::nullopt if the process
 /// does not listen on that port or cannot be inspected.
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address);
+/// Returns true if `pid` listens at `address`. For a host name, compares only the port, because a lookup could block.
+bool listens_at(pid_t pid, const std::string& address);
 /// Returns the addresses (HOST:PORT) on which `pid` listens, in the order of their file descriptors. The result is
 /// empty if the process cannot be inspected.
 std::vector<std::string> listening_addresses(pid_t pid);

@@ -143,15 +143,7 @@ bool has_changed_since(const std::string& file, const std::string& other) {
     return std::pair(a.st_ctim.tv_sec, a.st_ctim.tv_nsec) >= std::pair(b.st_mtim.tv_sec, b.st_mtim.tv_nsec);
 }
 
-/// Returns true if `pid` has bound `address`, or its port on all hosts. Does not resolve a name, which could block.
-bool is_known_to_listen(pid_t pid, const std::string& address) {
-    const auto bound = bound_address(pid, address);
-    if (!bound) return false;
-    const std::string host = io::asio::host_of(*bound);
-    return host == "0.0.0.0" || host == "[::]" || io::asio::text_of(*bound) == address;
-}
-
-/// Adds the admin sockets of running local members that may not listen at the address in cluster.toml. An
+/// Adds the admin sockets of running local members that do not listen at the address in cluster.toml. An
 /// unapplied edit may have moved or replaced every member, which would leave no reachable endpoint.
 void add_unlisted_endpoints(LocatedCluster& cluster) {
     if (!cluster.spec) return;
@@ -162,8 +154,7 @@ void add_unlisted_endpoints(LocatedCluster& cluster) {
             continue;  // the member read its addresses from the current file
         const pid_t pid = running_pid(member);
         if (pid <= 0) continue;
-        if (!is_listed || !is_known_to_listen(pid, listed->client))
-            cluster.endpoints.push_back(member.admin_endpoint());
+        if (!is_listed || !listens_at(pid, listed->client)) cluster.endpoints.push_back(member.admin_endpoint());
     }
 }
 

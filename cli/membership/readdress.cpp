@@ -79,6 +79,10 @@ Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::Member
         TRY_VOID(check_new_address(cluster, local ? &*local : nullptr, member, member.peer));
     if (current == nullptr || current->client() != member.client)
         TRY_VOID(check_new_address(cluster, local ? &*local : nullptr, member, member.client));
+    if (addresses_conflict(member.peer, member.client))
+        return error(Errc::conflict,
+                     fmt::format("{} and {} are the same address; nothing was changed", member.peer, member.client),
+                     "choose different peer and client ports for " + member.name);
     return {};
 }
 

@@ -47,6 +47,23 @@ class Families(run_test.RunTest):
             socket.create_connection((host, port), TIMEOUT).close()
 
     @in_namespace
+    def test_restart_ignores_an_ipv6_only_listener_on_the_same_port(self):
+        with Cluster(1) as cluster, socket.create_server(("::", BASE_PORT), family=socket.AF_INET6):
+            self.assert_listening("127.0.0.1", BASE_PORT)
+            cluster.run("restart")
+            cluster.configure("n1", "listen", peer=f"0.0.0.0:{BASE_PORT}", exposure="unencrypted")
+            cluster.run("restart")
+            self.assert_listening("127.0.0.2", BASE_PORT)
+
+    @in_namespace
+    def test_peer_and_client_cannot_be_two_spellings_of_one_address(self):
+        self.set_hosts("")
+        with Cluster(1) as cluster:
+            done = cluster.run("member", "set", "n1", "--client", f"localhost:{BASE_PORT}", check=7)
+            self.assertIn("are the same address", done.stderr)
+            cluster.run("wait", "healthy")
+
+    @in_namespace
     def test_names_with_only_ipv6_addresses_form_a_cluster(self):
         set_sysctl("bindv6only")
         subprocess.run(["ip", "address", "add", "fd00::1", "dev", "lo", "nodad"], check=True)

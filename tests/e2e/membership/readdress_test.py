@@ -112,6 +112,13 @@ class Readdress(unittest.TestCase):
             cluster.run("wait", "healthy")
 
     @long_tier
+    def test_unchanged_host_name_does_not_fall_back_to_the_admin_socket(self):
+        with Cluster(1, flags=["--tls", "--host", "localhost"]) as cluster:
+            (cluster.dir / "cluster.toml").touch()
+            (cluster.dir / "tls").rename(cluster.dir / "hidden")
+            cluster.run("append", "without a certificate", check=9)
+
+    @long_tier
     def test_gateway_cannot_move_to_a_host_where_its_port_is_busy(self):
         with Cluster(1) as cluster:
             old = (cluster.dir / "cluster.toml").read_text().split('\nhttp = "')[1].split('"')[0]
