@@ -368,7 +368,10 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
     for (const conf::MemberSpec& other : cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>()) {
         if (is_per_machine && !conf::is_loopback(other.peer)) continue;
         const auto is_assigned = [&](const conf::ListenerKey& other_key) {
-            return other.*other_key.address == address && (other.name != member.name || other_key.name != key.name);
+            const std::string& assigned = other.*other_key.address;
+            if (other.name != member.name) return assigned == address;
+            // The probe below cannot detect this conflict, because it counts the gateway's sockets as closed.
+            return other_key.name != key.name && (assigned == address || addresses_conflict(assigned, address));
         };
         if (other.peer == address || other.client == address || std::ranges::any_of(conf::kListenerKeys, is_assigned))
             return error(Errc::conflict, fmt::format("{} is already assigned to {}", address, other.name), hint);

@@ -5,6 +5,7 @@
 
 #include "base/format.h"
 #include "cli/cluster/gateways.h"
+#include "cli/files/ports.h"
 #include "cli/framework/flags.h"
 #include "cli/local/supervision.h"
 #include "cli/membership/change.h"
@@ -115,7 +116,7 @@ Result<void> check_listener_flags(const LocatedCluster& cluster, const conf::Mem
     if (conf::has_kafka_listener(flags) && !(flags.http.empty() ? has_gateway : conf::has_gateway(flags)))
         return error(Errc::bad_input, fmt::format("--kafka requires a gateway, but {} would have none", member.name),
                      "add --http HOST:PORT");
-    if (conf::has_kafka_listener(flags) && flags.kafka == flags.http)
+    if (conf::has_kafka_listener(flags) && (flags.kafka == flags.http || addresses_conflict(flags.kafka, flags.http)))
         return error(Errc::bad_input, "--http and --kafka must be different addresses");
     for (const conf::ListenerKey& key : conf::kListenerKeys) {
         if (key.value_or_off(flags) == conf::kListenerOff) continue;

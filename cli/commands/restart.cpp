@@ -66,8 +66,11 @@ Result<std::vector<LocalMember>> check_restartable(const Context& context, const
     TRY(members, local_members(cluster, options.nodes));
     TRY_VOID(check_accessible(members));
     std::vector<pid_t> running;
-    for (const LocalMember& member : members)
+    for (const LocalMember& member : members) {
         if (const pid_t pid = running_pid(member); pid > 0) running.push_back(pid);
+        // In a rolling restart, the later members still hold their ports when this one starts.
+        if (options.rolling) TRY_VOID(check_ready_to_start({member}, running));
+    }
     TRY_VOID(check_ready_to_start(members, running));
     for (const LocalMember& member : members)
         if (has_running_gateway(member)) TRY_VOID(check_gateway_settings(member.dir, member.spec));

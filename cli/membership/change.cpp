@@ -137,8 +137,7 @@ private:
                 fmt::format("cannot grow to {}: the cluster was created with --max-members {}; nothing was changed",
                             format_count(names.size(), "member"), max),
                 "remove a member first: raftctl member remove NAME");
-        if (!is_resumed_)
-            for (const conf::MemberSpec& member : edit_.upserts) TRY_VOID(check_new_addresses(cluster_, list_, member));
+        if (!is_resumed_) TRY_VOID(check_new_addresses(cluster_, list_, edit_.upserts));
         std::set<std::string> in_use;
         for (const pb::MemberInfo& member : list_.members()) in_use.insert({member.peer(), member.client()});
         std::vector<conf::MemberSpec> target;

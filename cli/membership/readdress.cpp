@@ -70,19 +70,25 @@ bool is_at_new_address(const LocatedCluster& cluster, const conf::MemberSpec& me
 }
 
 Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::MemberList& list,
-                                 const conf::MemberSpec& member) {
-    const pb::MemberInfo* current = find_by_id(list, member.id);
-    const std::optional<LocalMember> local =
-        current == nullptr ? std::nullopt : find_local_member(cluster, member.name);
-    if (current != nullptr ? !local : member.data.empty()) return {};  // on another machine
-    if (current == nullptr || current->peer() != member.peer)
-        TRY_VOID(check_new_address(cluster, local ? &*local : nullptr, member, member.peer));
-    if (current == nullptr || current->client() != member.client)
-        TRY_VOID(check_new_address(cluster, local ? &*local : nullptr, member, member.client));
-    if (addresses_conflict(member.peer, member.client))
-        return error(Errc::conflict,
-                     fmt::format("{} and {} are the same address; nothing was changed", member.peer, member.client),
-                     "choose different peer and client ports for " + member.name);
+                                 const std::vector<conf::MemberSpec>& members) {
+    std::vector<std::string> needed;
+    for (const conf::MemberSpec& member : members) {
+        const pb::MemberInfo* current = find_by_id(list, member.id);
+        const std::optional<LocalMember> local =
+            current == nullptr ? std::nullopt : find_local_member(cluster, member.name);
+        if (current != nullptr ? !local : member.data.empty()) continue;  // on another machine
+        if (current == nullptr || current->peer() != member.peer)
+            TRY_VOID(check_new_address(cluster, local ? &*local : nullptr, member, member.peer));
+        if (current == nullptr || current->client() != member.client)
+            TRY_VOID(check_new_address(cluster, local ? &*local : nullptr, member, member.client));
+        needed.insert(needed.end(), {member.peer, member.client});
+    }
+    for (size_t i = 0; i < needed.size(); ++i)
+        for (const std::string& earlier : std::span(needed).first(i))
+            if (addresses_conflict(earlier, needed[i]))
+                return error(Errc::conflict,
+                             fmt::format("{} and {} are the same address; nothing was changed", earlier, needed[i]),
+                             "choose another port for one of them");
     return {};
 }
 

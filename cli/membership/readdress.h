@@ -8,11 +8,11 @@
 
 namespace raftd::cli {
 
-/// Checks that a local member could listen on its new or changed addresses. Always succeeds for a remote
-/// member. Errors: bad_input (a non-loopback address without a certificate), conflict (the address is in use,
+/// Checks that the local ones of `members` could listen on their new or changed addresses, all at the same time.
+/// Errors: bad_input (a non-loopback address without a certificate), conflict (an address is in use, is needed twice,
 /// cannot be resolved or belongs to another machine).
 Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::MemberList& list,
-                                 const conf::MemberSpec& member);
+                                 const std::vector<conf::MemberSpec>& members);
 
 /// Returns true if the member's daemon responds and reports the peer and client addresses given in `member`.
 bool is_at_new_address(const LocatedCluster& cluster, const conf::MemberSpec& member);

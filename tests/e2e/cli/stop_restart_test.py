@@ -149,6 +149,16 @@ class RestartPreflight(unittest.TestCase):
             edit(file, "[listen]\n", f'[listen]\npeer = "127.0.0.1:{self.first_peer_port()}"\n')
             self.refused("conflicts with the peer address of n1", 7)
 
+    @long_tier
+    def test_rolling_restart_rejects_an_address_that_a_later_member_still_holds(self):
+        port = self.first_peer_port()
+        before = self.cluster.pid("n1")
+        with self.changed("n1/raftd.toml") as first, self.changed("n2/raftd.toml") as second:
+            edit(first, "[listen]\n", f'[listen]\npeer = "127.0.0.1:{port + 1}"\n')
+            edit(second, "[listen]\n", f'[listen]\npeer = "127.0.0.1:{port}"\n')
+            self.assertIn("is in use", self.cluster.run("restart", "--rolling", check=7).stderr)
+        self.assertEqual(self.cluster.pid("n1"), before)
+
     def test_restart_prints_one_json_document(self):
         for flags in ([], ["--rolling"]):
             done = json.loads(self.cluster.run("restart", *flags, "-o", "json").stdout)

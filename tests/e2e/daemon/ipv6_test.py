@@ -64,6 +64,25 @@ class Families(run_test.RunTest):
             cluster.run("wait", "healthy")
 
     @in_namespace
+    def test_two_members_cannot_move_to_two_spellings_of_one_address(self):
+        self.set_hosts("")
+        with Cluster(2) as cluster:
+            file = cluster.dir / "cluster.toml"
+            text = file.read_text().replace(f"127.0.0.1:{BASE_PORT + 100}", f"127.0.0.1:{BASE_PORT + 150}")
+            file.write_text(text.replace(f"127.0.0.1:{BASE_PORT + 101}", f"localhost:{BASE_PORT + 150}"))
+            self.assertIn("are the same address", cluster.run("member", "apply", check=7).stderr)
+            self.assert_listening("127.0.0.1", BASE_PORT + 100, BASE_PORT + 101)
+
+    @in_namespace
+    def test_http_and_kafka_cannot_be_two_spellings_of_one_address(self):
+        self.set_hosts("")
+        with Cluster(1) as cluster:
+            current, new = BASE_PORT + 200, BASE_PORT + 250
+            cluster.run("member", "set", "n1", "--kafka", f"localhost:{current}", check=7)
+            cluster.run("member", "set", "n1", "--http", f"127.0.0.1:{new}", "--kafka", f"localhost:{new}", check=2)
+            self.assert_listening("127.0.0.1", current)
+
+    @in_namespace
     def test_names_with_only_ipv6_addresses_form_a_cluster(self):
         set_sysctl("bindv6only")
         subprocess.run(["ip", "address", "add", "fd00::1", "dev", "lo", "nodad"], check=True)
