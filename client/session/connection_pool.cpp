@@ -18,6 +18,17 @@ constexpr uint32_t kFailFastRefusals = 3;                   // per endpoint, bef
 
 ClusterId decode_cluster_id(const pb::Id128& id) { return {id.high(), id.low()}; }
 
+/// Returns the client address of the member `id`, or an empty string if `accept` does not list that member.
+std::string_view announced_address(const pb::HelloAccept& accept, NodeId id) {
+    for (const pb::MemberInfo& member : accept.members())
+        if (NodeId{member.id()} == id) return member.client();
+    return {};
+}
+
+bool leads_to(const ConnectionPool::Link& link, std::string_view address) {
+    return link.address == address || link.alias_of == address;
+}
+
 }  // namespace
 
 ConnectionPool::ConnectionPool(io::Network& network, const SessionOptions& options)
@@ -189,6 +200,7 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     cluster_name_ = accept.cluster_name();
     genesis_ = accept.genesis();
     if (link.state != State::ready) {
+        link.alias_of = announced_address(accept, NodeId{accept.node_id()});
         link.pong = {};
         link.pinged_at = now;  // the handshake counts as a ping
         link.due_lsn = commit_lsn_;
@@ -216,23 +228,34 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     }
     election_timeout_ = milliseconds(static_cast<int64_t>(std::min<uint64_t>(accept.election_timeout_ms(), 60'000)));
     if (accept.config_index() < config_index_) return;  // the member's view is out of date
+    // Members with the same configuration can announce different addresses, because each one also uses the unapplied
+    // edits in its cluster.toml. Any of those addresses may be the one in use.
+    if (accept.config_index() > config_index_) forget_old_addresses(accept);
     config_index_ = accept.config_index();
-    update_members(link.id, accept);
+    update_members(accept);
 }
 
-/// Updates the links from the membership in `accept`. Invalidates all pointers and references to links.
-void ConnectionPool::update_members(NodeId self, const pb::HelloAccept& accept) {
+/// Detaches the links from their members if those have moved. Ready links evidently still reach their members.
+void ConnectionPool::forget_old_addresses(const pb::HelloAccept& accept) {
+    for (Link& link : links_) {
+        const std::string_view address = announced_address(accept, link.id);
+        if (link.state != State::ready && !address.empty() && !leads_to(link, address)) link.id = NodeId{};
+    }
+}
+
+/// Gives each member in `accept` a link to its address. Invalidates all pointers and references to links.
+void ConnectionPool::update_members(const pb::HelloAccept& accept) {
     for (const pb::MemberInfo& member : accept.members()) {
         NodeId id{member.id()};
-        bool known = id == self;
+        bool known = false;
         for (Link& other : links_) {
             if (other.id != id && !(other.id == NodeId{} && other.address == member.client())) continue;
             other.id = id;
             other.name = member.name();
-            // If the member has moved, the next attempt uses its new address.
-            if (!other.is_seed && other.state == State::idle && !member.client().empty())
-                other.address = member.client();
-            known = true;
+            known |= leads_to(other, member.client());
+            // Another cluster may have used the address while the member was down.
+            if (id == leader_ && other.state == State::rejected && other.error == Errc::conflict)
+                other.state = State::idle;
         }
         if (known || member.client().empty()) continue;
         Link& added = links_.emplace_back();
@@ -243,7 +266,7 @@ void ConnectionPool::update_members(NodeId self, const pb::HelloAccept& accept) 
     drop_removed(accept);
 }
 
-/// Drops the idle links of removed members, except for configured endpoints.
+/// Drops the idle links that belong to no current member, except for configured endpoints.
 void ConnectionPool::drop_removed(const pb::HelloAccept& accept) {
     std::erase_if(links_, [&](const Link& link) {
         if (link.is_seed || link.state != State::idle) return false;
@@ -400,6 +423,7 @@ void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
     Link* named = nullptr;
     for (Link& link : links_)
         if (!demand.member.empty() && link.name == demand.member) named = &link;
+    if (named != nullptr && named->id != NodeId{}) named = find_by_id(named->id);  // it may have several addresses
     if (named != nullptr && named->state == State::idle && named->deadline <= now) connect(*named, now);
     bool has_leader = leader != nullptr && leader->state == State::ready;
     bool has_named = named != nullptr && named->state == State::ready;

@@ -39,7 +39,7 @@ public:
         dialing,      // must be connected by `deadline`
         handshaking,  // Hello was sent; the response is due by `deadline`
         ready,
-        rejected,  // wrong cluster or version (never retried), or access denied (retried occasionally)
+        rejected,  // wrong version (final), wrong cluster (until announced as the leader) or access denied (retried)
     };
     static constexpr Duration kNoTimeout{INT64_MAX};
     /// What a member reported in its response to a ping.
@@ -55,7 +55,10 @@ public:
     /// The state of the connection to one address.
     struct Link {
         std::string address;
-        NodeId id{};  // 0 if not known yet
+        /// The address that the member announced for itself in the last handshake. It differs from `address` if that
+        /// is, for example, a tunnel or the admin socket.
+        std::string alias_of;
+        NodeId id{};  // 0 if not known yet, or if the member has moved away
         std::string name;
         State state = State::idle;
         io::ConnId conn = io::kNoConn;
@@ -178,7 +181,8 @@ private:
     void send_ping(Link& link, Instant now);
     void record_transfer_progress(Link& link, Instant now);
     void on_frame(Link& link, io::Frame& frame, Instant now, bool& should_forward);
-    void update_members(NodeId self, const pb::HelloAccept& accept);
+    void forget_old_addresses(const pb::HelloAccept& accept);
+    void update_members(const pb::HelloAccept& accept);
     void drop_removed(const pb::HelloAccept& accept);
     Instant update_deadline(Link& link, Instant now, bool is_satisfied);
     bool is_silent(const Link& link, Instant now) const {

@@ -194,6 +194,75 @@ TEST(ClientResolveSequence, EvictedProducerIsResolvedOnlyFromItsTotals) {
     EXPECT_EQ(resolve_sequence(response, 4).status, ResolutionStatus::aborted);
 }
 
+/// A client that stays connected to n2 while n1 is away.
+struct ClientMemberAddress : ::testing::TestWithParam<bool> {
+    FakeCluster cluster{3};
+    std::optional<Client> client;
+    ClientMemberAddress() {
+        SessionOptions options;
+        options.endpoints = {cluster.member(2).address};
+        if (GetParam()) options.endpoints.push_back(cluster.member(1).address);
+        client.emplace(make_client(std::make_unique<FakeRunner>(cluster), options));
+        EXPECT_TRUE(reaches_leader());
+    }
+    bool reaches_leader() {
+        pb::Request request;
+        request.mutable_list_members();
+        return Admin(*client).call_leader(request).has_value();
+    }
+    void announce(const std::string& address) {
+        cluster.member(1).address = address;
+        ++cluster.member(1).config_index;
+        ++cluster.member(2).config_index;
+        cluster.announce_members(2);
+        cluster.run_for(milliseconds(1));
+    }
+    void restart() { cluster.disconnect(1, FakeMember::Reachability::up); }
+    void lend_address_to_another_cluster() {
+        cluster.member(1).cluster = ClusterId{1, 1};
+        restart();
+        EXPECT_FALSE(reaches_leader());
+        cluster.member(1).cluster = cluster.member(2).cluster;
+    }
+};
+INSTANTIATE_TEST_SUITE_P(IsEndpoint, ClientMemberAddress, ::testing::Bool());
+
+TEST_P(ClientMemberAddress, FollowsEveryMoveWithoutCollectingAddresses) {
+    for (const char* address : {"a:1", "b:1", "a:1", "10.0.0.1:7201", "c:1", "d:1"}) {
+        restart();
+        announce(address);
+        EXPECT_TRUE(reaches_leader()) << address;
+        EXPECT_LE(Admin(*client).cluster().members.size(), 4u);
+    }
+}
+
+TEST_P(ClientMemberAddress, FollowsMoveThatIsAnnouncedBeforeTheConnectionFails) {
+    announce("a:1");
+    restart();
+    EXPECT_TRUE(reaches_leader());
+}
+
+TEST_P(ClientMemberAddress, KeepsTheAddressInUseWhenAnUnappliedEditIsAnnounced) {
+    restart();
+    const std::string in_use = std::exchange(cluster.member(1).address, "a:1");
+    cluster.announce_members(2);
+    cluster.member(1).address = in_use;
+    cluster.member(3).reachability = FakeMember::Reachability::refuses;  // its handshake would correct the address
+    EXPECT_TRUE(reaches_leader());
+}
+
+TEST_P(ClientMemberAddress, FollowsMoveFromAnAddressThatAnotherClusterTook) {
+    lend_address_to_another_cluster();
+    announce("a:1");
+    EXPECT_TRUE(reaches_leader());
+}
+
+TEST_P(ClientMemberAddress, ReturnsToAnAddressThatAnotherClusterGaveBack) {
+    lend_address_to_another_cluster();
+    announce(cluster.member(1).address);
+    EXPECT_TRUE(reaches_leader());
+}
+
 // An incomplete backup must not be reported as saved.
 TEST(ClientBackupFetcher, RejectsResponsesThatDoNotMatchTheRequests) {
     struct DiscardingSink : BackupSink {
