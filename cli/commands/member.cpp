@@ -116,12 +116,16 @@ Result<void> check_listener_flags(const LocatedCluster& cluster, const conf::Mem
     if (conf::has_kafka_listener(flags) && !(flags.http.empty() ? has_gateway : conf::has_gateway(flags)))
         return error(Errc::bad_input, fmt::format("--kafka requires a gateway, but {} would have none", member.name),
                      "add --http HOST:PORT");
-    if (conf::has_kafka_listener(flags) && (flags.kafka == flags.http || addresses_conflict(flags.kafka, flags.http)))
-        return error(Errc::bad_input, "--http and --kafka must be different addresses");
+    std::vector<std::pair<std::string_view, std::string>> taken{{"peer", flags.peer}, {"client", flags.client}};
     for (const conf::ListenerKey& key : conf::kListenerKeys) {
         if (key.value_or_off(flags) == conf::kListenerOff) continue;
-        TRY_VOID(check_address_flag(fmt::format("--{}", key.name).c_str(), flags.*key.address));
-        TRY_VOID(check_gateway_address(cluster, member, key, flags.*key.address));
+        const std::string& address = flags.*key.address;
+        TRY_VOID(check_address_flag(fmt::format("--{}", key.name).c_str(), address));
+        TRY_VOID(check_gateway_address(cluster, member, key, address));
+        for (const auto& [name, other] : taken)
+            if (address == other || addresses_conflict(address, other))
+                return error(Errc::bad_input, fmt::format("--{} and --{} must be different addresses", name, key.name));
+        taken.emplace_back(key.name, address);
     }
     return {};
 }
@@ -137,6 +141,8 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
     bool is_remote_gateway = false;
     const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, find_only_member(list, options.name));
+        if (!options.peer.empty()) member.peer = options.peer;
+        if (!options.client.empty()) member.client = options.client;
         if (sets_listener) {
             if (is_generated(cluster.file)) return environment_decides_error("change the gateway of " + options.name);
             const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
@@ -151,8 +157,6 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
             member.kafka = options.kafka;
             TRY_VOID(check_listener_flags(cluster, *listed, member, conf::has_gateway(*listed)));
         }
-        if (!options.peer.empty()) member.peer = options.peer;
-        if (!options.client.empty()) member.client = options.client;
         if (options.priority >= 0) member.priority = static_cast<uint8_t>(options.priority);
         return MemberEdit{{member}, {}};
     };

@@ -136,7 +136,8 @@ int spawn_shell(const std::string& command, std::vector<std::string> variables, 
     posix_spawn_file_actions_t actions;
     ::posix_spawn_file_actions_init(&actions);
     int code = 0;
-    for (int fd = 0; fd < 3 && code == 0; ++fd) code = ::posix_spawn_file_actions_adddup2(&actions, streams[fd], fd);
+    for (size_t fd = 0; fd < 3 && code == 0; ++fd)
+        code = ::posix_spawn_file_actions_adddup2(&actions, streams[fd], static_cast<int>(fd));
     // The command must not inherit the connections to the cluster.
     if (code == 0) code = ::posix_spawn_file_actions_addclosefrom_np(&actions, STDERR_FILENO + 1);
 
@@ -163,8 +164,9 @@ static Result<std::string> collect_shell_output(pid_t pid, int fd, Duration time
     size_t size = 0;
     for (const Deadline deadline(timeout); deadline.wait_to_poll(milliseconds(10));) {
         siginfo_t child{};
-        ::waitid(P_PID, pid, &child, WEXITED | WNOHANG | WNOWAIT);
-        size += std::max<ssize_t>(::read(fd, output.data() + size, output.size() - size), 0);
+        ::waitid(P_PID, static_cast<id_t>(pid), &child, WEXITED | WNOHANG | WNOWAIT);
+        const ssize_t count = ::read(fd, output.data() + size, output.size() - size);
+        if (count > 0) size += static_cast<size_t>(count);
         if (size == output.size()) return error(Errc::failed, "the command printed more than 64 KiB");
         if (child.si_pid == 0) continue;
         if (child.si_status == 0) return output.substr(0, size);

@@ -126,7 +126,9 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
     quiet_context.quiet = true;
     quiet_context.cluster = cluster.file;
     quiet_context.endpoints.clear();
-    if (quiet_context.raftctl->run(quiet_context, {"start", member.name, "--wait", "ready"}) != ExitCode::success)
+    const ExitCode started = quiet_context.raftctl->run(quiet_context, {"start", member.name, "--wait", "ready"});
+    if (is_interrupted()) return error(Errc::failed, "interrupted");
+    if (started != ExitCode::success)
         return error(Errc::failed, fmt::format("cannot start {} at {} and {}", member.name, member.peer, member.client),
                      "raftctl start " + member.name);
     if (!is_at_new_address(cluster, member))

@@ -2,11 +2,14 @@
 the cluster's configuration."""
 
 import contextlib
+import http.client
+import itertools
 import json
 import socket
+import tomllib
 import unittest
 
-from tests.harness.cluster import Cluster, long_tier, main
+from tests.harness.cluster import TIMEOUT, Cluster, long_tier, main
 
 
 def occupy(address):
@@ -100,6 +103,28 @@ class Readdress(unittest.TestCase):
             self.assertIn("is not a loopback address", done.stderr)
             cluster.run("member", "set", "n2", "--peer", "nowhere", check=2)
             self.assertEqual(members(cluster), before)
+
+    @long_tier
+    def test_running_gateways_find_a_leader_that_has_moved(self):
+        with Cluster(3, gateways=3) as cluster:
+            cluster.run("member", "set", "n1", "--client", shifted(members(cluster)["n1"]["client"], 30))
+            cluster.run("transfer-leader", "n1")
+            for member in tomllib.loads((cluster.dir / "cluster.toml").read_text())["member"]:
+                with contextlib.closing(http.client.HTTPConnection(member["http"], timeout=TIMEOUT)) as gateway:
+                    gateway.request("POST", "/v1/records", b"moved")
+                    response = gateway.getresponse()
+                    self.assertEqual(response.status, 200, response.read())
+
+    @long_tier
+    def test_member_and_gateway_cannot_move_to_the_same_address(self):
+        with Cluster(1) as cluster:
+            before = (cluster.dir / "cluster.toml").read_text()
+            new = shifted(members(cluster)["n1"]["client"], 30)
+            alias = new.replace("127.0.0.1", "localhost")
+            for own, gateway in itertools.product(("--peer", "--client"), ("--http", "--kafka")):
+                done = cluster.run("member", "set", "n1", own, new, gateway, alias, check=2)
+                self.assertIn(f"{own} and {gateway} must be different addresses", done.stderr)
+            self.assertEqual((cluster.dir / "cluster.toml").read_text(), before)
 
     @long_tier
     def test_member_stays_reachable_after_an_edit_of_only_its_host(self):
