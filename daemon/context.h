@@ -39,6 +39,7 @@ struct Context {
     EventLog& events;
     MemberInfos members;                   // the active configuration, with address hints applied
     snapshot::AddressHints address_hints;  // override the addresses in the configuration
+    MemberInfos configured_members{};      // `members` without the address hints
     MemberInfo self_info{};                // this member as of startup; its addresses are fixed until a restart
     Index config_index{};
     uint64_t genesis = 0;  // hash of the cluster's initial state; identical on all members

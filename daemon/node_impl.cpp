@@ -127,7 +127,7 @@ void Node::Impl::activate_config() {
     const ConfigHistory& members = replica.config_history();
     config_version = members.version();
     const ClusterConfig& config = members.active();
-    context.members = config.infos;
+    context.configured_members = context.members = config.infos;
     apply_address_hints(context.members, context.address_hints);
     context.config_index = config.index;
     peers.update_members();

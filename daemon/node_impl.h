@@ -113,6 +113,7 @@ struct Node::Impl {
                   .events = events,
                   .members = members.active().infos,
                   .address_hints = std::move(addresses),
+                  .configured_members = members.active().infos,
                   .config_index = members.active().index,
                   .genesis = snapshot::genesis_hash(dir.genesis),
                   .log_clock = LogClock(dir.identity.id, options.settings.raft.clock_skew_max,

@@ -54,6 +54,16 @@ const std::string& own_peer_address(const Context& context) {
     return self != context.members.end() ? self->second.peer : context.self_info.peer;
 }
 
+void announce_member(NodeId id, const MemberInfo& member, pb::HelloAccept& hello) {
+    pb::MemberInfo* info = hello.add_members();
+    info->set_id(raw(id));
+    info->set_name(member.name);
+    info->set_peer(member.peer);
+    info->set_client(member.client);
+    info->set_voter(!member.learner);
+    info->set_priority(member.priority);
+}
+
 std::string name_of(const Context& context, NodeId id) {
     auto found = context.members.find(id);
     return found != context.members.end() ? found->second.name : fmt::format("member {}", id);
@@ -123,15 +133,11 @@ Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member)
     if (leader == context.leader) hello.set_leader_term(raw(context.leader_term));
     hello.set_election_timeout_ms(static_cast<uint64_t>(context.options.settings.raft.election_timeout.ns / 1'000'000));
     hello.set_config_index(raw(context.config_index));
-    for (const auto& [id, member] : context.members) {
-        pb::MemberInfo* info = hello.add_members();
-        info->set_id(raw(id));
-        info->set_name(member.name);
-        info->set_peer(member.peer);
-        info->set_client(member.client);
-        info->set_voter(!member.learner);
-        info->set_priority(member.priority);
-    }
+    for (const auto& [id, member] : context.members) announce_member(id, member, hello);
+    // An edit of cluster.toml does not move another member until it restarts, so it may use either address.
+    for (const auto& [id, member] : context.configured_members)
+        if (id != context.dir.identity.id && member.client != context.members.at(id).client)
+            announce_member(id, member, hello);
     hello.set_record_bytes_max(context.options.settings.log.record_bytes_max);
     hello.set_append_queue_bytes_max(context.options.settings.limits.append_queue_bytes_max);
     hello.set_batch_bytes_max(std::min(context.options.settings.raft.batch_bytes_max,
