@@ -68,6 +68,9 @@ struct SessionOptions {
     /// If set, a Client calls this function every 50 ms while it waits for a connection, its producer, the start of a
     /// tail or the response to a control request. Returning true makes the call fail as if it had timed out.
     std::function<bool()> should_cancel = {};
+    /// If set, returns further addresses to try, in case all members have moved. It is called at most once per second,
+    /// and only while the client has lost all its connections.
+    std::function<std::vector<std::string>()> find_endpoints = {};
 };
 
 /// The cluster's size limits, as reported in the handshake.

@@ -61,6 +61,7 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
     if (!cluster && has_noted_wait && is_outage(cluster.error())) return exit_after_wait();
     if (!cluster) return fail(context, cluster.error());
     options.endpoints = cluster->endpoints;
+    options.find_endpoints = [located = *cluster] { return read_new_endpoints(located); };
     options.tls_dir = cluster->tls_dir;
     if (const auto id = known_cluster_id(*cluster); id && *id != ClusterId{}) options.cluster = id;
     options.timeout = context.timeout;

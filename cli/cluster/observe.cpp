@@ -44,6 +44,7 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
         if (endpoints.empty()) return;
         for (MemberResponse& reply : query(endpoints)) replies.push_back(std::move(reply));
     };
+    if (std::ranges::none_of(replies, &MemberResponse::has_status)) query_also(read_new_endpoints(cluster));
     std::vector<std::string> more;
     for (const MemberView& member : build_cluster_view(replies, cluster.spec).members) {
         bool is_queried = member.status.has_value() || member.client.empty() ||

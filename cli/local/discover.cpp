@@ -197,6 +197,18 @@ Result<conf::ClusterSpec> load_strictly(const Context&, const std::string& file)
 Result<LocatedCluster> find_cluster(const Context& context, SpecLoader load) {
     return locate_cluster(context, false, load);
 }
+std::vector<std::string> read_new_endpoints(const LocatedCluster& cluster) {
+    std::error_code ec;
+    if (!cluster.spec || !fs::is_regular_file(cluster.file, ec)) return {};
+    const auto spec = conf::load_cluster_spec(cluster.file);
+    if (!spec || spec->id != cluster.spec->id) return {};
+    std::vector<std::string> endpoints;
+    for (const conf::MemberSpec& member : spec->members)
+        if (std::ranges::count(cluster.spec->members, member.client, &conf::MemberSpec::client) == 0)
+            endpoints.push_back(member.client);
+    return endpoints;
+}
+
 Result<LocatedCluster> find_local_cluster(const Context& context, SpecLoader load) {
     return locate_cluster(context, true, load);
 }

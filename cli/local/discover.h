@@ -35,6 +35,9 @@ Result<conf::ClusterSpec> load_strictly(const Context& context, const std::strin
 /// certificate. Errors: not_found if no cluster is found; bad_input; any error of load_credentials() or
 /// query_waiting_reason().
 Result<LocatedCluster> find_cluster(const Context& context, SpecLoader load = load_with_warnings);
+/// Returns the client addresses that were added to cluster.toml after `cluster` was located. The result is empty if the
+/// file is unreadable or now describes another cluster.
+std::vector<std::string> read_new_endpoints(const LocatedCluster& cluster);
 /// Locates and loads cluster.toml for a command that manages local members. Ignores --endpoint and
 /// $RAFTCTL_ENDPOINTS, and only warns if the client certificate cannot be loaded.
 Result<LocatedCluster> find_local_cluster(const Context& context, SpecLoader load = load_with_warnings);

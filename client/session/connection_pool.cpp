@@ -13,6 +13,7 @@ namespace {
 
 constexpr uint32_t kMagic = 0x52414654;
 constexpr uint32_t kPingStream = UINT32_MAX;
+constexpr Duration kSearchInterval = seconds(1);
 constexpr Duration kSilenceTimeoutMin = milliseconds(250);  // tolerates a busy machine
 constexpr uint32_t kFailFastRefusals = 3;                   // per endpoint, before fail_fast gives up
 
@@ -101,11 +102,17 @@ bool ConnectionPool::has_ready(io::ConnId exclude) const {
                                [&](const Link& link) { return link.state == State::ready && link.conn != exclude; });
 }
 
+/// Returns true if another cluster has responded at a member's address, although this cluster still runs. The member
+/// may get the address back.
+bool ConnectionPool::is_displaced(const Link& link) const {
+    return link.state == State::rejected && link.error == Errc::conflict && link.id != NodeId{} && has_ready();
+}
+
 ConnectionPool::Link* ConnectionPool::next_idle(Instant now) {
     for (size_t i = 0; i < links_.size(); ++i) {
         Link& link = links_[next_idle_index_++ % links_.size()];
         // Retry after access was denied, because the TLS configuration may have changed.
-        const bool can_retry = link.state == State::rejected && link.error == Errc::denied;
+        const bool can_retry = (link.state == State::rejected && link.error == Errc::denied) || is_displaced(link);
         if ((link.state != State::idle && !can_retry) || link.deadline > now) continue;
         // Skip other addresses of a member that is already connected.
         if (link.id != NodeId{} && find_by_id(link.id)->state == State::ready) continue;
@@ -253,9 +260,6 @@ void ConnectionPool::update_members(const pb::HelloAccept& accept) {
             other.id = id;
             other.name = member.name();
             known |= leads_to(other, member.client());
-            // Another cluster may have used the address while the member was down.
-            if (id == leader_ && other.state == State::rejected && other.error == Errc::conflict)
-                other.state = State::idle;
         }
         if (known || member.client().empty()) continue;
         Link& added = links_.emplace_back();
@@ -401,7 +405,9 @@ Instant ConnectionPool::update_deadline(Link& link, Instant now, bool is_satisfi
     switch (link.state) {
         case State::dialing:
         case State::handshaking: return link.deadline;
-        case State::rejected: return kNever;
+        case State::rejected:
+            if (!is_displaced(link)) return kNever;
+            [[fallthrough]];
         case State::idle:
             if (is_satisfied || (link.id != NodeId{} && find_by_id(link.id)->state == State::ready)) return kNever;
             return std::max({next_dial_at_, link.deadline, now + milliseconds(1)});
@@ -416,7 +422,16 @@ Instant ConnectionPool::update_deadline(Link& link, Instant now, bool is_satisfi
     return link.pinged ? close_at(link) : link.last_active_at + link.silence_timeout / 4;
 }
 
+/// Adds links from SessionOptions::find_endpoints. Invalidates all pointers and references to links.
+void ConnectionPool::find_more_endpoints(Instant now) {
+    if (!options_.find_endpoints || now < next_search_at_) return;
+    next_search_at_ = now + kSearchInterval;
+    for (const std::string& address : options_.find_endpoints())
+        if (std::ranges::count(links_, address, &Link::address) == 0) links_.emplace_back().address = address;
+}
+
 void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
+    if (has_connected_ && !has_ready()) find_more_endpoints(now);
     Link* leader = leader_ == NodeId{} ? nullptr : find_by_id(leader_);
     const bool can_dial_leader = leader != nullptr && leader->state == State::idle && leader->deadline <= now;
     if (demand.leader && can_dial_leader) connect(*leader, now);
@@ -439,17 +454,25 @@ void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
     for (Link& link : links_) deadline_ = std::min(deadline_, update_deadline(link, now, is_satisfied));
 }
 
+/// Returns true if nothing listens at `link`, and a current address of the same member has rejected the handshake.
+bool ConnectionPool::is_unused_address(const Link& link) const {
+    return link.refused_connects >= kFailFastRefusals && std::ranges::any_of(links_, [&](const Link& other) {
+               return other.state == State::rejected && other.id != NodeId{} && other.name == link.name;
+           });
+}
+
 std::optional<Error> ConnectionPool::fatal_error() const {
     const bool denied = std::ranges::any_of(links_, [](const Link& link) { return link.error == Errc::denied; });
     // Members that were reachable before may come back, but a certificate rejection is permanent.
     bool all_rejected = true, is_unreachable = options_.fail_fast && (!has_connected_ || denied);
     for (const Link& link : links_) {
-        if (link.state != State::rejected) all_rejected = false;
+        if (link.state != State::rejected && !is_unused_address(link)) all_rejected = false;
         if (link.state != State::rejected && link.refused_connects < kFailFastRefusals) is_unreachable = false;
     }
     if (!all_rejected && !is_unreachable) return std::nullopt;
     if (!all_rejected) return make_connect_error(denied ? Errc::denied : Errc::unreachable);
-    return make_connect_error(links_.empty() ? Errc::bad_input : links_.front().error);
+    const auto rejected = std::ranges::find(links_, State::rejected, &Link::state);
+    return make_connect_error(rejected == links_.end() ? Errc::bad_input : rejected->error);
 }
 
 Error ConnectionPool::make_connect_error(Errc code) const {

@@ -39,7 +39,7 @@ public:
         dialing,      // must be connected by `deadline`
         handshaking,  // Hello was sent; the response is due by `deadline`
         ready,
-        rejected,  // wrong version (final), wrong cluster (until announced as the leader) or access denied (retried)
+        rejected,  // wrong version (never retried), or wrong cluster or access denied (retried occasionally)
     };
     static constexpr Duration kNoTimeout{INT64_MAX};
     /// What a member reported in its response to a ping.
@@ -118,7 +118,7 @@ public:
     /// Calls watch() for all connections that await a response to a ping. Returns true if there are any.
     bool watch_pinged();
     /// Starts the connection attempts that `demand` requires and the backoff allows. Call at the end of each
-    /// turn.
+    /// turn. Invalidates all pointers and references to links.
     void dial(Instant now, const ConnectionDemand& demand);
     /// Returns the time at which the pool needs its next turn, as computed by the last call to dial().
     Instant deadline() const { return deadline_; }
@@ -171,7 +171,10 @@ public:
 private:
     Link* find(io::ConnId conn);
     Link* find_by_id(NodeId id);
+    bool is_displaced(const Link& link) const;
+    bool is_unused_address(const Link& link) const;
     Link* next_idle(Instant now);
+    void find_more_endpoints(Instant now);
     void connect(Link& link, Instant now);
     void send_hello(Link& link);
     void on_hello_accept(Link& link, Instant now, ByteView payload);
@@ -210,6 +213,7 @@ private:
     bool has_connected_ = false;
     size_t next_ready_index_ = 0, next_idle_index_ = 0;
     Instant next_dial_at_ = kDistantPast;
+    Instant next_search_at_ = kDistantPast;
     Instant deadline_ = kNever;
 };
 

@@ -6,10 +6,11 @@ import http.client
 import itertools
 import json
 import socket
+import subprocess
 import tomllib
 import unittest
 
-from tests.harness.cluster import TIMEOUT, Cluster, long_tier, main
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
 
 
 def occupy(address):
@@ -114,6 +115,29 @@ class Readdress(unittest.TestCase):
                     gateway.request("POST", "/v1/records", b"moved")
                     response = gateway.getresponse()
                     self.assertEqual(response.status, 200, response.read())
+
+    @long_tier
+    def test_moved_member_leads_clients_to_a_leader_that_has_not_moved_yet(self):
+        with Cluster(3, gateways=0) as cluster:
+            file = cluster.dir / "cluster.toml"
+            new = members(cluster)["n1"]["client"].replace("127.0.0.1", "127.0.0.2")
+            cluster.run("transfer-leader", "n2")
+            file.write_text(file.read_text().replace('client = "127.0.0.1:', 'client = "127.0.0.2:'))
+            cluster.run("restart", "n1")
+            cluster.run("--endpoint", new, "append", "through n1")
+
+    @long_tier
+    def test_running_command_finds_the_new_addresses_in_the_cluster_file(self):
+        with Cluster(1, gateways=0) as cluster:
+            with subprocess.Popen(["raftctl", "append"], cwd=cluster.dir, env=ENVIRONMENT,
+                                  stdin=subprocess.PIPE) as writer:
+                writer.stdin.write(b"before\n")
+                writer.stdin.flush()
+                until(lambda: cluster.records("n1"), "the writer has connected")
+                cluster.run("member", "set", "n1", "--client", shifted(members(cluster)["n1"]["client"], 30))
+                writer.communicate(b"after\n", TIMEOUT)
+            self.assertEqual(writer.returncode, 0)
+            self.assertEqual(len(cluster.records("n1")), 2)
 
     @long_tier
     def test_member_and_gateway_cannot_move_to_the_same_address(self):

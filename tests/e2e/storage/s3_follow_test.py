@@ -3,7 +3,7 @@
 import re
 import unittest
 
-from tests.harness.cluster import Cluster, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl, until
 from tests.harness.s3_server import Garage, requires
 from tests.harness.saver import (LOCATION, Saver, append, cursors, document, erase_all, periods, start_restored,
                                  wait_for_uptime)
@@ -167,6 +167,15 @@ class Follow(unittest.TestCase):
                 until(lambda: "retrying" in saver.errors() or saver.process.poll(), "the saver notices the outage")
                 cluster.run("start")
                 saver.wait_for(append(cluster, "d"))
+
+    def test_saver_finds_the_new_addresses_in_the_cluster_file(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            with Saver(cluster, "--hold", "backup") as saver:
+                saver.wait_for(1)
+                cluster.run("member", "set", "n1", "--client", f"127.0.0.1:{BASE_PORT + 130}")
+                saver.wait_for(append(cluster, "b"))
+                until(lambda: "backup:" in cluster.run("status").stdout, "the saver reports to the member")
 
     def test_read_only_certificate_suffices_except_for_a_hold_and_the_status(self):
         with Cluster(1, flags=["--tls"], gateways=0) as cluster:

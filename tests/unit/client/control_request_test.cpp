@@ -259,8 +259,17 @@ TEST_P(ClientMemberAddress, FollowsMoveFromAnAddressThatAnotherClusterTook) {
 
 TEST_P(ClientMemberAddress, ReturnsToAnAddressThatAnotherClusterGaveBack) {
     lend_address_to_another_cluster();
-    announce(cluster.member(1).address);
     EXPECT_TRUE(reaches_leader());
+}
+
+TEST_P(ClientMemberAddress, FormerAddressDoesNotHideThatTheClusterWasReplaced) {
+    announce("a:1");
+    for (uint64_t id = 1; id <= 3; ++id) {
+        cluster.member(id).cluster = ClusterId{1, 1};
+        cluster.disconnect(id, FakeMember::Reachability::up);
+    }
+    EXPECT_FALSE(reaches_leader());
+    EXPECT_TRUE(Admin(*client).has_fatal_error());
 }
 
 // An incomplete backup must not be reported as saved.
