@@ -151,6 +151,10 @@ Result<void> ClusterOrigin::connect() {
     longest_uptime_ = milliseconds(static_cast<int64_t>(uptime_ms));
     // Another cluster may take over the address of a removed member, and must not get the reports or the hold.
     if (!cluster_.spec && view.id) cluster_.spec = conf::ClusterSpec{view.name, *view.id, 0, {}};
+    // Snapshots come from the address in the specification, but the member may have moved.
+    if (cluster_.spec)
+        for (conf::MemberSpec& member : cluster_.spec->members)
+            if (member.name == options_.node) member.client = best->client;
     // Keeps the given endpoints, which may be the only ones that this machine can reach.
     std::vector<std::string>& endpoints = cluster_.endpoints;
     for (const MemberView& member : view.members)

@@ -422,16 +422,18 @@ Instant ConnectionPool::update_deadline(Link& link, Instant now, bool is_satisfi
     return link.pinged ? close_at(link) : link.last_active_at + link.silence_timeout / 4;
 }
 
-/// Adds links from SessionOptions::find_endpoints. Invalidates all pointers and references to links.
+/// Adds links from SessionOptions::find_endpoints if no link is ready and an attempt has ended. Invalidates all
+/// pointers and references to links.
 void ConnectionPool::find_more_endpoints(Instant now) {
-    if (!options_.find_endpoints || now < next_search_at_) return;
+    if (!options_.find_endpoints || now < next_search_at_ || has_ready()) return;
+    if (std::ranges::all_of(links_, [](const Link& link) { return link.last_attempt.empty(); })) return;
     next_search_at_ = now + kSearchInterval;
     for (const std::string& address : options_.find_endpoints())
         if (std::ranges::count(links_, address, &Link::address) == 0) links_.emplace_back().address = address;
 }
 
 void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
-    if (has_connected_ && !has_ready()) find_more_endpoints(now);
+    find_more_endpoints(now);
     Link* leader = leader_ == NodeId{} ? nullptr : find_by_id(leader_);
     const bool can_dial_leader = leader != nullptr && leader->state == State::idle && leader->deadline <= now;
     if (demand.leader && can_dial_leader) connect(*leader, now);
@@ -454,11 +456,14 @@ void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
     for (Link& link : links_) deadline_ = std::min(deadline_, update_deadline(link, now, is_satisfied));
 }
 
-/// Returns true if nothing listens at `link`, and a current address of the same member has rejected the handshake.
+/// Returns true if nothing listens at `link`, and the link was only a guess or a current address of the same member has
+/// rejected the handshake.
 bool ConnectionPool::is_unused_address(const Link& link) const {
-    return link.refused_connects >= kFailFastRefusals && std::ranges::any_of(links_, [&](const Link& other) {
-               return other.state == State::rejected && other.id != NodeId{} && other.name == link.name;
-           });
+    if (link.refused_connects < kFailFastRefusals) return false;
+    if (!link.is_seed && link.name.empty()) return true;
+    return std::ranges::any_of(links_, [&](const Link& other) {
+        return other.state == State::rejected && other.id != NodeId{} && other.name == link.name;
+    });
 }
 
 std::optional<Error> ConnectionPool::fatal_error() const {

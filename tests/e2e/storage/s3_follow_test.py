@@ -177,6 +177,18 @@ class Follow(unittest.TestCase):
                 saver.wait_for(append(cluster, "b"))
                 until(lambda: "backup:" in cluster.run("status").stdout, "the saver reports to the member")
 
+    def test_saver_fetches_snapshots_from_the_new_address_of_its_member(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            with Saver(cluster, "--member", "n1") as saver:
+                saver.wait_for(1)
+                saver.pause()
+                cluster.run("member", "set", "n1", "--client", f"127.0.0.1:{BASE_PORT + 130}")
+                append(cluster, "b", "c")
+                erase_all(cluster)
+                saver.resume()
+                saver.wait_for(append(cluster, "d"))
+
     def test_read_only_certificate_suffices_except_for_a_hold_and_the_status(self):
         with Cluster(1, flags=["--tls"], gateways=0) as cluster:
             append(cluster, "a")

@@ -194,6 +194,22 @@ TEST(ClientResolveSequence, EvictedProducerIsResolvedOnlyFromItsTotals) {
     EXPECT_EQ(resolve_sequence(response, 4).status, ResolutionStatus::aborted);
 }
 
+TEST_F(ClientControlRequest, FoundEndpointsLeadToTheClusterAndDoNotHideItsReplacement) {
+    FakeCluster single(1);
+    options.find_endpoints = [] { return std::vector<std::string>{"moved:1", "unused:1"}; };
+    const Client before_move = open(single, options);
+    single.member(1).address = "moved:1";
+    EXPECT_TRUE(Admin(before_move).call_leader(list));
+
+    FakeCluster replaced(1);
+    const Client client = open(replaced, options);
+    ASSERT_TRUE(Admin(client).call_leader(list));
+    replaced.member(1).cluster = ClusterId{1, 1};
+    replaced.disconnect(1, FakeMember::Reachability::up);
+    EXPECT_FALSE(Admin(client).call_leader(list));
+    EXPECT_TRUE(Admin(client).has_fatal_error());
+}
+
 /// A client that stays connected to n2 while n1 is away.
 struct ClientMemberAddress : ::testing::TestWithParam<bool> {
     FakeCluster cluster{3};
