@@ -433,7 +433,6 @@ void ConnectionPool::find_more_endpoints(Instant now) {
 }
 
 void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
-    find_more_endpoints(now);
     Link* leader = leader_ == NodeId{} ? nullptr : find_by_id(leader_);
     const bool can_dial_leader = leader != nullptr && leader->state == State::idle && leader->deadline <= now;
     if (demand.leader && can_dial_leader) connect(*leader, now);
@@ -452,6 +451,7 @@ void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
             next_dial_at_ = now + options_.dial_stagger;
         }
     }
+    find_more_endpoints(now);  // not earlier, because `demand` may refer to the name of a link
     deadline_ = kNever;
     for (Link& link : links_) deadline_ = std::min(deadline_, update_deadline(link, now, is_satisfied));
 }
