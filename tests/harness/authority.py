@@ -23,8 +23,8 @@ class Clock:
         self.file = directory / f"clock-{next(_serials)}"
         self.file.touch()
         self.set(hours)
-        self.patch = unittest.mock.patch.dict(ENVIRONMENT, LD_PRELOAD=str(BUILD / "libraftd_disk_shim.so"),
-                                              RAFTD_SHIM_CLOCK=str(self.file))
+        self.variables = {"LD_PRELOAD": str(BUILD / "libraftd_disk_shim.so"), "RAFTD_SHIM_CLOCK": str(self.file)}
+        self.patch = unittest.mock.patch.dict(ENVIRONMENT, self.variables)
 
     def set(self, hours):
         with self.file.open("r+b") as file:  # the processes have mapped the file, so it must not be truncated

@@ -11,7 +11,6 @@ import random
 import re
 import shutil
 import signal
-import struct
 import subprocess
 import sys
 import threading
@@ -20,7 +19,8 @@ import time
 from tests.e2e.faults.availability import ELECTION_TIMEOUT, Availability, MachineProbe
 from tests.e2e.faults.workload import Job, Producer, Reader, Oracle, check_backup
 from tests.harness import namespaces, stopped_thread
-from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, raftctl, until
+from tests.harness.authority import Clock
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, raftctl, until
 from tests.harness.kv_cluster import Client, Kvd
 from tests.harness.linearizable import first_contradiction, linearizable
 from tests.harness.small_disk import MIB, mount
@@ -30,7 +30,6 @@ SMALL = {"n1": 200, "n2": 200}  # disk sizes in MiB of members on a tmpfs; they 
 LONG = 10  # seconds without an acknowledgment after which the logs are kept
 FAULT_EXIT_CODES = {0, 3, 4, 5, 7, 8, 10}  # exit codes allowed during a fault; rerunning the command completes it
 SHORT_TIMEOUT = ("--timeout", "2s")  # the fault lasts until the command exits, and a majority may be paused
-SHIM = BUILD / "libraftd_disk_shim.so"
 
 
 class World(Cluster):
@@ -47,6 +46,7 @@ class World(Cluster):
         self.probe = MachineProbe(self.availability, self.work / "probe", self.measured_pids)
         self.workers, self.servers, self.clients = [], [], []
         self.counts = collections.Counter()
+        self.clocks = {name: Clock(self.work) for name in HOSTS}
         self.judged = 0
 
     def __enter__(self):
@@ -55,8 +55,6 @@ class World(Cluster):
             members = [part for name in self.names
                        for part in ("--member", f"{name}={self.hosts.address[name]}:7101")]
             raftctl("init", "demo", "--tls", "--no-http", *members, cwd=self.work)
-            for name in HOSTS:
-                (self.work / f"clock-{name}").write_bytes(bytes(8))
             for name in self.names:
                 self.prepare_member(name)
                 self.start(name)
@@ -106,7 +104,7 @@ class World(Cluster):
 
     def on(self, name, *words, timeout=2 * TIMEOUT):
         """Runs raftctl on the host `name`, with that host's clock offset."""
-        environment = ENVIRONMENT | {"LD_PRELOAD": str(SHIM), "RAFTD_SHIM_CLOCK": str(self.work / f"clock-{name}")}
+        environment = ENVIRONMENT | self.clocks[name].variables
         return subprocess.run([*self.hosts.inside(name), "raftctl", *map(str, words)], cwd=self.dir, text=True,
                               env=environment, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout,
                               check=False)
@@ -231,11 +229,9 @@ class World(Cluster):
     def clock(self):
         """Shifts the clocks of some hosts by less than an hour. The offsets remain after the step."""
         for name in self.some():
-            ahead = self.random.randint(-50 * 60, 50 * 60) * 10**9
-            self.availability.note(f"clock of {name} is off by {ahead // 10**9} s")
-            # The shim maps this file, so truncating it would kill the member with SIGBUS.
-            with open(self.work / f"clock-{name}", "r+b") as file:
-                file.write(struct.pack("<q", ahead))
+            ahead_s = self.random.randint(-50 * 60, 50 * 60)
+            self.availability.note(f"clock of {name} is off by {ahead_s} s")
+            self.clocks[name].set(hours=ahead_s / 3600)
         yield
 
     @contextlib.contextmanager

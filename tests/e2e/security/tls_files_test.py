@@ -9,17 +9,13 @@ import pathlib
 import shutil
 import signal
 import ssl
-import struct
 import subprocess
 import tempfile
 import unittest
-import unittest.mock
 
 from tests.harness.authority import Clock
-from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 from tests.harness.directories import has_opened
-
-SHIM = BUILD / "libraftd_disk_shim.so"
 
 
 def run_handshake(first, second):
@@ -237,9 +233,7 @@ class Certificates(unittest.TestCase):
     def test_refuses_to_sign_when_clock_is_behind(self):
         self.init("--tls")
         before = self.files()
-        (self.work / "clock").write_bytes(struct.pack("=q", -400 * 86_400 * 1_000_000_000))
-        behind = {"LD_PRELOAD": str(SHIM), "RAFTD_SHIM_CLOCK": str(self.work / "clock")}
-        with unittest.mock.patch.dict(ENVIRONMENT, behind):
+        with Clock(self.work, hours=-400 * 24):
             for command in ("init", "renew"):
                 self.assertIn("clock is behind", self.run_("tls", command, check=1).stderr)
         self.assertEqual(self.files(), before)

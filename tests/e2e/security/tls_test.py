@@ -5,13 +5,10 @@ import json
 import re
 import signal
 import socket
-import struct
 import unittest
-import unittest.mock
 
 from tests.harness.authority import Clock
-from tests.harness.cluster import (BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, run_foreground, until,
-                                   verify)
+from tests.harness.cluster import Cluster, Load, PacedWriter, main, raftctl, run_foreground, until, verify
 
 
 class TlsCluster(unittest.TestCase):
@@ -52,14 +49,13 @@ class TlsCluster(unittest.TestCase):
         self.cluster.run("member", "remove", "n4")
 
     def test_3_member_joins_after_clock_is_corrected(self):
-        shim, clock = BUILD / "libraftd_disk_shim.so", self.cluster.work / "clock"
-        clock.write_bytes(struct.pack("<q", 3 * 86400 * 10**9))
-        with unittest.mock.patch.dict(ENVIRONMENT, {"LD_PRELOAD": str(shim), "RAFTD_SHIM_CLOCK": str(clock)}):
+        with Clock(self.cluster.work, hours=3 * 24) as clock:
             output = self.cluster.run("member", "add", "n5", "--local", check=3).stderr
         self.assertIn("certificate is not yet valid; the membership was not changed", output)
         self.assertIn("check the clocks", output)
-        clock.write_bytes(bytes(8))
+        clock.set(0)
         self.cluster.run("tls", "renew", "n5")
+        self.assertTrue(self.cluster.alive("n5"))
         self.cluster.signal("n5", signal.SIGHUP)
         self.cluster.run("member", "add", "n5", "--local")
         self.cluster.run("member", "remove", "n5")
