@@ -83,9 +83,14 @@ class KafkaCluster(Cluster):
         """Runs kcat and returns the completed process, whose output is bytes if `stdin` is bytes. `check` is the
         required exit code: True for 0, False for any."""
         words = ["kcat", "-b", self.bootstrap(), *map(str, arguments)]
-        done = subprocess.run(words, input=stdin, text=isinstance(stdin, str), capture_output=True, timeout=TIMEOUT,
-                              check=False)
         expected = 0 if check is True else check
+        for _ in range(3):
+            done = subprocess.run(words, input=stdin, text=isinstance(stdin, str), capture_output=True, timeout=TIMEOUT,
+                                  check=False)
+            # After a fatal error, kcat exits without stopping its threads, and crashes if one is in a TLS handshake.
+            crashed_after_error = done.returncode < 0 and "% ERROR: " in str(done.stderr)
+            if expected != 1 or not crashed_after_error:
+                break
         if expected is not False and done.returncode != expected:
             raise AssertionError(f"{' '.join(words)}: exit {done.returncode}, expected {expected}\n"
                                  f"{done.stdout[-2000:]}\n{done.stderr[-2000:]}")
