@@ -41,8 +41,8 @@ def kafka_string(text):
 
 class TableShares(unittest.TestCase):
     def setUp(self):
-        self.cluster = KafkaCluster(1, flags=["--tls"]).__enter__()
-        self.addCleanup(self.cluster.__exit__, None, None, None)
+        self.cluster = self.enterContext(KafkaCluster(1, start=False, flags=["--tls"]))
+        self.cluster.start_patiently()  # the raw requests below are not retried after an election
         for team in ("shop", "bank"):
             grants = [f"--allow={action}:{team}*" for action in ("append", "read", "cursor")]
             self.cluster.run("tls", "client", team, *grants)
