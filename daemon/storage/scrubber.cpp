@@ -315,7 +315,7 @@ void Scrubber::read_state() {
     job->info = newest->state;
     job->limits = context_.options.state_limits;
     in_flight_ = true;
-    context_.world.worker.submit(io::WorkQueue::read, std::move(job), [this](std::unique_ptr<StateJob> done) {
+    context_.world.worker.submit(io::WorkQueue::verify, std::move(job), [this](std::unique_ptr<StateJob> done) {
         if (!discard_if_stale()) on_state_read(*done);
     });
 }

@@ -1,7 +1,7 @@
 // Detects disk corruption before the data is needed (P5), by reading back the current snapshot's kept files and
 // archives, the log segments and the state file. A run is either requested by a client or a periodic background scrub,
-// which is limited by `[log] scrub_rate`. Reads run in steps on WorkQueue::read and never exceed
-// kBytesPerSecond.
+// which is limited by `[log] scrub_rate`. Entries are read in steps on WorkQueue::read, at no more than
+// kBytesPerSecond. The state file is loaded at once, which can take seconds, on WorkQueue::verify.
 //
 // Corruption is reported by file and entry. It is logged as an event and raises an alarm until the file is
 // repaired or a later run finds it intact. Loop thread only. See also daemon/requests/verify_requests.h.

@@ -10,8 +10,10 @@ namespace raftd::io {
 
 /// The queue that a job runs on. `state`, `snapshot` and `transfer` share one thread in round-robin order.
 /// Each of the others has its own thread: `read` because a caller is waiting and an archive sync can take 100
-/// ms, `download` to write chunks received from other members, and `verify` to sync downloaded files and to
-/// share the work of verifying them.
+/// ms, `download` to write chunks received from other members, and `verify` to sync or verify entire files.
+///
+/// A job on `read` must be a short step, however large its file is. A leader steps down if a read of its log waits
+/// for longer than the election timeout.
 enum class WorkQueue : uint8_t { state, snapshot, transfer, read, download, verify };
 inline constexpr size_t kWorkQueueCount = 6;
 

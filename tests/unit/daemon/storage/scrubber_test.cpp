@@ -308,6 +308,26 @@ TEST_F(ScrubberArchivesTest, IgnoresStateFileSupersededDuringRead) {
     EXPECT_EQ(none.state_index(), 0u);
 }
 
+TEST_F(ScrubberArchivesTest, LeaderKeepsReadingItsLogWhileTheStateFileIsLoaded) {
+    constexpr uint64_t kNormalRate = 100u << 20;
+    harness.disk.read_bytes_per_second = kNormalRate;
+    harness.start();  // the entries are now only on disk
+    ASSERT_TRUE(harness.wait_for_leadership());
+    const Term term = harness.node().core().term();
+    harness.before_opening(harness.node().snapshot()->state.name, [&] { harness.disk.read_bytes_per_second = 1; });
+    harness.rpc(make_verify_request());
+    ASSERT_TRUE(harness.run_until([&] { return harness.was_opened(); }));
+    harness.disk.read_bytes_per_second = kNormalRate;  // only the job that has already started is slow
+
+    pb::Request old_entry;
+    old_entry.mutable_chain()->set_lsn(5);
+    EXPECT_TRUE(harness.rpc(old_entry).has_chain());
+    harness.run_for(harness.options.settings.raft.election_timeout * 2);
+    EXPECT_TRUE(harness.is_leader());
+    EXPECT_EQ(harness.node().core().term(), term);
+    EXPECT_EQ(harness.count_events("verify_done"), 0);
+}
+
 // The scrub's pending read completes later. It must neither count toward the verification nor end it.
 TEST_F(ScrubberArchivesTest, VerificationPreemptsScrubOfAnyFile) {
     uint64_t run_id = 0;
