@@ -149,7 +149,6 @@ void LogReader::collect_segment_reads() {
     while (std::optional<wal::ReadResult> result = wal_.take_read_result()) {
         auto found = in_flight_.extract(result->cookie);
         CHECK(!found.empty());
-        last_progress_at_ = context_.now;
         PendingRead& pending = found.mapped();
         if (result->code == wal::ReadCode::corrupt && corrupt_entries_.size() < kCorruptEntriesMax &&
             corrupt_entries_.insert(result->first).second)
@@ -165,6 +164,9 @@ void LogReader::collect_segment_reads() {
 }
 
 void LogReader::deliver_results() {
+    const uint64_t finished_jobs = context_.world.worker.finished_jobs(io::WorkQueue::read);
+    if (finished_jobs != finished_jobs_) last_progress_at_ = context_.now;
+    finished_jobs_ = finished_jobs;
     for (collect_segment_reads(); !results_.empty(); collect_segment_reads()) {
         CompletedRead next = std::move(results_.front());
         results_.pop_front();

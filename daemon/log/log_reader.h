@@ -54,8 +54,8 @@ public:
                          Sharing sharing = Sharing::none);
     /// Runs the callbacks of all finished reads, in order of completion.
     void deliver_results();
-    /// Returns how long segment reads have been outstanding without any read completing, or zero if none is
-    /// outstanding. This distinguishes a hung disk from a busy disk.
+    /// Returns how long segment reads have been outstanding without any job on their queue completing, or zero if none
+    /// is outstanding. This distinguishes a hung disk from a busy disk.
     Duration stalled_for() const;
     /// Returns the indexes at which segment reads found corruption. Repair removes the indexes that it
     /// handles.
@@ -109,7 +109,8 @@ private:
     std::shared_ptr<snapshot::ArchiveCache> cache_ = std::make_shared<snapshot::ArchiveCache>();
     uint64_t last_cookie_ = 0;
     std::unordered_map<uint64_t, PendingRead> in_flight_;  // segment reads, by cookie
-    Instant last_progress_at_{};  // when a segment read last completed, or in_flight_ became nonempty
+    Instant last_progress_at_{};  // when finished_jobs_ last changed, or in_flight_ became nonempty
+    uint64_t finished_jobs_ = 0;  // on io::WorkQueue::read
     std::deque<CompletedRead> results_;
     std::set<Index> corrupt_entries_;
     std::set<std::string> corrupt_files_;

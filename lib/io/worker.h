@@ -1,6 +1,7 @@
 // Background jobs. A job may use only its own data and Files, and no clock, random numbers or network.
 #pragma once
 
+#include <array>
 #include <memory>
 #include <utility>
 
@@ -12,8 +13,8 @@ namespace raftd::io {
 /// Each of the others has its own thread: `read` because a caller is waiting and an archive sync can take 100
 /// ms, `download` to write chunks received from other members, and `verify` to sync or verify entire files.
 ///
-/// A job on `read` must be a short step, however large its file is. A leader steps down if a read of its log waits
-/// for longer than the election timeout.
+/// A job on `read` must be a short step, however large its file is. If one job delays a read of the log for longer than
+/// the election timeout, the disk counts as hung and the member must not lead.
 enum class WorkQueue : uint8_t { state, snapshot, transfer, read, download, verify };
 inline constexpr size_t kWorkQueueCount = 6;
 
@@ -39,15 +40,26 @@ public:
     template <class Work, class Then>
     void submit(WorkQueue work_queue, std::unique_ptr<Work> work, Then callback) {
         struct CallbackJob final : Job {
-            CallbackJob(std::unique_ptr<Work> work_in, Then callback_in)
-                : work(std::move(work_in)), callback(std::move(callback_in)) {}
+            CallbackJob(std::unique_ptr<Work> work_in, Then callback_in, uint64_t& count_in)
+                : work(std::move(work_in)), callback(std::move(callback_in)), count(count_in) {}
             void run(Files& files) noexcept override { work->run(files); }
-            void on_done() override { callback(std::move(work)); }
+            void on_done() override {
+                ++count;
+                callback(std::move(work));
+            }
             std::unique_ptr<Work> work;
             Then callback;
+            uint64_t& count;
         };
-        enqueue(work_queue, std::make_unique<CallbackJob>(std::move(work), std::move(callback)));
+        uint64_t& count = finished_jobs_[static_cast<size_t>(work_queue)];
+        enqueue(work_queue, std::make_unique<CallbackJob>(std::move(work), std::move(callback), count));
     }
+
+    /// Returns the number of jobs from submit() on `work_queue` whose callbacks have been called.
+    uint64_t finished_jobs(WorkQueue work_queue) const { return finished_jobs_[static_cast<size_t>(work_queue)]; }
+
+private:
+    std::array<uint64_t, kWorkQueueCount> finished_jobs_{};
 };
 
 }  // namespace raftd::io

@@ -422,5 +422,38 @@ TEST(HungDisk, LeaderStepsDownWhenLogReadHangs) {
     EXPECT_TRUE(harness.run_until([&] { return harness.node().core().role() != raft::Role::leader; }));
 }
 
+TEST(HungDisk, LeaderStaysWhileLogReadWaitsBehindOtherReads) {
+    constexpr uint64_t kFileBytes = 64u << 10;
+    struct OtherRead {
+        void run(io::Files& files) noexcept {
+            std::string content;
+            EXPECT_EQ(io::read_file(files, "/data/other", kFileBytes, content).error, 0);
+        }
+    };
+    NodeHarness harness;
+    io::World* world = nullptr;
+    harness.wrap_world = [&](Machine& machine) -> io::World& { return *(world = &machine.io()); };
+    harness.options.settings.log.scrub_rate = 0;
+    harness.disk.read_bytes_per_second = 10 * kFileBytes;
+    harness.start();
+    ASSERT_TRUE(harness.wait_for_leadership());
+    for (int i = 0; i < 3; ++i) harness.append_and_wait(AppendDraft::of({"record"}));
+    harness.start();  // the records are now only on disk
+    ASSERT_TRUE(harness.wait_for_leadership());
+    harness.run_for(seconds(1));
+    const Term term = harness.node().core().term();
+
+    const std::string content(kFileBytes, 'x');
+    ASSERT_EQ(io::write_file_atomically(world->files, "/data", "other", as_bytes(content)).error, 0);
+    for (int i = 0; i < 30; ++i)
+        world->worker.submit(io::WorkQueue::read, std::make_unique<OtherRead>(), [](std::unique_ptr<OtherRead>) {});
+    const proto::TailOpen open{sizeof open, 0, proto::TailFrom::first, 0, 0, 0, 1u << 20};
+    harness.deliver(harness.client(), proto::make_frame(proto::FrameType::tail_open, 7, proto::fixed_bytes(open)),
+                    false);
+    harness.run_for(seconds(5));
+    EXPECT_EQ(harness.node().core().role(), raft::Role::leader);
+    EXPECT_EQ(harness.node().core().term(), term);
+}
+
 }  // namespace
 }  // namespace raftd::sim
