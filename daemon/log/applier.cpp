@@ -21,6 +21,12 @@ constexpr size_t kPendingSavesMax = 8;               // each holds an encoded st
 constexpr Duration kWriteRetryDelay = seconds(1);
 constexpr Backoff::Limits kWriteBackoff{kWriteRetryDelay, seconds(32)};
 
+/// The in-memory state is hashed only up to this size. A larger state would block the event loop.
+constexpr uint64_t kStateBytesMax = 4u << 20;
+/// A producer or a committed offset counts as this much larger than it is, because creating its keys takes longer than
+/// copying its bytes.
+constexpr uint64_t kProducerKeyBytes = 640;
+
 /// Exits if the entry has a kind, command or feature level that this version does not support. Continuing
 /// would make this member's state diverge.
 void check_supported(const EntryHeader& header, ByteView body) {
@@ -106,6 +112,12 @@ Applier::Applier(Context& context, LogReader& reader, state::StoreFactory* facto
 }
 
 Applier::~Applier() = default;
+
+std::optional<uint64_t> Applier::state_digest() const {
+    const uint64_t keyed_items = state_.producer_count() + state_.retention().offset_count();
+    if (state_.memory_bytes() + keyed_items * kProducerKeyBytes > kStateBytesMax) return std::nullopt;
+    return state_.digest();
+}
 
 bool Applier::turn(Index upto) {
     if (state_.applied() == target_) last_progress_at_ = context_.now;

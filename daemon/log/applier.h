@@ -83,6 +83,8 @@ public:
     ~Applier() override;
 
     const state::State& state() const { return state_; }
+    /// Returns the digest of state(), or std::nullopt if the state is too large to hash within a turn.
+    std::optional<uint64_t> state_digest() const;
     /// Returns how long the applier has made no progress on waiting entries, or how long outstanding segment
     /// reads have made no progress, whichever is longer. Returns zero if there are no such entries or reads.
     Duration stuck_for() const {

@@ -439,7 +439,7 @@ std::string StatusRequests::dump_text() const {
     const state::State& state = applier_.state();
     line("state_applied", raw(state.applied()));
     line("state_stored", raw(applier_.stored_index()));
-    line("state_digest", to_hex(state.digest()));
+    if (const std::optional<uint64_t> digest = applier_.state_digest()) line("state_digest", to_hex(*digest));
     line("state_feature_level", state.feature_level());
     line("state_producers", state.producer_count());
     line("state_used_ids", state.used_ids().size());

@@ -7,12 +7,6 @@
 namespace raftd::daemon {
 namespace {
 
-/// The in-memory state is hashed only up to this size. A larger state would block the event loop.
-constexpr uint64_t kStateBytesMax = 4u << 20;
-/// A producer or a committed offset counts as this much larger than it is, because creating its keys takes longer than
-/// copying its bytes.
-constexpr uint64_t kProducerKeyBytes = 640;
-
 /// Returns true if the requested entry comes after `point`.
 bool is_target_after(const pb::ChainRequest& request, const LogPoint& point) {
     return request.lsn() != 0 ? request.lsn() >= raw(point.lsn_next) : request.index() > raw(point.index);
@@ -172,12 +166,9 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
     }
     verified.set_state_index(raw(report.state_index));
     verified.set_state_digest(report.state_digest);
-    const state::State& state = applier_.state();
-    if (report.done &&
-        state.memory_bytes() + (state.producer_count() + state.retention().offset_count()) * kProducerKeyBytes <=
-            kStateBytesMax) {
-        verified.set_applied_index(raw(state.applied()));
-        verified.set_applied_digest(state.digest());
+    if (const std::optional<uint64_t> digest = report.done ? applier_.state_digest() : std::nullopt) {
+        verified.set_applied_index(raw(applier_.state().applied()));
+        verified.set_applied_digest(*digest);
     }
     send_response(clients_, from, response);
 }

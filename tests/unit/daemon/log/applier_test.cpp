@@ -55,6 +55,15 @@ TEST_F(ApplierTest, SplitsLongBacklogAcrossTurns) {
     EXPECT_EQ(applier->state().applied(), last);
 }
 
+TEST_F(ApplierTest, HashesOnlySmallStates) {
+    start();
+    EXPECT_EQ(applier->state_digest(), applier->state().digest());
+    Index last{};
+    for (int i = 0; i < 7000; ++i) last = propose(log.open_producer(std::to_string(i)));
+    while (applier->state().applied() < last) applier->turn(last);
+    EXPECT_EQ(applier->state_digest(), std::nullopt);
+}
+
 TEST_F(ApplierTest, LogsOutOfOrderBatchAndContinues) {
     start();
     propose(log.open_producer("jobs"));
