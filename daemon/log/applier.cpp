@@ -128,7 +128,7 @@ bool Applier::turn(Index upto) {
     turn_work_ = 0;
     if (!caught_up_ && upto > context_.dir.base.index && state_.applied() >= upto) mark_caught_up();
     write_if_due();
-    return encoding_ || !read_entries_.empty() || can_read();
+    return encoding_ || store_encoding_ || !read_entries_.empty() || can_read();
 }
 
 void Applier::mark_caught_up() {
@@ -299,6 +299,8 @@ Instant Applier::next_write_at() const {
 }
 
 void Applier::write_if_due() {
+    // The encoding is abandoned unless its write is still due.
+    std::optional<state::StateEncoding> encoding = std::exchange(store_encoding_, std::nullopt);
     if (store_factory_ == nullptr || job_in_flight_ || context_.now < next_write_at()) return;
     const bool is_retry = write_retry_at_ != kNever && (pending_saves_.empty() || save_backoff_.failures() != 0);
     if (is_retry && context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve) {
@@ -306,17 +308,25 @@ void Applier::write_if_due() {
         return;
     }
     auto job = std::make_unique<StoreJob>();
-    job->factory = store_factory_;
-    job->store = std::move(store_);
     if (!pending_saves_.empty()) {
         job->content = std::move(pending_saves_.front().content);
         job->snapshot_point = std::move(pending_saves_.front().point);
         job->dir = context_.dir.path + "/snapshot";
         pending_saves_.pop_front();
     } else {
-        job->content = with_identity(state_.encode());
+        if (!encoding) encoding.emplace();
+        const uint64_t work_max = stopping_ ? UINT64_MAX : context_.options.turn_work_max;
+        for (uint64_t work = 0; !encoding->is_complete() && work < work_max;) work += state_.encode_step(*encoding);
+        if (!encoding->is_complete()) {
+            last_progress_at_ = context_.now;
+            store_encoding_ = std::move(encoding);
+            return;
+        }
+        job->content = with_identity(std::move(encoding->content));
         job->flush = stopping_;
     }
+    job->factory = store_factory_;
+    job->store = std::move(store_);
     job_in_flight_ = true;
     context_.world.worker.submit(io::WorkQueue::state, std::move(job),
                                  [this](std::unique_ptr<StoreJob> done) { on_write_done(*done); });
@@ -327,6 +337,7 @@ void Applier::replace(state::State state) {
     state_ = std::move(state);
     read_entries_.clear();
     encoding_.reset();
+    store_encoding_.reset();
     missed_boundary_.reset();
     target_ = std::max(target_, state_.applied());
     last_progress_at_ = context_.now;
@@ -369,6 +380,7 @@ bool Applier::check_invariants() const {
     CHECK_LE(pending_saves_.size(), kPendingSavesMax);
     CHECK_IMPLIES(!pending_saves_.empty(), pending_saves_.back().point.at.index <= state_.applied());
     CHECK_IMPLIES(!read_entries_.empty(), state_.applied() < read_upto_ && read_upto_ <= target_);
+    CHECK_IMPLIES(store_encoding_, store_encoding_->content.marker.applied == state_.point());
     CHECK_IMPLIES(job_in_flight_, store_ == nullptr);
     CHECK_IMPLIES(store_backoff_.failures() != 0 && !stopping_, write_retry_at_ != kNever);
     CHECK_IMPLIES(flushed_index_, stopping_);

@@ -74,6 +74,7 @@ struct SavedState {
 /// Invariants, which check_invariants() verifies after each turn:
 /// - The store and the pending saves are not ahead of the state, which is not ahead of the target.
 /// - The entries that were read from files lie between the state and the target.
+/// - The state does not change while it is encoded for the store.
 /// - A job in flight owns the store.
 /// - A failed store has a retry scheduled, except during shutdown, which is also the only time that the store is
 ///   flushed.
@@ -155,7 +156,7 @@ private:
         uint64_t archives = 1;  // the number of archives since the previous save
     };
     bool has_budget() const { return turn_work_ < context_.options.turn_work_max; }
-    bool can_apply() const { return has_budget() && !encoding_; }
+    bool can_apply() const { return has_budget() && !encoding_ && !store_encoding_; }
     bool can_read() const { return !reading_ && state_.applied() < target_ && context_.now >= read_retry_at_; }
     bool is_waiting_on_disk(Index index) const { return index <= target_ && !reader_.is_in_memory(index); }
     void apply_from_memory();
@@ -188,11 +189,12 @@ private:
     Instant read_retry_at_{};
     bool caught_up_ = false;  // has caught up at least once since startup
 
-    std::unique_ptr<state::Store> store_;           // null while a job owns it, or after a failure
-    Index stored_index_;                            // the last index written to the store
-    std::optional<Index> flushed_index_;            // the last index synced during shutdown
-    std::optional<state::StateEncoding> encoding_;  // for a snapshot; no entry is applied until it is complete
-    std::deque<PendingSave> pending_saves_;         // the states not yet written, oldest first
+    std::unique_ptr<state::Store> store_;                 // null while a job owns it, or after a failure
+    Index stored_index_;                                  // the last index written to the store
+    std::optional<Index> flushed_index_;                  // the last index synced during shutdown
+    std::optional<state::StateEncoding> encoding_;        // for a snapshot; no entry is applied until it is complete
+    std::optional<state::StateEncoding> store_encoding_;  // likewise, for a write of only the store
+    std::deque<PendingSave> pending_saves_;               // the states not yet written, oldest first
     Instant save_due_at_{};
     Index awaited_boundary_{};
     std::optional<Index> missed_boundary_;

@@ -64,6 +64,22 @@ TEST_F(ApplierTest, HashesOnlySmallStates) {
     EXPECT_EQ(applier->state_digest(), std::nullopt);
 }
 
+TEST_F(ApplierTest, SplitsRetryOfStoreAcrossTurns) {
+    start();
+    fail_once(true);
+    const Index at = propose_archive();
+    apply_upto(at);
+    rig.world->run_for(seconds(5));
+    settle();
+    options.turn_work_max = 1;
+    EXPECT_TRUE(applier->turn(at));
+    const Index later = propose(log.open_producer("jobs"));
+    while (applier->turn(later)) ASSERT_TRUE(applier->check_invariants());
+    settle();
+    EXPECT_EQ(applier->stored_index(), at);
+    EXPECT_EQ(applier->state().applied(), later);
+}
+
 TEST_F(ApplierTest, LogsOutOfOrderBatchAndContinues) {
     start();
     propose(log.open_producer("jobs"));
