@@ -114,7 +114,8 @@ Applier::Applier(Context& context, LogReader& reader, state::StoreFactory* facto
 Applier::~Applier() = default;
 
 std::optional<uint64_t> Applier::state_digest() const {
-    const uint64_t keyed_items = state_.producer_count() + state_.retention().offset_count();
+    const uint64_t keyed_items =
+        state_.producer_count() + state_.producer_count(true) + state_.retention().offset_count();
     if (state_.memory_bytes() + keyed_items * kProducerKeyBytes > kStateBytesMax) return std::nullopt;
     return state_.digest();
 }
@@ -314,11 +315,12 @@ void Applier::write_if_due() {
         job->dir = context_.dir.path + "/snapshot";
         pending_saves_.pop_front();
     } else {
+        if (encoding_ && !stopping_) return;  // the coming save writes the store too
         if (!encoding) encoding.emplace();
         const uint64_t work_max = stopping_ ? UINT64_MAX : context_.options.turn_work_max;
         for (uint64_t work = 0; !encoding->is_complete() && work < work_max;) work += state_.encode_step(*encoding);
         if (!encoding->is_complete()) {
-            last_progress_at_ = context_.now;
+            if (!read_entries_.empty()) last_progress_at_ = context_.now;  // they wait only for the encoding
             store_encoding_ = std::move(encoding);
             return;
         }

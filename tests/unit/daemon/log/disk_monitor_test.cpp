@@ -432,7 +432,10 @@ TEST(HungDisk, LeaderStaysWhileLogReadWaitsBehindOtherReads) {
     };
     NodeHarness harness;
     io::World* world = nullptr;
-    harness.wrap_world = [&](Machine& machine) -> io::World& { return *(world = &machine.io()); };
+    harness.wrap_world = [&](Machine& machine) -> io::World& {
+        world = &machine.io();
+        return *world;
+    };
     harness.options.settings.log.scrub_rate = 0;
     harness.disk.read_bytes_per_second = 10 * kFileBytes;
     harness.start();
