@@ -33,6 +33,17 @@ struct ApplierTest : testing::Test, LogComponents {
         propose(log.records(1, 4));
         return propose(log.take_snapshot());
     }
+    /// Fails a write of the store, and leaves the state for its retry partly encoded. Returns the index of that state.
+    Index begin_store_retry() {
+        fail_once(true);
+        const Index at = propose_archive();
+        apply_upto(at);
+        rig.world->run_for(seconds(5));
+        settle();
+        options.turn_work_max = 1;
+        EXPECT_TRUE(applier->turn(at));
+        return at;
+    }
     void stop_cleanly() {
         run();
         applier->request_flush();
@@ -66,18 +77,31 @@ TEST_F(ApplierTest, HashesOnlySmallStates) {
 
 TEST_F(ApplierTest, SplitsRetryOfStoreAcrossTurns) {
     start();
-    fail_once(true);
-    const Index at = propose_archive();
-    apply_upto(at);
-    rig.world->run_for(seconds(5));
-    settle();
-    options.turn_work_max = 1;
-    EXPECT_TRUE(applier->turn(at));
+    const Index at = begin_store_retry();
     const Index later = propose(log.open_producer("jobs"));
     while (applier->turn(later)) ASSERT_TRUE(applier->check_invariants());
     settle();
     EXPECT_EQ(applier->stored_index(), at);
     EXPECT_EQ(applier->state().applied(), later);
+}
+
+TEST_F(ApplierTest, InstallDuringRetryOfStoreWritesInstalledState) {
+    start();
+    begin_store_retry();
+    const LogPoint installed = point_after(log.records(1, 4).header);
+    applier->replace(state::State(options.state_limits, installed, kFirstFeatureLevel));
+    while (applier->turn(installed.index)) ASSERT_TRUE(applier->check_invariants());
+    settle();
+    EXPECT_EQ(applier->stored_index(), installed.index);
+}
+
+TEST_F(ApplierTest, ShutdownFinishesRetryOfStoreWithoutAnotherTurn) {
+    start();
+    const Index at = begin_store_retry();
+    applier->request_flush();
+    settle();
+    EXPECT_EQ(applier->stored_index(), at);
+    EXPECT_TRUE(applier->is_flushed());
 }
 
 TEST_F(ApplierTest, LogsOutOfOrderBatchAndContinues) {
