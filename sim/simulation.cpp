@@ -549,7 +549,7 @@ void Simulation::check_rest(const std::set<uint32_t>& all) {
         const std::string dump = cluster_->dump(i);
         for (const AlarmKind kind :
              {AlarmKind::cleaning_blocked, AlarmKind::cleaning_diverged, AlarmKind::erasure_overdue,
-              AlarmKind::snapshot, AlarmKind::archiving_behind, AlarmKind::corrupt})
+              AlarmKind::snapshot, AlarmKind::archiving_behind, AlarmKind::corrupt, AlarmKind::reads_stalled})
             if (dump.find(fmt::format("alarm={}", alarm_name(kind))) != std::string::npos)
                 return fmt::format("still has the alarm {}", alarm_name(kind));
         return checker.retention->replayed().has_plan() ? file_checker_->find_excess(i) : "";

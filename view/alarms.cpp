@@ -25,6 +25,8 @@ constexpr AlarmInfo kAlarms[] = {
      "disk writes are failing on"},
     {AlarmKind::disk_stalled, "has a stalled disk", "run raftctl doctor on that machine to test the disk",
      "disk writes are stalled on"},
+    {AlarmKind::reads_stalled, "cannot serve older records, because a read from its disk has stalled",
+     "check the disk and the kernel log of that machine; reads resume automatically", nullptr, true},
     {AlarmKind::log_removed, "is running but cannot write: its log was removed",
      "rebuild the member with raftctl member "
      "replace NAME --local. If all members are affected, first copy the log while they are still running: "

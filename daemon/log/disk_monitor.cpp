@@ -103,7 +103,17 @@ void DiskMonitor::check_stall() {
     context_.log(LogLevel::info, "disk_recovered")("ms", ms_of(duration));
 }
 
+void DiskMonitor::check_reads() {
+    const io::Worker& worker = context_.world.worker;
+    const uint64_t finished = worker.finished_jobs(io::WorkQueue::read);
+    const bool is_reading = finished < worker.submitted_jobs(io::WorkQueue::read);
+    if (running_read_ != finished) read_started_at_ = context_.now;
+    running_read_ = is_reading ? std::optional(finished) : std::nullopt;
+    has_stalled_read_ = context_.now - read_started_at_ > context_.options.settings.raft.election_timeout;
+}
+
 void DiskMonitor::end_turn() {
+    check_reads();
     const Duration interval = context_.options.disk_check_interval;
     if (interval == Duration{} || context_.stopping || context_.now < check_at_) return;
     check_at_ = kNever;
@@ -166,6 +176,7 @@ void DiskMonitor::add_alarms(std::vector<std::string>& alarms) const {
     else if (is_full())
         alarms.push_back(format_alarm(AlarmKind::disk_full, full_detail()));
     if (stalled_) alarms.push_back(format_alarm(AlarmKind::disk_stalled));
+    if (has_stalled_read_) alarms.push_back(format_alarm(AlarmKind::reads_stalled));
 }
 
 }  // namespace raftd::daemon

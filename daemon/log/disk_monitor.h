@@ -25,12 +25,14 @@ public:
     /// Updates is_stalled() and logs any change. Call this once per turn, and schedule a turn for when the
     /// oldest unsynced write reaches the election timeout.
     void check_stall();
-    /// Tests the disk in the background, once per NodeOptions::disk_check_interval.
+    /// Updates has_stalled_read(), and tests the disk in the background once per NodeOptions::disk_check_interval.
     void end_turn() override;
 
     /// Returns true if, at the last check_stall(), a write had been pending for longer than the election
     /// timeout or was failing.
     bool is_stalled() const { return stalled_; }
+    /// Returns true if one job on io::WorkQueue::read has been running for longer than the election timeout.
+    bool has_stalled_read() const { return has_stalled_read_; }
     /// Returns the free space above the limit of `use`, or 0 if the disk is returning errors. By default, that is how
     /// many more bytes clients may append. If only the next segment cannot be created, most of the current segment
     /// remains available for appends that were already admitted and for DiskUse::recovery.
@@ -64,6 +66,7 @@ private:
         Instant submitted_at, started_at;
     };
     void mark_started();
+    void check_reads();
     std::string_view full_detail() const;
 
     const wal::Wal& wal_;
@@ -72,7 +75,10 @@ private:
     Latencies latencies_;
     bool stalled_ = false;
     Instant stalled_since_{};
-    Duration longest_stall_{};  // the highest write latency during the current stall
+    Duration longest_stall_{};              // the highest write latency during the current stall
+    std::optional<uint64_t> running_read_;  // the number of the oldest unfinished job on io::WorkQueue::read
+    Instant read_started_at_{};
+    bool has_stalled_read_ = false;
     Instant slow_logged_at_{};
     uint64_t slow_suppressed_ = 0;
     Instant check_at_{};   // kNever during a check

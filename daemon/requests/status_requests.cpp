@@ -209,7 +209,8 @@ void StatusRequests::handle_ping(const Requester& from, const pb::Request&) {
     pong.set_commit_index(raw(context_.committed.index));
     pong.set_commit_lsn(raw(context_.committed.lsn_next) - 1);
     pong.set_applied_index(raw(applier_.state().applied()));
-    const bool has_disk_problem = disk_.is_full() || disk_.failure() != 0 || disk_.is_stalled();
+    const bool has_disk_problem =
+        disk_.is_full() || disk_.failure() != 0 || disk_.is_stalled() || disk_.has_stalled_read();
     pong.set_is_blocked(has_disk_problem || installer_.progress().has_value());
     send_response(clients_, from, response);
 }

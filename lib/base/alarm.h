@@ -16,6 +16,7 @@ enum class AlarmKind : uint8_t {
     disk_full,
     disk_failed,
     disk_stalled,
+    reads_stalled,
     log_removed,
     corrupt,
     repair_blocked,
@@ -57,6 +58,7 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
         case AlarmKind::disk_full: return "disk_full";
         case AlarmKind::disk_failed: return "disk_failed";
         case AlarmKind::disk_stalled: return "disk_stalled";
+        case AlarmKind::reads_stalled: return "reads_stalled";
         case AlarmKind::log_removed: return "log_removed";
         case AlarmKind::corrupt: return "corrupt";
         case AlarmKind::repair_blocked: return "repair_blocked";

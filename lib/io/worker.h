@@ -51,15 +51,18 @@ public:
             Then callback;
             uint64_t& count;
         };
+        ++submitted_jobs_[static_cast<size_t>(work_queue)];
         uint64_t& count = finished_jobs_[static_cast<size_t>(work_queue)];
         enqueue(work_queue, std::make_unique<CallbackJob>(std::move(work), std::move(callback), count));
     }
 
+    /// Returns the number of calls of submit() for `work_queue`.
+    uint64_t submitted_jobs(WorkQueue work_queue) const { return submitted_jobs_[static_cast<size_t>(work_queue)]; }
     /// Returns the number of jobs from submit() on `work_queue` whose callbacks have been called.
     uint64_t finished_jobs(WorkQueue work_queue) const { return finished_jobs_[static_cast<size_t>(work_queue)]; }
 
 private:
-    std::array<uint64_t, kWorkQueueCount> finished_jobs_{};
+    std::array<uint64_t, kWorkQueueCount> submitted_jobs_{}, finished_jobs_{};
 };
 
 }  // namespace raftd::io

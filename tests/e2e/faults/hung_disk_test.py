@@ -133,9 +133,25 @@ class HungDisk(unittest.TestCase):
 
 @long_tier
 class HungReads(unittest.TestCase):
-    def test_a_gateway_fetches_from_another_member_if_the_reads_of_its_own_member_hang(self):
+    def setUp(self):
         if reason := stopped_thread.skip_reason():
             self.skipTest(f"NOT TESTED: hung reads (cannot stop a thread: {reason})")
+
+    def test_a_hung_read_of_a_kept_file_degrades_the_cluster(self):
+        with Cluster(1) as cluster:
+            cluster.run("retention", "set", "--topic", "t", "--forever")
+            cluster.run("append", "--topic", "t", "old")
+            cluster.run("trim", "--before", "end", "--erase", "--yes")
+            cluster.run("tail", "--topic", "t")  # starts the thread
+            with stopped_thread.held(cluster.pid("n1"), "raftd-read"):
+                def is_degraded():
+                    cluster.run("tail", "--topic", "t", "--timeout", "1s", check=False)
+                    return cluster.status()["state"] == "degraded"
+                until(is_degraded, "the alarm")
+                self.assertIn("n1 cannot serve older records", cluster.run("why", check=10).stdout)
+            cluster.run("wait", "healthy")
+
+    def test_a_gateway_fetches_from_another_member_if_the_reads_of_its_own_member_hang(self):
         with KafkaCluster(2) as cluster:
             cluster.run("retention", "set", "--topic", "t", "--forever")
             cluster.run("append", "--topic", "t", "old")

@@ -420,6 +420,11 @@ TEST(HungDisk, LeaderStepsDownWhenLogReadHangs) {
     harness.deliver(harness.client(), proto::make_frame(proto::FrameType::tail_open, 7, proto::fixed_bytes(open)),
                     false);
     EXPECT_TRUE(harness.run_until([&] { return harness.node().core().role() != raft::Role::leader; }));
+    harness.run_for(seconds(2));
+    EXPECT_NE(harness.node().dump().find("alarm=reads_stalled"), std::string::npos);
+    pb::Request ping;
+    ping.mutable_ping();
+    EXPECT_TRUE(harness.rpc(ping).pong().is_blocked());
 }
 
 TEST(HungDisk, LeaderStaysWhileLogReadWaitsBehindOtherReads) {
@@ -453,7 +458,10 @@ TEST(HungDisk, LeaderStaysWhileLogReadWaitsBehindOtherReads) {
     const proto::TailOpen open{sizeof open, 0, proto::TailFrom::first, 0, 0, 0, 1u << 20};
     harness.deliver(harness.client(), proto::make_frame(proto::FrameType::tail_open, 7, proto::fixed_bytes(open)),
                     false);
-    harness.run_for(seconds(5));
+    for (int i = 0; i < 5; ++i) {
+        harness.run_for(seconds(1));
+        EXPECT_EQ(harness.node().dump().find("alarm=reads_stalled"), std::string::npos);
+    }
     EXPECT_EQ(harness.node().core().role(), raft::Role::leader);
     EXPECT_EQ(harness.node().core().term(), term);
 }
