@@ -26,7 +26,9 @@ constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::disk_stalled, "has a stalled disk", "run raftctl doctor on that machine to test the disk",
      "disk writes are stalled on"},
     {AlarmKind::reads_stalled, "cannot serve older records, because a read from its disk has stalled",
-     "check the disk and the kernel log of that machine; reads resume automatically", nullptr, true},
+     "check the disk and the kernel log of that machine; if a majority remains without the member, raftctl stop "
+     "--kill NAME moves its readers to the others",
+     nullptr, true, "check the disk and the kernel log of that machine; reads resume automatically"},
     {AlarmKind::log_removed, "is running but cannot write: its log was removed",
      "rebuild the member with raftctl member "
      "replace NAME --local. If all members are affected, first copy the log while they are still running: "

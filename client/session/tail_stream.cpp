@@ -487,7 +487,8 @@ void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
     if (!is_stale && !is_held_back(link.pong)) return;
     failover_.needs_leader = true;
     retry(now, Errc::unavailable,
-          display_name(&link) + (is_stale ? " is not receiving entries from the leader" : " is behind the leader"));
+          display_name(&link) +
+              (is_stale ? " is not receiving entries from the leader or cannot read them" : " is behind the leader"));
 }
 
 void TailStream::run(Instant now) {

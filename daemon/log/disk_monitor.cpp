@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/check.h"
 #include "base/os_error.h"
 #include "proto/peer.h"
 
@@ -10,6 +11,8 @@ namespace {
 
 /// Slow syncs are logged at most once per interval, with a count of the suppressed messages.
 constexpr Duration kSlowLogInterval = seconds(10);
+/// Reads run at a low priority, so a busy machine can delay them for longer than a short election timeout.
+constexpr Duration kReadStallMin = seconds(1);
 
 int64_t ms_of(Duration time) { return time.ns / 1'000'000; }
 
@@ -109,7 +112,8 @@ void DiskMonitor::check_reads() {
     const bool is_reading = finished < worker.submitted_jobs(io::WorkQueue::read);
     if (running_read_ != finished) read_started_at_ = context_.now;
     running_read_ = is_reading ? std::optional(finished) : std::nullopt;
-    has_stalled_read_ = context_.now - read_started_at_ > context_.options.settings.raft.election_timeout;
+    const Duration limit = std::max(kReadStallMin, context_.options.settings.raft.election_timeout);
+    has_stalled_read_ = context_.now - read_started_at_ > limit;
 }
 
 void DiskMonitor::end_turn() {
@@ -177,6 +181,12 @@ void DiskMonitor::add_alarms(std::vector<std::string>& alarms) const {
         alarms.push_back(format_alarm(AlarmKind::disk_full, full_detail()));
     if (stalled_) alarms.push_back(format_alarm(AlarmKind::disk_stalled));
     if (has_stalled_read_) alarms.push_back(format_alarm(AlarmKind::reads_stalled));
+}
+
+bool DiskMonitor::check_invariants() const {
+    CHECK_LE(started_count_, writes_.size());
+    CHECK_IMPLIES(has_stalled_read_, running_read_.has_value());
+    return true;
 }
 
 }  // namespace raftd::daemon

@@ -14,6 +14,10 @@ namespace raftd::daemon {
 uint32_t shortage_flag_of(proto::DiskUse use);
 
 /// Measures the latency of log writes, and reports a slow, stalled, full or failed disk through logs and alarms.
+///
+/// Invariants, which check_invariants() verifies after each turn:
+/// - Only pending writes count as started.
+/// - Only a running read can be stalled.
 class DiskMonitor final : public Component {
 public:
     DiskMonitor(Context& context, const wal::Wal& wal) : Component(context), wal_(wal) {}
@@ -31,7 +35,7 @@ public:
     /// Returns true if, at the last check_stall(), a write had been pending for longer than the election
     /// timeout or was failing.
     bool is_stalled() const { return stalled_; }
-    /// Returns true if one job on io::WorkQueue::read has been running for longer than the election timeout.
+    /// Returns true if one job on io::WorkQueue::read has run for longer than both a second and the election timeout.
     bool has_stalled_read() const { return has_stalled_read_; }
     /// Returns the free space above the limit of `use`, or 0 if the disk is returning errors. By default, that is how
     /// many more bytes clients may append. If only the next segment cannot be created, most of the current segment
@@ -59,6 +63,7 @@ public:
     };
     const Latencies& latencies() const { return latencies_; }
     void add_alarms(std::vector<std::string>& alarms) const override;
+    bool check_invariants() const override;
 
 private:
     struct Write {

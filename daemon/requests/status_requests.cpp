@@ -150,7 +150,8 @@ pb::Status reduce_for_limited_client(const pb::Status& full) {
     *status.mutable_members() = full.members();
     if (full.has_install()) status.mutable_install();
     for (const std::string& alarm : full.alarms())
-        for (const AlarmKind kind : {AlarmKind::disk_full, AlarmKind::disk_failed, AlarmKind::disk_stalled})
+        for (const AlarmKind kind :
+             {AlarmKind::disk_full, AlarmKind::disk_failed, AlarmKind::disk_stalled, AlarmKind::reads_stalled})
             if (split_alarm(alarm).name == alarm_name(kind)) status.add_alarms(format_alarm(kind));
     return status;
 }
