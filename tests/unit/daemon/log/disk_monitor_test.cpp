@@ -314,8 +314,9 @@ TEST_F(DiskMonitorTest, ReportsStartAndDurationOfStall) {
     EXPECT_LT(*event_ms("disk_stalled"), 1100u);
     EXPECT_FALSE(event_ms("disk_recovered"));
     EXPECT_GE(status().unsynced_ms(), 10'000u);
-    ASSERT_EQ(status().alarms_size(), 1);
+    ASSERT_EQ(status().alarms_size(), 2);
     EXPECT_EQ(status().alarms(0), "disk_stalled");
+    EXPECT_EQ(status().alarms(1), "reads_stalled");  // the scrub waits for the same disk
     harness.run_for(seconds(25));
     ASSERT_TRUE(event_ms("disk_recovered"));
     EXPECT_GE(*event_ms("disk_recovered"), 30'000u);
