@@ -97,6 +97,7 @@ TEST_F(ApplierTest, InstallDuringRetryOfStoreWritesInstalledState) {
 
 TEST_F(ApplierTest, ShutdownFinishesRetryOfStoreWithoutAnotherTurn) {
     start();
+    for (int i = 0; i < 10; ++i) propose(log.open_producer(std::to_string(i)));  // more steps to encode
     const Index at = begin_store_retry();
     applier->request_flush();
     settle();
