@@ -138,6 +138,8 @@ class Running(unittest.TestCase):
                     done = cluster.run(*command.replace("MEMBER", "n2").split(), check=False)
                     # `doctor` judges the machine that runs the test.
                     self.assertIn(done.returncode, (0, 1) if command == "doctor" else (0,), done.stdout + done.stderr)
+                    if command.startswith("stop"):
+                        cluster.run("start")
 
 
 if __name__ == "__main__":
