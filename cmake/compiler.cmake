@@ -96,14 +96,14 @@ if(RAFTD_SANITIZE)
     # descriptors.
     raftd_add_flags(-fno-sanitize=vptr)
     if(RAFTD_SANITIZE MATCHES thread)
-        # ThreadSanitizer does not support fences, and GCC warns about each fence. Asio works without them.
+        # ThreadSanitizer does not support fences. Asio works without them.
         raftd_add_definition(BOOST_ASIO_DISABLE_FENCED_BLOCK)
-        raftd_add_flags(-Wno-tsan)
         # If __SANITIZE_THREAD__ is defined, the class layouts in protobuf's headers do not match Debian's library.
         raftd_add_flags(-U__SANITIZE_THREAD__ -D_GLIBCXX_TSAN=1)
     endif()
     if(CMAKE_CXX_COMPILER_ID STREQUAL GNU)
         raftd_add_flags(-Wno-maybe-uninitialized)  # GCC 12 reports a false positive in the instrumented <regex>.
+        raftd_add_flags(-Wno-tsan)  # GCC warns about each fence.
     endif()
 endif()
 
