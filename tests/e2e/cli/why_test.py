@@ -244,7 +244,7 @@ class Why(unittest.TestCase):
 
     def disk_that_freezes(self, cluster, name, stack):
         """Moves the member's data to a loop-mounted file system that fsfreeze can freeze. Returns the mount point."""
-        cluster.kill(name)
+        cluster.run("stop", "--kill", name)  # also stops the gateway, which exits if the directory is replaced
         image, data = cluster.work / "disk", cluster.dir / name / "data"
         subprocess.run(["truncate", "-s", "400M", image], check=True)
         other_dir = cluster.work / "mounted"
