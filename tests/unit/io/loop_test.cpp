@@ -186,8 +186,15 @@ TEST(Loop, FrameCausesSingleWakeup) {
     const ConnId dialed = client.world.network.connect(ConnClass::peer_bulk, server.loop.listen_addresses().at(0));
     ASSERT_TRUE(run_until({&server, &client}, [&] { return !server.opened.empty() && !client.opened.empty(); }));
     const ConnId accepted = server.opened[0].conn;
-    send_frame(server, accepted, 1, std::string(12u << 20, 'x'));
-    ASSERT_TRUE(run_until({&server, &client}, [&] { return client.frames.size() == 1; }));
+    // Fill the socket, but stay below the high-water mark: draining from there would restart a lost wait for input.
+    size_t sent = 0;
+    while (server.world.network.queued_bytes(accepted) == 0) {
+        ASSERT_LT(sent, 4096u) << "the socket never filled";
+        send_frame(server, accepted, 1, std::string(64u << 10, 'x'));
+        ++sent;
+        server.loop.turn(server, Instant{0});
+    }
+    ASSERT_TRUE(run_until({&server, &client}, [&] { return client.frames.size() == sent; }));
     for (TestWorld* to : {&client, &server}) {
         TestWorld& from = to == &client ? server : client;
         const size_t before = to->frames.size();
