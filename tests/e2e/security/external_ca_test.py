@@ -319,6 +319,10 @@ class Reloading(unittest.TestCase):
                 cluster.run("append", record)
                 self.assertIn(record, tail.stdout.readline())
 
+            def logged(event):
+                line = f'{event} alarm="client_certificate_expiring client=admin.corp.test"'
+                return [line in cluster.log(name) for name in cluster.names]
+
             check("first")
             cluster.clock.set(hours=17)
             self.assertEqual(cluster.alarms(), [])
@@ -327,8 +331,11 @@ class Reloading(unittest.TestCase):
             output = cluster.run("doctor", check=False).stdout + cluster.run("why", check=False).stderr
             self.assertIn("tls.crt expires on", output)
             self.assertNotIn("tls renew", output)
+            until(lambda: all(logged("alarm_raised")), "the alarms about the client's certificate")
             with cluster.reloading():
                 cluster.renew(cluster.ca)
+            # Any connection with the new certificate clears the alarm, so no other raftctl may run here.
+            until(lambda: any(logged("alarm_cleared")), "the tail to reconnect with its new certificate")
             cluster.clock.set(hours=30)
             check("after the old expiry")
             until(lambda: not cluster.alarms(), "the alarms to clear")
