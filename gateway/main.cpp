@@ -538,6 +538,7 @@ int run(const Arguments& arguments, const Directories& directories) {
 int main(int count, char** args) {
     using namespace raftd;
     io::asio::handle_resource_limits(gateway::report_fatal);
+    if (const auto measured = io::asio::measure_tls_memory(); !measured) return gateway::report_fatal(measured.error());
     auto arguments = gateway::parse_arguments(count, args);
     if (!arguments) return gateway::report_fatal(arguments.error());
     if (arguments->is_done || arguments->is_disabled) return 0;

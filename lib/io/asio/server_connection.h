@@ -41,6 +41,7 @@ struct ServerConnection : std::enable_shared_from_this<ServerConnection> {
     };
     boost::asio::posix::stream_descriptor socket;
     std::unique_ptr<TlsSession> tls;  // null without TLS
+    uint64_t tls_bytes = 0;           // TlsSession::state_bytes() when the server last counted it
     Phase phase = Phase::idle;
     uint64_t id = 0;  // the HttpId of the latest request, or the StreamId; 0 until the first Phase::active
     std::string output;

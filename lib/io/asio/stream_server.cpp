@@ -29,6 +29,9 @@ constexpr uint32_t kReadsPerTurn = 256, kAcceptsPerTurn = 64;
 constexpr Duration kOwnerTimePerTurn = milliseconds(4), kReadTimeMin = microseconds(16);
 constexpr std::chrono::milliseconds kSweepInterval{250};
 constexpr Duration kEvictionStallTime = seconds(1);
+/// The average TLS state of a connection. OpenSSL needs about 30 KiB after a normal handshake and twice that during it,
+/// but a client can make it keep ten times as much. The minimum of the total leaves room for OpenSSL's caches.
+constexpr uint64_t kTlsBytesPerConnection = 56u << 10, kTlsBudgetBytesMin = 4u << 20;
 
 Error listen_error(const std::string& address, int error_number) {
     return error(error_number == EADDRINUSE ? Errc::conflict : Errc::io,
@@ -313,6 +316,7 @@ void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
         set_owner(*conn, false, conn->peer);
         connections_.push_back(conn);
         wait_to_read(conn);
+        limit_tls_memory(*conn);
     }
     if (accepts_this_turn_ < kAcceptsPerTurn) wait_to_accept(acceptor);
     schedule_sweep();
@@ -347,6 +351,45 @@ bool StreamServer::evict_connection() {
     return true;
 }
 
+/// Counts the TLS state of `changed` again, and evicts connections until the total fits. May close any connection.
+void StreamServer::limit_tls_memory(ServerConnection& changed) {
+    if (changed.phase == Phase::closed) return;
+    tls_bytes_ -= changed.tls_bytes;
+    changed.tls_bytes = changed.tls ? changed.tls->state_bytes() : 0;
+    tls_bytes_ += changed.tls_bytes;
+    const uint64_t budget = std::max(options_.connections_max * kTlsBytesPerConnection, kTlsBudgetBytesMin);
+    while (tls_bytes_ > budget) {
+        const Ptr victim = choose_tls_victim(budget / 8);
+        drop(victim, "tls_memory");
+        victim->tls.reset();  // Asio's handlers keep the connection alive while other handshakes run
+    }
+}
+
+/// Returns an unauthenticated connection if those hold more than `reserve_bytes`, and otherwise an authenticated one.
+/// Among the latter, prefers a connection above kTlsBytesPerConnection of the caller that has the most such excess.
+/// Size does not count before authentication, because a new client's handshake could then always be the victim.
+StreamServer::Ptr StreamServer::choose_tls_victim(uint64_t reserve_bytes) const {
+    CHECK(!connections_.empty());
+    uint64_t unauthenticated_bytes = 0;
+    std::map<const Owner*, int64_t> excess;
+    const auto is_large = [](const Ptr& conn) {
+        return conn->is_authenticated() && conn->tls_bytes > kTlsBytesPerConnection;
+    };
+    for (const Ptr& conn : connections_) {
+        if (!conn->is_authenticated()) unauthenticated_bytes += conn->tls_bytes;
+        if (is_large(conn))
+            excess[&conn->owner->second] += static_cast<int64_t>(conn->tls_bytes - kTlsBytesPerConnection);
+    }
+    const bool is_reserve_full = unauthenticated_bytes > reserve_bytes;
+    const Instant at = now();
+    return std::ranges::min(connections_, {}, [&](const Ptr& conn) {
+        const bool is_spared = conn->is_authenticated() == is_reserve_full;
+        const int64_t owner_excess = is_large(conn) ? excess[&conn->owner->second] : 0;
+        return std::tuple(is_spared, -owner_excess, eviction_rank(*conn, at, is_reserve_full),
+                          -int64_t{conn->owner->second.connections});
+    });
+}
+
 void StreamServer::drop(Ptr conn, std::string_view reason) {
     close_connection(conn);
     on_drop_({reason, conn->peer});
@@ -377,6 +420,7 @@ StreamServer::Ptr StreamServer::find_active(StreamId id) const {
 void StreamServer::close_connection(const Ptr& conn) {
     if (conn->phase == Phase::closed) return;
     remove_owner(*conn);
+    tls_bytes_ -= conn->tls_bytes;
     const bool was_active = conn->phase == Phase::active;
     conn->phase = Phase::closed;
     if (was_active) conn->on_aborted();
@@ -445,6 +489,7 @@ void StreamServer::serve(const Ptr& conn) {
     else
         wait_to_read(conn);
     if (is_shared || conn->phase != Phase::closed) owner.busy = owner.busy + std::max(now() - started_at, kReadTimeMin);
+    limit_tls_memory(*conn);
 }
 
 void StreamServer::receive(const Ptr& conn) {

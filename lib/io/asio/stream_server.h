@@ -31,7 +31,8 @@ struct StreamOptions {
     Duration linger = seconds(2);              // time for the client to read the last output before closing
 };
 
-/// Serves the connections to any number of addresses, which share the TLS keys and the connection limit.
+/// Serves the connections to any number of addresses, which share the TLS keys and the connection limit. After
+/// measure_tls_memory(), they also share 56 KiB of TLS state for each allowed connection, which eviction enforces.
 class StreamServer final : public Stream {
 public:
     using Ptr = std::shared_ptr<ServerConnection>;
@@ -116,6 +117,8 @@ private:
     void set_owner(ServerConnection& conn, bool is_authenticated, const std::string& name);
     void remove_owner(ServerConnection& conn);
     bool evict_connection();
+    void limit_tls_memory(ServerConnection& changed);
+    Ptr choose_tls_victim(uint64_t reserve_bytes) const;
     void drop(Ptr conn, std::string_view reason);
     void serve(const Ptr& conn);
     void receive(const Ptr& conn);
@@ -139,6 +142,7 @@ private:
     Owners owners_;
     std::vector<Ptr> deferred_;
     std::deque<StreamEvent> events_;
+    uint64_t tls_bytes_ = 0;  // the sum of ServerConnection::tls_bytes in `connections_`
     uint64_t last_id_ = 0, turn_ = 0;
     uint32_t listener_count_ = 0, reads_this_turn_ = 0, accepts_this_turn_ = 0;
 };

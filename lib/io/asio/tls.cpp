@@ -1,5 +1,6 @@
 #include "io/asio/tls.h"
 
+#include <malloc.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 
@@ -19,6 +20,29 @@ constexpr size_t kKeptBufferBytes = 4u << 10;
 // Records without data, such as key updates, are expensive and could be used for denial of service. A peer
 // may send kEmptyRecordsFree of them, plus one for each kBytesPerEmptyRecord of data.
 constexpr uint64_t kEmptyRecordsFree = 16, kBytesPerEmptyRecord = 1u << 20;
+
+/// What OpenSSL has allocated on this thread, minus what it has freed.
+thread_local int64_t openssl_bytes = 0;
+
+/// Includes the allocator's header, because a parsed message can consist of thousands of tiny blocks.
+int64_t block_bytes(void* block) {
+    return block == nullptr ? 0 : static_cast<int64_t>(::malloc_usable_size(block) + sizeof(size_t));
+}
+
+void* counted_realloc(void* old_block, size_t bytes, const char*, int) {
+    const int64_t old_bytes = block_bytes(old_block);
+    void* block = ::realloc(old_block, bytes);
+    const bool has_failed = block == nullptr && bytes > 0;
+    if (!has_failed) openssl_bytes += block_bytes(block) - old_bytes;
+    return block;
+}
+
+void* counted_malloc(size_t bytes, const char* file, int line) { return counted_realloc(nullptr, bytes, file, line); }
+
+void counted_free(void* block, const char*, int) {
+    openssl_bytes -= block_bytes(block);
+    ::free(block);
+}
 
 /// A FIFO byte buffer.
 class Pipe {
@@ -123,6 +147,11 @@ bool is_certificate_alert(int alert) { return (alert >= 42 && alert <= 49) || al
 
 }  // namespace
 
+Result<void> measure_tls_memory() {
+    if (CRYPTO_set_mem_functions(counted_malloc, counted_realloc, counted_free) == 1) return {};
+    return error(Errc::failed, "cannot limit the memory for TLS, because a preloaded library already uses OpenSSL");
+}
+
 bool is_tls_record_start(ByteView bytes) {
     const auto first = static_cast<uint8_t>(bytes[0]);
     return (first == 21 || first == 22) && (bytes.size() == 1 || static_cast<uint8_t>(bytes[1]) == 3);
@@ -140,7 +169,16 @@ struct TlsSession::Impl {
     Failure failure = Failure::none;
     Reason expiry = Reason::none;
     std::string failure_message;
+    int64_t state_bytes = 0;
 
+    /// Calls an OpenSSL function with an empty error queue, and adds the memory that it keeps to `state_bytes`.
+    auto call(auto function, auto... arguments) {
+        ERR_clear_error();
+        const int64_t bytes_before = openssl_bytes;
+        const auto result = function(arguments...);
+        state_bytes += openssl_bytes - bytes_before;
+        return result;
+    }
     void continue_handshake();
     void handle_ssl_error(int result);
     /// Writing is still allowed after close_notify, because the peer may continue to read.
@@ -162,7 +200,7 @@ TlsSession::TlsSession(std::shared_ptr<const TlsKeys> keys, Role role, std::stri
     const bool is_client_port = role == Role::accepts_clients || role == Role::accepts_http_clients;
     impl.peer.is_member = !is_client_port;
     SSL_CTX* context = is_client_port ? key_data.clients.get() : key_data.members.get();
-    impl.ssl.reset(SSL_new(context));
+    impl.ssl.reset(impl.call(SSL_new, context));
     CHECK(impl.ssl != nullptr);
     SSL_set_app_data(impl.ssl.get(), &impl.peer);
     if (role == Role::accepts_http_clients)  // a certificate is optional, but must be valid
@@ -202,8 +240,7 @@ void TlsSession::feed(ByteView ciphertext) {
 }
 
 void TlsSession::Impl::continue_handshake() {
-    ERR_clear_error();
-    const int result = SSL_do_handshake(ssl.get());
+    const int result = call(SSL_do_handshake, ssl.get());
     if (result == 1)
         is_established = true;
     else
@@ -234,8 +271,7 @@ size_t TlsSession::read(MutableBytes into) {
     size_t total = 0;
     while (impl_->is_established && impl_->failure == Failure::none && total < into.size()) {
         size_t count = 0;
-        ERR_clear_error();
-        const int result = SSL_read_ex(impl_->ssl.get(), into.data() + total, into.size() - total, &count);
+        const int result = impl_->call(SSL_read_ex, impl_->ssl.get(), into.data() + total, into.size() - total, &count);
         if (result == 1) {
             total += count;
             impl_->empty_record_debt -= std::min<uint64_t>(impl_->empty_record_debt, count);
@@ -253,21 +289,20 @@ size_t TlsSession::read(MutableBytes into) {
 void TlsSession::write(ByteView plaintext) {
     CHECK(impl_->is_established);
     if (plaintext.empty() || !impl_->can_write()) return;
-    ERR_clear_error();
     size_t count = 0;
-    const int result = SSL_write_ex(impl_->ssl.get(), plaintext.data(), plaintext.size(), &count);
+    const int result = impl_->call(SSL_write_ex, impl_->ssl.get(), plaintext.data(), plaintext.size(), &count);
     if (result != 1) impl_->handle_ssl_error(result);
 }
 
 void TlsSession::shutdown() {
-    ERR_clear_error();
     const bool is_shutdown_sent = (SSL_get_shutdown(impl_->ssl.get()) & SSL_SENT_SHUTDOWN) != 0;
-    if (impl_->is_established && impl_->can_write() && !is_shutdown_sent) SSL_shutdown(impl_->ssl.get());
+    if (impl_->is_established && impl_->can_write() && !is_shutdown_sent) impl_->call(SSL_shutdown, impl_->ssl.get());
 }
 
 ByteView TlsSession::pending_output() const { return impl_->out.view(); }
 void TlsSession::consume_output(size_t bytes) { impl_->out.consume(bytes); }
 size_t TlsSession::buffer_bytes() const { return impl_->in.capacity() + impl_->out.capacity(); }
+size_t TlsSession::state_bytes() const { return static_cast<size_t>(std::max<int64_t>(impl_->state_bytes, 0)); }
 void TlsSession::release_empty_buffers() {
     // During a handshake, OpenSSL's own buffers take nearly all of the memory that a connection may use.
     const size_t kept_bytes = impl_->is_established ? kKeptBufferBytes : 0;

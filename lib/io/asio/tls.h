@@ -109,6 +109,10 @@ private:
 /// frame starts with its length and cannot be mistaken for one.
 bool is_tls_record_start(ByteView bytes);
 
+/// Makes OpenSSL count its allocations for TlsSession::state_bytes(). This affects the whole process, so call it at the
+/// start of main(). Fails if OpenSSL has already allocated memory.
+Result<void> measure_tls_memory();
+
 /// The TLS state of one connection. Pass received bytes to feed() and send pending_output(). Not thread-safe.
 class TlsSession {
 public:
@@ -141,6 +145,9 @@ public:
     void consume_output(size_t bytes);
     /// Returns the memory used by the session's buffers.
     size_t buffer_bytes() const;
+    /// Returns the memory that OpenSSL holds for this session, or 0 without measure_tls_memory(). The first sessions
+    /// also count the caches that they fill.
+    size_t state_bytes() const;
     /// Frees large buffers that hold no data.
     void release_empty_buffers();
 

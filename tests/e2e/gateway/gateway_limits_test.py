@@ -12,7 +12,6 @@ import resource
 import selectors
 import shutil
 import signal
-import signal
 import socket
 import ssl
 import subprocess
@@ -216,13 +215,25 @@ class HostileClients(GatewayCase):
         hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard_limit, 8192), hard_limit))
 
-    def unfinished_handshake(self):
-        """Returns a ClientHello, followed by most of a TLS record of the maximum size."""
+    def unfinished_handshake(self, curve="prime256v1", authorities=0):
+        """Returns a ClientHello that lists `authorities` empty CA names, and most of a record of the maximum size."""
+        def sized(data, length_bytes=2):
+            return len(data).to_bytes(length_bytes, "big") + data
+
         hello, tls = ssl.MemoryBIO(), ssl.create_default_context()
-        tls.set_ecdh_curve("prime256v1")  # some systems prefer P-384, which takes the gateway ten times as long
+        if curve:  # some systems prefer P-384, which takes the gateway ten times as long
+            tls.set_ecdh_curve(curve)
         with contextlib.suppress(ssl.SSLWantReadError):
             tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname=ADDRESS[0]).do_handshake()
-        return hello.read() + b"\x17\3\3\x40\0" + bytes(16_000)
+        body = hello.read()[9:]
+        end = 34  # of the version and the random bytes
+        for length_bytes in (1, 2, 1):  # the session ID, the cipher suites and the compression methods
+            end += length_bytes + int.from_bytes(body[end:end + length_bytes], "big")
+        extensions = body[end + 2:]
+        if authorities:
+            extensions += b"\0\x2f" + sized(sized(sized(b"\x30\0") * authorities))
+        message = b"\1" + sized(body[:end] + sized(extensions), 3)
+        return b"\x16\3\1" + sized(message) + b"\x17\3\3\x40\0" + bytes(16_000)
 
     def test_unauthenticated_connections_do_not_displace_callers(self):
         self.start(tls=True)
@@ -236,14 +247,35 @@ class HostileClients(GatewayCase):
 
     def test_unfinished_tls_handshakes_stay_within_memory_limit(self):
         self.start(tls=True)
-        token = self.token("alice")
+        token, idle = self.token("alice"), self.connect()
+        self.assertEqual(self.request("POST", "/v1/records", "x", token, idle)[0], 200)
         # The second variant announces a ClientHello of 128 KiB in a header that spans two records.
-        for start in (self.unfinished_handshake(), b"\x16\3\1\0\2\1\2\x16\3\1\0\3\0\0\3"):
+        for start in (self.unfinished_handshake(), b"\x16\3\1\0\2\1\2\x16\3\1\0\3\0\0\3",
+                      self.unfinished_handshake(curve=None), self.unfinished_handshake(authorities=1800)):
             with contextlib.ExitStack() as connections:
                 for _ in range(1500):
                     connections.enter_context(socket.create_connection(ADDRESS, TIMEOUT)).sendall(start)
                 self.assertEqual(self.request("POST", "/v1/records", "x", token)[0], 200)
-            self.assert_peak_memory_below(112 * MIB)  # the share of the program and its connections
+                self.assertEqual(self.request("POST", "/v1/records", "x", token, idle)[0], 200)
+        self.assert_peak_memory_below(112 * MIB)  # the share of the program and its connections
+
+    def test_caller_with_large_tls_state_displaces_only_itself(self):
+        self.start("connections_max = 100\n", tls=True)
+        token, idle, plain = self.token("alice"), [], self.tls
+        for _ in range(50):
+            idle.append(self.connect())
+            self.assertEqual(self.request("GET", "/v1/records", None, token, idle[-1])[0], 200)
+        self.cluster.run("tls", "client", "bob", "--permissions", "read")
+        chain, key = (self.cluster.dir / "bob-tls" / name for name in ("client.pem", "client.key"))
+        chain.write_text(chain.read_text() * 28)  # OpenSSL keeps every parsed certificate
+        self.tls = ssl.create_default_context(cafile=self.node / "tls/clients-ca.pem")
+        self.tls.load_cert_chain(chain, key)
+        for _ in range(45):
+            self.assertEqual(self.request("GET", "/v1/records")[0], 200)
+        self.tls = plain
+        for connection in idle:
+            self.assertEqual(self.request("GET", "/v1/records", None, token, connection)[0], 200)
+        self.assertRegex(self.request("GET", "/metrics", None, token)[1], rb'\{reason="tls_memory"\} [1-9]')
 
     def test_one_caller_cannot_take_all_connections(self):
         self.start()
