@@ -472,6 +472,8 @@ int main(int argc, char** argv) {
         raftd::exit_on_fatal(raftd::ExitCode::no_resources, refused.message,
                              refused.hint + ", then run raftctl start NAME");
     });
+    if (const auto measured = raftd::io::asio::measure_tls_memory(); !measured)
+        return raftd::print_error(measured.error().message, measured.error().hint, raftd::ExitCode::usage);
     raftd::Arguments arguments;
     const auto should_run = raftd::parse_arguments(argc, argv, arguments);
     if (!should_run) {

@@ -53,7 +53,7 @@ public:
     /// Returns true if the client has closed or reset the connection, or shut down its sending side, even if data that
     /// it sent earlier has not been read yet. Also returns true for a closed connection. Costs a system call.
     virtual bool has_peer_closed(StreamId id) = 0;
-    /// Marks the connection as authenticated, which protects it from eviction.
+    /// Marks the connection as authenticated, which protects it from eviction at the connection limit.
     virtual void mark_authenticated(StreamId id, const std::string& caller) = 0;
     /// Closes the connection after a best-effort attempt to send its queued data. More than kSmallWriteBytes
     /// are discarded, because no caller would be charged for them.

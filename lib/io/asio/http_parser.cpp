@@ -18,7 +18,7 @@ namespace http = boost::beast::http;
 /// The size limit for a chunk header, and for the trailers after the last chunk.
 constexpr size_t kChunkHeaderBytesMax = 8192;
 /// A parsed header takes about 100 bytes of memory, however short the header is.
-constexpr size_t kHeaderLinesMax = 128;
+constexpr size_t kHeaderLinesMax = 128, kParsedHeaderBytes = 100;
 constexpr size_t kKeptInputBytes = 2048;
 
 HttpParseError to_parse_error(const beast::error_code& code) {
@@ -42,6 +42,8 @@ void HttpParser::start_next_request() {
     release_input();
     expects_continue_ = is_http10_ = is_head_request_ = has_failed_ = has_parsed_body_ = false;
 }
+
+size_t HttpParser::buffer_bytes() const { return input_.capacity() + header_bytes_ + lines_ * kParsedHeaderBytes; }
 
 bool HttpParser::keep_alive() const { return !has_failed_ && parser_->is_done() && parser_->keep_alive(); }
 

@@ -28,6 +28,8 @@ public:
     }
     /// Returns true if any part of the next request has arrived.
     bool has_request_begun() const { return unparsed_bytes() > 0 || header_bytes_ > 0; }
+    /// Returns an estimate of the memory that the input and the parsed headers use.
+    size_t buffer_bytes() const;
 
     /// Parses the request line and headers into `into`. Returns true if they are complete or
     /// `into.parse_error` is set, and false if more input is needed. After it returns true, call it again

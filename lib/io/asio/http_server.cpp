@@ -31,6 +31,7 @@ struct HttpServer::Connection final : ServerConnection {
           parser(options.header_bytes_max) {}
 
     void feed(std::string_view bytes) override { parser.feed(bytes); }
+    size_t input_bytes() const override { return parser.buffer_bytes(); }
     void on_input() override;
     void on_drained() override;
     void on_aborted() override { server.events_.emplace_back(HttpClosed{HttpId{id}}); }

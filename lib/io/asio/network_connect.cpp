@@ -259,7 +259,7 @@ void RealNetwork::drop_unidentified(Connection& conn) {
         disconnect(conn, CloseReason::timed_out);
 }
 
-/// Returns true if too many connections are unidentified. Each uses memory (70 KiB or more with TLS), so their
+/// Returns true if too many connections are unidentified. Each uses memory (up to 192 KiB with TLS), so their
 /// number is limited to blocks_max(). Accepting resumes when some identify themselves or the oldest one's
 /// grace period ends.
 bool RealNetwork::should_throttle_accept(const Listener& listener) {

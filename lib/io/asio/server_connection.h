@@ -19,6 +19,8 @@ struct ServerConnection : std::enable_shared_from_this<ServerConnection> {
 
     /// Buffers received plaintext.
     virtual void feed(std::string_view bytes) = 0;
+    /// Returns the memory that the buffered plaintext uses.
+    virtual size_t input_bytes() const = 0;
     /// Processes the buffered input, and calls StreamServer::wait_to_read() if more is needed.
     virtual void on_input() = 0;
     /// Reports that all output has been sent, either in Phase::active or on the return to Phase::idle.
@@ -41,7 +43,7 @@ struct ServerConnection : std::enable_shared_from_this<ServerConnection> {
     };
     boost::asio::posix::stream_descriptor socket;
     std::unique_ptr<TlsSession> tls;  // null without TLS
-    uint64_t tls_bytes = 0;           // TlsSession::state_bytes() when the server last counted it
+    uint64_t tls_bytes = 0;           // what counts toward the server's limit for TLS state
     Phase phase = Phase::idle;
     uint64_t id = 0;  // the HttpId of the latest request, or the StreamId; 0 until the first Phase::active
     std::string output;

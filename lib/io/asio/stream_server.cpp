@@ -27,10 +27,12 @@ constexpr uint32_t kReadsPerTurn = 256, kAcceptsPerTurn = 64;
 /// The connections of one owner may spend kOwnerTimePerTurn on reads and handshakes. Each read counts as at least
 /// kReadTimeMin, which stands for the application's work on a request that needs no authentication.
 constexpr Duration kOwnerTimePerTurn = milliseconds(4), kReadTimeMin = microseconds(16);
+/// The limit for all unauthenticated connections together, because one attacker can have many addresses.
+constexpr Duration kUnauthenticatedTimePerTurn = milliseconds(20);
 constexpr std::chrono::milliseconds kSweepInterval{250};
 constexpr Duration kEvictionStallTime = seconds(1);
-/// The average TLS state of a connection. OpenSSL needs about 30 KiB after a normal handshake and twice that during it,
-/// but a client can make it keep ten times as much. The minimum of the total leaves room for OpenSSL's caches.
+/// The part of conf::kGatewayConnectionBytes that is set aside for TLS state. OpenSSL needs about 30 KiB after a normal
+/// handshake and twice that during it. The minimum of the total leaves room for OpenSSL's caches.
 constexpr uint64_t kTlsBytesPerConnection = 56u << 10, kTlsBudgetBytesMin = 4u << 20;
 
 Error listen_error(const std::string& address, int error_number) {
@@ -56,7 +58,7 @@ std::string peer_name(const SocketAddress& address) {
     return std::string(::inet_ntop(AF_INET6, &host, text, sizeof text)) + "/64";
 }
 
-/// The classes of connections in the order in which they are evicted.
+/// The classes of connections in the order in which they are evicted at the connection limit.
 enum class EvictionRank : uint8_t { unauthenticated, idle, in_reserve, responding, stalled_upload, never };
 
 EvictionRank eviction_rank(const ServerConnection& conn, Instant now, bool is_reserve_full) {
@@ -92,6 +94,7 @@ struct StreamServer::PlainStream final : ServerConnection {
     }
 
     void feed(std::string_view bytes) override { input += bytes; }
+    size_t input_bytes() const override { return input.capacity(); }
     /// Reports received data at once, even before the first read, so that it always precedes the `closed` event.
     void on_input() override {
         if (input.empty()) return server.wait_to_read(shared_from_this());
@@ -352,10 +355,13 @@ bool StreamServer::evict_connection() {
 }
 
 /// Counts the TLS state of `changed` again, and evicts connections until the total fits. May close any connection.
+/// Buffers count only before authentication, so that callers with normal certificates never reach the limit.
 void StreamServer::limit_tls_memory(ServerConnection& changed) {
     if (changed.phase == Phase::closed) return;
     tls_bytes_ -= changed.tls_bytes;
     changed.tls_bytes = changed.tls ? changed.tls->state_bytes() : 0;
+    if (changed.tls && !changed.is_authenticated())
+        changed.tls_bytes += changed.tls->buffer_bytes() + changed.input_bytes();
     tls_bytes_ += changed.tls_bytes;
     const uint64_t budget = std::max(options_.connections_max * kTlsBytesPerConnection, kTlsBudgetBytesMin);
     while (tls_bytes_ > budget) {
@@ -456,6 +462,7 @@ void StreamServer::defer(const Ptr& conn) {
 
 void StreamServer::start_turn() {
     ++turn_;
+    unauthenticated_busy_ = {};
     reads_this_turn_ = 0;
     const bool has_paused_accepting = accepts_this_turn_ >= kAcceptsPerTurn;
     accepts_this_turn_ = 0;
@@ -479,6 +486,8 @@ void StreamServer::serve(const Ptr& conn) {
         owner.busy = {};
     }
     if (owner.busy >= kOwnerTimePerTurn) return defer(conn);
+    const bool is_authenticated = conn->is_authenticated();
+    if (!is_authenticated && unauthenticated_busy_ >= kUnauthenticatedTimePerTurn) return defer(conn);
     const Instant started_at = now();
     const bool is_shared = owner.connections > 1;  // otherwise, closing the connection destroys `owner`
     const bool is_read_due = std::exchange(conn->is_read_due, false);
@@ -488,7 +497,9 @@ void StreamServer::serve(const Ptr& conn) {
         conn->on_input();
     else
         wait_to_read(conn);
-    if (is_shared || conn->phase != Phase::closed) owner.busy = owner.busy + std::max(now() - started_at, kReadTimeMin);
+    const Duration spent = std::max(now() - started_at, kReadTimeMin);
+    if (is_shared || conn->phase != Phase::closed) owner.busy = owner.busy + spent;
+    if (!is_authenticated) unauthenticated_busy_ = unauthenticated_busy_ + spent;
     limit_tls_memory(*conn);
 }
 

@@ -142,7 +142,8 @@ private:
     Owners owners_;
     std::vector<Ptr> deferred_;
     std::deque<StreamEvent> events_;
-    uint64_t tls_bytes_ = 0;  // the sum of ServerConnection::tls_bytes in `connections_`
+    uint64_t tls_bytes_ = 0;           // the sum of ServerConnection::tls_bytes in `connections_`
+    Duration unauthenticated_busy_{};  // in this turn
     uint64_t last_id_ = 0, turn_ = 0;
     uint32_t listener_count_ = 0, reads_this_turn_ = 0, accepts_this_turn_ = 0;
 };

@@ -20,6 +20,8 @@ constexpr size_t kKeptBufferBytes = 4u << 10;
 // Records without data, such as key updates, are expensive and could be used for denial of service. A peer
 // may send kEmptyRecordsFree of them, plus one for each kBytesPerEmptyRecord of data.
 constexpr uint64_t kEmptyRecordsFree = 16, kBytesPerEmptyRecord = 1u << 20;
+// A normal handshake needs about 60 KiB and a few more for each certificate. A crafted one can take over 300 KiB.
+constexpr int64_t kHandshakeBytesMax = 192 << 10;
 
 /// What OpenSSL has allocated on this thread, minus what it has freed.
 thread_local int64_t openssl_bytes = 0;
@@ -149,7 +151,8 @@ bool is_certificate_alert(int alert) { return (alert >= 42 && alert <= 49) || al
 
 Result<void> measure_tls_memory() {
     if (CRYPTO_set_mem_functions(counted_malloc, counted_realloc, counted_free) == 1) return {};
-    return error(Errc::failed, "cannot limit the memory for TLS, because a preloaded library already uses OpenSSL");
+    return error(Errc::failed, "cannot limit the memory for TLS, because a preloaded library already uses OpenSSL",
+                 "check LD_PRELOAD and /etc/ld.so.preload");
 }
 
 bool is_tls_record_start(ByteView bytes) {
@@ -159,7 +162,7 @@ bool is_tls_record_start(ByteView bytes) {
 
 struct TlsSession::Impl {
     std::shared_ptr<const TlsKeys> keys;
-    SslPointer ssl;
+    SslPointer ssl;  // null after a failed handshake
     TlsPeer peer;
     Pipe in, out;
     HelloSizeCheck hello_size;
@@ -186,6 +189,9 @@ struct TlsSession::Impl {
     void set_failure(Failure kind, std::string message) {
         failure = kind;
         failure_message = std::move(message);
+        if (is_established) return;
+        ssl.reset();  // the connection may stay open until the peer has read the alert
+        state_bytes = 0;
     }
 };
 
@@ -241,10 +247,10 @@ void TlsSession::feed(ByteView ciphertext) {
 
 void TlsSession::Impl::continue_handshake() {
     const int result = call(SSL_do_handshake, ssl.get());
-    if (result == 1)
-        is_established = true;
-    else
-        handle_ssl_error(result);
+    if (result != 1) handle_ssl_error(result);
+    if (state_bytes > kHandshakeBytesMax)
+        set_failure(Failure::protocol, "the TLS hello and certificate chain need more than 192 KiB of memory");
+    is_established = result == 1 && failure == Failure::none;
     in.release_if_empty(0);  // OpenSSL has its own copy of a partial record, and the peer may never send the rest
 }
 
@@ -295,8 +301,9 @@ void TlsSession::write(ByteView plaintext) {
 }
 
 void TlsSession::shutdown() {
+    if (!impl_->is_established || !impl_->can_write()) return;
     const bool is_shutdown_sent = (SSL_get_shutdown(impl_->ssl.get()) & SSL_SENT_SHUTDOWN) != 0;
-    if (impl_->is_established && impl_->can_write() && !is_shutdown_sent) impl_->call(SSL_shutdown, impl_->ssl.get());
+    if (!is_shutdown_sent) impl_->call(SSL_shutdown, impl_->ssl.get());
 }
 
 ByteView TlsSession::pending_output() const { return impl_->out.view(); }

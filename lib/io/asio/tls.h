@@ -109,8 +109,8 @@ private:
 /// frame starts with its length and cannot be mistaken for one.
 bool is_tls_record_start(ByteView bytes);
 
-/// Makes OpenSSL count its allocations for TlsSession::state_bytes(). This affects the whole process, so call it at the
-/// start of main(). Fails if OpenSSL has already allocated memory.
+/// Makes OpenSSL count its allocations for TlsSession::state_bytes(), and makes a handshake fail if it keeps more than
+/// 192 KiB. This affects the whole process, so call it at the start of main(). Fails if OpenSSL is already in use.
 Result<void> measure_tls_memory();
 
 /// The TLS state of one connection. Pass received bytes to feed() and send pending_output(). Not thread-safe.

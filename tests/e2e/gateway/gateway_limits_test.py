@@ -235,6 +235,14 @@ class HostileClients(GatewayCase):
         message = b"\1" + sized(body[:end] + sized(extensions), 3)
         return b"\x16\3\1" + sized(message) + b"\x17\3\3\x40\0" + bytes(16_000)
 
+    def use_padded_chain(self, copies):
+        """Makes new connections present `copies` of a client certificate, all of which OpenSSL parses and keeps."""
+        self.cluster.run("tls", "client", "bob", "--permissions", "read")
+        chain, key = (self.cluster.dir / "bob-tls" / name for name in ("client.pem", "client.key"))
+        chain.write_text(chain.read_text() * copies)
+        self.tls = ssl.create_default_context(cafile=self.node / "tls/clients-ca.pem")
+        self.tls.load_cert_chain(chain, key)
+
     def test_unauthenticated_connections_do_not_displace_callers(self):
         self.start(tls=True)
         token, idle = self.token("alice"), self.connect()
@@ -249,9 +257,11 @@ class HostileClients(GatewayCase):
         self.start(tls=True)
         token, idle = self.token("alice"), self.connect()
         self.assertEqual(self.request("POST", "/v1/records", "x", token, idle)[0], 200)
+        has_large_keys = ssl.OPENSSL_VERSION_INFO >= (3, 5)  # the default key exchange includes ML-KEM
         # The second variant announces a ClientHello of 128 KiB in a header that spans two records.
         for start in (self.unfinished_handshake(), b"\x16\3\1\0\2\1\2\x16\3\1\0\3\0\0\3",
-                      self.unfinished_handshake(curve=None), self.unfinished_handshake(authorities=1800)):
+                      self.unfinished_handshake(authorities=600),
+                      *([self.unfinished_handshake(curve=None)] if has_large_keys else [])):
             with contextlib.ExitStack() as connections:
                 for _ in range(1500):
                     connections.enter_context(socket.create_connection(ADDRESS, TIMEOUT)).sendall(start)
@@ -259,17 +269,27 @@ class HostileClients(GatewayCase):
                 self.assertEqual(self.request("POST", "/v1/records", "x", token, idle)[0], 200)
         self.assert_peak_memory_below(112 * MIB)  # the share of the program and its connections
 
+    def test_member_and_gateway_refuse_a_hello_that_needs_too_much_memory(self):
+        self.start(tls=True)
+        for port, log in ((BASE_PORT + 100, "raftd.log"), (ADDRESS[1], "raftgate.log")):
+            with socket.create_connection((ADDRESS[0], port), TIMEOUT) as connection:
+                connection.sendall(self.unfinished_handshake(authorities=1800))
+                until(lambda: "need more than 192 KiB" in (self.node / log).read_text(), f"a refusal in {log}")
+
+    def test_unfinished_headers_count_toward_the_memory_for_tls(self):
+        self.start("connections_max = 100\n", tls=True)
+        self.use_padded_chain(4)  # the TLS state alone stays within the share
+        for _ in range(98):
+            self.send(b"GET / HTTP/1.1\r\n" + (b"X: " + b"x" * 58 + b"\r\n") * 125)
+        until(lambda: "tls_memory" in (self.node / "raftgate.log").read_text(), "an eviction")
+
     def test_caller_with_large_tls_state_displaces_only_itself(self):
         self.start("connections_max = 100\n", tls=True)
         token, idle, plain = self.token("alice"), [], self.tls
         for _ in range(50):
             idle.append(self.connect())
             self.assertEqual(self.request("GET", "/v1/records", None, token, idle[-1])[0], 200)
-        self.cluster.run("tls", "client", "bob", "--permissions", "read")
-        chain, key = (self.cluster.dir / "bob-tls" / name for name in ("client.pem", "client.key"))
-        chain.write_text(chain.read_text() * 28)  # OpenSSL keeps every parsed certificate
-        self.tls = ssl.create_default_context(cafile=self.node / "tls/clients-ca.pem")
-        self.tls.load_cert_chain(chain, key)
+        self.use_padded_chain(24)  # about twice the share, but within the limit of one handshake
         for _ in range(45):
             self.assertEqual(self.request("GET", "/v1/records")[0], 200)
         self.tls = plain

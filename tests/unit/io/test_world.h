@@ -80,7 +80,12 @@ public:
 /// A plain blocking socket, for simulating peers that misbehave.
 struct RawSocket {
     RawSocket(const RawSocket&) = delete;
-    explicit RawSocket(const std::string& address) : descriptor(::socket(AF_INET, SOCK_STREAM, 0)) {
+    /// Connects from the loopback address that is `host` above 127.0.0.1.
+    explicit RawSocket(const std::string& address, uint32_t host = 0) : descriptor(::socket(AF_INET, SOCK_STREAM, 0)) {
+        if (host > 0) {
+            const sockaddr_in local{AF_INET, 0, {htonl(INADDR_LOOPBACK + host)}, {}};
+            EXPECT_EQ(::bind(descriptor, reinterpret_cast<const sockaddr*>(&local), sizeof local), 0);
+        }
         sockaddr_in remote{};
         remote.sin_family = AF_INET;
         remote.sin_port = htons(static_cast<uint16_t>(std::stoi(address.substr(address.rfind(':') + 1))));
