@@ -326,7 +326,7 @@ void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
 }
 
 void StreamServer::set_owner(ServerConnection& conn, bool is_authenticated, const std::string& name) {
-    conn.owner = owners_.try_emplace({is_authenticated, name}).first;
+    conn.owner = owners_.try_emplace({is_authenticated, name}, Owner{.turn = turn_}).first;
     ++conn.owner->second.connections;
 }
 
@@ -468,6 +468,9 @@ void StreamServer::start_turn() {
     accepts_this_turn_ = 0;
     if (has_paused_accepting)
         for (const auto& acceptor : acceptors_) wait_to_accept(acceptor);
+    // The owner that has waited longest goes first, so that a few addresses cannot take all of the shared time.
+    std::erase_if(deferred_, [](const Ptr& conn) { return conn->phase == Phase::closed; });
+    std::ranges::stable_sort(deferred_, {}, [](const Ptr& conn) { return conn->owner->second.turn; });
     for (const Ptr& conn : std::exchange(deferred_, {})) {
         // A flood from the same address can delay a connection for longer than its handshake or headers may take.
         if (conn->phase == Phase::idle)
@@ -480,14 +483,14 @@ void StreamServer::start_turn() {
 
 /// Continues with the connection's input, unless its owner has used up its time in this turn.
 void StreamServer::serve(const Ptr& conn) {
+    const bool is_authenticated = conn->is_authenticated();
+    if (!is_authenticated && unauthenticated_busy_ >= kUnauthenticatedTimePerTurn) return defer(conn);
     Owner& owner = conn->owner->second;
     if (owner.turn != turn_) {
         owner.turn = turn_;
         owner.busy = {};
     }
     if (owner.busy >= kOwnerTimePerTurn) return defer(conn);
-    const bool is_authenticated = conn->is_authenticated();
-    if (!is_authenticated && unauthenticated_busy_ >= kUnauthenticatedTimePerTurn) return defer(conn);
     const Instant started_at = now();
     const bool is_shared = owner.connections > 1;  // otherwise, closing the connection destroys `owner`
     const bool is_read_due = std::exchange(conn->is_read_due, false);

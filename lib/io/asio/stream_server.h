@@ -41,7 +41,7 @@ public:
     /// What the connections of one client use together.
     struct Owner {
         uint32_t connections = 0;
-        uint64_t turn = 0;  // the turn to which `busy` refers
+        uint64_t turn = 0;  // when the owner appeared or was last served; `busy` refers to this turn
         Duration busy{};
     };
     /// Has each authenticated caller as (true, name), and each other client as (false, address).

@@ -345,23 +345,37 @@ TEST_F(HttpOverTls, WaitingForATurnDoesNotCountTowardTheHandshakeTimeout) {
     EXPECT_EQ(std::ranges::count(dropped, "handshake_timeout"), 1);
 }
 
-TEST_F(HttpOverTls, HandshakesFromManyAddressesDoNotMonopolizeATurn) {
-    open({.header_timeout = seconds(60)});
-    const auto keys = make_keys(uri_of({kClusterId, NodeId{1}}), members_ca);
-    server->streams().set_tls_keys(keys);
-    std::deque<RawSocket> clients;
-    for (uint32_t host = 1; host <= 450; ++host) clients.emplace_back(server->address(), host);
-    fetch_response("not TLS", {});  // all earlier connections have now been accepted
-    const TlsSession hello(keys, TlsSession::Role::connects);
-    for (const RawSocket& client : clients) client.write(as_text(hello.pending_output()));
-    const auto is_answered = [](const RawSocket& client) {
+struct HandshakeFlood : HttpOverTls {
+    /// Sends 450 hellos from `addresses` addresses, and then one from another address.
+    void send_hellos(uint32_t addresses) {
+        open({.header_timeout = seconds(60)});
+        const auto keys = make_keys(uri_of({kClusterId, NodeId{1}}), members_ca);
+        server->streams().set_tls_keys(keys);
+        for (uint32_t i = 0; i < 450; ++i) clients.emplace_back(server->address(), 2 + i % addresses);
+        clients.emplace_back(server->address(), 1);
+        fetch_response("not TLS", {});  // all earlier connections have now been accepted
+        const TlsSession hello(keys, TlsSession::Role::connects);
+        for (const RawSocket& client : clients) client.write(as_text(hello.pending_output()));
+    }
+    static bool is_answered(const RawSocket& client) {
         char byte;
         return ::recv(client.descriptor, &byte, 1, MSG_DONTWAIT | MSG_PEEK) == 1;
-    };
+    }
+    std::deque<RawSocket> clients;
+};
+
+TEST_F(HandshakeFlood, ManyAddressesDoNotMonopolizeATurn) {
+    send_hellos(450);
     // Only run() starts another turn of the server.
     ASSERT_TRUE(run_until({&world}, [&] { return server->streams().has_events(); }));
     EXPECT_FALSE(std::ranges::all_of(clients, is_answered));
     for (const RawSocket& client : clients) ASSERT_TRUE(run([&] { return is_answered(client); }));
+}
+
+TEST_F(HandshakeFlood, AnotherAddressDoesNotWaitForTheBacklog) {
+    send_hellos(15);
+    ASSERT_TRUE(run([&] { return is_answered(clients.back()); }));
+    EXPECT_FALSE(std::ranges::all_of(clients, is_answered));
 }
 
 // Replacing the CA revokes a stolen certificate, even during a stream. Reloading the same CA keeps streams
