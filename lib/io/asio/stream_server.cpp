@@ -448,6 +448,7 @@ void StreamServer::wait_to_read(const Ptr& conn) {
     conn->socket.async_wait(SocketWait::wait_read, [this, conn](const boost::system::error_code& error) {
         conn->is_waiting_readable = false;
         if (error || conn->phase == Phase::closed || conn->is_deferred) return;
+        ++reads_this_turn_;  // reads in start_turn() do not count, so that it resumes every deferred wait
         conn->is_read_due = true;
         serve(conn);
     });
@@ -507,7 +508,6 @@ void StreamServer::serve(const Ptr& conn) {
 }
 
 void StreamServer::receive(const Ptr& conn) {
-    ++reads_this_turn_;
     // While a response is in progress, only watch for the connection to close.
     const bool is_peeking =
         (conn->phase == Phase::active && !conn->is_input_requested) || conn->phase == Phase::flushing;
