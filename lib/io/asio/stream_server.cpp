@@ -11,6 +11,7 @@
 #include <system_error>
 #include <tuple>
 
+#include "base/check.h"
 #include "io/asio/loop.h"
 #include "io/asio/server_connection.h"
 #include "io/asio/sockets.h"
