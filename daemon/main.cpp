@@ -216,6 +216,7 @@ struct Credentials {
 
 Result<Credentials> load_credentials(const conf::NodeSettings& settings) {
     if (settings.tls.dir.empty()) return Credentials{nullptr, io::asio::FileReloader({})};
+    TRY_VOID(io::asio::measure_tls_memory());
     std::vector<std::string> paths = io::asio::member_tls_files(settings.tls.dir).paths();
     for (const std::string& path : io::asio::gateway_tls_files(settings.tls.dir).paths()) paths.push_back(path);
     io::asio::FileReloader files(std::move(paths));
@@ -472,8 +473,6 @@ int main(int argc, char** argv) {
         raftd::exit_on_fatal(raftd::ExitCode::no_resources, refused.message,
                              refused.hint + ", then run raftctl start NAME");
     });
-    if (const auto measured = raftd::io::asio::measure_tls_memory(); !measured)
-        return raftd::print_error(measured.error().message, measured.error().hint, raftd::ExitCode::usage);
     raftd::Arguments arguments;
     const auto should_run = raftd::parse_arguments(argc, argv, arguments);
     if (!should_run) {

@@ -235,6 +235,7 @@ Result<Keys> load_keys(const Arguments& arguments, const KeySource& source) {
         return error(Errc::denied, "the cluster uses TLS, so the gateway needs a certificate of its own",
                      files.access ? "pass --credentials DIR with tls.crt, tls.key and ca.crt" : hint);
     }
+    TRY_VOID(io::asio::measure_tls_memory());
     auto keys = source.load();
     if (keys || keys.error().code != Errc::not_found || source.files.access) return keys;
     return wrap_error(keys.error(), Errc::denied, "the gateway needs a certificate of its own: " + keys.error().message,
@@ -538,7 +539,6 @@ int run(const Arguments& arguments, const Directories& directories) {
 int main(int count, char** args) {
     using namespace raftd;
     io::asio::handle_resource_limits(gateway::report_fatal);
-    if (const auto measured = io::asio::measure_tls_memory(); !measured) return gateway::report_fatal(measured.error());
     auto arguments = gateway::parse_arguments(count, args);
     if (!arguments) return gateway::report_fatal(arguments.error());
     if (arguments->is_done || arguments->is_disabled) return 0;

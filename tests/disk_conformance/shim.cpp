@@ -13,6 +13,7 @@
 //   RAFTD_SHIM_HOSTS    a directory that acts as the name server for *.test. The file NAME holds an IP
 //                       address, or `hang` to block lookups until it changes. Without a file, lookups fail.
 //                       Each lookup appends a line `PID NAME` to the file `lookups`.
+//   RAFTD_SHIM_OPENSSL  if set, the shim makes OpenSSL allocate memory before main() runs
 //
 // The shim makes raw system calls, so it never intercepts its own calls.
 #include <dirent.h>
@@ -301,6 +302,12 @@ bool find_test_host(const char* hosts, const char* name, char (&address)[64]) {
         syscall(SYS_close, file);
         if (address[0] != 0 && std::strcmp(address, "hang") != 0) return true;  // empty while being written
     }
+}
+
+[[gnu::constructor]] void use_openssl() {
+    if (std::getenv("RAFTD_SHIM_OPENSSL") == nullptr) return;
+    const auto allocate = reinterpret_cast<void* (*)(size_t, const char*, int)>(dlsym(RTLD_DEFAULT, "CRYPTO_malloc"));
+    if (allocate != nullptr) std::free(allocate(1, "", 0));
 }
 
 }  // namespace

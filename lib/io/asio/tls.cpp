@@ -151,7 +151,7 @@ bool is_certificate_alert(int alert) { return (alert >= 42 && alert <= 49) || al
 
 Result<void> measure_tls_memory() {
     if (CRYPTO_set_mem_functions(counted_malloc, counted_realloc, counted_free) == 1) return {};
-    return error(Errc::failed, "cannot limit the memory for TLS, because a preloaded library already uses OpenSSL",
+    return error(Errc::bad_input, "cannot limit the memory for TLS, because a preloaded library already uses OpenSSL",
                  "check LD_PRELOAD and /etc/ld.so.preload");
 }
 

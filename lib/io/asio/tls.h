@@ -110,7 +110,8 @@ private:
 bool is_tls_record_start(ByteView bytes);
 
 /// Makes OpenSSL count its allocations for TlsSession::state_bytes(), and makes a handshake fail if it keeps more than
-/// 192 KiB. This affects the whole process, so call it at the start of main(). Fails if OpenSSL is already in use.
+/// 192 KiB. This affects the whole process, so call it once, before any other use of OpenSSL. Fails with bad_input
+/// if OpenSSL has already allocated memory.
 Result<void> measure_tls_memory();
 
 /// The TLS state of one connection. Pass received bytes to feed() and send pending_output(). Not thread-safe.

@@ -5,10 +5,14 @@ import json
 import re
 import signal
 import socket
+import subprocess
 import unittest
+import unittest.mock
+import urllib.request
 
 from tests.harness.authority import Clock
-from tests.harness.cluster import Cluster, Load, PacedWriter, main, raftctl, run_foreground, until, verify
+from tests.harness.cluster import (BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, raftctl,
+                                   run_foreground, until, verify)
 
 
 class TlsCluster(unittest.TestCase):
@@ -199,6 +203,28 @@ class TlsCluster(unittest.TestCase):
             until(lambda: (named in alarms()) == raised, f"the alarm: {raised}")
             if raised:
                 self.assertIn("(client=ingest)", self.cluster.run("why").stdout)
+
+
+class PreloadedLibraryUsesOpenSsl(unittest.TestCase):
+    """Such a library prevents the limit on the memory for TLS, which must matter only to a cluster with TLS."""
+
+    def setUp(self):
+        self.enterContext(unittest.mock.patch.dict(ENVIRONMENT, LD_PRELOAD=str(BUILD / "libraftd_disk_shim.so"),
+                                                   RAFTD_SHIM_OPENSSL="1"))
+
+    def test_member_and_gateway_run_without_tls(self):
+        with Cluster(1) as cluster:
+            urllib.request.urlopen(cluster.url() + "/v1/records", b"x", timeout=TIMEOUT).close()
+            self.assertEqual(cluster.run("tail").stdout, "x\n")
+
+    def test_member_and_gateway_refuse_to_start_with_tls(self):
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            for program in "raftd", "raftgate":
+                with self.subTest(program):
+                    done = subprocess.run([program, "--config", "raftd.toml"], cwd=cluster.dir / "n1", env=ENVIRONMENT,
+                                          text=True, capture_output=True, timeout=TIMEOUT, check=False)
+                    self.assertEqual(done.returncode, 2, done.stderr)  # systemd does not restart after this code
+                    self.assertRegex(done.stderr, r"(?s)already uses OpenSSL.*hint.*LD_PRELOAD")
 
 
 if __name__ == "__main__":
