@@ -206,33 +206,43 @@ TEST(Loop, FrameCausesSingleWakeup) {
     }
 }
 
+constexpr uint64_t kInterruptedFileBytes = 64u << 20;
+
+/// Starts connections, jobs and the creation of the file `segment` in `dir`, and destroys both loops after `turns`.
+void shut_down_after(int turns, const TempDir& dir, bool closes_connection) {
+    std::vector<int> done;  // outlives the jobs that write to it
+    LoopOptions options;
+    options.data_dir = Directory::open(dir.path).value();
+    TestWorld server(options), client;
+    server.world.network.listen(ConnClass::peer_control, "127.0.0.1:0");
+    std::string address = server.loop.listen_addresses().at(0);
+    for (int i = 0; i < 3; ++i) {
+        ConnId conn = client.world.network.connect(ConnClass::peer_control, address);
+        send_frame(client, conn, 0, "hello");
+        send_frame(client, conn, 1, random_body(200000, 1));
+        client.world.network.connect(ConnClass::client, "localhost:1");
+        server.world.worker.submit(WorkQueue::snapshot, std::unique_ptr<RecordingJob>(new RecordingJob{done, i}),
+                                   ignore_completion);
+    }
+    server.world.disk.create(dir / "segment", kInterruptedFileBytes, Token{2});
+    server.world.clock.wake_at(server.world.clock.now() + milliseconds(1));
+    for (int turn = 0; turn < turns; ++turn) {
+        server.loop.turn(server, Instant{0});
+        client.loop.turn(client, Instant{0});
+    }
+    if (closes_connection && !server.opened.empty()) server.world.network.close(server.opened[0].conn);
+}
+
 // Detects handlers that outlive the objects that they refer to, especially under the sanitizers.
 TEST(Loop, ShutsDownCleanlyWithOperationsInProgress) {
     TempDir dir;
     for (int round = 0; round < 200; ++round) {
-        std::vector<int> done;  // outlives the jobs that write to it
-        LoopOptions options;
-        options.data_dir = Directory::open(dir.path).value();
-        TestWorld server(options), client;
-        server.world.network.listen(ConnClass::peer_control, "127.0.0.1:0");
-        std::string address = server.loop.listen_addresses().at(0);
-        for (int i = 0; i < 3; ++i) {
-            ConnId conn = client.world.network.connect(ConnClass::peer_control, address);
-            send_frame(client, conn, 0, "hello");
-            send_frame(client, conn, 1, random_body(200000, 1));
-            client.world.network.connect(ConnClass::client, "localhost:1");
-            server.world.worker.submit(WorkQueue::snapshot, std::unique_ptr<RecordingJob>(new RecordingJob{done, i}),
-                                       ignore_completion);
-        }
-        server.world.disk.create(dir / "half-made", 64u << 20, Token{2});
-        server.world.clock.wake_at(server.world.clock.now() + milliseconds(1));
-        for (int turn = 0; turn < round % 20; ++turn) {
-            server.loop.turn(server, Instant{0});
-            client.loop.turn(client, Instant{0});
-        }
-        if (round % 3 == 0 && !server.opened.empty()) server.world.network.close(server.opened[0].conn);
+        shut_down_after(round % 20, dir, round % 3 == 0);
+        // The file is complete if this thread was paused for long enough, but it must never be left partial.
+        if (!std::filesystem::exists(dir / "segment")) continue;
+        ASSERT_EQ(std::filesystem::file_size(dir / "segment"), kInterruptedFileBytes);
+        std::filesystem::remove(dir / "segment");
     }
-    EXPECT_FALSE(std::filesystem::exists(dir / "half-made"));
 }
 
 }  // namespace
