@@ -111,8 +111,11 @@ TEST(Loop, WaitDescriptorIsReadableWhenWorkIsPending) {
     ASSERT_TRUE(is_readable(server, 10000));
     drain(server);
     EXPECT_EQ(server.frames.size(), 1u);
-    server.world.clock.wake_at(server.world.clock.now() + milliseconds(20));
-    drain(server);
+    do {
+        server.wakeups.clear();
+        server.world.clock.wake_at(server.world.clock.now() + milliseconds(20));
+        drain(server);
+    } while (!server.wakeups.empty());  // this thread was paused until the timer was due
     ASSERT_TRUE(is_readable(server, 10000));
     while (server.wakeups.empty()) drain(server);
 }

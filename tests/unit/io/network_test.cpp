@@ -14,7 +14,8 @@ constexpr uint64_t kBlock = 64u << 10;
 
 /// A server and a client world with one connection between them.
 struct ConnectedPair {
-    explicit ConnectedPair(ConnClass kind = ConnClass::client, LoopOptions options = {}) : server(options) {
+    explicit ConnectedPair(ConnClass kind = ConnClass::client, LoopOptions options = patient_options())
+        : server(options) {
         EXPECT_EQ(server.world.network.listen(kind, "127.0.0.1:0"), 0);
         to_server = client.world.network.connect(kind, server.loop.listen_addresses().at(0));
         EXPECT_TRUE(run([&] { return !client.opened.empty() && !server.opened.empty(); }));

@@ -35,10 +35,13 @@ struct TempDir {
     std::string path;
 };
 
+/// Returns options whose timeouts do not expire if the test's thread is paused for a few seconds.
+inline LoopOptions patient_options() { return {.connect_timeout = seconds(600), .linger = seconds(600)}; }
+
 /// An event loop and a record of all events that it has delivered.
 class TestWorld final : public Handler {
 public:
-    explicit TestWorld(LoopOptions options = {}) : loop(options, log), world(loop.world()) {}
+    explicit TestWorld(LoopOptions options = patient_options()) : loop(options, log), world(loop.world()) {}
 
     void handle(Event& event) override {
         if (auto* frame = std::get_if<Frame>(&event.payload)) {

@@ -40,7 +40,7 @@ struct Tls : ::testing::Test {
 };
 
 LoopOptions options_with_tls(std::shared_ptr<const TlsKeys> keys) {
-    LoopOptions options;
+    LoopOptions options = patient_options();
     options.tls = std::move(keys);
     options.tls_mismatch_frame = Slice::copy_of(as_bytes(std::string_view("not TLS")));
     return options;
