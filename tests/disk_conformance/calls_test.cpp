@@ -80,7 +80,7 @@ std::vector<Call> trace_simulator(bool files_only) {
     };
     sim::SimWorld world(disk, 3);
     Script script(
-        world.io(), [&] { return world.step(); }, [](const std::string&) {});
+        world.io(), seconds(1), [&] { return world.step(); }, [](const std::string&) {});
     world.on_event([&](io::Event& event) { script.handle(event); });
     const bool survived = world.machine().run(
         [&] { EXPECT_EQ(files_only ? script.run_blocking_workload() : script.run_workload(), ScriptExit::done); });

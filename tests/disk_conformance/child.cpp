@@ -11,6 +11,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <cstring>
 #include <filesystem>
 #include <fstream>
 
@@ -57,6 +58,19 @@ public:
     void end_turn(Instant) override {}
     Script* script = nullptr;
 };
+
+/// How long a run waits for a write, and after how long without an event it assumes that the file thread is done.
+struct Patience {
+    Duration stall_timeout, silence;
+};
+
+/// Returns short times only if a paused thread cannot make the test fail. `fault` is null if there is none.
+Patience patience_for(const char* fault) {
+    if (fault == nullptr) return {seconds(15), seconds(2)};
+    const bool must_not_stall = std::strstr(fault, ":SHORT:") != nullptr || std::strstr(fault, ":KILL:") != nullptr;
+    // 700 ms are enough to outlast a transient fault.
+    return {must_not_stall ? seconds(15) : milliseconds(700), milliseconds(30)};
+}
 
 }  // namespace
 
@@ -195,18 +209,23 @@ int run_mode(const std::string& mode) {
     if (mode == "--signals") return run_signals();
     if (mode == "--small-write") return run_small_write();
     if (mode == "--removal") return run_removal();
-    std::string input;
     NullLog null_log;
     io::asio::LoopOptions options;
     options.seed = 1;
     io::asio::Loop loop(options, null_log);
     ScriptHandler handler;
-    auto step = [&] { return loop.turn(handler, loop.world().clock.now() + milliseconds(30)); };
+    const Patience patience = patience_for(std::getenv("RAFTD_SHIM_FAULT"));
+    auto step = [&] {
+        const Instant deadline = loop.world().clock.now() + patience.silence;
+        while (loop.world().clock.now() < deadline)  // an internal completion ends a turn without an event
+            if (loop.turn(handler, deadline)) return true;
+        return false;
+    };
     auto print_line = [](const std::string& line) {
         const std::string text = line + "\n";
         if (::write(1, text.data(), text.size()) < 0) ::_exit(97);
     };
-    Script script(loop.world(), step, print_line);
+    Script script(loop.world(), patience.stall_timeout, step, print_line);
     handler.script = &script;
     if (mode == "--work") return static_cast<int>(script.run_workload());
     if (mode == "--files") return static_cast<int>(script.run_blocking_workload());

@@ -15,7 +15,6 @@ namespace {
 
 const std::string kDir = std::string(kWorkDir) + "/data";
 const std::string kSnapshotDir = kDir + "/snapshot";
-constexpr Duration kStallTimeout = milliseconds(700);                 // enough to outlast a transient disk fault
 constexpr size_t kFirstSnapshotIndex = 6, kSecondSnapshotIndex = 12;  // entries
 
 snapshot::Genesis one_member_genesis() {
@@ -54,8 +53,13 @@ struct Script::Plan {
     }
 };
 
-Script::Script(io::World& world, std::function<bool()> step, std::function<void(const std::string&)> print_line)
-    : world_(world), step_(std::move(step)), print_line_(std::move(print_line)), genesis_(one_member_genesis()) {}
+Script::Script(io::World& world, Duration stall_timeout, std::function<bool()> step,
+               std::function<void(const std::string&)> print_line)
+    : world_(world),
+      stall_timeout_(stall_timeout),
+      step_(std::move(step)),
+      print_line_(std::move(print_line)),
+      genesis_(one_member_genesis()) {}
 
 wal::Options Script::options() const {
     wal::Options options;
@@ -87,7 +91,7 @@ void Script::handle(io::Event& event) {
 }
 
 bool Script::run_until(const std::function<bool()>& done) {
-    const Instant until = world_.clock.now() + kStallTimeout;
+    const Instant until = world_.clock.now() + stall_timeout_;
     while (!done() && world_.clock.now() < until) {
         if (wal_ != nullptr && wal_->deadline() != kNever) world_.clock.wake_at(wal_->deadline());
         step_();

@@ -21,9 +21,10 @@ enum class ScriptExit : int { done = 0, stalled = 40, refused = 41, data_lost = 
 
 class Script {
 public:
-    /// `step` runs one turn of the world and returns false if no event occurred. `print_line` receives each
-    /// output line without a newline.
-    Script(io::World& world, std::function<bool()> step, std::function<void(const std::string&)> print_line);
+    /// The workload ends as stalled if one write takes `stall_timeout`. `step` runs one turn of the world and returns
+    /// false if no event occurred. `print_line` receives each output line without a newline.
+    Script(io::World& world, Duration stall_timeout, std::function<bool()> step,
+           std::function<void(const std::string&)> print_line);
 
     ScriptExit run_workload();
     /// Runs only initialization and two snapshots, which make blocking calls on a single thread.
@@ -47,6 +48,7 @@ private:
     wal::Options options() const;
 
     io::World& world_;
+    const Duration stall_timeout_;
     std::function<bool()> step_;
     std::function<void(const std::string&)> print_line_;
     snapshot::Genesis genesis_;
