@@ -28,6 +28,7 @@
 #include "daemon/bootstrap/bootstrap.h"
 #include "daemon/bootstrap/member_keys.h"
 #include "io/asio/loop.h"
+#include "io/asio/tls.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -477,6 +478,8 @@ Result<ExitCode> run_from_environment(const Context& context, Environment enviro
     char host_name[256] = {};
     ::gethostname(host_name, sizeof host_name - 1);
     TRY(settings, parse_environment(std::move(environment), host_name, dir));
+    // This process listens on the peer port until a blank volume has joined a cluster.
+    if (!settings.node.tls.dir.empty()) TRY_VOID(io::asio::measure_tls_memory());
     TRY_VOID(check_named_files(settings));
     TRY(daemon, find_daemon());
     Volume volume(dir, std::move(settings));

@@ -1,10 +1,12 @@
 """A certificate authority (CA) other than raftctl's. Uses the openssl command to issue certificates as cert-manager
-does, and installs them as Kubernetes updates a mounted Secret."""
+does, and installs them as Kubernetes updates a mounted Secret. Also builds hostile handshakes."""
 
+import contextlib
 import itertools
 import os
 import pathlib
 import shutil
+import ssl
 import struct
 import subprocess
 import unittest
@@ -78,3 +80,24 @@ def install(directory, files):
     (directory / "..new").symlink_to(version.name)
     (directory / "..new").replace(directory / "..data")
     return directory
+
+
+def unfinished_handshake(curve="prime256v1", authorities=0):
+    """Returns a ClientHello that lists `authorities` empty CA names, and most of a record of the maximum size."""
+    def sized(data, length_bytes=2):
+        return len(data).to_bytes(length_bytes, "big") + data
+
+    hello, tls = ssl.MemoryBIO(), ssl.create_default_context()
+    if curve:  # some systems prefer P-384, which takes the gateway ten times as long
+        tls.set_ecdh_curve(curve)
+    with contextlib.suppress(ssl.SSLWantReadError):
+        tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="127.0.0.1").do_handshake()
+    body = hello.read()[9:]
+    end = 34  # of the version and the random bytes
+    for length_bytes in (1, 2, 1):  # the session ID, the cipher suites and the compression methods
+        end += length_bytes + int.from_bytes(body[end:end + length_bytes], "big")
+    extensions = body[end + 2:]
+    if authorities:
+        extensions += b"\0\x2f" + sized(sized(sized(b"\x30\0") * authorities))
+    message = b"\1" + sized(body[:end] + sized(extensions), 3)
+    return b"\x16\3\1" + sized(message) + b"\x17\3\3\x40\0" + bytes(16_000)

@@ -15,7 +15,7 @@ import unittest
 import unittest.mock
 import urllib.request
 
-from tests.harness.authority import Authority, install, requires_openssl
+from tests.harness.authority import Authority, install, requires_openssl, unfinished_handshake
 from tests.harness.cluster import (BASE_PORT, BUG, BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main,
                                    raftctl, running, stop_processes_in, until, verify)
 
@@ -470,6 +470,15 @@ class AnotherCa(RunTest):
         n3.start().ready()
         self.assert_healthy(n1, n2, n3)
         self.assertEqual((n1.ids()["n3"], n3.records("n3")), (4, [(1, "before")]))
+
+    def test_a_waiting_volume_refuses_a_hello_that_needs_too_much_memory(self):
+        directory = install(self.work / "tls", Authority(self.work).issue("IP:127.0.0.1"))
+        members = ",".join(f"{name}={address(name)}" for name in ("n1", "n2"))
+        n1 = self.container("n1", INITIAL_MEMBERS=members, TLS_DIR=directory, HTTP="off").start()
+        n1.wait_for("ready", "has not joined a cluster yet")
+        with socket.create_connection(("127.0.0.1", BASE_PORT + 1), TIMEOUT) as connection:
+            connection.sendall(unfinished_handshake(authorities=1800))
+            until(lambda: "need more than 192 KiB" in n1.log(), "the refusal")
 
     def test_invalid_files_do_not_make_the_check_for_removal_unencrypted(self):
         authority = Authority(self.work)

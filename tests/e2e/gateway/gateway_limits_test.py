@@ -17,6 +17,7 @@ import ssl
 import subprocess
 import unittest
 
+from tests.harness.authority import unfinished_handshake
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, is_sanitized, long_tier, main, until
 
 MIB = 1 << 20
@@ -215,26 +216,6 @@ class HostileClients(GatewayCase):
         hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard_limit, 8192), hard_limit))
 
-    def unfinished_handshake(self, curve="prime256v1", authorities=0):
-        """Returns a ClientHello that lists `authorities` empty CA names, and most of a record of the maximum size."""
-        def sized(data, length_bytes=2):
-            return len(data).to_bytes(length_bytes, "big") + data
-
-        hello, tls = ssl.MemoryBIO(), ssl.create_default_context()
-        if curve:  # some systems prefer P-384, which takes the gateway ten times as long
-            tls.set_ecdh_curve(curve)
-        with contextlib.suppress(ssl.SSLWantReadError):
-            tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname=ADDRESS[0]).do_handshake()
-        body = hello.read()[9:]
-        end = 34  # of the version and the random bytes
-        for length_bytes in (1, 2, 1):  # the session ID, the cipher suites and the compression methods
-            end += length_bytes + int.from_bytes(body[end:end + length_bytes], "big")
-        extensions = body[end + 2:]
-        if authorities:
-            extensions += b"\0\x2f" + sized(sized(sized(b"\x30\0") * authorities))
-        message = b"\1" + sized(body[:end] + sized(extensions), 3)
-        return b"\x16\3\1" + sized(message) + b"\x17\3\3\x40\0" + bytes(16_000)
-
     def use_padded_chain(self, copies):
         """Makes new connections present `copies` of a client certificate, all of which OpenSSL parses and keeps."""
         self.cluster.run("tls", "client", "bob", "--permissions", "read")
@@ -259,9 +240,9 @@ class HostileClients(GatewayCase):
         self.assertEqual(self.request("POST", "/v1/records", "x", token, idle)[0], 200)
         has_large_keys = ssl.OPENSSL_VERSION_INFO >= (3, 5)  # the default key exchange includes ML-KEM
         # The second variant announces a ClientHello of 128 KiB in a header that spans two records.
-        for start in (self.unfinished_handshake(), b"\x16\3\1\0\2\1\2\x16\3\1\0\3\0\0\3",
-                      self.unfinished_handshake(authorities=600),
-                      *([self.unfinished_handshake(curve=None)] if has_large_keys else [])):
+        for start in (unfinished_handshake(), b"\x16\3\1\0\2\1\2\x16\3\1\0\3\0\0\3",
+                      unfinished_handshake(authorities=600),
+                      *([unfinished_handshake(curve=None)] if has_large_keys else [])):
             with contextlib.ExitStack() as connections:
                 for _ in range(1500):
                     connections.enter_context(socket.create_connection(ADDRESS, TIMEOUT)).sendall(start)
@@ -273,7 +254,7 @@ class HostileClients(GatewayCase):
         self.start(tls=True)
         for port, log in ((BASE_PORT + 100, "raftd.log"), (ADDRESS[1], "raftgate.log")):
             with socket.create_connection((ADDRESS[0], port), TIMEOUT) as connection:
-                connection.sendall(self.unfinished_handshake(authorities=1800))
+                connection.sendall(unfinished_handshake(authorities=1800))
                 until(lambda: "need more than 192 KiB" in (self.node / log).read_text(), f"a refusal in {log}")
 
     def test_unfinished_headers_count_toward_the_memory_for_tls(self):
@@ -404,7 +385,7 @@ class HostileClients(GatewayCase):
                     flood.send("GET /v1/watch")
                     flood.send("GET /v1/status", end="")
                 # Silent connections quickly take all other slots, and the costliest kind then replaces them.
-                for start in [b""] * (16 * share) + [self.unfinished_handshake()] * (12 * share):
+                for start in [b""] * (16 * share) + [unfinished_handshake()] * (12 * share):
                     flood.enter_context(socket.create_connection(ADDRESS, TIMEOUT)).sendall(start)
                 self.assertEqual(self.request("GET", "/healthz")[0], 200)
             finally:
