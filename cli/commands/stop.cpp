@@ -47,31 +47,41 @@ bool has_process(const LocalMember& member) {
     return running_pid(member) != 0 || running_pid(gateway_process_of(member)) != 0;
 }
 
+void add_directory_once(std::vector<LocalMember>& members, const LocalMember& member) {
+    std::error_code ec;
+    const auto is_same = [&](const LocalMember& known) { return fs::equivalent(known.dir, member.dir, ec); };
+    if (std::ranges::none_of(members, is_same)) members.push_back(member);
+}
+
 /// Returns the local members selected by `names`. Also searches the member directories on disk, because a
 /// running member may be missing from cluster.toml, or the file may list the wrong directory.
-Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster, std::vector<std::string> names) {
-    const std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
-    const auto is_listed_correctly = [&](const std::string& name) {
-        const conf::MemberSpec* listed = conf::find_member(*cluster.spec, name);
-        return listed != nullptr && std::ranges::any_of(on_disk, [&](const LocalMember& member) {
-                   return member.spec.data == listed->data;
-               });
-    };
+Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster, const std::vector<std::string>& names) {
+    std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
+    // A copy of a member's directory can refer to the data of the original.
+    std::erase_if(on_disk, [](const auto& member) { return !check_process_matches(member, running_pid(member)); });
     const bool stop_all = names.empty();
-    std::vector<LocalMember> others;
+    std::vector<std::string> listed_names = names;
+    std::vector<LocalMember> members;
     for (const LocalMember& member : on_disk) {
-        const auto match = std::ranges::find(names, member.spec.name);
-        const bool listed = conf::find_member(*cluster.spec, member.spec.name) != nullptr;
-        const bool is_selected = stop_all ? listed || has_process(member) : match != names.end();
-        if (!is_selected || is_listed_correctly(member.spec.name)) continue;
-        if (!stop_all) names.erase(match);
-        others.push_back(member);
+        const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.spec.name);
+        const bool is_named = std::ranges::find(names, member.spec.name) != names.end();
+        const bool is_selected = stop_all ? listed != nullptr || has_process(member) : is_named;
+        if (!is_selected) continue;
+        const auto listed_dir = std::ranges::find_if(
+            on_disk, [&](const LocalMember& other) { return listed != nullptr && other.spec.data == listed->data; });
+        if (listed_dir == on_disk.end()) {
+            std::erase(listed_names, member.spec.name);
+            add_directory_once(members, member);
+        } else if (listed_dir->spec.id != member.spec.id && has_process(member)) {
+            add_directory_once(members, member);  // the file lists the removed member whose name this one has taken
+        }
     }
-    if (!stop_all && names.empty()) return others;
-    auto members = local_members(cluster, names);
-    if (!members && (!stop_all || others.empty())) return members.error();
-    if (members) std::ranges::move(*members, std::back_inserter(others));
-    return others;
+    if (!stop_all && listed_names.empty()) return members;
+    const auto listed = local_members(cluster, listed_names);
+    if (!listed && (!stop_all || members.empty())) return listed.error();
+    if (!listed) return members;
+    for (const LocalMember& member : *listed) add_directory_once(members, member);
+    return members;
 }
 
 /// Returns the members whose raftd.toml refers to the cluster.toml at `file`, without reading that file. Examines the

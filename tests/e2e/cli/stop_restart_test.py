@@ -68,6 +68,39 @@ class Stop(unittest.TestCase):
             self.assertIn("raftctl member replace", last_hint(cluster.run("why", check=10)))
 
 
+@long_tier
+class OutdatedFile(unittest.TestCase):
+    """n2 was removed and added again. Both directories exist, and cluster.toml does not list the new one."""
+
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(2, gateways=0))
+        self.file, self.new_dir = self.cluster.dir / "cluster.toml", self.cluster.dir / "n2-2"
+        self.old = self.file.read_text()
+        self.cluster.run("member", "remove", "n2", "--yes")
+        self.without_n2 = self.file.read_text()
+        self.cluster.run("member", "add", "n2", "--local")
+
+    def assert_stops_each_member_once(self, *texts):
+        current = self.file.read_text()
+        for text in texts:
+            for names, expected in (["n2"], ["n2"]), ([], ["n1", "n2"]):
+                self.file.write_text(current)
+                self.cluster.run("start")
+                self.file.write_text(text)
+                stopped = json.loads(self.cluster.run("stop", *names, "-o", "json").stdout)["stopped"]
+                self.assertEqual(sorted(stopped), expected, text)
+
+    def test_the_file_lists_the_old_directory_or_none_or_is_invalid(self):
+        self.assert_stops_each_member_once(self.old, self.without_n2, self.old + "bogus = 1\n")
+
+    def test_a_link_and_a_copy_refer_to_the_new_data(self):
+        (self.cluster.dir / "link").symlink_to(self.new_dir)
+        (self.cluster.dir / "copy").mkdir()
+        shutil.copy(self.new_dir / "raftd.toml", self.cluster.dir / "copy")
+        (self.cluster.dir / "copy/data").symlink_to(self.new_dir / "data")
+        self.assert_stops_each_member_once(self.old)
+
+
 class RestartPreflight(unittest.TestCase):
     """`restart` must not stop a member that could not be started again."""
 
