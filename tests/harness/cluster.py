@@ -91,6 +91,20 @@ def until(condition, description):
     raise AssertionError(f"timed out after {TIMEOUT} s waiting for: {description}")
 
 
+def suspend(pid):
+    """Sends SIGSTOP and waits for its effect. Until one thread has received the signal, all others keep running."""
+    def has_received_it():
+        try:
+            status = pathlib.Path(f"/proc/{pid}/status").read_text()
+        except OSError:
+            return True
+        pending = int(re.search(r"^ShdPnd:\s+(\w+)", status, re.M)[1], 16)
+        return not pending & (1 << (signal.SIGSTOP - 1)) or re.search(r"^State:\s+[TZ]", status, re.M)
+
+    os.kill(pid, signal.SIGSTOP)
+    until(has_received_it, f"process {pid} is suspended")
+
+
 def is_running(pid):
     """Returns true if the process `pid` exists and is not a zombie."""
     try:
@@ -208,7 +222,10 @@ class Cluster:
             return False
 
     def signal(self, name, number):
-        os.kill(self.pid(name), number)
+        if number == signal.SIGSTOP:
+            suspend(self.pid(name))
+        else:
+            os.kill(self.pid(name), number)
 
     def kill(self, *names):
         """Kills the members with SIGKILL and waits until they have exited."""

@@ -6,7 +6,7 @@ import signal
 import time
 
 from tests.e2e.cli.run_test import RunTest
-from tests.harness.cluster import TIMEOUT, main, running, until
+from tests.harness.cluster import TIMEOUT, main, running, suspend, until
 
 
 class Hangs(RunTest):
@@ -15,12 +15,12 @@ class Hangs(RunTest):
         n1, n2, n3 = self.three()
         paused = [n3.process.pid, *n3.children()]
         for pid in paused:
-            os.kill(pid, signal.SIGSTOP)
+            suspend(pid)
         n1.stop()
         alone = self.container("n4").start().ready()
         before = [member.children() for member in (n2, n3)]
         daemon, gateway = alone.pid("raftd"), alone.pid("raftgate")
-        os.kill(gateway, signal.SIGSTOP)
+        suspend(gateway)
         until(lambda: "child_hung program=raftctl child=raftgate" in alone.log(), "the hang is noticed")
         alone.ready()
         self.assertFalse(running(gateway))
@@ -35,7 +35,7 @@ class Hangs(RunTest):
 
     def test_a_hung_member_ends_the_container(self):
         one = self.container("n1").start().ready()
-        os.kill(one.pid("raftd"), signal.SIGSTOP)
+        suspend(one.pid("raftd"))
         self.assertEqual(one.process.wait(2 * TIMEOUT), 128 + signal.SIGKILL)
         self.assertIn("child_hung program=raftctl child=raftd", one.log())
         one.start().ready()

@@ -16,8 +16,8 @@ import unittest.mock
 import urllib.request
 
 from tests.harness.authority import Authority, install, requires_openssl, unfinished_handshake
-from tests.harness.cluster import (BASE_PORT, BUG, BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main,
-                                   raftctl, running, stop_processes_in, until, verify)
+from tests.harness.cluster import (BASE_PORT, BUG, BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, raftctl,
+                                   running, stop_processes_in, suspend, until, verify)
 
 OTHER_ID = "0123456789abcdef0123456789abcdef"
 BASE_ENVIRONMENT = {key: value for key, value in ENVIRONMENT.items() if not key.startswith("RAFTD_")}
@@ -246,17 +246,17 @@ class OneMember(RunTest):
     def test_probes_and_signals_with_paused_processes(self):
         one = self.container("n1").start().ready()
         gateway, daemon = one.pid("raftgate"), one.pid("raftd")
-        os.kill(gateway, signal.SIGSTOP)
+        suspend(gateway)
         self.assertIn("not ready: the gateway is not serving", one.probe("ready"))
         self.assertEqual(one.probe("live"), "live: n1 is responding\n")
         os.kill(gateway, signal.SIGCONT)
-        os.kill(daemon, signal.SIGSTOP)
+        suspend(daemon)
         self.assertIn("not live: n1 is not responding", one.probe("live"))
         self.assertIn("not ready: n1 is not responding", one.probe("ready"))
         one.stop()
         self.assertIn("not live: n1 is not running", one.probe("live"))
 
-        os.kill(one.start().ready().pid("raftd"), signal.SIGSTOP)
+        suspend(one.start().ready().pid("raftd"))
         for number in (signal.SIGSTOP, signal.SIGINT, signal.SIGTERM, signal.SIGCONT):  # delivers both at once
             one.process.send_signal(number)
         self.assertEqual(one.process.wait(TIMEOUT), 0)
@@ -321,7 +321,7 @@ class SeveralMembers(RunTest):
         name = until(lambda: members[0].status()["leader"], "a leader")
         leader = next(member for member in members if member.name == name)
         first, second = (member for member in members if member is not leader)
-        os.kill(first.pid("raftd"), signal.SIGSTOP)
+        suspend(first.pid("raftd"))
         self.assertRegex(first.probe("live"), "^not live: ")
         for member in (leader, second):
             self.assertRegex(member.probe("ready"), "^ready: ")
@@ -610,7 +610,7 @@ class Recovery(RunTest):
         # A second recovery would start another history under the same ID.
         n3.stop()
         daemon = n1.pid("raftd")
-        os.kill(daemon, signal.SIGSTOP)
+        suspend(daemon)
         n2.start(RECOVER=setting.replace("n1:", "n2:"), CLUSTER_ID=OTHER_ID)
         until(lambda: "recovery_waiting" in n2.log() or "cluster_recovered" in n2.log(), "n2 has asked n1")
         self.assertNotIn("cluster_recovered", n2.log())

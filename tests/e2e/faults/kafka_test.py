@@ -3,7 +3,6 @@ that neither a replaced coordinator nor a lagging member changes the position of
 
 import contextlib
 import os
-import pathlib
 import signal
 import socket
 import struct
@@ -13,7 +12,7 @@ import time
 import unittest
 import urllib.request
 
-from tests.harness.cluster import ROOT, TIMEOUT, main, running, until
+from tests.harness.cluster import ROOT, TIMEOUT, main, running, suspend, until
 from tests.harness.kafka import KafkaCluster, import_confluent_kafka
 
 confluent_kafka = import_confluent_kafka()
@@ -342,8 +341,7 @@ class Rewind(KafkaTest):
             send_commit(sender, 90)
             self.assertEqual(receive_commit_error(sender), 0)
         pid = self.cluster.gateway_pid(name)
-        os.kill(pid, signal.SIGSTOP)
-        until(lambda: "State:\tT" in pathlib.Path(f"/proc/{pid}/status").read_text(), "the coordinator stops")
+        suspend(pid)
         for sender in connection, connection, abandoned, abandoned:
             send_commit(sender, 100)
         abandoned.close()

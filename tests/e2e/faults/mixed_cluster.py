@@ -20,7 +20,7 @@ import urllib.parse
 from tests.e2e.faults.mixed_model import Row, name_of, partition_of
 from tests.e2e.storage.erasure_test import read_contents
 from tests.harness import clocks, kafka_wire
-from tests.harness.cluster import BASE_PORT, TIMEOUT, running, until
+from tests.harness.cluster import BASE_PORT, TIMEOUT, running, suspend, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.saver import Saver
 
@@ -313,7 +313,7 @@ class MixedCluster(KafkaCluster):
         wait()
 
     def pause(self, process, wait):
-        os.kill(self.pids[process], signal.SIGSTOP)
+        suspend(self.pids[process])
         wait()
         os.kill(self.pids[process], signal.SIGCONT)
 

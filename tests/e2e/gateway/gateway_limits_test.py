@@ -18,7 +18,8 @@ import subprocess
 import unittest
 
 from tests.harness.authority import unfinished_handshake
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, is_sanitized, long_tier, main, until
+from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, is_sanitized, long_tier, main, suspend,
+                                   until)
 
 MIB = 1 << 20
 ADDRESS = ("127.0.0.1", BASE_PORT + 200)
@@ -146,7 +147,7 @@ class PausedGateway(GatewayCase):
         self.assertEqual(self.request("POST", "/v1/records?topic=t&format=lines", "a\nb\nc\n")[0], 200)
         self.assertLess(self.request("PUT", "/v1/cursors/c?lsn=3")[0], 300)
         pid = int((self.node / "raftgate.pid").read_text().split()[0])
-        os.kill(pid, signal.SIGSTOP)
+        suspend(pid)
         try:
             clients = [self.send(f"{line} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
                        for line in ["PUT /v1/cursors/c?lsn=1", "DELETE /v1/cursors/c", "DELETE /v1/topics/t",

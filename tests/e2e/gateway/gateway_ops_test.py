@@ -16,8 +16,8 @@ import urllib.error
 import urllib.request
 
 from client.python import raftd
-from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl,
-                                   running, until)
+from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, running,
+                                   suspend, until)
 
 SPARE_ADDRESS = f"127.0.0.1:{BASE_PORT + 250}"
 
@@ -254,7 +254,7 @@ class Monitoring(unittest.TestCase):
     def test_start_replaces_a_gateway_that_hangs(self):
         with Cluster(1) as cluster:
             pid = gateway_pid(cluster, "n1")
-            os.kill(pid, signal.SIGSTOP)
+            suspend(pid)
             self.assertIn("down, no response", cluster.run("status", "--check", check=10).stdout)
             cluster.run("start")
             self.assertFalse(running(pid))

@@ -17,7 +17,7 @@ import urllib.error
 import urllib.request
 
 from client.python import raftd
-from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, suspend, until
 from tests.harness.lossy_proxy import LossyProxy
 
 WRITERS = 8
@@ -158,7 +158,7 @@ class Failover(unittest.TestCase):
             try:
                 threads.submit(consumer.consume, "c", consumed.append)
                 until(lambda: reader.cursor("c") == 2, "the consumer has caught up")
-                os.kill(pid, signal.SIGSTOP)
+                suspend(pid)
                 calls = [threads.submit(next, records), threads.submit(reader.get, 1),
                          threads.submit(writer.append, "two")]
                 until(lambda: len(consumed) == 2 and all(call.done() for call in calls), "all calls have failed over")

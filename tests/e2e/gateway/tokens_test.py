@@ -10,7 +10,8 @@ import ssl
 import subprocess
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, stop_processes_in, until
+from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, stop_processes_in, suspend,
+                                   until)
 
 
 def send(directory, token, path="/v1/cursors", name="n1", method="GET"):
@@ -124,7 +125,7 @@ class Tokens(unittest.TestCase):
         with Cluster(1, flags=["--tls"]) as cluster:
             create(cluster.dir, "first")
             pid = int((cluster.dir / "n1/raftgate.pid").read_text())
-            os.kill(pid, signal.SIGSTOP)
+            suspend(pid)
             try:
                 token = create(cluster.dir, "alice", "--timeout", "4s")
             finally:

@@ -14,7 +14,7 @@ import unittest
 import urllib.request
 import zlib
 
-from tests.harness.cluster import TIMEOUT, is_sanitized, main, until
+from tests.harness.cluster import TIMEOUT, is_sanitized, main, suspend, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.kafka_wire import Client, crc32c, encode_batch
 
@@ -154,7 +154,7 @@ class WithoutTls(GatewayCase):
 
 @contextlib.contextmanager
 def paused(pid):
-    os.kill(pid, signal.SIGSTOP)
+    suspend(pid)
     try:
         yield
     finally:

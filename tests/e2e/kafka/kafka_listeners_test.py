@@ -15,7 +15,8 @@ import urllib.error
 import urllib.request
 
 from tests.harness.browser import PROGRAM, Browser
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, running, until
+from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, running, suspend,
+                                   until)
 from tests.harness.kafka import KafkaCluster, requires_kcat
 
 FIRST, SECOND, THIRD = (f"127.0.0.1:{BASE_PORT + offset}" for offset in (270, 271, 272))
@@ -200,7 +201,7 @@ class Operations(unittest.TestCase):
         with KafkaCluster(3) as cluster:
             endpoint = ["--endpoint", f"127.0.0.1:{BASE_PORT + 100}"]
             pid = cluster.gateway_pid("n2")
-            os.kill(pid, signal.SIGSTOP)
+            suspend(pid)
             try:
                 until(lambda: "it sends no heartbeats" in raftctl(*endpoint, "why", check=False).stdout, "the report")
                 self.assertNotIn(cluster.brokers()["n2"], raftctl(*endpoint, "status", "--check", check=10).stdout)

@@ -11,7 +11,7 @@ import time
 import unittest
 
 from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, Load, Writer, long_tier, main, raftctl,
-                                   running, until, verify)
+                                   running, suspend, until, verify)
 from tests.harness.directories import copy_directory, has_opened, remove_directory_in_use
 
 PROGRAMS = ("raftd", "raftgate")
@@ -55,7 +55,7 @@ class MovedDirectories(unittest.TestCase):
             cluster.run("append", "one")
             pids, old = pids_of(cluster), cluster.work / "old"
             for pid in pids:
-                os.kill(pid, signal.SIGSTOP)
+                suspend(pid)
             cluster.dir.rename(old)
             raftctl("init", "demo", "--nodes", 1, cwd=cluster.work)
             before = state_of(cluster.dir)
@@ -96,7 +96,7 @@ class MovedDirectories(unittest.TestCase):
             shutil.copytree(cluster.dir, cluster.work / "copy")
             cluster.run("start")
             pid = cluster.pid("n1")
-            os.kill(pid, signal.SIGSTOP)
+            suspend(pid)
             remove_directory_in_use(cluster.dir)
             (cluster.work / "copy").rename(cluster.dir)
             self.assertIn(f"hint: kill -9 {pid}\n", cluster.run("start", check=7).stderr)
@@ -181,7 +181,7 @@ class MovedDirectories(unittest.TestCase):
                 cluster.run("append", "one")
                 cluster.run("snapshot", "take")
                 before, pid = state_of(replacement), cluster.pid("n1")
-                os.kill(pid, signal.SIGSTOP)
+                suspend(pid)
                 link.unlink()
                 link.symlink_to(replacement)
                 os.kill(pid, signal.SIGCONT)
