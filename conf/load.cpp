@@ -1,10 +1,12 @@
 #include "conf/load.h"
 
+#include <fcntl.h>
+#include <unistd.h>
+
 #include <array>
 #include <cerrno>
 #include <cstring>
 #include <filesystem>
-#include <fstream>
 
 #include "base/format.h"
 #include "base/uuid.h"
@@ -17,26 +19,36 @@ namespace raftd::conf {
 // Daemons reload some of these files while serving requests, so a huge file must not stall them.
 constexpr size_t kTextBytesMax = 16u << 20;
 
+/// Returns true if `path` names an inherited descriptor, as the shell's `<(command)` does.
+static bool is_own_descriptor(const std::filesystem::path& path) {
+    return path == "/dev/stdin" || path.parent_path() == "/dev/fd";
+}
+
+static Error read_error(const std::string& path, int err) {
+    if (err == EACCES)
+        return os_error(Errc::denied, "cannot read " + path, err, "run the command as the file's owner or as root");
+    return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot read " + path, err);
+}
+
 Result<std::string> read_text_file(const std::string& path) {
-    errno = 0;
+    // Another user could put a FIFO or a link to a terminal at the path, which would block readers forever.
+    const bool may_wait = is_own_descriptor(path);
     std::error_code ignored;
-    // Another user who owns the directory could replace the file with a FIFO, which would block readers
-    // forever.
-    if (std::filesystem::is_fifo(path, ignored) && !path.starts_with("/dev/"))
+    if (!may_wait && std::filesystem::is_fifo(path, ignored))
         return error(Errc::io, fmt::format("cannot read {}: the file is a pipe", path));
-    std::ifstream file(path, std::ios::binary);
+    const int fd = ::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOCTTY | (may_wait ? 0 : O_NONBLOCK));
+    if (fd < 0) return read_error(path, errno);
     std::string content;
     std::array<char, 64 << 10> buffer;
-    while (file && content.size() <= kTextBytesMax) {
-        file.read(buffer.data(), buffer.size());
-        content.append(buffer.data(), static_cast<size_t>(file.gcount()));
+    int err = 0;
+    while (err == 0 && content.size() <= kTextBytesMax) {
+        const ssize_t count = ::read(fd, buffer.data(), buffer.size());
+        if (count == 0) break;
+        if (count > 0) content.append(buffer.data(), static_cast<size_t>(count));
+        if (count < 0 && errno != EINTR) err = errno;
     }
-    if (std::error_code ec; !file.is_open() || file.bad() || std::filesystem::is_directory(path, ec)) {
-        int err = errno == 0 ? EISDIR : errno;
-        if (err == EACCES)
-            return os_error(Errc::denied, "cannot read " + path, err, "run the command as the file's owner or as root");
-        return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot read " + path, err);
-    }
+    ::close(fd);
+    if (err != 0) return read_error(path, err);
     if (content.size() > kTextBytesMax)
         return error(Errc::bad_input, fmt::format("cannot read {}: the file is larger than 16 MiB", path));
     return content;

@@ -2,6 +2,7 @@
 #include "conf/reload.h"
 
 #include <gtest/gtest.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <cstdlib>
@@ -271,6 +272,26 @@ TEST(ReadTextFile, RejectsFilesOverSizeLimit) {
     std::filesystem::remove(path);
     ASSERT_FALSE(too_large);
     EXPECT_EQ(too_large.error().message, "cannot read " + path + ": the file is larger than 16 MiB");
+}
+
+// raftctl reads the files that the command lines of other users' processes name.
+TEST(ReadTextFile, WaitsOnlyForOwnDescriptors) {
+    std::string dir = (std::filesystem::temp_directory_path() / "raftd-text-XXXXXX").string();
+    ASSERT_NE(::mkdtemp(dir.data()), nullptr);
+    ASSERT_EQ(::mkfifo((dir + "/fifo").c_str(), 0600), 0);
+    std::filesystem::create_symlink("/dev/ptmx", dir + "/terminal");
+    for (const std::string prefix : {"", "/dev/..", "/dev/fd/../../.."})
+        for (const char* name : {"/fifo", "/terminal"}) EXPECT_FALSE(read_text_file(prefix + dir + name));
+    std::filesystem::remove_all(dir);
+
+    int ends[2];
+    ASSERT_EQ(::pipe(ends), 0);
+    ASSERT_EQ(::write(ends[1], "text", 4), 4);
+    ::close(ends[1]);
+    const auto text = read_text_file("/dev/fd/" + std::to_string(ends[0]));
+    ::close(ends[0]);
+    ASSERT_TRUE(text);
+    EXPECT_EQ(*text, "text");
 }
 
 TEST(Reload, AppliesReloadableSettingsAndListsOthers) {
