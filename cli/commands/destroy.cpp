@@ -66,7 +66,7 @@ Result<void> check_removable(const LocatedCluster& cluster, const std::vector<Lo
 
 /// Returns the members that were removed from the cluster but still have a directory here.
 std::vector<LocalMember> find_former_members(const LocatedCluster& cluster) {
-    std::vector<LocalMember> former = scan_member_dirs(cluster);
+    std::vector<LocalMember> former = scan_member_dirs_and_processes(cluster);
     std::erase_if(former, [&](const LocalMember& local) {
         return std::ranges::any_of(cluster.spec->members,
                                    [&](const auto& member) { return member.data == local.spec.data; });

@@ -7,7 +7,6 @@
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/owner.h"
-#include "cli/files/processes.h"
 #include "cli/framework/flags.h"
 #include "conf/load.h"
 #include "snapshot/datadir/identity.h"
@@ -56,7 +55,7 @@ void add_directory_once(std::vector<LocalMember>& members, const LocalMember& me
 /// Returns the local members selected by `names`. Also searches the member directories on disk, because a
 /// running member may be missing from cluster.toml, or the file may list the wrong directory.
 Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster, const std::vector<std::string>& names) {
-    std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
+    std::vector<LocalMember> on_disk = scan_member_dirs_and_processes(cluster);
     // A copy of a member's directory can refer to the data of the original.
     std::erase_if(on_disk, [](const auto& member) { return !check_process_matches(member, running_pid(member)); });
     const bool stop_all = names.empty();
@@ -88,17 +87,14 @@ Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster, 
 /// directories beside the file and those of the running processes.
 conf::ClusterSpec find_members_on_disk(const std::string& file) {
     const fs::path cluster_dir = conf::resolve_relative_to_file(file, ".");
-    std::set<fs::path> dirs;
+    std::set<std::string> dirs;
     std::error_code ec;
-    for (const auto& entry : fs::directory_iterator(cluster_dir, ec)) dirs.insert(entry.path());
-    for (const pid_t pid : list_processes()) {
-        const fs::path dir = fs::path(process_config_file(pid)).parent_path();
-        const auto is_same = [&](const fs::path& known) { return fs::equivalent(known, dir, ec); };
-        if (!dir.empty() && std::ranges::none_of(dirs, is_same)) dirs.insert(dir);
-    }
+    for (const auto& entry : fs::directory_iterator(cluster_dir, ec))
+        if (entry.is_directory(ec)) dirs.insert(entry.path().string());
+    add_dirs_of_processes(file, dirs);
     conf::ClusterSpec spec;
     spec.name = cluster_dir.filename().string();
-    for (const fs::path& dir : dirs) {
+    for (const fs::path dir : dirs) {
         if (!can_redirect_to(cluster_dir, dir)) continue;
         const std::string config = (dir / "raftd.toml").string();
         const auto settings = conf::load_node_settings(config);

@@ -1,5 +1,6 @@
 #include "cli/local/local_member.h"
 
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -73,6 +74,30 @@ pid_t find_process(const LocalMember& member) {
     return is_program ? holder : 0;
 }
 
+/// Returns root, and the owners of the directory of the cluster.toml `file` and of `dirs`, which are relative to it.
+std::set<uid_t> list_cluster_users(const std::string& file, std::set<std::string> dirs) {
+    dirs.insert(".");
+    std::set<uid_t> users{0};
+    for (const std::string& dir : dirs) {
+        struct stat status {};
+        if (::stat(conf::resolve_relative_to_file(file, dir).c_str(), &status) == 0) users.insert(status.st_uid);
+    }
+    return users;
+}
+
+/// Returns true if the raftd.toml `config` belongs to a cluster directory other than that of the cluster.toml `file`.
+/// Compares directories, because a copy of the cluster may have a link to the same file.
+bool belongs_to_another_dir(const std::string& config, const fs::path& file) {
+    const auto settings = conf::load_node_settings(config);  // it may have been damaged since the member's start
+    const fs::path named = conf::resolve_relative_to_file(config, settings ? settings->cluster : "../cluster.toml");
+    std::error_code ec;
+    if (!fs::exists(named, ec) && !ec) return false;
+    if (fs::equivalent(named.parent_path(), conf::resolve_relative_to_file(file, "."), ec)) return false;
+    const std::string member_dir = conf::resolve_relative_to_file(config, ".");
+    if (member_dir.starts_with((named.parent_path() / "").string())) return true;
+    return !fs::equivalent(fs::canonical(named, ec).parent_path(), fs::canonical(file, ec).parent_path(), ec);
+}
+
 /// Rejects a path to another user's directory. Following it would let a member's owner trick root into
 /// stopping, starting or removing another cluster.
 Error foreign_owner_error(const std::string& file, const std::string& dir) {
@@ -100,7 +125,7 @@ void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster)
 }
 
 void warn_of_unlisted_members(const Context& context, const LocatedCluster& cluster) {
-    for (const LocalMember& member : scan_member_dirs(cluster)) {
+    for (const LocalMember& member : scan_member_dirs_and_processes(cluster)) {
         if (conf::find_member(*cluster.spec, member.spec.name) != nullptr || running_pid(member) == 0) continue;
         const std::string name = escape_unprintable(member.spec.name);
         print_note(context,
@@ -170,13 +195,19 @@ Result<std::string> resolve_data_path(const Context& context, const std::string&
     return !exists(path) && exists(in_cluster) ? in_cluster.string() : argument;
 }
 
-std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster) {
+/// Returns the directories that cluster.toml names, and those beside it.
+static std::set<std::string> list_candidate_dirs(const LocatedCluster& cluster) {
     std::set<std::string> dirs;
     for (const conf::MemberSpec& spec : cluster.spec->members)
         if (!spec.data.empty()) dirs.insert(spec.data);
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator(cluster.dir, ec))
         if (entry.is_directory(ec)) dirs.insert(entry.path().filename().string());
+    return dirs;
+}
+
+/// Returns the members of `cluster` whose directories are among `dirs`.
+static std::vector<LocalMember> read_member_dirs(const LocatedCluster& cluster, const std::set<std::string>& dirs) {
     std::vector<LocalMember> members;
     for (const std::string& dir : dirs) {
         LocalMember member{{}, conf::resolve_relative_to_file(cluster.file, dir), {}};
@@ -194,6 +225,32 @@ std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster) {
         members.push_back(std::move(member));
     }
     return members;
+}
+
+std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster) {
+    return read_member_dirs(cluster, list_candidate_dirs(cluster));
+}
+
+std::vector<LocalMember> scan_member_dirs_and_processes(const LocatedCluster& cluster) {
+    std::set<std::string> dirs = list_candidate_dirs(cluster);
+    add_dirs_of_processes(cluster.file, dirs);
+    return read_member_dirs(cluster, dirs);
+}
+
+void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs) {
+    const std::set<uid_t> users = list_cluster_users(file, dirs);
+    for (const pid_t pid : list_processes()) {
+        if (!is_member_or_gateway(pid)) continue;
+        if (std::ranges::none_of(users, [pid](uid_t user) { return is_run_by_user(pid, user); })) continue;
+        const std::string config = process_config_file(pid);
+        if (config.empty() || belongs_to_another_dir(config, file)) continue;
+        const std::string dir = conf::resolve_relative_to_file(config, ".");
+        const auto is_same = [&](const std::string& known) {
+            std::error_code ec;
+            return fs::equivalent(conf::resolve_relative_to_file(file, known), dir, ec);
+        };
+        if (std::ranges::none_of(dirs, is_same)) dirs.insert(dir);
+    }
 }
 
 std::optional<Error> find_replacement(const LocalMember& member) {

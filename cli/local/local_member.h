@@ -5,6 +5,7 @@
 #include <sys/types.h>
 
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -41,6 +42,13 @@ Result<std::string> resolve_data_path(const Context& context, const std::string&
 /// Returns the members of `cluster` that have a data directory on this machine, including members that
 /// cluster.toml does not list. IDs and names are read from identity.toml.
 std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster);
+/// Like scan_member_dirs(), but also finds running members outside the cluster's directory that cluster.toml does not
+/// name. Slower, because it examines every process.
+std::vector<LocalMember> scan_member_dirs_and_processes(const LocatedCluster& cluster);
+/// Adds to `dirs` the directories of the running members and gateways, unless they belong to a cluster directory other
+/// than that of the cluster.toml `file`. Any user can imitate a member, so a process counts only if its user is root,
+/// or owns the directory of `file` or one of `dirs`. Relative paths start at the directory of `file`.
+void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs);
 
 /// Checks that the directories named in cluster.toml contain the data of the right members, by name and ID.
 /// Checks only `names`, or all members if `names` is empty. Missing data is accepted, because it may be lost

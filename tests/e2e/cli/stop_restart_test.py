@@ -8,7 +8,7 @@ import socket
 import subprocess
 import unittest
 
-from tests.harness.cluster import Cluster, ENVIRONMENT, Load, TIMEOUT, long_tier, main, raftctl, until, verify
+from tests.harness.cluster import Cluster, ENVIRONMENT, Load, TIMEOUT, long_tier, main, raftctl, running, until, verify
 
 
 def hints_of(done):
@@ -99,6 +99,46 @@ class OutdatedFile(unittest.TestCase):
         shutil.copy(self.new_dir / "raftd.toml", self.cluster.dir / "copy")
         (self.cluster.dir / "copy/data").symlink_to(self.new_dir / "data")
         self.assert_stops_each_member_once(self.old)
+
+    def move_new_dir_outside(self):
+        self.cluster.run("stop")
+        moved = self.new_dir.rename(self.cluster.work / "elsewhere")
+        edit(moved / "raftd.toml", '"../cluster.toml"', f'"{self.file}"')
+        edit(self.file, '"n2-2"', f'"{moved}"')
+        return moved
+
+    def test_the_new_directory_is_outside_the_cluster_directory(self):
+        moved = self.move_new_dir_outside()
+        current = self.file.read_text()
+        self.assert_stops_each_member_once(self.old, self.without_n2, self.old + "bogus = 1\n")
+
+        self.file.write_text(current)
+        self.cluster.run("start")
+        self.file.write_text(self.without_n2)
+        self.assertIn("n2, which is running but not listed", self.cluster.run("start").stderr)
+        self.cluster.run("stop", "n1")
+        self.assertIn("n2 is still running", self.cluster.run("destroy", "--yes", check=7).stderr)
+        edit(moved / "raftd.toml", "[raft]", "[raft")
+        self.assertEqual(json.loads(self.cluster.run("stop", "-o", "json").stdout)["stopped"], ["n2"])
+
+    def test_a_directory_that_shares_the_file_does_not_reach_these_members(self):
+        moved = self.move_new_dir_outside()
+        self.cluster.run("start")
+        pids = self.cluster.pid("n1"), int((moved / "raftd.pid").read_text())
+        copy = self.cluster.work / "copy"
+        copy.mkdir()
+        os.link(self.file, copy / "cluster.toml")
+        for text in self.without_n2, self.without_n2 + "bogus = 1\n":
+            self.file.write_text(text)
+            raftctl("stop", cwd=copy, check=False)
+            self.assertTrue(all(map(running, pids)), text)
+
+        self.file.write_text(self.without_n2)
+        (copy / "cluster.toml").unlink()
+        (copy / "cluster.toml").symlink_to(self.file)
+        (self.cluster.dir / "n2").rename(copy / "n2")  # makes the link more than a shortcut
+        raftctl("stop", cwd=copy, check=False)
+        self.assertTrue(running(pids[0]))
 
 
 class RestartPreflight(unittest.TestCase):

@@ -140,6 +140,20 @@ class OtherUsersDirectory(unittest.TestCase):
         raftctl("status", "--check", cwd=other)
         raftctl("stop", "--kill", cwd=other)
 
+    @long_tier
+    def test_another_user_cannot_pose_as_an_unlisted_member(self):
+        raftctl("init", "demo", "--nodes", 1, "--base-port", BASE_PORT, cwd=self.work)
+        fake = self.work / "fake"
+        shutil.copytree(self.own, fake)
+        settings = fake / "raftd.toml"
+        settings.write_text(settings.read_text().replace("../cluster.toml", str(self.dir / "cluster.toml")))
+        (fake / "raftd").symlink_to(shutil.which("echo"))  # waits for room in the pipe
+        self.give(fake)
+        with subprocess.Popen([fake / "raftd", "--config", settings, *["x" * 100000] * 11], user=self.user,
+                              stdout=subprocess.PIPE) as process:
+            (fake / "raftd.pid").write_text(str(process.pid))
+            self.run_("destroy", "--yes")
+
     def test_start_does_not_follow_symlinks(self):
         self.init()
         secret = self.victim / "secret"
