@@ -442,6 +442,12 @@ void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration t
         const bool has_responded = member != nullptr && (member->status || member->is_denied || is_stopped(*member));
         return has_responded ? timeout : std::min(timeout, kSilentMachineTimeout);
     });
+    for (GatewayView& gateway : configured.gateways) {
+        // The response does not name the cluster, so it proves nothing if another cluster has the member's address.
+        const MemberView* member = view.find(gateway.member);
+        if (gateway.state == GatewayView::State::up && member != nullptr && member->is_wrong_cluster)
+            gateway = {gateway.member, gateway.url, gateway.address, gateway.is_local};
+    }
     add_gateways(view, std::move(configured));
 }
 

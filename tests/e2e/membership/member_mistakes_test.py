@@ -260,6 +260,19 @@ class OtherCluster(unittest.TestCase):
                     self.assertNotEqual(done.returncode, 0, done.stdout)
                     self.assertIn("but this is cluster", done.stdout)
 
+    @long_tier
+    def test_the_gateway_of_another_cluster_is_not_reported_as_up(self):
+        with Cluster(1) as cluster:
+            cluster.run("stop")
+            raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT, cwd=cluster.work)
+            shared = cluster.dir / "cluster.toml"
+            other = cluster.work / "other/cluster.toml"
+            other.write_text(other.read_text().split("[[member]]")[0] + "[[member]]" +
+                             shared.read_text().split("[[member]]")[-1])
+            self.assertIn(cluster.url(), raftctl("start", cwd=other.parent).stderr)
+            status = json.loads(cluster.run("status", "-o", "json", check=7).stdout)
+            self.assertEqual([gateway["state"] for gateway in status["gateways"]], ["unknown"])
+
 
 class Checks(unittest.TestCase):
     @long_tier
