@@ -19,9 +19,8 @@ namespace raftd::conf {
 // Daemons reload some of these files while serving requests, so a huge file must not stall them.
 constexpr size_t kTextBytesMax = 16u << 20;
 
-/// Returns true if `path` names an inherited descriptor, as the shell's `<(command)` does.
-static bool is_own_descriptor(const std::filesystem::path& path) {
-    return path == "/dev/stdin" || path.parent_path() == "/dev/fd";
+bool is_own_descriptor(const std::string& path) {
+    return path == "/dev/stdin" || std::filesystem::path(path).parent_path() == "/dev/fd";
 }
 
 static Error read_error(const std::string& path, int err) {
@@ -34,8 +33,10 @@ Result<std::string> read_text_file(const std::string& path) {
     // Another user could put a FIFO or a link to a terminal at the path, which would block readers forever.
     const bool may_wait = is_own_descriptor(path);
     std::error_code ignored;
-    if (!may_wait && std::filesystem::is_fifo(path, ignored))
-        return error(Errc::io, fmt::format("cannot read {}: the file is a pipe", path));
+    const bool is_special =
+        std::filesystem::is_other(path, ignored) && std::filesystem::canonical(path, ignored) != "/dev/null";
+    if (is_special && !may_wait)
+        return error(Errc::io, fmt::format("cannot read {}: the file is a pipe, socket or device", path));
     const int fd = ::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOCTTY | (may_wait ? 0 : O_NONBLOCK));
     if (fd < 0) return read_error(path, errno);
     std::string content;

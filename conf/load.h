@@ -40,9 +40,11 @@ Result<ClusterSpec> load_cluster_spec(const std::string& path, std::vector<Probl
 /// Fails with Errc::bad_input if the cluster.toml at `path` is valid TOML, but `format` or `[cluster]` is invalid.
 /// Returns the error of read_text_file() if the file cannot be read.
 Result<void> check_cluster_section(const std::string& path);
+/// Returns true if `path` names an inherited descriptor, such as /dev/stdin or the shell's `<(command)`.
+bool is_own_descriptor(const std::string& path);
 /// Returns the contents of a small file, such as settings, a certificate or tokens. Fails with
 /// Errc::not_found, Errc::denied or Errc::io if the file cannot be read, and with Errc::bad_input if it
-/// exceeds 16 MiB.
+/// exceeds 16 MiB. Refuses pipes and devices, except /dev/null and paths that satisfy is_own_descriptor().
 Result<std::string> read_text_file(const std::string& path);
 /// Returns an Errc::bad_input error that describes the first problem and counts the rest. `problems` must not
 /// be empty.

@@ -463,7 +463,27 @@ std::string describe_type(const toml::node& node) {
     return "a date or time";
 }
 
+/// Returns an upper bound for the number of dots in the keys and table headers of `text`.
+static size_t count_dots_in_keys(std::string_view text) {
+    size_t dots = 0;
+    while (!text.empty()) {
+        const std::string_view line = text.substr(0, text.find('\n'));
+        text.remove_prefix(std::min(text.size(), line.size() + 1));
+        const size_t start = line.find_first_not_of(" \t\xEF\xBB\xBF");  // blanks and the byte order mark
+        if (start == std::string_view::npos) continue;
+        const size_t end = line[start] == '[' ? line.size() : line.rfind('=');
+        if (end != std::string_view::npos) dots += static_cast<size_t>(std::ranges::count(line.substr(0, end), '.'));
+    }
+    return dots;
+}
+
 std::optional<toml::table> parse_toml(std::string_view text, const std::string& path, ProblemReport& report) {
+    // toml++ recurses once for each dot in a key, and has no limit of its own.
+    constexpr size_t kKeyDotsMax = 4096;
+    if (count_dots_in_keys(text) > kKeyDotsMax) {
+        report.add_at_top(fmt::format("the keys of this file contain more than {} dots", kKeyDotsMax));
+        return std::nullopt;
+    }
     try {
         return toml::parse(text, path);
     } catch (const toml::parse_error& e) {

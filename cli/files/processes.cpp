@@ -32,6 +32,11 @@ char process_state(pid_t pid) {
     return name_end == std::string::npos || name_end + 2 >= line.size() ? '\0' : line[name_end + 2];
 }
 
+bool is_member_or_gateway(pid_t pid) {
+    const std::string name = process_name(pid);
+    return name == "raftd" || name == "raftgate";
+}
+
 /// Returns true if the settings file or the working directory of `pid` is below `dir`. The former is the path at the
 /// start, and the latter follows a move.
 bool is_process_below(pid_t pid, const fs::path& dir) {
@@ -70,11 +75,6 @@ std::string process_name(pid_t pid) {
     return name ? name->substr(0, name->find('\n')) : "process";
 }
 
-bool is_member_or_gateway(pid_t pid) {
-    const std::string name = process_name(pid);
-    return name == "raftd" || name == "raftgate";
-}
-
 std::string process_config_file(pid_t pid) {
     const fs::path proc_dir = "/proc/" + std::to_string(pid);
     std::ifstream file(proc_dir / "cmdline", std::ios::binary);
@@ -85,8 +85,7 @@ std::string process_config_file(pid_t pid) {
     if (!file || flag != "--config") return "";
     std::error_code ec;
     const fs::path path = fs::read_symlink(proc_dir / "cwd", ec) / config;
-    const bool is_descriptor = path == "/dev/stdin" || path.parent_path() == "/dev/fd";
-    return is_descriptor ? "" : path.string();  // here, that path would lead to a descriptor of raftctl
+    return conf::is_own_descriptor(path) ? "" : path.string();  // here, it would name a descriptor of raftctl
 }
 
 bool has_exited(pid_t pid) { return (::kill(pid, 0) != 0 && errno == ESRCH) || process_state(pid) == 'Z'; }

@@ -18,8 +18,6 @@ namespace raftd::cli {
 std::vector<pid_t> list_processes();
 /// Returns the name of the program that `pid` runs, or "process" if it is unknown.
 std::string process_name(pid_t pid);
-/// Returns true if the program that `pid` runs is named raftd or raftgate. Any user can choose that name.
-bool is_member_or_gateway(pid_t pid);
 /// Returns the absolute path of FILE if the process `pid` was started as `PROGRAM --config FILE`. Returns an
 /// empty string if the process has other arguments, has exited or is not visible.
 std::string process_config_file(pid_t pid);

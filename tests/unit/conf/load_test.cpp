@@ -52,6 +52,15 @@ TEST(NodeSettings, SuggestsClosestSetting) {
     EXPECT_EQ(first_node_problem("[raft]\nzzzzzzzzz = 1\n"), "n1/raftd.toml:6:1: raft.zzzzzzzzz: unknown setting");
 }
 
+// raftctl parses the files that the command lines of other users' processes name.
+TEST(NodeSettings, RejectsKeysThatWouldOverflowTheStack) {
+    std::string key = "a";
+    for (int i = 0; i < 1'000'000; ++i) key += ".a";
+    for (const std::string& line : {key + " = 1\n", " [\"=\"." + key + "]\n", "x = [\n{" + key + " = 1}]\n"})
+        EXPECT_EQ(first_node_problem(line), "n1/raftd.toml:1:1: the keys of this file contain more than 4096 dots");
+    EXPECT_EQ(first_node_problem("zzzzzzzzz = \"" + key + "\"\n"), "n1/raftd.toml:5:1: zzzzzzzzz: unknown setting");
+}
+
 TEST(NodeSettings, SuggestsUnitForBareNumber) {
     EXPECT_EQ(first_node_problem("[raft]\nelection_timeout = 1500\n"),
               "n1/raftd.toml:6:20: raft.election_timeout: expected a duration in quotes, like \"1s\", not an "
@@ -283,6 +292,8 @@ TEST(ReadTextFile, WaitsOnlyForOwnDescriptors) {
     for (const std::string prefix : {"", "/dev/..", "/dev/fd/../../.."})
         for (const char* name : {"/fifo", "/terminal"}) EXPECT_FALSE(read_text_file(prefix + dir + name));
     std::filesystem::remove_all(dir);
+    EXPECT_EQ(read_text_file("/dev/zero").error().code, Errc::io);
+    EXPECT_TRUE(read_text_file("/dev/null"));
 
     int ends[2];
     ASSERT_EQ(::pipe(ends), 0);
