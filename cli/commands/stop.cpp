@@ -71,8 +71,8 @@ Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster, 
         if (listed_dir == on_disk.end()) {
             std::erase(listed_names, member.spec.name);
             add_directory_once(members, member);
-        } else if (listed_dir->spec.id != member.spec.id && has_process(member)) {
-            add_directory_once(members, member);  // the file lists the removed member whose name this one has taken
+        } else if (listed_dir->dir != member.dir && has_process(member)) {
+            add_directory_once(members, member);  // the file lists an old copy, or a removed member of the same name
         }
     }
     if (!stop_all && listed_names.empty()) return members;
@@ -91,7 +91,7 @@ conf::ClusterSpec find_members_on_disk(const std::string& file) {
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator(cluster_dir, ec))
         if (entry.is_directory(ec)) dirs.insert(entry.path().string());
-    add_dirs_of_processes(file, dirs);
+    add_dirs_of_processes(file, dirs, [](pid_t) { return true; });  // only the file would name the owners
     conf::ClusterSpec spec;
     spec.name = cluster_dir.filename().string();
     for (const fs::path dir : dirs) {
@@ -131,6 +131,7 @@ Result<ExitCode> run_stop(const Context& context, const StopOptions& options) {
     std::vector<std::string> stopped_gateways;
     auto stopped = stop_with_gateways(context, members, stopped_gateways, options.kill);
     if (!stopped) return fail_interruptible(context, stopped.error());
+    TRY_VOID(check_no_other_members(cluster, members, options.nodes));
     print_result(context, Json::object().add("stopped", Json::string_array(*stopped)), [&] {
         for (const auto* names : {&*stopped, &stopped_gateways})
             for (const std::string& name : *names) print_verbose(context, name + " stopped");

@@ -85,17 +85,44 @@ std::set<uid_t> list_cluster_users(const std::string& file, std::set<std::string
     return users;
 }
 
-/// Returns true if the raftd.toml `config` belongs to a cluster directory other than that of the cluster.toml `file`.
-/// Compares directories, because a copy of the cluster may have a link to the same file.
-bool belongs_to_another_dir(const std::string& config, const fs::path& file) {
-    const auto settings = conf::load_node_settings(config);  // it may have been damaged since the member's start
-    const fs::path named = conf::resolve_relative_to_file(config, settings ? settings->cluster : "../cluster.toml");
+/// A process that was started like a member or a member's gateway. Any user can start one.
+struct MemberProcess {
+    pid_t pid = 0;
+    std::string config, dir, data_dir;
+    fs::path cluster_file;
+};
+
+std::vector<MemberProcess> list_member_processes() {
+    std::vector<MemberProcess> processes;
+    for (const pid_t pid : list_processes()) {
+        const std::string config = process_config_file(pid);
+        if (config.empty()) continue;
+        if (!config.ends_with("/raftd.toml") && !process_name(pid).starts_with("raftd")) continue;
+        const auto settings = conf::load_node_settings(config);  // it may have been damaged since the start
+        const std::string dir = conf::resolve_relative_to_file(config, ".");
+        const std::string cluster = settings ? settings->cluster : "../cluster.toml";
+        processes.push_back({.pid = pid,
+                             .config = config,
+                             .dir = dir,
+                             .data_dir = settings ? settings->data_dir : dir + "/data",
+                             .cluster_file = conf::resolve_relative_to_file(config, cluster)});
+    }
+    return processes;
+}
+
+/// Returns true if `process` uses a file in the directory of the cluster.toml `file`. Comparing the files would not
+/// do, because a copy of the cluster may have a link to the same one.
+bool is_of_same_dir(const MemberProcess& process, const std::string& file) {
     std::error_code ec;
-    if (!fs::exists(named, ec) && !ec) return false;
-    if (fs::equivalent(named.parent_path(), conf::resolve_relative_to_file(file, "."), ec)) return false;
-    const std::string member_dir = conf::resolve_relative_to_file(config, ".");
-    if (member_dir.starts_with((named.parent_path() / "").string())) return true;
-    return !fs::equivalent(fs::canonical(named, ec).parent_path(), fs::canonical(file, ec).parent_path(), ec);
+    return fs::equivalent(process.cluster_file.parent_path(), conf::resolve_relative_to_file(file, "."), ec);
+}
+
+/// Returns true if `process` certainly belongs to another cluster directory than that of the cluster.toml `file`.
+bool is_of_another_dir(const MemberProcess& process, const std::string& file) {
+    std::error_code ec;
+    if (is_of_same_dir(process, file) || !fs::exists(process.cluster_file, ec)) return false;
+    const bool is_inside = process.dir.starts_with((process.cluster_file.parent_path() / "").string());
+    return is_inside || fs::canonical(process.cluster_file, ec) != fs::canonical(file, ec);
 }
 
 /// Rejects a path to another user's directory. Following it would let a member's owner trick root into
@@ -233,24 +260,48 @@ std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster) {
 
 std::vector<LocalMember> scan_member_dirs_and_processes(const LocatedCluster& cluster) {
     std::set<std::string> dirs = list_candidate_dirs(cluster);
-    add_dirs_of_processes(cluster.file, dirs);
+    const std::set<uid_t> users = list_cluster_users(cluster.file, dirs);
+    add_dirs_of_processes(cluster.file, dirs, [&](pid_t pid) {
+        return std::ranges::any_of(users, [pid](uid_t user) { return is_run_by_user(pid, user); });
+    });
     return read_member_dirs(cluster, dirs);
 }
 
-void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs) {
-    const std::set<uid_t> users = list_cluster_users(file, dirs);
-    for (const pid_t pid : list_processes()) {
-        if (!is_member_or_gateway(pid)) continue;
-        if (std::ranges::none_of(users, [pid](uid_t user) { return is_run_by_user(pid, user); })) continue;
-        const std::string config = process_config_file(pid);
-        if (config.empty() || belongs_to_another_dir(config, file)) continue;
-        const std::string dir = conf::resolve_relative_to_file(config, ".");
+void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
+                           const std::function<bool(pid_t)>& is_trusted) {
+    for (const MemberProcess& process : list_member_processes()) {
+        if (!is_of_same_dir(process, file) || !is_trusted(process.pid)) continue;
         const auto is_same = [&](const std::string& known) {
             std::error_code ec;
-            return fs::equivalent(conf::resolve_relative_to_file(file, known), dir, ec);
+            return fs::equivalent(conf::resolve_relative_to_file(file, known), process.dir, ec);
         };
-        if (std::ranges::none_of(dirs, is_same)) dirs.insert(dir);
+        if (std::ranges::none_of(dirs, is_same)) dirs.insert(process.dir);
     }
+}
+
+Result<void> check_no_other_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
+                                    const std::vector<std::string>& names) {
+    for (const MemberProcess& process : list_member_processes()) {
+        if (!can_inspect(process.pid) || is_of_another_dir(process, cluster.file)) continue;
+        const auto identity = read_identity(process.data_dir);
+        if (!identity || identity->cluster_id != cluster.spec->id) continue;
+        if (!names.empty() && std::ranges::find(names, identity->name) == names.end()) continue;
+        const auto has_same_data = [&](const LocalMember& member) {
+            std::error_code ec;
+            return fs::equivalent(member.data_dir, process.data_dir, ec);
+        };
+        if (std::ranges::any_of(known, has_same_data)) continue;
+        const bool has_lock = io::asio::DirectoryLock::find_holder(process.data_dir, process.pid) == process.pid ||
+                              io::asio::find_gateway(process.dir) == process.pid;
+        if (!has_lock) continue;
+        return error(
+            Errc::conflict,
+            escape_unprintable(fmt::format("{} is still running ({}, pid {}), but {} may belong to another "
+                                           "cluster directory or user",
+                                           identity->name, process_name(process.pid), process.pid, process.config)),
+            fmt::format("check that file and {}, or run kill {}", cluster.file, process.pid));
+    }
+    return {};
 }
 
 std::optional<Error> find_replacement(const LocalMember& member) {
@@ -274,7 +325,9 @@ std::optional<Error> find_replacement(const LocalMember& member) {
     const auto other = snapshot::inspect_data_dir(files, settings->data_dir);
     if (!own || !other || !other->genesis.replaces(own->genesis.cluster_id)) return std::nullopt;
     // find_listener() compares only the port, which a recovered copy may use on another host.
-    const auto spec = conf::load_cluster_spec(conf::resolve_relative_to_file(listener_config, settings->cluster));
+    const std::string listener_file = conf::resolve_relative_to_file(listener_config, settings->cluster);
+    if (conf::is_own_descriptor(listener_file)) return std::nullopt;
+    const auto spec = conf::load_cluster_spec(listener_file);
     const conf::MemberSpec* listed = spec ? conf::find_member(*spec, other->identity.name) : nullptr;
     if (listed == nullptr || !conf::is_same_address(listed->peer, member.spec.peer)) return std::nullopt;
     return snapshot::describe_replacement(member.data_dir, other->genesis.cluster_id);

@@ -4,6 +4,7 @@
 
 #include <sys/types.h>
 
+#include <functional>
 #include <optional>
 #include <set>
 #include <string>
@@ -43,12 +44,17 @@ Result<std::string> resolve_data_path(const Context& context, const std::string&
 /// cluster.toml does not list. IDs and names are read from identity.toml.
 std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster);
 /// Like scan_member_dirs(), but also finds running members outside the cluster's directory that cluster.toml does not
-/// name. Slower, because it examines every process.
+/// name, if they run as root or as the owner of one of the cluster's directories. Examines every process.
 std::vector<LocalMember> scan_member_dirs_and_processes(const LocatedCluster& cluster);
-/// Adds to `dirs` the directories of the running members and gateways, unless they belong to a cluster directory other
-/// than that of the cluster.toml `file`. Any user can imitate a member, so a process counts only if its user is root,
-/// or owns the directory of `file` or one of `dirs`. Relative paths start at the directory of `file`.
-void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs);
+/// Adds to `dirs` the directory of each trusted process whose raftd.toml refers to the directory of the cluster.toml
+/// `file`. Any user can start such a process. Relative paths in `dirs` start at the directory of `file`.
+void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
+                           const std::function<bool(pid_t)>& is_trusted);
+/// Fails with conflict if a member or gateway of the cluster runs that is not one of `known`, unless it certainly
+/// belongs to another cluster directory. Checks only `names`, or all members if `names` is empty. Ignores processes
+/// that this user cannot inspect.
+Result<void> check_no_other_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
+                                    const std::vector<std::string>& names);
 
 /// Checks that the directories named in cluster.toml contain the data of the right members, by name and ID.
 /// Checks only `names`, or all members if `names` is empty. Missing data is accepted, because it may be lost

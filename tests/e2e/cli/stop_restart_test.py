@@ -118,8 +118,16 @@ class OutdatedFile(unittest.TestCase):
         self.assertIn("n2, which is running but not listed", self.cluster.run("start").stderr)
         self.cluster.run("stop", "n1")
         self.assertIn("n2 is still running", self.cluster.run("destroy", "--yes", check=7).stderr)
-        edit(moved / "raftd.toml", "[raft]", "[raft")
-        self.assertEqual(json.loads(self.cluster.run("stop", "-o", "json").stdout)["stopped"], ["n2"])
+
+        edit(moved / "raftd.toml", "[raft]", "[raft")  # nothing ties n2 to this directory now
+        for command in ["stop"], ["destroy", "--yes"]:
+            self.assertIn("n2 is still running", self.cluster.run(*command, check=7).stderr)
+        self.cluster.run("stop", "n1")
+
+    def test_the_file_lists_the_directory_from_which_the_member_was_copied(self):
+        before = self.file.read_text()
+        shutil.copytree(self.move_new_dir_outside(), self.new_dir)
+        self.assert_stops_each_member_once(before)
 
     def test_a_directory_that_shares_the_file_does_not_reach_these_members(self):
         moved = self.move_new_dir_outside()
@@ -138,7 +146,11 @@ class OutdatedFile(unittest.TestCase):
         (copy / "cluster.toml").symlink_to(self.file)
         (self.cluster.dir / "n2").rename(copy / "n2")  # makes the link more than a shortcut
         raftctl("stop", cwd=copy, check=False)
-        self.assertTrue(running(pids[0]))
+        self.file.unlink()
+        (copy / "cluster.toml").unlink()
+        (copy / "cluster.toml").write_text(self.old)
+        raftctl("stop", cwd=copy, check=False)
+        self.assertTrue(all(map(running, pids)))
 
 
 class RestartPreflight(unittest.TestCase):

@@ -154,6 +154,25 @@ class OtherUsersDirectory(unittest.TestCase):
             (fake / "raftd.pid").write_text(str(process.pid))
             self.run_("destroy", "--yes")
 
+    @long_tier
+    def test_stop_accounts_for_an_outside_member_of_another_user(self):
+        raftctl("init", "demo", "--nodes", 2, "--base-port", BASE_PORT, "--no-http", cwd=self.work)
+        file = self.dir / "cluster.toml"
+        outside = (self.dir / "n2").rename(self.work / "outside")
+        settings = outside / "raftd.toml"
+        settings.write_text(settings.read_text().replace("../cluster.toml", str(file)))
+        self.give(outside)
+        self.dir.chmod(0o755)
+        file.chmod(0o644)
+        old = file.read_text()
+        current = old.replace('data = "n2"', f'data = "{outside}"')
+        file.write_text(current)
+        self.run_("start")
+        file.write_text(old)
+        self.assertIn("n2 is still running", self.run_("stop", check=7).stderr)
+        file.write_text(current + "bogus = 1\n")
+        self.assertIn('["n2"]', self.run_("stop", "-o", "json").stdout)
+
     def test_start_does_not_follow_symlinks(self):
         self.init()
         secret = self.victim / "secret"
