@@ -442,10 +442,11 @@ void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration t
         const bool has_responded = member != nullptr && (member->status || member->is_denied || is_stopped(*member));
         return has_responded ? timeout : std::min(timeout, kSilentMachineTimeout);
     });
+    // A response does not name the cluster, so it proves little if another cluster has taken some of the addresses.
+    const bool has_other_cluster = std::ranges::any_of(view.members, &MemberView::is_wrong_cluster);
     for (GatewayView& gateway : configured.gateways) {
-        // The response does not name the cluster, so it proves nothing if another cluster has the member's address.
         const MemberView* member = view.find(gateway.member);
-        if (gateway.state == GatewayView::State::up && member != nullptr && member->is_wrong_cluster)
+        if (has_other_cluster && gateway.state == GatewayView::State::up && member != nullptr && !member->status)
             gateway = {gateway.member, gateway.url, gateway.address, gateway.is_local};
     }
     add_gateways(view, std::move(configured));

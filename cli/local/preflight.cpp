@@ -37,8 +37,8 @@ std::string describe_process(pid_t pid) {
         return fmt::format("{} (pid {}), whose directory was deleted, moved or replaced", process_name(pid), pid);
     const std::string config = process_config_file(pid);
     const auto settings = conf::load_node_settings(config);
-    const std::string file = settings ? conf::resolve_relative_to_file(config, settings->cluster) : "";
-    if (!settings || conf::is_own_descriptor(file)) return fmt::format("{} (pid {})", process_name(pid), pid);
+    if (!settings) return fmt::format("{} (pid {})", process_name(pid), pid);
+    const std::string file = conf::resolve_relative_to_file(config, settings->cluster);
     const auto spec = conf::load_cluster_spec(file);
     return fmt::format("{}{} ({})", settings->name, spec ? " of " + spec->name : std::string(),
                        fs::path(file).parent_path().string());
