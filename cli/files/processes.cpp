@@ -75,17 +75,38 @@ std::string process_name(pid_t pid) {
     return name ? name->substr(0, name->find('\n')) : "process";
 }
 
+/// Returns the value of --config in `command_line`, which has the format of /proc/PID/cmdline. Except for raftd, the
+/// flag must come first, because some commands of raftctl also have it.
+static std::string find_config_argument(std::istream& command_line) {
+    std::string program, argument;
+    std::getline(command_line, program, '\0');
+    const bool is_daemon = fs::path(program).filename().string().starts_with("raftd");
+    while (std::getline(command_line, argument, '\0')) {
+        if (argument == "--config") return std::getline(command_line, argument, '\0') ? argument : "";
+        if (!is_daemon) break;
+        if (argument.starts_with("--config=")) return argument.substr(argument.find('=') + 1);
+    }
+    return "";
+}
+
 std::string process_config_file(pid_t pid) {
     const fs::path proc_dir = "/proc/" + std::to_string(pid);
-    std::ifstream file(proc_dir / "cmdline", std::ios::binary);
-    std::string program, flag, config;
-    std::getline(file, program, '\0');
-    std::getline(file, flag, '\0');
-    std::getline(file, config, '\0');
-    if (!file || flag != "--config") return "";
+    std::ifstream command_line(proc_dir / "cmdline", std::ios::binary);
+    const std::string config = find_config_argument(command_line);
+    if (config.empty()) return "";
     std::error_code ec;
     const fs::path path = fs::read_symlink(proc_dir / "cwd", ec) / config;
-    return conf::is_own_descriptor(path) ? "" : path.string();  // here, it would name a descriptor of raftctl
+    return conf::is_own_descriptor(path) ? "" : path.string();
+}
+
+std::optional<conf::NodeSettings> load_process_settings(const std::string& config) {
+    constexpr uintmax_t kSettingsBytesMax = 64 << 10;  // a file with every setting and its comment has a few KiB
+    std::error_code ec;
+    if (fs::file_size(config, ec) > kSettingsBytesMax || ec) return std::nullopt;
+    const auto settings = conf::load_node_settings(config);
+    if (!settings || conf::is_own_descriptor(conf::resolve_relative_to_file(config, settings->cluster)))
+        return std::nullopt;
+    return *settings;
 }
 
 bool has_exited(pid_t pid) { return (::kill(pid, 0) != 0 && errno == ESRCH) || process_state(pid) == 'Z'; }
@@ -111,7 +132,7 @@ bool has_lost_directory(pid_t pid) {
         return descriptors && descriptors->empty();
     };
     if (lacks(fs::path(config).parent_path().string())) return true;
-    const auto settings = conf::load_node_settings(config);
+    const auto settings = load_process_settings(config);
     return settings && process_name(pid) == "raftd" && lacks(settings->data_dir);
 }
 

@@ -6,10 +6,12 @@
 
 #include <array>
 #include <filesystem>
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "base/result.h"
+#include "conf/settings.h"
 #include "raftd/instant.h"
 
 namespace raftd::cli {
@@ -18,9 +20,12 @@ namespace raftd::cli {
 std::vector<pid_t> list_processes();
 /// Returns the name of the program that `pid` runs, or "process" if it is unknown.
 std::string process_name(pid_t pid);
-/// Returns the absolute path of FILE if the process `pid` was started as `PROGRAM --config FILE`. Returns an
-/// empty string if the process has other arguments, has exited or is not visible.
+/// Returns the absolute path of FILE if the process `pid` was started as `PROGRAM --config FILE`, or as raftd
+/// with that flag. Returns an empty string if the process has other arguments, has exited or is not visible.
 std::string process_config_file(pid_t pid);
+/// Reads `config`, the result of process_config_file(). Returns std::nullopt if it is unreadable or invalid. Any user
+/// can choose that file, so it is also refused if it is large or refers to a descriptor of this process.
+std::optional<conf::NodeSettings> load_process_settings(const std::string& config);
 /// Returns true if the process `pid` no longer exists or is a zombie.
 bool has_exited(pid_t pid);
 /// Waits a few seconds at most until the exited process `pid` has closed its files. They stay open until its last

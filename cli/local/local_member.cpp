@@ -92,13 +92,14 @@ struct MemberProcess {
     fs::path cluster_file;
 };
 
-std::vector<MemberProcess> list_member_processes() {
+/// Reads the settings of only those processes that satisfy `is_wanted`.
+std::vector<MemberProcess> list_member_processes(const std::function<bool(pid_t)>& is_wanted) {
     std::vector<MemberProcess> processes;
     for (const pid_t pid : list_processes()) {
         const std::string config = process_config_file(pid);
-        if (config.empty()) continue;
+        if (config.empty() || !is_wanted(pid)) continue;
         if (!config.ends_with("/raftd.toml") && !process_name(pid).starts_with("raftd")) continue;
-        const auto settings = conf::load_node_settings(config);  // it may have been damaged since the start
+        const auto settings = load_process_settings(config);  // they may have been damaged since the start
         const std::string dir = conf::resolve_relative_to_file(config, ".");
         const std::string cluster = settings ? settings->cluster : "../cluster.toml";
         processes.push_back({.pid = pid,
@@ -269,8 +270,8 @@ std::vector<LocalMember> scan_member_dirs_and_processes(const LocatedCluster& cl
 
 void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
                            const std::function<bool(pid_t)>& is_trusted) {
-    for (const MemberProcess& process : list_member_processes()) {
-        if (!is_of_same_dir(process, file) || !is_trusted(process.pid)) continue;
+    for (const MemberProcess& process : list_member_processes(is_trusted)) {
+        if (!is_of_same_dir(process, file) || process.cluster_file.filename() != fs::path(file).filename()) continue;
         const auto is_same = [&](const std::string& known) {
             std::error_code ec;
             return fs::equivalent(conf::resolve_relative_to_file(file, known), process.dir, ec);
@@ -281,8 +282,8 @@ void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
 
 Result<void> check_no_other_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
                                     const std::vector<std::string>& names) {
-    for (const MemberProcess& process : list_member_processes()) {
-        if (!can_inspect(process.pid) || is_of_another_dir(process, cluster.file)) continue;
+    for (const MemberProcess& process : list_member_processes(can_inspect)) {
+        if (is_of_another_dir(process, cluster.file)) continue;
         const auto identity = read_identity(process.data_dir);
         if (!identity || identity->cluster_id != cluster.spec->id) continue;
         if (!names.empty() && std::ranges::find(names, identity->name) == names.end()) continue;
@@ -319,15 +320,13 @@ std::optional<Error> find_replacement(const LocalMember& member) {
     const pid_t listener = find_listener(others, member.spec.peer);
     if (listener == 0) return std::nullopt;
     const std::string listener_config = process_config_file(listener);
-    const auto settings = conf::load_node_settings(listener_config);
+    const auto settings = load_process_settings(listener_config);
     if (!settings) return std::nullopt;
     const auto own = snapshot::inspect_data_dir(files, member.data_dir);
     const auto other = snapshot::inspect_data_dir(files, settings->data_dir);
     if (!own || !other || !other->genesis.replaces(own->genesis.cluster_id)) return std::nullopt;
     // find_listener() compares only the port, which a recovered copy may use on another host.
-    const std::string listener_file = conf::resolve_relative_to_file(listener_config, settings->cluster);
-    if (conf::is_own_descriptor(listener_file)) return std::nullopt;
-    const auto spec = conf::load_cluster_spec(listener_file);
+    const auto spec = conf::load_cluster_spec(conf::resolve_relative_to_file(listener_config, settings->cluster));
     const conf::MemberSpec* listed = spec ? conf::find_member(*spec, other->identity.name) : nullptr;
     if (listed == nullptr || !conf::is_same_address(listed->peer, member.spec.peer)) return std::nullopt;
     return snapshot::describe_replacement(member.data_dir, other->genesis.cluster_id);

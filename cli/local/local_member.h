@@ -46,8 +46,8 @@ std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster);
 /// Like scan_member_dirs(), but also finds running members outside the cluster's directory that cluster.toml does not
 /// name, if they run as root or as the owner of one of the cluster's directories. Examines every process.
 std::vector<LocalMember> scan_member_dirs_and_processes(const LocatedCluster& cluster);
-/// Adds to `dirs` the directory of each trusted process whose raftd.toml refers to the directory of the cluster.toml
-/// `file`. Any user can start such a process. Relative paths in `dirs` start at the directory of `file`.
+/// Adds to `dirs` the directory of each trusted process whose raftd.toml refers to the cluster.toml `file`. Any user
+/// can start such a process. Relative paths in `dirs` start at the directory of `file`.
 void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
                            const std::function<bool(pid_t)>& is_trusted);
 /// Fails with conflict if a member or gateway of the cluster runs that is not one of `known`, unless it certainly

@@ -36,7 +36,7 @@ std::string describe_process(pid_t pid) {
     if (has_lost_directory(pid))
         return fmt::format("{} (pid {}), whose directory was deleted, moved or replaced", process_name(pid), pid);
     const std::string config = process_config_file(pid);
-    const auto settings = conf::load_node_settings(config);
+    const auto settings = load_process_settings(config);
     if (!settings) return fmt::format("{} (pid {})", process_name(pid), pid);
     const std::string file = conf::resolve_relative_to_file(config, settings->cluster);
     const auto spec = conf::load_cluster_spec(file);
@@ -74,7 +74,7 @@ Result<void> check_no_copy_running(const LocalMember& member, const conf::NodeSe
     for (const pid_t pid : list_processes()) {
         const std::string config = process_config_file(pid);
         if (config.empty() || config == member.config_file() || process_name(pid) != "raftd") continue;
-        const auto other_settings = conf::load_node_settings(config);
+        const auto other_settings = load_process_settings(config);
         std::error_code ec;
         if (!other_settings || fs::equivalent(other_settings->data_dir, settings.data_dir, ec)) continue;
         const auto other_identity = read_identity(other_settings->data_dir);

@@ -124,6 +124,19 @@ class OutdatedFile(unittest.TestCase):
             self.assertIn("n2 is still running", self.cluster.run(*command, check=7).stderr)
         self.cluster.run("stop", "n1")
 
+    def test_the_outside_member_was_started_by_hand(self):
+        moved = self.move_new_dir_outside()
+        with subprocess.Popen(["raftd", "--log-file", moved / "own.log", f"--config={moved}/raftd.toml"],
+                              env=ENVIRONMENT) as daemon:
+            try:
+                self.cluster.run("start", "n1")
+                self.cluster.wait_leader()  # needs both members
+                self.file.write_text(self.without_n2)
+                self.cluster.run("stop")
+                self.assertFalse(running(daemon.pid))
+            finally:
+                daemon.kill()
+
     def test_the_file_lists_the_directory_from_which_the_member_was_copied(self):
         before = self.file.read_text()
         shutil.copytree(self.move_new_dir_outside(), self.new_dir)
