@@ -507,6 +507,12 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
                                  std::vector<std::string>* explicit_keys) {
     NodeSettings settings;
     ProblemReport report(text, path, problems);
+    // raftctl parses the files of other users' processes. A file with every setting and its comment has 5 KiB.
+    constexpr size_t kSettingsBytesMax = 64 << 10;
+    if (text.size() > kSettingsBytesMax) {
+        report.add_at_top("the file is larger than 64 KiB");
+        return settings;
+    }
     std::optional<toml::table> root = parse_toml(text, path, report);
     if (!root) return settings;
     check_format(*root, report);

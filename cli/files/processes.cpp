@@ -75,18 +75,18 @@ std::string process_name(pid_t pid) {
     return name ? name->substr(0, name->find('\n')) : "process";
 }
 
-/// Returns the value of --config in `command_line`, which has the format of /proc/PID/cmdline. Except for raftd, the
+/// Returns the last --config in `command_line`, which has the format of /proc/PID/cmdline. Except for raftd, the
 /// flag must come first, because some commands of raftctl also have it.
 static std::string find_config_argument(std::istream& command_line) {
-    std::string program, argument;
+    std::string program, config;
     std::getline(command_line, program, '\0');
     const bool is_daemon = fs::path(program).filename().string().starts_with("raftd");
-    while (std::getline(command_line, argument, '\0')) {
-        if (argument == "--config") return std::getline(command_line, argument, '\0') ? argument : "";
+    for (std::string argument; std::getline(command_line, argument, '\0');) {
+        if (argument == "--config") std::getline(command_line, config, '\0');
         if (!is_daemon) break;
-        if (argument.starts_with("--config=")) return argument.substr(argument.find('=') + 1);
+        if (argument.starts_with("--config=")) config = argument.substr(argument.find('=') + 1);
     }
-    return "";
+    return config;
 }
 
 std::string process_config_file(pid_t pid) {
@@ -100,9 +100,6 @@ std::string process_config_file(pid_t pid) {
 }
 
 std::optional<conf::NodeSettings> load_process_settings(const std::string& config) {
-    constexpr uintmax_t kSettingsBytesMax = 64 << 10;  // a file with every setting and its comment has a few KiB
-    std::error_code ec;
-    if (fs::file_size(config, ec) > kSettingsBytesMax || ec) return std::nullopt;
     const auto settings = conf::load_node_settings(config);
     if (!settings || conf::is_own_descriptor(conf::resolve_relative_to_file(config, settings->cluster)))
         return std::nullopt;

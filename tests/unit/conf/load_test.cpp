@@ -52,13 +52,9 @@ TEST(NodeSettings, SuggestsClosestSetting) {
     EXPECT_EQ(first_node_problem("[raft]\nzzzzzzzzz = 1\n"), "n1/raftd.toml:6:1: raft.zzzzzzzzz: unknown setting");
 }
 
-// raftctl parses the files that the command lines of other users' processes name.
-TEST(NodeSettings, RejectsKeysThatWouldOverflowTheStack) {
-    std::string key = "a";
-    for (int i = 0; i < 1'000'000; ++i) key += ".a";
-    for (const std::string& line : {key + " = 1\n", " [\"=\"." + key + "]\n", "x = [\n{" + key + " = 1}]\n"})
-        EXPECT_EQ(first_node_problem(line), "n1/raftd.toml:1:1: the keys of this file contain more than 4096 dots");
-    EXPECT_EQ(first_node_problem("zzzzzzzzz = \"" + key + "\"\n"), "n1/raftd.toml:5:1: zzzzzzzzz: unknown setting");
+TEST(NodeSettings, RejectsLargeFile) {
+    EXPECT_EQ(first_node_problem(std::string(60 << 10, '#')), "");
+    EXPECT_EQ(first_node_problem(std::string(64 << 10, '#')), "n1/raftd.toml:1:1: the file is larger than 64 KiB");
 }
 
 TEST(NodeSettings, SuggestsUnitForBareNumber) {
@@ -215,6 +211,16 @@ std::string first_cluster_problem(const std::string& extra_toml) {
     std::vector<Problem> problems;
     parse_cluster_spec(kClusterToml + extra_toml, "cluster.toml", problems);
     return problems.empty() ? "" : problems.front().location + ": " + problems.front().message;
+}
+
+// raftctl parses the files that other users' processes name.
+TEST(ClusterSpec, RejectsKeysThatWouldOverflowTheStack) {
+    std::string key = "a";
+    for (int i = 0; i < 1'000'000; ++i) key += ".a";
+    for (const std::string& line : {key + " = 1\n", " [\"=\"." + key + "]\n", "x = [\n{" + key + " = 1}]\n"})
+        EXPECT_EQ(first_cluster_problem(line), "cluster.toml:1:1: the keys of this file contain more than 4096 dots");
+    EXPECT_EQ(first_cluster_problem("zzzzzzzzz = \"" + key + "\"\n"),
+              "cluster.toml:11:1: member.zzzzzzzzz: unknown setting");
 }
 
 TEST(ClusterSpec, RenderedFileRoundTrips) {
