@@ -446,7 +446,8 @@ void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration t
     const bool has_other_cluster = std::ranges::any_of(view.members, &MemberView::is_wrong_cluster);
     for (GatewayView& gateway : configured.gateways) {
         const MemberView* member = view.find(gateway.member);
-        if (has_other_cluster && gateway.state == GatewayView::State::up && member != nullptr && !member->status)
+        const bool is_member_silent = member != nullptr && !member->status;
+        if (has_other_cluster && is_member_silent && gateway.state == GatewayView::State::up)
             gateway = {gateway.member, gateway.url, gateway.address, gateway.is_local};
     }
     add_gateways(view, std::move(configured));
