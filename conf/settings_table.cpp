@@ -224,7 +224,9 @@ std::string render_settings_page() {
         "are also reloaded\n"
         "when the member receives that signal.\n\n"
         "Durations are strings such as `\"150ms\"`, `\"2s\"` or `\"5m\"`. Sizes are strings such as "
-        "`\"512\"`, `\"64KiB\"` or `\"1MiB\"`.\n";
+        "`\"512\"`, `\"64KiB\"` or `\"1MiB\"`.\n\n"
+        "`raftd.toml` is limited to 64 KiB, and the keys of a settings file to 4,096 dots in total. A named pipe or a "
+        "device\ncannot serve as a settings file.\n";
     std::string_view section = "-";
     for (const Setting& setting : kTable) {
         if (setting.section != section) {
