@@ -1,10 +1,12 @@
 #include "cli/cluster/observe.h"
 
 #include <algorithm>
+#include <cerrno>
 #include <filesystem>
 #include <set>
 
 #include "base/format.h"
+#include "cli/files/ports.h"
 #include "cli/local/local_member.h"
 #include "cli/local/supervision.h"
 #include "conf/load.h"
@@ -131,6 +133,21 @@ bool is_election_impossible(const LocatedCluster& cluster) {
         return view.leader != nullptr || view.members.empty() || may_vote.has_quorum() ||
                std::ranges::any_of(view.members, reaches_leader);
     });
+}
+
+Result<void> check_no_hidden_members(const LocatedCluster& cluster, const std::vector<std::string>& names) {
+    if (!may_have_hidden_members(cluster)) return {};
+    for (const MemberView& member : observe(cluster, kVoterTimeout).members) {
+        const bool is_selected = names.empty() || std::ranges::find(names, member.name) != names.end();
+        if (!member.status || !is_selected) continue;
+        const bool is_local = probe_listen_errno(member.client) == EADDRINUSE;
+        if (!is_local || find_conflicting_listener(member.client, {}) != 0) continue;
+        return error(
+            Errc::conflict,
+            fmt::format("{} is still running at {} on this machine, as another user", member.name, member.client),
+            "run the command as that user or as root");
+    }
+    return {};
 }
 
 std::string describe_impairment(const ClusterView& view, const MemberView& member) {

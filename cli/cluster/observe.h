@@ -38,6 +38,11 @@ bool poll_briefly_until(const LocatedCluster& cluster,
 /// for it. May block for about two seconds.
 bool is_election_impossible(const LocatedCluster& cluster);
 
+/// Fails with conflict if a member responds at an address of this machine, and this user cannot inspect its process.
+/// Checks only `names`, or all members if `names` is empty. The running members supply the addresses that cluster.toml
+/// omits, so call this before stopping them.
+Result<void> check_no_hidden_members(const LocatedCluster& cluster, const std::vector<std::string>& names);
+
 /// Returns why `member` cannot help to commit an append, such as "n2 is not connected to the leader", or an
 /// empty string if it can. A full disk is ignored while the cluster refuses appends for lack of space anyway.
 std::string describe_impairment(const ClusterView& view, const MemberView& member);

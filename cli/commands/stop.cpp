@@ -128,15 +128,17 @@ Result<ExitCode> run_stop(const Context& context, const StopOptions& options) {
     TRY(cluster, find_local_cluster(context, load_to_stop));
     TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
     TRY(members, members_to_stop(cluster, options.nodes));
+    const Result<void> no_hidden_members = check_no_hidden_members(cluster, options.nodes);
     std::vector<std::string> stopped_gateways;
     auto stopped = stop_with_gateways(context, members, stopped_gateways, options.kill);
     if (!stopped) return fail_interruptible(context, stopped.error());
+    TRY_VOID(no_hidden_members);
     TRY_VOID(check_no_other_members(cluster, members, options.nodes));
     print_result(context, Json::object().add("stopped", Json::string_array(*stopped)), [&] {
         for (const auto* names : {&*stopped, &stopped_gateways})
             for (const std::string& name : *names) print_verbose(context, name + " stopped");
         if (stopped->empty() && stopped_gateways.empty())
-            print_note(context, "no members are running on this machine");
+            print_note(context, "found no running members on this machine");
         else if (!stopped->empty())
             warn_if_quorum_lost(context, cluster);
     });

@@ -90,6 +90,7 @@ struct MemberProcess {
     pid_t pid = 0;
     std::string config, dir, data_dir;
     fs::path cluster_file;
+    bool has_settings = false;  // if not, `data_dir` and `cluster_file` are only the usual paths
 };
 
 /// Reads the settings of only those processes that satisfy `is_wanted`.
@@ -106,7 +107,8 @@ std::vector<MemberProcess> list_member_processes(const std::function<bool(pid_t)
                              .config = config,
                              .dir = dir,
                              .data_dir = settings ? settings->data_dir : dir + "/data",
-                             .cluster_file = conf::resolve_relative_to_file(config, cluster)});
+                             .cluster_file = conf::resolve_relative_to_file(config, cluster),
+                             .has_settings = settings.has_value()});
     }
     return processes;
 }
@@ -118,12 +120,39 @@ bool is_of_same_dir(const MemberProcess& process, const std::string& file) {
     return fs::equivalent(process.cluster_file.parent_path(), conf::resolve_relative_to_file(file, "."), ec);
 }
 
-/// Returns true if `process` certainly belongs to another cluster directory than that of the cluster.toml `file`.
+/// Returns true if `process` belongs to another cluster directory than that of the cluster.toml `file`. That is certain
+/// only if it has settings.
 bool is_of_another_dir(const MemberProcess& process, const std::string& file) {
     std::error_code ec;
     if (is_of_same_dir(process, file) || !fs::exists(process.cluster_file, ec)) return false;
     const bool is_inside = process.dir.starts_with((process.cluster_file.parent_path() / "").string());
     return is_inside || fs::canonical(process.cluster_file, ec) != fs::canonical(file, ec);
+}
+
+/// Returns true if the permissions of the directory of the cluster.toml `file` may admit the process `pid`.
+bool may_enter_dir(pid_t pid, const std::string& file) {
+    std::error_code ec;
+    const fs::perms permissions = fs::status(conf::resolve_relative_to_file(file, "."), ec).permissions();
+    if ((permissions & (fs::perms::group_exec | fs::perms::others_exec)) != fs::perms::none) return true;
+    return std::ranges::any_of(list_cluster_users(file, {}), [pid](uid_t user) { return is_run_by_user(pid, user); });
+}
+
+/// Returns true if `process`, which is not known to be a member, might use the cluster.toml `file` nevertheless.
+bool is_suspect(const MemberProcess& process, const std::string& file) {
+    if (is_of_another_dir(process, file)) return false;
+    if (!can_inspect(process.pid)) return may_enter_dir(process.pid, file);
+    // A gateway does not hold the data directory, so only its settings identify it.
+    std::error_code ec;
+    const bool has_invalid_settings = !process.has_settings && fs::exists(process.config, ec);
+    return has_invalid_settings && io::asio::find_gateway(process.dir) == process.pid;
+}
+
+Error still_running_error(const std::string& name, const MemberProcess& process, const std::string& file) {
+    const std::string message =
+        fmt::format("{} is still running ({}, pid {}), but {} may belong to another cluster directory or user", name,
+                    process_name(process.pid), process.pid, process.config);
+    return error(Errc::conflict, escape_unprintable(message),
+                 fmt::format("check that file and {}, or run kill {}", file, process.pid));
 }
 
 /// Rejects a path to another user's directory. Following it would let a member's owner trick root into
@@ -282,27 +311,41 @@ void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
 
 Result<void> check_no_other_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
                                     const std::vector<std::string>& names) {
-    for (const MemberProcess& process : list_member_processes(can_inspect)) {
-        if (is_of_another_dir(process, cluster.file)) continue;
-        const auto identity = read_identity(process.data_dir);
-        if (!identity || identity->cluster_id != cluster.spec->id) continue;
-        if (!names.empty() && std::ranges::find(names, identity->name) == names.end()) continue;
+    std::string suspects;
+    for (const MemberProcess& process : list_member_processes([](pid_t) { return true; })) {
+        if (process.has_settings && is_of_another_dir(process, cluster.file)) continue;
+        // The settings may have changed since the start.
+        const std::string data_dir = io::asio::DirectoryLock::find_locked_path(process.pid).value_or(process.data_dir);
+        const auto identity = read_identity(data_dir);
+        if (identity && identity->cluster_id != cluster.spec->id) continue;
+        const bool is_named = identity && std::ranges::find(names, identity->name) != names.end();
+        if (identity && !names.empty() && !is_named) continue;
         const auto has_same_data = [&](const LocalMember& member) {
             std::error_code ec;
-            return fs::equivalent(member.data_dir, process.data_dir, ec);
+            return fs::equivalent(member.data_dir, data_dir, ec);
         };
         if (std::ranges::any_of(known, has_same_data)) continue;
-        const bool has_lock = io::asio::DirectoryLock::find_holder(process.data_dir, process.pid) == process.pid ||
-                              io::asio::find_gateway(process.dir) == process.pid;
-        if (!has_lock) continue;
-        return error(
-            Errc::conflict,
-            escape_unprintable(fmt::format("{} is still running ({}, pid {}), but {} may belong to another "
-                                           "cluster directory or user",
-                                           identity->name, process_name(process.pid), process.pid, process.config)),
-            fmt::format("check that file and {}, or run kill {}", cluster.file, process.pid));
+        if (identity && can_inspect(process.pid)) {
+            const bool has_lock = io::asio::DirectoryLock::find_holder(data_dir, process.pid) == process.pid ||
+                                  io::asio::find_gateway(process.dir) == process.pid;
+            if (has_lock) return still_running_error(identity->name, process, cluster.file);
+        } else if (is_suspect(process, cluster.file)) {
+            suspects += fmt::format("\n    {} {}", process.pid, escape_unprintable(process.config));
+        }
     }
+    if (!suspects.empty())
+        print_important_warning(
+            "cannot tell whether these processes belong to this cluster, because they run as another user or their "
+            "settings are invalid:" +
+            suspects);
     return {};
+}
+
+bool may_have_hidden_members(const LocatedCluster& cluster) {
+    if (!conf::read_text_file("/proc/1/comm")) return true;  // /proc omits the processes of other users
+    return std::ranges::any_of(list_member_processes(std::not_fn(can_inspect)), [&](const MemberProcess& process) {
+        return !process.has_settings || !is_of_another_dir(process, cluster.file);
+    });
 }
 
 std::optional<Error> find_replacement(const LocalMember& member) {

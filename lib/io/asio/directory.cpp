@@ -206,6 +206,20 @@ pid_t DirectoryLock::find_holder(const std::string& path, pid_t likely_holder) {
     return is_locked() ? -1 : 0;  // the holder may have exited during the search
 }
 
+std::optional<std::string> DirectoryLock::find_locked_path(pid_t pid) {
+    const std::filesystem::path process = "/proc/" + std::to_string(pid);
+    std::error_code failure;
+    for (std::filesystem::directory_iterator entry(process / "fd", failure), end; entry != end;
+         entry.increment(failure)) {
+        struct stat status {};
+        if (::stat(entry->path().c_str(), &status) != 0 || !S_ISDIR(status.st_mode)) continue;
+        if (read_lock_holders(process / "fdinfo" / entry->path().filename(), status.st_ino).empty()) continue;
+        const std::string path = std::filesystem::read_symlink(entry->path(), failure);
+        if (!failure) return path;
+    }
+    return std::nullopt;
+}
+
 DirectoryLock::~DirectoryLock() {
     if (descriptor_ >= 0) ::close(descriptor_);
 }

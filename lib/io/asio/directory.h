@@ -71,6 +71,9 @@ public:
     /// Returns the process that has locked the directory `path`, 0 if there is none, or -1 if the process is not
     /// visible. Tries `likely_holder` first, unless it is 0.
     static pid_t find_holder(const std::string& path, pid_t likely_holder);
+    /// Returns the path that the process `pid` has locked, as that process sees it, or std::nullopt if it has no lock
+    /// or cannot be inspected.
+    static std::optional<std::string> find_locked_path(pid_t pid);
     DirectoryLock(DirectoryLock&& other) noexcept
         : directory_(std::move(other.directory_)), descriptor_(std::exchange(other.descriptor_, -1)) {}
     DirectoryLock& operator=(DirectoryLock&&) = delete;

@@ -127,7 +127,7 @@ class Start(unittest.TestCase):
             again = cluster.run("start")
             self.assertEqual(again.stderr.count("is already running"), 3)
             self.assertEqual(cluster.run("stop").stdout, "")
-            self.assertIn("no members are running", cluster.run("stop").stderr)
+            self.assertIn("found no running members", cluster.run("stop").stderr)
             for name in cluster.names:
                 self.assertFalse((cluster.dir / name / "raftd.pid").exists())
             self.assertEqual(cluster.run("status", check=3).stdout.count("down"), 3)

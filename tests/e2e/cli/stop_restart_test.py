@@ -6,9 +6,11 @@ import os
 import shutil
 import socket
 import subprocess
+import tempfile
 import unittest
 
-from tests.harness.cluster import Cluster, ENVIRONMENT, Load, TIMEOUT, long_tier, main, raftctl, running, until, verify
+from tests.harness.cluster import (BASE_PORT, Cluster, ENVIRONMENT, Load, TIMEOUT, long_tier, main, raftctl, running,
+                                   until, verify)
 
 
 def hints_of(done):
@@ -124,6 +126,21 @@ class OutdatedFile(unittest.TestCase):
             self.assertIn("n2 is still running", self.cluster.run(*command, check=7).stderr)
         self.cluster.run("stop", "n1")
 
+    def test_the_settings_of_the_outside_member_no_longer_name_its_data(self):
+        moved = self.move_new_dir_outside()
+        settings = moved / "raftd.toml"
+        (moved / "data").rename(moved / "disk")
+        edit(settings, 'data_dir = "data"', 'data_dir = "disk"')
+        self.cluster.run("start")
+        self.file.write_text(self.without_n2)
+        pid = (moved / "raftd.pid").read_text().strip()
+        valid = settings.read_text()
+        (self.cluster.work / "cluster.toml").touch()  # being next to a file proves nothing
+        for text in valid.replace('"disk"', '"next"'), valid + "[[[", "":
+            settings.write_text(text)
+            for command in ["stop"], ["destroy", "--yes"]:
+                self.assertIn(f"n2 is still running (raftd, pid {pid})", self.cluster.run(*command, check=7).stderr)
+
     def test_the_outside_member_was_started_by_hand(self):
         moved = self.move_new_dir_outside()
         with subprocess.Popen(["raftd", "--log-file", moved / "own.log", f"--config={moved}/raftd.toml"],
@@ -164,6 +181,34 @@ class OutdatedFile(unittest.TestCase):
         (copy / "cluster.toml").write_text(self.old)
         raftctl("stop", cwd=copy, check=False)
         self.assertTrue(all(map(running, pids)))
+
+
+@long_tier
+class UnidentifiedGateway(unittest.TestCase):
+    def test_stop_warns_of_it(self):
+        # Every `stop` that can see the directory warns, so a mount namespace hides it from the other tests.
+        namespace = ["unshare", "--mount"] + ([] if os.getuid() == 0 else ["--map-root-user"])
+        if subprocess.run([*namespace, "true"], capture_output=True, check=False).returncode != 0:
+            self.skipTest("NOT TESTED: a gateway with invalid settings (cannot create a mount namespace)")
+        work = self.enterContext(tempfile.TemporaryDirectory(prefix="raftd-e2e-"))
+        script = f"""
+            mount -t tmpfs none {work}
+            cd {work}
+            raftctl init demo --nodes 2 --base-port {BASE_PORT} && cd demo
+            mv n2 ../outside && mv ../outside/data ../outside/disk
+            sed -i 's|"data"|"disk"|; s|\\.\\./cluster|../demo/cluster|' ../outside/raftd.toml
+            sed -i 's|data = "n2"|data = "../outside"|' cluster.toml
+            trap 'kill -9 $(cat ../*/*.pid */*.pid) || true' EXIT
+            raftctl start
+            echo gateway $(cat ../outside/raftgate.pid) >&2
+            kill -9 $(cat ../outside/raftd.pid) && rm ../outside/raftd.pid
+            sed -i '/outside/d' cluster.toml
+            echo '[[[' >>../outside/raftd.toml
+            raftctl stop -q"""
+        done = subprocess.run([*namespace, "sh", "-ec", script], env=ENVIRONMENT, text=True, capture_output=True,
+                              timeout=TIMEOUT, check=False)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertRegex(done.stderr, r"(?s)gateway (\d+)\n.*warning: cannot tell .* \1 ")
 
 
 class RestartPreflight(unittest.TestCase):

@@ -173,6 +173,45 @@ class OtherUsersDirectory(unittest.TestCase):
         file.write_text(current + "bogus = 1\n")
         self.assertIn('["n2"]', self.run_("stop", "-o", "json").stdout)
 
+    @long_tier
+    def test_a_user_is_told_of_an_outside_member_that_root_runs(self):
+        raftctl("init", "demo", "--nodes", 2, "--base-port", BASE_PORT, "--no-http", cwd=self.work)
+        file = self.dir / "cluster.toml"
+        outside = (self.dir / "n2").rename(self.work / "outside")
+        settings = outside / "raftd.toml"
+        settings.write_text(settings.read_text().replace("../cluster.toml", str(file)))
+        self.give(self.dir)
+        old = file.read_text()
+        daemon = self.enterContext(subprocess.Popen(["raftd", "--config", settings], env=ENVIRONMENT,
+                                                    stderr=subprocess.DEVNULL))
+        self.addCleanup(daemon.kill)
+        self.run_("start", "n1")
+        self.run_("append", "x")
+
+        def assert_outcome(command, code, text):
+            done = as_owner(*command, cwd=self.dir)
+            self.assertEqual(done.returncode, code, done.stderr)
+            self.assertRegex(done.stderr, text)
+
+        without_n2 = old[:old.rindex("[[member]]")]
+        file.write_text(without_n2)  # only n1 knows the address of n2
+        assert_outcome(["stop"], 7, "n2 is still running")
+        self.assertFalse((self.own / "raftd.pid").exists())
+        assert_outcome(["stop", "-q"], 0, rf"(?s)warning: cannot tell .*\b{daemon.pid}\b")
+        file.write_text(old)
+        for command in ["stop"], ["destroy", "--yes"]:
+            assert_outcome(command, 7, "n2 is still running")
+        assert_outcome(["stop", "n1"], 0, "found no running members")
+
+        # Another cluster at the same addresses must not obstruct the user.
+        raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 10, "--no-http", cwd=self.work)
+        other = self.work / "other"
+        text = (other / "cluster.toml").read_text()
+        (other / "cluster.toml").write_text(text + old[len(without_n2):].replace('data = "n2"', ""))
+        self.give(other)
+        done = as_owner("stop", cwd=other)
+        self.assertEqual(done.returncode, 0, done.stderr)
+
     def test_start_does_not_follow_symlinks(self):
         self.init()
         secret = self.victim / "secret"

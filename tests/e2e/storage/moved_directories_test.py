@@ -133,7 +133,7 @@ class MovedDirectories(unittest.TestCase):
             lock = os.open(copy / "n1/data", os.O_RDONLY)
             self.addCleanup(os.close, lock)
             fcntl.flock(lock, fcntl.LOCK_EX)
-            self.assertIn("no members are running", raftctl("stop", "--kill", cwd=copy).stderr)
+            self.assertIn("found no running members", raftctl("stop", "--kill", cwd=copy).stderr)
             self.assertTrue(all(map(running, pids)))
 
     @long_tier
