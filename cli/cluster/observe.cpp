@@ -7,7 +7,6 @@
 
 #include "base/format.h"
 #include "cli/files/ports.h"
-#include "cli/local/local_member.h"
 #include "cli/local/supervision.h"
 #include "conf/load.h"
 #include "conf/units.h"
@@ -36,6 +35,20 @@ bool has_alarms(const ClusterView& view) {
                view.members,
                [](const MemberView& member) { return member.status && member.status->alarms_size() != 0; }) ||
            std::ranges::any_of(view.gateways, [](const GatewayView& gateway) { return !gateway.alarms.empty(); });
+}
+
+/// Returns true if a process that this user cannot inspect listens at `address` on this machine.
+bool has_hidden_listener(const std::string& address) {
+    return probe_listen_errno(address) == EADDRINUSE && find_conflicting_listener(address, {}) == 0;
+}
+
+void warn_of_unidentified(const std::vector<pid_t>& pids) {
+    std::string list;
+    for (const pid_t pid : pids) list += fmt::format("\n    {} {}", pid, escape_unprintable(process_config_file(pid)));
+    print_important_warning(
+        "cannot tell whether these processes belong to this cluster, because they run as another user or their "
+        "settings are invalid:" +
+        list);
 }
 
 }  // namespace
@@ -135,18 +148,30 @@ bool is_election_impossible(const LocatedCluster& cluster) {
     });
 }
 
-Result<void> check_no_hidden_members(const LocatedCluster& cluster, const std::vector<std::string>& names) {
-    if (!may_have_hidden_members(cluster)) return {};
-    for (const MemberView& member : observe(cluster, kVoterTimeout).members) {
-        const bool is_selected = names.empty() || std::ranges::find(names, member.name) != names.end();
-        if (!member.status || !is_selected) continue;
-        const bool is_local = probe_listen_errno(member.client) == EADDRINUSE;
-        if (!is_local || find_conflicting_listener(member.client, {}) != 0) continue;
-        return error(
-            Errc::conflict,
-            fmt::format("{} is still running at {} on this machine, as another user", member.name, member.client),
-            "run the command as that user or as root");
+Result<void> check_no_hidden_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
+                                     const std::vector<std::string>& names) {
+    const std::vector<pid_t> unidentified = list_unidentified_processes(cluster, known);
+    const bool sees_all_processes = conf::read_text_file("/proc/1/comm").has_value();
+    if (unidentified.empty() && sees_all_processes) return {};
+    const ClusterView view = observe(cluster, kVoterTimeout);
+    bool is_in_doubt = names.empty() && view.count_up() == 0;  // cluster.toml may omit members
+    for (const MemberView& member : view.members) {
+        if (!names.empty() && std::ranges::find(names, member.name) == names.end()) continue;
+        const auto local = std::ranges::find(known, member.name, [](const LocalMember& one) { return one.spec.name; });
+        const bool is_known = local != known.end();
+        if (is_known && running_pid(*local) != 0) continue;
+        const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.name);
+        const bool is_listed_as_remote = listed != nullptr && listed->data.empty();
+        const bool is_hidden = has_hidden_listener(member.client);
+        if (is_hidden && member.status && !is_listed_as_remote)
+            return error(
+                Errc::conflict,
+                fmt::format("{} is still running at {} on this machine, as another user", member.name, member.client),
+                "run the command as that user or as root");
+        const bool may_run_here = !is_known && probe_listen_errno(member.client) != EADDRNOTAVAIL;
+        if (is_hidden || may_run_here) is_in_doubt = true;
     }
+    if (is_in_doubt && !unidentified.empty()) warn_of_unidentified(unidentified);
     return {};
 }
 

@@ -8,6 +8,7 @@
 #include "cli/cluster/query.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/discover.h"
+#include "cli/local/local_member.h"
 #include "view/cluster.h"
 
 namespace raftd::cli {
@@ -38,10 +39,13 @@ bool poll_briefly_until(const LocatedCluster& cluster,
 /// for it. May block for about two seconds.
 bool is_election_impossible(const LocatedCluster& cluster);
 
-/// Fails with conflict if a member responds at an address of this machine, and this user cannot inspect its process.
-/// Checks only `names`, or all members if `names` is empty. The running members supply the addresses that cluster.toml
-/// omits, so call this before stopping them.
-Result<void> check_no_hidden_members(const LocatedCluster& cluster, const std::vector<std::string>& names);
+/// Fails with conflict if a member responds at an address of this machine from a process that this user cannot inspect,
+/// unless it is one of `known` or cluster.toml lists it without a directory. If the responses do not account for all
+/// members, warns of the processes that might be one; failing would let any user obstruct the others. Checks only
+/// `names`, or all members if `names` is empty. The running members supply the addresses that cluster.toml omits, so
+/// call this before stopping them.
+Result<void> check_no_hidden_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
+                                     const std::vector<std::string>& names);
 
 /// Returns why `member` cannot help to commit an append, such as "n2 is not connected to the leader", or an
 /// empty string if it can. A full disk is ignored while the cluster refuses appends for lack of space anyway.

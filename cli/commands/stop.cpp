@@ -128,7 +128,7 @@ Result<ExitCode> run_stop(const Context& context, const StopOptions& options) {
     TRY(cluster, find_local_cluster(context, load_to_stop));
     TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
     TRY(members, members_to_stop(cluster, options.nodes));
-    const Result<void> no_hidden_members = check_no_hidden_members(cluster, options.nodes);
+    const Result<void> no_hidden_members = check_no_hidden_members(cluster, members, options.nodes);
     std::vector<std::string> stopped_gateways;
     auto stopped = stop_with_gateways(context, members, stopped_gateways, options.kill);
     if (!stopped) return fail_interruptible(context, stopped.error());

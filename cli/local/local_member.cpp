@@ -129,18 +129,24 @@ bool is_of_another_dir(const MemberProcess& process, const std::string& file) {
     return is_inside || fs::canonical(process.cluster_file, ec) != fs::canonical(file, ec);
 }
 
-/// Returns true if the permissions of the directory of the cluster.toml `file` may admit the process `pid`.
-bool may_enter_dir(pid_t pid, const std::string& file) {
+/// Returns true if `process`, a member or gateway of the cluster, certainly belongs to another directory of it.
+bool is_claimed_by_another_dir(const MemberProcess& process, const LocatedCluster& cluster) {
     std::error_code ec;
-    const fs::perms permissions = fs::status(conf::resolve_relative_to_file(file, "."), ec).permissions();
-    if ((permissions & (fs::perms::group_exec | fs::perms::others_exec)) != fs::perms::none) return true;
-    return std::ranges::any_of(list_cluster_users(file, {}), [pid](uid_t user) { return is_run_by_user(pid, user); });
+    if (!is_of_another_dir(process, cluster.file) || !fs::is_regular_file(process.cluster_file, ec)) return false;
+    const auto spec = conf::load_cluster_spec(process.cluster_file);
+    if (!spec) return process.has_settings;
+    if (spec->id != cluster.spec->id) return false;
+    const auto names_dir = [&](const conf::MemberSpec& member) {
+        return fs::equivalent(conf::resolve_relative_to_file(process.cluster_file, member.data), process.dir, ec);
+    };
+    return process.has_settings || std::ranges::any_of(spec->members, names_dir);
 }
 
-/// Returns true if `process`, which is not known to be a member, might use the cluster.toml `file` nevertheless.
-bool is_suspect(const MemberProcess& process, const std::string& file) {
+/// Returns true if nothing shows whether `process` uses the cluster.toml `file`.
+bool is_unidentified(const MemberProcess& process, const std::string& file) {
+    if (fs::path(process.config).is_relative()) return true;  // its working directory is hidden
     if (is_of_another_dir(process, file)) return false;
-    if (!can_inspect(process.pid)) return may_enter_dir(process.pid, file);
+    if (!can_inspect(process.pid)) return true;
     // A gateway does not hold the data directory, so only its settings identify it.
     std::error_code ec;
     const bool has_invalid_settings = !process.has_settings && fs::exists(process.config, ec);
@@ -311,41 +317,35 @@ void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
 
 Result<void> check_no_other_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
                                     const std::vector<std::string>& names) {
-    std::string suspects;
-    for (const MemberProcess& process : list_member_processes([](pid_t) { return true; })) {
-        if (process.has_settings && is_of_another_dir(process, cluster.file)) continue;
+    for (const MemberProcess& process : list_member_processes(can_inspect)) {
         // The settings may have changed since the start.
         const std::string data_dir = io::asio::DirectoryLock::find_locked_path(process.pid).value_or(process.data_dir);
         const auto identity = read_identity(data_dir);
-        if (identity && identity->cluster_id != cluster.spec->id) continue;
-        const bool is_named = identity && std::ranges::find(names, identity->name) != names.end();
-        if (identity && !names.empty() && !is_named) continue;
+        if (!identity || identity->cluster_id != cluster.spec->id) continue;
+        if (!names.empty() && std::ranges::find(names, identity->name) == names.end()) continue;
         const auto has_same_data = [&](const LocalMember& member) {
             std::error_code ec;
             return fs::equivalent(member.data_dir, data_dir, ec);
         };
         if (std::ranges::any_of(known, has_same_data)) continue;
-        if (identity && can_inspect(process.pid)) {
-            const bool has_lock = io::asio::DirectoryLock::find_holder(data_dir, process.pid) == process.pid ||
-                                  io::asio::find_gateway(process.dir) == process.pid;
-            if (has_lock) return still_running_error(identity->name, process, cluster.file);
-        } else if (is_suspect(process, cluster.file)) {
-            suspects += fmt::format("\n    {} {}", process.pid, escape_unprintable(process.config));
-        }
+        const bool has_lock = io::asio::DirectoryLock::find_holder(data_dir, process.pid) == process.pid ||
+                              io::asio::find_gateway(process.dir) == process.pid;
+        if (has_lock && !is_claimed_by_another_dir(process, cluster))
+            return still_running_error(identity->name, process, cluster.file);
     }
-    if (!suspects.empty())
-        print_important_warning(
-            "cannot tell whether these processes belong to this cluster, because they run as another user or their "
-            "settings are invalid:" +
-            suspects);
     return {};
 }
 
-bool may_have_hidden_members(const LocatedCluster& cluster) {
-    if (!conf::read_text_file("/proc/1/comm")) return true;  // /proc omits the processes of other users
-    return std::ranges::any_of(list_member_processes(std::not_fn(can_inspect)), [&](const MemberProcess& process) {
-        return !process.has_settings || !is_of_another_dir(process, cluster.file);
-    });
+std::vector<pid_t> list_unidentified_processes(const LocatedCluster& cluster, const std::vector<LocalMember>& known) {
+    std::vector<pid_t> pids;
+    for (const MemberProcess& process : list_member_processes([](pid_t) { return true; }))
+        if (is_unidentified(process, cluster.file)) pids.push_back(process.pid);
+    if (pids.empty()) return pids;
+    for (const LocalMember& member : known) {
+        std::erase(pids, running_pid(member));
+        std::erase(pids, running_pid(gateway_process_of(member)));
+    }
+    return pids;
 }
 
 std::optional<Error> find_replacement(const LocalMember& member) {

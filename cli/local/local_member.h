@@ -51,12 +51,13 @@ std::vector<LocalMember> scan_member_dirs_and_processes(const LocatedCluster& cl
 void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
                            const std::function<bool(pid_t)>& is_trusted);
 /// Fails with conflict if a member or gateway of the cluster runs that is not one of `known`, unless it certainly
-/// belongs to another cluster directory. Checks only `names`, or all members if `names` is empty. Only warns of
-/// processes that this user cannot inspect or identify, so that they cannot obstruct the user.
+/// belongs to another cluster directory. Checks only `names`, or all members if `names` is empty. Ignores processes
+/// that this user cannot inspect.
 Result<void> check_no_other_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
                                     const std::vector<std::string>& names);
-/// Returns true if a process that this user cannot inspect may be a member of the cluster directory.
-bool may_have_hidden_members(const LocatedCluster& cluster);
+/// Returns the processes that may be members or gateways of the cluster directory besides those of `known`, but that
+/// this user cannot inspect or identify.
+std::vector<pid_t> list_unidentified_processes(const LocatedCluster& cluster, const std::vector<LocalMember>& known);
 
 /// Checks that the directories named in cluster.toml contain the data of the right members, by name and ID.
 /// Checks only `names`, or all members if `names` is empty. Missing data is accepted, because it may be lost

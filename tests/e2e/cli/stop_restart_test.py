@@ -136,10 +136,29 @@ class OutdatedFile(unittest.TestCase):
         pid = (moved / "raftd.pid").read_text().strip()
         valid = settings.read_text()
         (self.cluster.work / "cluster.toml").touch()  # being next to a file proves nothing
-        for text in valid.replace('"disk"', '"next"'), valid + "[[[", "":
+        raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 20, cwd=self.cluster.work)
+        other_cluster = valid.replace(str(self.file), "../other/cluster.toml")
+        for text in valid.replace('"disk"', '"next"'), valid + "[[[", "", other_cluster:
             settings.write_text(text)
             for command in ["stop"], ["destroy", "--yes"]:
                 self.assertIn(f"n2 is still running (raftd, pid {pid})", self.cluster.run(*command, check=7).stderr)
+
+    def test_errors_in_another_directory_of_the_cluster_do_not_obstruct_this_one(self):
+        self.cluster.run("stop")
+        other = self.cluster.work / "other"
+        other.mkdir()
+        self.new_dir.rename(other / "n2-2")
+        shutil.copy(self.file, other)
+        edit(other / "cluster.toml", 'data = "n1"', "")
+        edit(self.file, 'data = "n2-2"', "")
+        self.cluster.run("start", "--wait", "none")
+        raftctl("start", cwd=other)
+        for file in other / "cluster.toml", other / "n2-2/raftd.toml":
+            valid = file.read_text()
+            file.write_text(valid + "[[[")
+            self.cluster.run("stop")
+            file.write_text(valid)
+        self.assertIn('["n2"]', raftctl("stop", "-o", "json", cwd=other).stdout)
 
     def test_the_outside_member_was_started_by_hand(self):
         moved = self.move_new_dir_outside()

@@ -10,17 +10,17 @@ import subprocess
 import tempfile
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, stop_processes_in
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, stop_processes_in, until
 
 OWNER = "nobody"
 
 
-def as_owner(*arguments, cwd):
+def as_owner(*arguments, cwd, group=None):
     """Runs raftctl as the owner of the directory."""
     entry = pwd.getpwnam(OWNER)
     return subprocess.run(["raftctl", *map(str, arguments)], cwd=cwd, env=ENVIRONMENT, user=entry.pw_uid,
-                          group=entry.pw_gid, extra_groups=[], text=True, capture_output=True, timeout=TIMEOUT,
-                          check=False)
+                          group=group or entry.pw_gid, extra_groups=[], text=True, capture_output=True,
+                          timeout=TIMEOUT, check=False)
 
 
 def access_of(path):
@@ -173,35 +173,67 @@ class OtherUsersDirectory(unittest.TestCase):
         file.write_text(current + "bogus = 1\n")
         self.assertIn('["n2"]', self.run_("stop", "-o", "json").stdout)
 
-    @long_tier
-    def test_a_user_is_told_of_an_outside_member_that_root_runs(self):
+    def assert_outcome(self, command, code, text):
+        done = as_owner(*command, cwd=self.dir)
+        self.assertEqual(done.returncode, code, done.stderr)
+        self.assertRegex(done.stderr, text)
+
+    def start_with_outside_member(self, user):
+        """Starts n1 as the owner, and n2 outside the cluster's directory as `user`. Returns the process of n2."""
         raftctl("init", "demo", "--nodes", 2, "--base-port", BASE_PORT, "--no-http", cwd=self.work)
-        file = self.dir / "cluster.toml"
         outside = (self.dir / "n2").rename(self.work / "outside")
         settings = outside / "raftd.toml"
-        settings.write_text(settings.read_text().replace("../cluster.toml", str(file)))
-        self.give(self.dir)
-        old = file.read_text()
-        daemon = self.enterContext(subprocess.Popen(["raftd", "--config", settings], env=ENVIRONMENT,
+        settings.write_text(settings.read_text().replace("../cluster.toml", str(self.dir / "cluster.toml")))
+        for path in (self.dir, *self.dir.iterdir(), outside, *outside.rglob("*")):
+            os.chown(path, user, -1)
+        daemon = self.enterContext(subprocess.Popen(["raftd", "--config", settings], env=ENVIRONMENT, user=user,
                                                     stderr=subprocess.DEVNULL))
         self.addCleanup(daemon.kill)
+        until((outside / "data/admin.sock").exists, "n2 has read its files")
+        self.give(self.dir)
+        self.dir.chmod(0o700)
         self.run_("start", "n1")
         self.run_("append", "x")
+        return daemon
 
-        def assert_outcome(command, code, text):
-            done = as_owner(*command, cwd=self.dir)
-            self.assertEqual(done.returncode, code, done.stderr)
-            self.assertRegex(done.stderr, text)
+    @long_tier
+    def test_a_user_stops_members_that_run_in_another_group(self):
+        self.init()
+        self.run_("start")
+        done = as_owner("stop", "-o", "json", cwd=self.dir, group=1)  # may signal them, but not inspect them
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+        self.assertIn('["n1"]', done.stdout)
 
+    @long_tier
+    def test_a_user_is_not_told_of_a_private_cluster_if_all_members_are_accounted_for(self):
+        (self.work / "private").mkdir(0o700)
+        raftctl("init", "private/other", "--nodes", 1, "--base-port", BASE_PORT + 10, "--no-http", cwd=self.work)
+        raftctl("start", cwd=self.work / "private/other")
+        self.init("--no-http")
+        for command in ["stop"], ["stop", "n1"]:
+            self.run_("start")
+            self.assert_outcome(command, 0, r"\A\Z")
+
+    @long_tier
+    def test_a_user_is_told_of_an_outside_member_that_another_user_runs(self):
+        daemon = self.start_with_outside_member(user=1)
+        warning = rf"(?s)warning: cannot tell .*\b{daemon.pid}\b"
+        file = self.dir / "cluster.toml"
+        old = file.read_text()
         without_n2 = old[:old.rindex("[[member]]")]
         file.write_text(without_n2)  # only n1 knows the address of n2
-        assert_outcome(["stop"], 7, "n2 is still running")
+        self.assert_outcome(["stop"], 7, "n2 is still running")
         self.assertFalse((self.own / "raftd.pid").exists())
-        assert_outcome(["stop", "-q"], 0, rf"(?s)warning: cannot tell .*\b{daemon.pid}\b")
+        self.assert_outcome(["stop", "-q"], 0, warning)
         file.write_text(old)
         for command in ["stop"], ["destroy", "--yes"]:
-            assert_outcome(command, 7, "n2 is still running")
-        assert_outcome(["stop", "n1"], 0, "found no running members")
+            self.assert_outcome(command, 7, "n2 is still running")
+        self.assert_outcome(["stop", "n1"], 0, r"\Afound no running members")
+
+        # A member without `data` belongs to another machine, which may be a directory on this one.
+        file.write_text(old.replace('data = "n2"', ""))
+        self.run_("start")
+        self.assert_outcome(["stop"], 0, warning)
 
         # Another cluster at the same addresses must not obstruct the user.
         raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 10, "--no-http", cwd=self.work)
