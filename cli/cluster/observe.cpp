@@ -1,7 +1,6 @@
 #include "cli/cluster/observe.h"
 
 #include <algorithm>
-#include <cerrno>
 #include <filesystem>
 #include <set>
 
@@ -37,17 +36,29 @@ bool has_alarms(const ClusterView& view) {
            std::ranges::any_of(view.gateways, [](const GatewayView& gateway) { return !gateway.alarms.empty(); });
 }
 
-/// Returns true if a process that this user cannot inspect listens at `address` on this machine.
-bool has_hidden_listener(const std::string& address) {
-    return probe_listen_errno(address) == EADDRINUSE && find_conflicting_listener(address, {}) == 0;
+/// Fails if `member`, which has responded, runs on this machine in a process that this user cannot inspect. Only warns
+/// if that process probably belongs to another cluster directory.
+Result<void> check_not_hidden(const LocatedCluster& cluster, const MemberView& member) {
+    const std::optional<uid_t> user = find_user_of_hidden_listener(member.client);
+    if (!user) return {};
+    const std::string message = escape_unprintable(fmt::format(
+        "{} is still running at {} on this machine, in a process that you cannot inspect", member.name, member.client));
+    const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.name);
+    const bool is_listed_as_remote = listed != nullptr && listed->data.empty();
+    if (!is_listed_as_remote && is_cluster_user(cluster, *user))
+        return error(Errc::conflict, message,
+                     "run the command as root; if the member belongs to another directory, list it without `data` in " +
+                         cluster.file);
+    print_important_warning(message);
+    return {};
 }
 
 void warn_of_unidentified(const std::vector<pid_t>& pids) {
     std::string list;
     for (const pid_t pid : pids) list += fmt::format("\n    {} {}", pid, escape_unprintable(process_config_file(pid)));
     print_important_warning(
-        "cannot tell whether these processes belong to this cluster, because they run as another user or their "
-        "settings are invalid:" +
+        "cannot tell whether these processes belong to this cluster or to another one, because they run as another "
+        "user or their settings are invalid:" +
         list);
 }
 
@@ -160,16 +171,9 @@ Result<void> check_no_hidden_members(const LocatedCluster& cluster, const std::v
         const auto local = std::ranges::find(known, member.name, [](const LocalMember& one) { return one.spec.name; });
         const bool is_known = local != known.end();
         if (is_known && running_pid(*local) != 0) continue;
-        const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.name);
-        const bool is_listed_as_remote = listed != nullptr && listed->data.empty();
-        const bool is_hidden = has_hidden_listener(member.client);
-        if (is_hidden && member.status && !is_listed_as_remote)
-            return error(
-                Errc::conflict,
-                fmt::format("{} is still running at {} on this machine, as another user", member.name, member.client),
-                "run the command as that user or as root");
-        const bool may_run_here = !is_known && probe_listen_errno(member.client) != EADDRNOTAVAIL;
-        if (is_hidden || may_run_here) is_in_doubt = true;
+        if (member.status) TRY_VOID(check_not_hidden(cluster, member));
+        const bool is_accounted_for = member.status || (is_known && is_stopped(member));
+        if (!is_accounted_for) is_in_doubt = true;
     }
     if (is_in_doubt && !unidentified.empty()) warn_of_unidentified(unidentified);
     return {};

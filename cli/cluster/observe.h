@@ -39,11 +39,11 @@ bool poll_briefly_until(const LocatedCluster& cluster,
 /// for it. May block for about two seconds.
 bool is_election_impossible(const LocatedCluster& cluster);
 
-/// Fails with conflict if a member responds at an address of this machine from a process that this user cannot inspect,
-/// unless it is one of `known` or cluster.toml lists it without a directory. If the responses do not account for all
-/// members, warns of the processes that might be one; failing would let any user obstruct the others. Checks only
-/// `names`, or all members if `names` is empty. The running members supply the addresses that cluster.toml omits, so
-/// call this before stopping them.
+/// Fails with conflict if a member besides `known` responds from a process on this machine that this user cannot
+/// inspect. Only warns if cluster.toml lists the member without a directory or if an unrelated user runs it, so that no
+/// user can obstruct the others. If the responses do not account for all members, warns of the processes that might be
+/// one. Checks only `names`, or all members if `names` is empty. The running members supply the addresses that
+/// cluster.toml omits, so call this before stopping them.
 Result<void> check_no_hidden_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
                                      const std::vector<std::string>& names);
 

@@ -138,7 +138,7 @@ Result<ExitCode> run_stop(const Context& context, const StopOptions& options) {
         for (const auto* names : {&*stopped, &stopped_gateways})
             for (const std::string& name : *names) print_verbose(context, name + " stopped");
         if (stopped->empty() && stopped_gateways.empty())
-            print_note(context, "found no running members on this machine");
+            print_note(context, "found no running members to stop");
         else if (!stopped->empty())
             warn_if_quorum_lost(context, cluster);
     });

@@ -42,10 +42,15 @@ io::asio::SocketAddress parse_proc_address(const std::string& hex) {
     return address;
 }
 
+struct ListeningSocket {
+    io::asio::SocketAddress address;
+    uid_t user = 0;
+};
+
 /// Returns the sockets that listen on `port` in the network namespace of `process` (a process ID or "self").
 /// Port 0 matches all ports. The keys are the targets of the links in /proc/PROCESS/fd.
-std::map<std::string, io::asio::SocketAddress> list_listening_sockets(const std::string& process, uint16_t port) {
-    std::map<std::string, io::asio::SocketAddress> sockets;
+std::map<std::string, ListeningSocket> list_listening_sockets(const std::string& process, uint16_t port) {
+    std::map<std::string, ListeningSocket> sockets;
     for (const char* list : {"/net/tcp", "/net/tcp6"}) {
         std::ifstream file("/proc/" + process + list);
         // `0: 0100007F:1BBD 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 4711 ...`
@@ -54,13 +59,14 @@ std::map<std::string, io::asio::SocketAddress> list_listening_sockets(const std:
             constexpr const char* kListenState = " 0A ";  // no other field can have this value
             if (line.find(kListenState) == std::string::npos) continue;
             std::istringstream fields(line);
-            std::string slot, local, remote, state, queues, timer, retries, user, timeout, inode;
+            std::string slot, local, remote, state, queues, timer, retries, timeout, inode;
+            uid_t user = 0;
             fields >> slot >> local >> remote >> state >> queues >> timer >> retries >> user >> timeout >> inode;
             const auto bound = static_cast<uint16_t>(std::stoul(local.substr(local.rfind(':') + 1), nullptr, 16));
             if (port != 0 && bound != port) continue;
             io::asio::SocketAddress address = parse_proc_address(local.substr(0, local.rfind(':')));
             io::asio::set_port(address, bound);
-            sockets["socket:[" + inode + "]"] = address;
+            sockets["socket:[" + inode + "]"] = {address, user};
         }
     }
     return sockets;
@@ -72,13 +78,12 @@ std::vector<io::asio::SocketAddress> find_listening_sockets(pid_t pid, uint16_t 
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec))
         if (const auto match = sockets.find(fs::read_symlink(entry.path(), ec).string()); match != sockets.end())
-            found.push_back(match->second);
+            found.push_back(match->second.address);
     return found;
 }
 
 /// Returns the process among `processes` that has one of `sockets` open, or 0 if none has.
-pid_t find_socket_owner(std::span<const pid_t> processes,
-                        const std::map<std::string, io::asio::SocketAddress>& sockets) {
+pid_t find_socket_owner(std::span<const pid_t> processes, const std::map<std::string, ListeningSocket>& sockets) {
     std::error_code ec;
     for (pid_t pid : processes)
         for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec))
@@ -105,15 +110,27 @@ std::optional<io::asio::SocketAddress> resolve_own_address(const conf::HostPort&
     return own == resolution.addresses.end() ? std::nullopt : std::optional(*own);
 }
 
+/// Returns the sockets that occupy `address`. There are none if it belongs to another machine.
+std::map<std::string, ListeningSocket> list_conflicting_sockets(const std::string& address) {
+    const auto parsed = conf::parse_host_port(address);
+    if (!parsed) return {};
+    const auto host = resolve_own_address(*parsed);
+    if (!host) return {};
+    auto sockets = list_listening_sockets("self", parsed->port);
+    std::erase_if(sockets, [&](const auto& socket) { return !hosts_overlap(socket.second.address, *host); });
+    return sockets;
+}
+
 /// Returns true if the busy `port` of `host` becomes free when `processes` exit.
 bool is_occupied_only_by(std::span<const pid_t> processes, const io::asio::SocketAddress& host, uint16_t port) {
     if (processes.empty()) return false;
     bool has_own = false;
     for (const auto& socket : list_listening_sockets("self", port)) {
-        if (!hosts_overlap(socket.second, host)) continue;
+        if (!hosts_overlap(socket.second.address, host)) continue;
         const bool is_own = find_socket_owner(processes, {socket}) != 0;
         // A socket on [::] that coexists with an IPv4 socket is IPv6-only, which /proc does not show.
-        const bool may_coexist = host.storage.ss_family == AF_INET && io::asio::host_of(socket.second) == "[::]";
+        const bool may_coexist =
+            host.storage.ss_family == AF_INET && io::asio::host_of(socket.second.address) == "[::]";
         if (!is_own && !may_coexist) return false;
         has_own |= is_own;
     }
@@ -174,15 +191,17 @@ pid_t find_listener(std::span<const pid_t> processes, const std::string& address
 }
 
 pid_t find_conflicting_listener(const std::string& address, std::span<const pid_t> stopping) {
-    const auto parsed = conf::parse_host_port(address);
-    if (!parsed) return 0;
-    const auto host = resolve_own_address(*parsed);
-    if (!host) return 0;
-    auto sockets = list_listening_sockets("self", parsed->port);
-    std::erase_if(sockets, [&](const auto& socket) { return !hosts_overlap(socket.second, *host); });
+    const auto sockets = list_conflicting_sockets(address);
+    if (sockets.empty()) return 0;
     std::vector<pid_t> others = list_processes();
     for (const pid_t pid : stopping) std::erase(others, pid);
     return find_socket_owner(others, sockets);
+}
+
+std::optional<uid_t> find_user_of_hidden_listener(const std::string& address) {
+    const auto sockets = list_conflicting_sockets(address);
+    if (sockets.empty() || find_socket_owner(list_processes(), sockets) != 0) return std::nullopt;
+    return sockets.begin()->second.user;
 }
 
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address) {

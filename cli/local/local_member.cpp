@@ -303,6 +303,10 @@ std::vector<LocalMember> scan_member_dirs_and_processes(const LocatedCluster& cl
     return read_member_dirs(cluster, dirs);
 }
 
+bool is_cluster_user(const LocatedCluster& cluster, uid_t user) {
+    return list_cluster_users(cluster.file, list_candidate_dirs(cluster)).contains(user);
+}
+
 void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
                            const std::function<bool(pid_t)>& is_trusted) {
     for (const MemberProcess& process : list_member_processes(is_trusted)) {

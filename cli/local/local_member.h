@@ -55,6 +55,8 @@ void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
 /// that this user cannot inspect.
 Result<void> check_no_other_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
                                     const std::vector<std::string>& names);
+/// Returns true if `user` is root, or owns the cluster's directory or that of a member.
+bool is_cluster_user(const LocatedCluster& cluster, uid_t user);
 /// Returns the processes that may be members or gateways of the cluster directory besides those of `known`, but that
 /// this user cannot inspect or identify.
 std::vector<pid_t> list_unidentified_processes(const LocatedCluster& cluster, const std::vector<LocalMember>& known);

@@ -4,6 +4,7 @@ able to make root write elsewhere, and root must not lock the service user out o
 import os
 import pathlib
 import pwd
+import re
 import shutil
 import stat
 import subprocess
@@ -173,10 +174,17 @@ class OtherUsersDirectory(unittest.TestCase):
         file.write_text(current + "bogus = 1\n")
         self.assertIn('["n2"]', self.run_("stop", "-o", "json").stdout)
 
-    def assert_outcome(self, command, code, text):
-        done = as_owner(*command, cwd=self.dir)
-        self.assertEqual(done.returncode, code, done.stderr)
-        self.assertRegex(done.stderr, text)
+    def assert_outcome(self, command, code, text, start=False, group=None):
+        """Runs `command` as the owner, after starting n1 if `start` is true. It waits only briefly for the members'
+        responses, so a slow machine may need several attempts."""
+        def has_outcome():
+            if start:
+                self.run_("start", "n1")
+            done = as_owner(*command, cwd=self.dir, group=group)
+            print(command, done.returncode, done.stderr)
+            return done.returncode == code and re.search(text, done.stderr)
+
+        until(has_outcome, f"{command} exits with {code} and prints {text}")
 
     def start_with_outside_member(self, user):
         """Starts n1 as the owner, and n2 outside the cluster's directory as `user`. Returns the process of n2."""
@@ -199,10 +207,8 @@ class OtherUsersDirectory(unittest.TestCase):
     @long_tier
     def test_a_user_stops_members_that_run_in_another_group(self):
         self.init()
-        self.run_("start")
-        done = as_owner("stop", "-o", "json", cwd=self.dir, group=1)  # may signal them, but not inspect them
-        self.assertEqual((done.returncode, done.stderr), (0, ""))
-        self.assertIn('["n1"]', done.stdout)
+        self.assert_outcome(["stop"], 0, r"\A\Z", start=True, group=1)  # may signal them, but not inspect them
+        self.run_("status", check=3)
 
     @long_tier
     def test_a_user_is_not_told_of_a_private_cluster_if_all_members_are_accounted_for(self):
@@ -211,29 +217,34 @@ class OtherUsersDirectory(unittest.TestCase):
         raftctl("start", cwd=self.work / "private/other")
         self.init("--no-http")
         for command in ["stop"], ["stop", "n1"]:
-            self.run_("start")
-            self.assert_outcome(command, 0, r"\A\Z")
+            self.assert_outcome(command, 0, r"\A\Z", start=True)
 
     @long_tier
-    def test_a_user_is_told_of_an_outside_member_that_another_user_runs(self):
+    def test_a_user_is_warned_of_an_outside_member_that_an_unrelated_user_runs(self):
         daemon = self.start_with_outside_member(user=1)
-        warning = rf"(?s)warning: cannot tell .*\b{daemon.pid}\b"
+        for command in ["stop"], ["stop", "-q"]:
+            self.assert_outcome(command, 0, "warning: n2 is still running")
+        file = self.dir / "cluster.toml"
+        file.write_text(file.read_text().rpartition("[[member]]")[0])
+        self.assert_outcome(["stop", "-q"], 0, rf"(?s)warning: cannot tell .*\b{daemon.pid}\b")
+
+    @long_tier
+    def test_a_user_is_told_of_an_outside_member_that_root_runs(self):
+        self.start_with_outside_member(user=0)
         file = self.dir / "cluster.toml"
         old = file.read_text()
         without_n2 = old[:old.rindex("[[member]]")]
         file.write_text(without_n2)  # only n1 knows the address of n2
-        self.assert_outcome(["stop"], 7, "n2 is still running")
+        self.assert_outcome(["stop"], 7, "n2 is still running", start=True)
         self.assertFalse((self.own / "raftd.pid").exists())
-        self.assert_outcome(["stop", "-q"], 0, warning)
         file.write_text(old)
-        for command in ["stop"], ["destroy", "--yes"]:
+        for command in ["stop"], ["destroy"]:
             self.assert_outcome(command, 7, "n2 is still running")
         self.assert_outcome(["stop", "n1"], 0, r"\Afound no running members")
 
         # A member without `data` belongs to another machine, which may be a directory on this one.
         file.write_text(old.replace('data = "n2"', ""))
-        self.run_("start")
-        self.assert_outcome(["stop"], 0, warning)
+        self.assert_outcome(["stop"], 0, "warning: n2 is still running")
 
         # Another cluster at the same addresses must not obstruct the user.
         raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 10, "--no-http", cwd=self.work)
