@@ -199,9 +199,9 @@ pid_t find_conflicting_listener(const std::string& address, std::span<const pid_
 }
 
 std::optional<uid_t> find_user_of_hidden_listener(const std::string& address) {
-    const auto sockets = list_conflicting_sockets(address);
-    if (sockets.empty() || find_socket_owner(list_processes(), sockets) != 0) return std::nullopt;
-    return sockets.begin()->second.user;
+    for (const auto& socket : list_conflicting_sockets(address))
+        if (find_socket_owner(list_processes(), {socket}) == 0) return socket.second.user;
+    return std::nullopt;
 }
 
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address) {

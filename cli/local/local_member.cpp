@@ -71,7 +71,9 @@ pid_t find_process(const LocalMember& member) {
     if (holder <= 0) return was_started_for(recorded, member) ? recorded : holder;
     // The lock may belong to a command such as fsck, which must not be stopped in the member's place.
     const bool is_program = process_name(holder).starts_with(member.program) || !process_config_file(holder).empty();
-    return is_program ? holder : 0;
+    if (is_program) return holder;
+    const bool is_visible = conf::read_text_file(fmt::format("/proc/{}/comm", holder)).has_value();
+    return is_visible || has_exited(holder) ? 0 : -1;
 }
 
 /// Returns root, and the owners of the directory of the cluster.toml `file` and of `dirs`, which are relative to it.

@@ -229,6 +229,24 @@ class OtherUsersDirectory(unittest.TestCase):
         self.assert_outcome(["stop", "-q"], 0, rf"(?s)warning: cannot tell .*\b{daemon.pid}\b")
 
     @long_tier
+    def test_a_user_is_told_of_a_listed_member_that_proc_hides(self):
+        hide = 'mount -t proc -o hidepid=2 proc /proc && exec "$@"'
+        namespace = ["unshare", "--mount", "sh", "-c", hide, "sh"]
+        if subprocess.run([*namespace, "true"], capture_output=True, check=False).returncode != 0:
+            self.skipTest("NOT TESTED: a member that /proc hides (cannot mount /proc)")
+        self.init("--no-http")
+        for path in (self.dir, *self.dir.rglob("*")):
+            path.chmod(0o777)
+        daemon = self.enterContext(subprocess.Popen(["raftd", "--config", self.own / "raftd.toml"], env=ENVIRONMENT,
+                                                    user=1, stderr=subprocess.DEVNULL))
+        self.addCleanup(daemon.kill)
+        until((self.own / "data/admin.sock").exists, "n1 has locked its data")
+        become_owner = ["setpriv", f"--reuid={self.user}", "--regid=1", "--clear-groups"]
+        done = subprocess.run([*namespace, *become_owner, "raftctl", "stop"], cwd=self.dir, env=ENVIRONMENT, text=True,
+                              capture_output=True, timeout=TIMEOUT, check=False)
+        self.assertEqual(done.returncode, 9, done.stderr)
+
+    @long_tier
     def test_a_user_is_told_of_an_outside_member_that_root_runs(self):
         self.start_with_outside_member(user=0)
         file = self.dir / "cluster.toml"
