@@ -39,13 +39,15 @@ bool has_alarms(const ClusterView& view) {
 /// Fails if `member`, which has responded, runs on this machine in a process that this user cannot inspect. Only warns
 /// if that process probably belongs to another cluster directory.
 Result<void> check_not_hidden(const LocatedCluster& cluster, const MemberView& member) {
-    const std::optional<uid_t> user = find_user_of_hidden_listener(member.client);
-    if (!user) return {};
+    const std::set<uid_t> users = list_users_of_hidden_listeners(member.client);
+    if (users.empty()) return {};
     const std::string message = escape_unprintable(fmt::format(
         "{} is still running at {} on this machine, in a process that you cannot inspect", member.name, member.client));
     const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.name);
     const bool is_listed_as_remote = listed != nullptr && listed->data.empty();
-    if (!is_listed_as_remote && is_cluster_user(cluster, *user))
+    const bool has_cluster_user =
+        std::ranges::any_of(users, [&](uid_t user) { return is_cluster_user(cluster, user); });
+    if (!is_listed_as_remote && has_cluster_user)
         return error(Errc::conflict, message,
                      "run the command as root; if the member belongs to another directory, list it without `data` in " +
                          cluster.file);

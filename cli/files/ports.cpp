@@ -198,10 +198,11 @@ pid_t find_conflicting_listener(const std::string& address, std::span<const pid_
     return find_socket_owner(others, sockets);
 }
 
-std::optional<uid_t> find_user_of_hidden_listener(const std::string& address) {
+std::set<uid_t> list_users_of_hidden_listeners(const std::string& address) {
+    std::set<uid_t> users;
     for (const auto& socket : list_conflicting_sockets(address))
-        if (find_socket_owner(list_processes(), {socket}) == 0) return socket.second.user;
-    return std::nullopt;
+        if (find_socket_owner(list_processes(), {socket}) == 0) users.insert(socket.second.user);
+    return users;
 }
 
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address) {

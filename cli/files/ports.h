@@ -33,9 +33,9 @@ bool accepts_connections(const std::string& address, Duration timeout);
 pid_t find_listener(std::span<const pid_t> processes, const std::string& address);
 /// Returns a process outside `stopping` that occupies `address`, or 0 if none is found. Resolves the host name.
 pid_t find_conflicting_listener(const std::string& address, std::span<const pid_t> stopping);
-/// Returns the user who occupies `address` on this machine with a process that this user cannot inspect, or
-/// std::nullopt if there is no such process. Resolves the host name.
-std::optional<uid_t> find_user_of_hidden_listener(const std::string& address);
+/// Returns the users who occupy `address` on this machine with processes that this user cannot inspect. There can be
+/// two, because /proc does not show whether a socket on [::] also accepts IPv4. Resolves the host name.
+std::set<uid_t> list_users_of_hidden_listeners(const std::string& address);
 /// Returns the IP address to which `pid` has bound the port of `address`, or std::nullopt if the process
 /// does not listen on that port or cannot be inspected.
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address);

@@ -6,6 +6,7 @@ import pathlib
 import pwd
 import re
 import shutil
+import socket
 import stat
 import subprocess
 import tempfile
@@ -245,6 +246,20 @@ class OtherUsersDirectory(unittest.TestCase):
         done = subprocess.run([*namespace, *become_owner, "raftctl", "stop"], cwd=self.dir, env=ENVIRONMENT, text=True,
                               capture_output=True, timeout=TIMEOUT, check=False)
         self.assertEqual(done.returncode, 9, done.stderr)
+
+    @long_tier
+    def test_a_user_is_told_of_a_member_whose_port_an_unrelated_user_has_for_ipv6(self):
+        if not socket.has_dualstack_ipv6():
+            self.skipTest("NOT TESTED: two listeners on one port (requires IPv6)")
+        os.seteuid(1)
+        listener = self.enterContext(socket.socket(socket.AF_INET6))  # older than the member's socket
+        os.seteuid(0)
+        self.start_with_outside_member(user=0)
+        port = re.findall(r'client = ".*:(\d+)"', (self.dir / "cluster.toml").read_text())[-1]
+        listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        listener.bind(("::", int(port)))
+        listener.listen()
+        self.assert_outcome(["stop"], 7, "n2 is still running")
 
     @long_tier
     def test_a_user_is_told_of_an_outside_member_that_root_runs(self):
