@@ -231,9 +231,9 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
     const std::vector<LocalMember> former = find_former_members(cluster);
     TRY_VOID(check_stopped(former));  // an outdated cluster.toml makes current members look like former ones
     for (const LocalMember& member : former) TRY_VOID(check_stopped({gateway_process_of(member)}));
-    TRY_VOID(check_no_hidden_members(cluster, members, {}));
     TRY_VOID(check_no_other_members(cluster, members, {}));
     TRY_VOID(check_removable(cluster, members));
+    TRY_VOID(check_no_hidden_members(cluster, members, {}));
     if (auto exit = confirm(context, cluster, confirm_options, describe_destroy_loss(cluster, members, former),
                             cluster.spec->name))
         return *exit;
