@@ -49,7 +49,7 @@ struct Node::Impl {
     CertificateMonitor certificates{context};
     HealthMonitor health{context, replica, *wal, disk, applier, peers, divergence, snapshotter, cleaner, wal_limiter};
     DiskAdmission disk_admission{context, replica, disk, peers, applier.state()};
-    PendingRequests pending{context, replica, disk_admission, applier.state(), clients};
+    PendingRequests pending{context, replica, disk_admission, disk, applier.state(), clients};
     ProducerService producers{context, replica, applier.state(), ages, clients, pending};
     TopicService topics{context, replica, applier.state(), clients, pending};
     AppendService appends{context, replica, disk, snapshotter, peers, clients, producers, topics};

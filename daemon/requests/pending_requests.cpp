@@ -2,6 +2,7 @@
 
 #include "base/features.h"
 #include "base/format.h"
+#include "daemon/log/disk_monitor.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
 
@@ -18,11 +19,12 @@ constexpr size_t kSubjectsMax = 4096;
 }  // namespace
 
 PendingRequests::PendingRequests(Context& context, Replica& replica, const DiskAdmission& disk,
-                                 const state::State& state, Clients& clients)
+                                 const DiskMonitor& monitor, const state::State& state, Clients& clients)
     : Component(context),
       LogListener(context),
       replica_(replica),
       disk_(disk),
+      monitor_(monitor),
       state_(state),
       clients_(clients),
       shares_(context, state),
@@ -171,9 +173,18 @@ void PendingRequests::refuse_unknown(const PendingChange& change) {
                error(Errc::unknown, "the leader changed; the request may or may not have been applied"));
 }
 
+/// Refuses the requests that wait for committed entries to be applied, so that their clients turn to the new leader.
+void PendingRequests::refuse_unapplied() {
+    for (; !changes_.empty(); changes_.pop_front()) refuse_unknown(changes_.front());
+    for (const auto& [index, query] : std::exchange(confirmed_, {}))
+        send_error(clients_, query.from, error(Errc::unavailable, "a leader change is in progress"));
+}
+
 // A list of all cursors can exceed a megabyte, and any client with the read permission can request it. Limit
 // the response bytes per turn, so that the leader still sends its heartbeats on time.
 void PendingRequests::end_turn() {
+    // A member applies only the entries that are on its own disk, even if the others have committed more.
+    if (monitor_.is_stalled() && replica_.core().role() != raft::Role::leader) refuse_unapplied();
     const uint64_t upto = clients_.response_bytes() + kResponseBytesPerTurn;
     for (queries_left_ = kQueriesPerTurn; queries_left_ != 0 && !ready_.empty() && clients_.response_bytes() < upto;) {
         --queries_left_;

@@ -20,14 +20,16 @@
 
 namespace raftd::daemon {
 
+class DiskMonitor;
+
 /// Returns the precondition of `request`, which is 0 if the request has none or an empty one.
 state::ChangeId precondition_of(const pb::Request& request);
 
 /// Tracks control requests that are waiting for their log entry to be applied or for a linearizable read.
 class PendingRequests final : public Component, public LogListener {
 public:
-    PendingRequests(Context& context, Replica& replica, const DiskAdmission& disk, const state::State& state,
-                    Clients& clients);
+    PendingRequests(Context& context, Replica& replica, const DiskAdmission& disk, const DiskMonitor& monitor,
+                    const state::State& state, Clients& clients);
 
     /// Proposes `command` and returns the header of its entry. Once the entry is applied, `callback` is
     /// called and must send the response. If leadership is lost first, the client gets Errc::unknown instead.
@@ -84,10 +86,12 @@ private:
     bool check_accepting(const Requester& from);
     void add_ready(PendingQuery query);
     void refuse_unknown(const PendingChange& change);
+    void refuse_unapplied();
     std::optional<Error> check_capacity(const Requester& from, const pb::Command& command, Shares::Claim& claim) const;
 
     Replica& replica_;
     const DiskAdmission& disk_;
+    const DiskMonitor& monitor_;
     const state::State& state_;
     Clients& clients_;
     TableShares shares_;  // must outlive the claims in changes_

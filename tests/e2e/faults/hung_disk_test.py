@@ -8,6 +8,7 @@ import pathlib
 import re
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness import kafka_wire, stopped_thread
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, until, verify
@@ -59,6 +60,19 @@ class HungDisk(unittest.TestCase):
             self.assertIn(f"repair {hung}", refusal.stderr)
             self.assertEqual((cluster.dir / "cluster.toml").read_text(), before)
             cluster.run("append", "still works")
+
+    @long_tier
+    def test_requests_do_not_wait_for_the_disk_of_a_former_leader(self):
+        """The followers commit the new producer, which the leader cannot apply. The query has to wait for it too."""
+        cluster = self.cluster
+        patient = "--timeout", f"{10 * TIMEOUT}s"  # the client does not give up on a member by itself
+        cluster.run("wait", "healthy")
+        commit = self.member(self.leader)["commit_index"]
+        with self.hang(self.leader), ThreadPoolExecutor() as pool:
+            append = pool.submit(cluster.run, "append", "x", *patient)
+            until(lambda: self.member(self.others[0]).get("commit_index", 0) > commit, "the producer is committed")
+            cluster.run("cursor", "list", *patient)
+            append.result()
 
     def test_leader_with_a_hung_disk_steps_down(self):
         cluster, old = self.cluster, self.leader
