@@ -459,8 +459,13 @@ Result<void> Client::get_checkpoint(const Checkpoint& checkpoint, const std::fun
 Result<void> Client::delete_checkpoint(const Checkpoint& checkpoint) {
     pb::Request request;
     request.mutable_delete_checkpoint()->set_id(checkpoint.id);
-    TRY_VOID(impl_->call_retention(request));
-    return {};
+    const auto deleted = impl_->call_retention(request);
+    if (deleted) return {};
+    const auto scope = impl_->use_check.enter();
+    // An attempt whose response was lost may have deleted the checkpoint.
+    const bool lost = impl_->session.leader_call().take_lost_attempts() != 0;
+    if (deleted.error().code == Errc::not_found && lost) return {};
+    return deleted.error();
 }
 
 }  // namespace raftd

@@ -409,6 +409,15 @@ private:
         return delete_next();
     }
 
+    bool handle_response(std::optional<LeaderResponse> response, Instant now) override {
+        // An earlier attempt or another client has deleted this ID. The others still have to be deleted.
+        const bool is_gone =
+            !remaining_.empty() && response && response->error && response->error->code == Errc::not_found;
+        if (!is_gone) return ControlHandler::handle_response(std::move(response), now);
+        remaining_.pop_back();
+        return delete_next();
+    }
+
     bool delete_next() {
         if (remaining_.empty()) return respond_no_content();
         pb::Request request;

@@ -74,6 +74,16 @@ class HungDisk(unittest.TestCase):
             cluster.run("cursor", "list", *patient)
             append.result()
 
+    @long_tier
+    def test_a_deletion_that_the_former_leader_committed_is_reported_as_done(self):
+        cluster = self.cluster
+        cluster.run("append", "x")
+        (cluster.dir / "state.bin").write_text("state")
+        cluster.run("checkpoint", "put", "state.bin", "--upto", 1)
+        with self.hang(self.leader):
+            cluster.run("checkpoint", "delete", 1, "--yes", "--timeout", f"{TIMEOUT}s")
+            self.assertEqual(cluster.run("checkpoint", "list").stdout, "")
+
     def test_leader_with_a_hung_disk_steps_down(self):
         cluster, old = self.cluster, self.leader
         with Load(cluster) as load:
