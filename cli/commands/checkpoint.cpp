@@ -338,9 +338,11 @@ Result<ExitCode> checkpoint_delete(const Context& context, const CheckpointOptio
     const std::string subject = fmt::format(
         "the {} for LSN {}", newest_checkpoint(*selected) != nullptr ? "checkpoint" : "incomplete upload", upto);
     if (auto exit = confirm(context, connection.cluster, options.confirm, "delete " + subject)) return *exit;
-    for (const Checkpoint& checkpoint : *selected)
-        if (const auto deleted = connection.client.delete_checkpoint(checkpoint); !deleted)
-            return fail_with_cluster(context, connection, deleted.error());
+    for (const Checkpoint& checkpoint : *selected) {
+        const auto deleted = connection.client.delete_checkpoint(checkpoint);
+        const bool is_gone = deleted || deleted.error().code == Errc::not_found;  // for example, during the prompt
+        if (!is_gone) return fail_with_cluster(context, connection, deleted.error());
+    }
     print_summary(context, Json::object().add("upto", upto).add("deleted", true), "deleted " + subject + "\n");
     print_note(context, "its data can stay on disk until records that were appended after it are erased");
     return finish_output(ExitCode::success);

@@ -8,9 +8,11 @@ import pathlib
 import re
 import subprocess
 import unittest
+import urllib.error
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.harness import kafka_wire, stopped_thread
+from tests.harness import kafka_wire, stopped_thread, wire
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, until, verify
 from tests.harness.kafka import KafkaCluster
 
@@ -75,14 +77,31 @@ class HungDisk(unittest.TestCase):
             append.result()
 
     @long_tier
-    def test_a_deletion_that_the_former_leader_committed_is_reported_as_done(self):
+    def test_a_deletion_that_the_former_leader_committed_is_finished_and_reported(self):
         cluster = self.cluster
         cluster.run("append", "x")
         (cluster.dir / "state.bin").write_text("state")
-        cluster.run("checkpoint", "put", "state.bin", "--upto", 1)
-        with self.hang(self.leader):
-            cluster.run("checkpoint", "delete", 1, "--yes", "--timeout", f"{TIMEOUT}s")
-            self.assertEqual(cluster.run("checkpoint", "list").stdout, "")
+        gateway = re.search(r'http = "(.*?)"', (cluster.dir / "cluster.toml").read_text())[1]
+        request = urllib.request.Request(f"http://{gateway}/v1/checkpoints/1", method="DELETE")
+
+        def is_answered():
+            try:
+                return urllib.request.urlopen(request, timeout=TIMEOUT).status == 204
+            except urllib.error.HTTPError as refusal:  # a slow election can exceed the gateway's timeout
+                return refusal.code not in (503, 504)
+
+        for delete in (lambda: cluster.run("checkpoint", "delete", 1, "--yes", "--timeout", f"{TIMEOUT}s"),
+                       lambda: until(is_answered, "the gateway deletes the checkpoint")):
+            cluster.run("wait", "healthy", "--timeout", f"{TIMEOUT}s")
+            leader = cluster.wait_leader()
+            host, port = self.member(leader)["client"].split(":")
+            with wire.handshake((host, int(port))) as upload:  # remains incomplete, for the same LSN
+                upload.sendall(wire.put_checkpoint(1, 1, 1000, bytes(32), bytes(400)))
+                wire.receive(upload)
+            cluster.run("checkpoint", "put", "state.bin", "--upto", 1)
+            with self.hang(leader):
+                delete()
+                self.assertEqual(cluster.run("checkpoint", "list").stdout, "")
 
     def test_leader_with_a_hung_disk_steps_down(self):
         cluster, old = self.cluster, self.leader
