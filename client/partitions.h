@@ -22,7 +22,7 @@ Result<void> check_partitioned_name(std::string_view name);
 void add_partition_names(pb::Request& request, std::string_view topic, uint64_t count);
 
 /// Creates the topic `name` with `count` partitions, and returns them. Fails with Reason::topic_exists if one of them
-/// or the next partition exists, which can also be the result of a retry of this call.
+/// or the next partition exists. The code is then `unknown` if a lost attempt of this call may have created them.
 Result<std::vector<TopicInfo>> create_partitioned_topic(Client& client, std::string_view name, int64_t count);
 
 /// Deletes `topics` by their IDs, and returns them with a TopicInfo::end_lsn that covers all records up to the

@@ -97,10 +97,12 @@ Result<std::vector<TopicInfo>> find_topics(Client::Impl& impl, std::span<const s
     TRY(response, impl.call_leader(request.SerializeAsString()));
     std::vector<TopicInfo> topics = decode_topics(response.message->topics());
     const auto scope = impl.use_check.enter();
+    const bool may_have_created = may_create && impl.session.leader_call().take_lost_attempts() != 0;
     for (size_t i = 0; i < names.size(); ++i) {
         if (i == topics.size() || topics[i].name != names[i])
             return no_topic_error(names[i], response.message->topics().closest());
         impl.session.topics().remember(names[i], topics[i].id);
+        topics[i].may_be_new = may_have_created && !topics[i].is_new;
     }
     return topics;
 }
@@ -291,8 +293,14 @@ Result<std::vector<TopicInfo>> client::create_partitioned_topic(Client& client, 
     pb::Request request;
     add_partition_names(request, name, static_cast<uint64_t>(count));
     request.mutable_create_topics()->set_is_exclusive(true);
-    TRY(response, Internals::of(client)->call_leader(request.SerializeAsString()));
-    return decode_topics(response.message->topics());
+    Client::Impl& impl = *Internals::of(client);
+    const auto response = impl.call_leader(request.SerializeAsString());
+    if (response) return decode_topics(response->message->topics());
+    const auto scope = impl.use_check.enter();
+    const Error& cause = response.error();
+    if (cause.reason == Reason::topic_exists && impl.session.leader_call().take_lost_attempts() != 0)
+        return error(Errc::unknown, Reason::topic_exists, cause.message);
+    return cause;
 }
 
 Result<std::vector<TopicInfo>> client::find_partitions(Client& client, const std::string& name) {

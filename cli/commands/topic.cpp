@@ -222,6 +222,8 @@ Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std:
             return wrap_error(
                 exists, Errc::conflict, fmt::format("cannot create topic {}: {}", name, exists.message),
                 fmt::format("delete the partitions that remain with raftctl topic delete {} --all-partitions", name));
+        if (partitions)
+            for (TopicInfo& partition : *partitions) partition.may_be_new = exists.code == Errc::unknown;
     }
     if (!partitions || std::ssize(*partitions) == count) return partitions;
     return error(Errc::conflict, Reason::topic_exists,
@@ -241,6 +243,12 @@ Result<std::vector<TopicInfo>> create_each(Client& client, const std::vector<std
     return topics;
 }
 
+std::string format_creation(const TopicInfo& topic, std::string_view suffix) {
+    if (topic.is_new) return fmt::format("created topic {}{}\n", topic.name, suffix);
+    if (topic.may_be_new) return fmt::format("topic {} exists{}, and may be new\n", topic.name, suffix);
+    return fmt::format("topic {} already exists{}\n", topic.name, suffix);
+}
+
 Result<ExitCode> topic_create(const Context& context, const TopicOptions& options) {
     TRY(names, check_topic_arguments(options));
     TRY(connection, connect(context));
@@ -251,14 +259,14 @@ Result<ExitCode> topic_create(const Context& context, const TopicOptions& option
         return fail_with_cluster(context, connection, topics.error(),
                                  created.empty() ? "" : fmt::format("created {}, but ", fmt::join(created, ", ")));
     const auto with_created = [](const TopicInfo& topic) {
+        if (topic.may_be_new) return topic_identity_json(topic).add("created", std::optional<bool>());
         return topic_identity_json(topic).add("created", topic.is_new);
     };
     print_list(context, "topics", *topics, with_created, [&] {
         const std::string suffix = options.partitions > 1 ? fmt::format(" with {} partitions", options.partitions) : "";
         for (const TopicInfo& topic : *topics)
             if (suffix.empty() || base_name_of(topic.name) == topic.name)
-                write_summary(context, topic.is_new ? fmt::format("created topic {}{}\n", topic.name, suffix)
-                                                    : fmt::format("topic {} already exists{}\n", topic.name, suffix));
+                write_summary(context, format_creation(topic, suffix));
     });
     return finish_output(ExitCode::success);
 }

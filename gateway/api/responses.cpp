@@ -155,7 +155,9 @@ const ObjectSchema kTopicSchema{
                            kOptional})};
 
 const ObjectSchema kCreatedTopicSchema{
-    "CreatedTopic", topic_fields({"created", kBoolean, "true", "True if this request created the topic."})};
+    "CreatedTopic",
+    topic_fields({"created", kBoolean, "true",
+                  "True if this request created the topic, or null if a lost response left that unknown.", kNullable})};
 
 const ObjectSchema kTopicListSchema{"TopicList",
                                     {{"topics", kObjects, "", "The topics, in order of name.", kAlways, &kTopicSchema},
@@ -521,7 +523,7 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
      {{201, kJsonType, "The topic was created.", {&kCreatedTopicSchema}, {}, {kClusterHeader}},
       {200,
        kJsonType,
-       "The topic already exists.",
+       "The topic already exists, or may be new if `created` is null.",
        {&kCreatedTopicSchema},
        R"({"schema":1,"name":"orders","id":5120,"next_position":1,"rule":null,"settings":null,"policy":null,)"
        "\n"

@@ -236,6 +236,8 @@ private:
         context_.session.topics().remember(topic.name(), TopicId{topic.id()});
         if (request_.flag("first")) return respond_with_cluster(to_json(topic).add("first_position", position_));
         if (request_.route->operation == Operation::get_topic) return respond_with_cluster(to_json(topic));
+        const bool may_be_new = !topic.is_new() && is_in_doubt();
+        if (may_be_new) return respond_with_cluster(to_json(topic).add("created", std::optional<bool>()));
         return respond_with_cluster(to_json(topic).add("created", topic.is_new()), topic.is_new() ? 201 : 200);
     }
 

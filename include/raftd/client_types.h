@@ -103,7 +103,7 @@ struct TopicInfo {
     TopicId id = kNoTopic;  // differs from the ID of an earlier topic with the same name
     std::string name;
     Position next_position{1};  // the position that the next appended record will get
-    bool is_new = false;        // the call that returned this value created the topic
+    bool is_new = false;        // the call that returned this value created the topic; see also `may_be_new`
     /// The retention rule that applies to the topic, without its counts. Is empty if no rule matches.
     std::optional<RetentionRule> rule = {};
     /// The approximate encoded size of the available records, and of all records that were ever appended. Both
@@ -117,6 +117,8 @@ struct TopicInfo {
     /// The Kafka settings that the members store as text without interpreting them, by name. A list of topics omits
     /// them.
     std::map<std::string, std::string> setting_texts = {};
+    /// True instead of `is_new` if it is unknown whether the call created the topic, because a response was lost.
+    bool may_be_new = false;
 
     /// Returns a scope that selects this topic, and never a newer one with the same name.
     [[nodiscard]] Scope scope() const { return {name, id}; }

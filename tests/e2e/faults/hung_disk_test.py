@@ -103,6 +103,29 @@ class HungDisk(unittest.TestCase):
                 delete()
                 self.assertEqual(cluster.run("checkpoint", "list").stdout, "")
 
+    @long_tier
+    def test_a_topic_that_the_former_leader_created_is_not_reported_as_an_old_one(self):
+        cluster = self.cluster
+        gateway = re.search(r'http = "(.*?)"', (cluster.dir / "cluster.toml").read_text())[1]
+
+        def create(*arguments):
+            result = cluster.run("topic", "create", *arguments, "-o", "json", "--timeout", f"{TIMEOUT}s")
+            return json.loads(result.stdout)["topics"][0]
+
+        def create_through_gateway():
+            request = urllib.request.Request(f"http://{gateway}/v1/topics/c", method="PUT")
+            try:
+                return json.load(urllib.request.urlopen(request, timeout=TIMEOUT))
+            except urllib.error.HTTPError as refusal:  # a slow election can exceed the gateway's timeout
+                self.assertIn(refusal.code, (503, 504))
+                return {"created": None}
+
+        cluster.run("wait", "healthy")
+        with self.hang(self.leader), ThreadPoolExecutor() as pool:
+            results = [pool.submit(create, "a"), pool.submit(create, "b", "--partitions", 2),
+                       pool.submit(create_through_gateway)]
+            self.assertNotIn(False, [result.result()["created"] for result in results])
+
     def test_leader_with_a_hung_disk_steps_down(self):
         cluster, old = self.cluster, self.leader
         with Load(cluster) as load:
