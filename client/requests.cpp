@@ -467,6 +467,7 @@ Result<void> Client::get_checkpoint(const Checkpoint& checkpoint, const std::fun
 Result<void> Client::delete_checkpoint(const Checkpoint& checkpoint) {
     pb::Request request;
     request.mutable_delete_checkpoint()->set_id(checkpoint.id);
+    request.mutable_delete_checkpoint()->set_only_if_incomplete(!checkpoint.is_complete);
     const auto deleted = impl_->call_retention(request);
     if (deleted) return {};
     const auto scope = impl_->use_check.enter();

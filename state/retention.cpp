@@ -120,7 +120,7 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
     } else if (request.has_put_checkpoint()) {
         effects = put_chunk(header, request.put_checkpoint(), bytes_total);
     } else if (request.has_delete_checkpoint()) {
-        effects = delete_checkpoint(request.delete_checkpoint().id());
+        effects = delete_checkpoint(request.delete_checkpoint());
     } else if (request.keep().has_advance()) {
         effects = advance(Index{request.keep().advance().first()}, archives);
     }
@@ -257,10 +257,12 @@ void RetentionState::drop_passed_checkpoints(std::vector<uint64_t>& dropped) {
     for (const uint64_t id : passed) drop_checkpoint(id, dropped);
 }
 
-RetentionResult RetentionState::delete_checkpoint(uint64_t id) {
-    if (!checkpoints_.contains(id)) return rejected(Rejection::not_found);
+RetentionResult RetentionState::delete_checkpoint(const pb::DeleteCheckpoint& deletion) {
+    const auto found = checkpoints_.find(deletion.id());
+    if (found == checkpoints_.end()) return rejected(Rejection::not_found);
+    if (deletion.only_if_incomplete() && found->second.is_complete()) return rejected(Rejection::upload_complete);
     RetentionResult effects;
-    drop_checkpoint(id, effects.dropped);
+    drop_checkpoint(deletion.id(), effects.dropped);
     return effects;
 }
 

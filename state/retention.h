@@ -22,6 +22,7 @@
 namespace raftd::pb {
 class CheckpointChunk;
 class Command;
+class DeleteCheckpoint;
 class Request;
 class RetentionChange;
 }  // namespace raftd::pb
@@ -158,6 +159,7 @@ struct RetentionResult {
         beyond_end,        // past the end of the log
         stale_checkpoint,  // an existing checkpoint covers at least the same LSN
         chunk_gap,         // the chunk starts beyond the bytes received so far
+        upload_complete,   // the upload to delete has become a checkpoint
     };
     Rejection rejection = Rejection::none;
     TrimReason reason = TrimReason::requested;  // set for a trim
@@ -294,7 +296,7 @@ private:
     RetentionResult put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk, uint64_t bytes_total);
     void begin_upload(uint64_t id, const pb::CheckpointChunk& chunk, std::vector<uint64_t>& dropped);
     RetentionResult advance(Index first, const ArchiveBounds& archives);
-    RetentionResult delete_checkpoint(uint64_t id);
+    RetentionResult delete_checkpoint(const pb::DeleteCheckpoint& deletion);
     void drop_passed_checkpoints(std::vector<uint64_t>& dropped);
     void drop_stale_uploads(uint64_t bytes_total, std::vector<uint64_t>& dropped);
     void drop_checkpoint(uint64_t id, std::vector<uint64_t>& dropped);

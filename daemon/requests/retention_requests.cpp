@@ -171,6 +171,9 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
             return error(Errc::conflict, "a checkpoint at the same or a later LSN already exists",
                          "raftctl checkpoint list");
         case Rejection::chunk_gap: return error(Errc::conflict, "the checkpoint chunk is out of order");
+        case Rejection::upload_complete:
+            return error(Errc::conflict, "the upload has become a complete checkpoint, which was not deleted",
+                         "raftctl checkpoint list");
         case Rejection::malformed:
         case Rejection::none: break;
     }
@@ -655,7 +658,9 @@ void RetentionRequests::handle_put_checkpoint(const Requester& from, const pb::R
 
 void RetentionRequests::handle_delete_checkpoint(const Requester& from, const pb::Request& request) {
     pending_.propose(from, state::command_of(request), [this](const Requester& to, const state::ApplyResult& effects) {
-        if (effects.retention->rejection == Rejection::none) return send_checkpoints(to, 0);
+        const Rejection rejection = effects.retention->rejection;
+        if (rejection == Rejection::none) return send_checkpoints(to, 0);
+        if (rejection != Rejection::not_found) return send_error(clients_, to, error_of(rejection, {}));
         send_error(clients_, to, error(Errc::not_found, "the checkpoint does not exist", "raftctl checkpoint list"));
     });
 }

@@ -597,7 +597,8 @@ public:
     [[nodiscard]] Result<void> get_checkpoint(const Checkpoint& checkpoint,
                                               const std::function<Result<void>(ByteView)>& write);
     /// Removes a checkpoint or an incomplete upload that checkpoints() has returned, so that it no longer keeps deleted
-    /// records on disk. Fails with `not_found` if the cluster does not have it.
+    /// records on disk. Fails with `not_found` if the cluster does not have it, unless this call may have deleted it
+    /// with a request whose response was lost. Fails with `conflict` if the upload has been completed since.
     [[nodiscard]] Result<void> delete_checkpoint(const Checkpoint& checkpoint);
 
     /// Returns a file descriptor for an external event loop, without blocking. The descriptor becomes readable when

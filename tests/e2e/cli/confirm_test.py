@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import unittest
 
+from tests.harness import wire
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
 from tests.harness.terminal import run_on_tty
 
@@ -126,6 +127,61 @@ class Records(unittest.TestCase):
             self.assertRegex(cluster.run(*limited, check=2).stderr, r"LSN 1 to 2980\b")
             self.assertRegex(cluster.run(*limited, "--dry-run").stdout, r"LSN 1 to 2980\b")
             cluster.run("cursor", "set", "audit", 1, "--hold-max", "1GiB")
+
+
+@long_tier
+class CheckpointChangesDuringThePrompt(unittest.TestCase):
+    STATE = bytes(1000)
+
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(1))
+        self.cluster.run("append", "a", "b")
+        (self.cluster.dir / "state.bin").write_bytes(self.STATE)
+
+    def start_upload(self, upto, state):
+        host, port = self.cluster.status()["members"][0]["client"].split(":")
+        with wire.handshake((host, int(port))) as upload:
+            upload.sendall(wire.put_checkpoint(1, upto, len(state), hashlib.sha256(state).digest(), state[:400]))
+            wire.receive(upload)
+
+    def put(self):
+        self.cluster.run("checkpoint", "put", "state.bin", "--upto", 1)
+
+    def list_completeness(self):
+        """Returns whether each item for LSN 1 is complete."""
+        items = map(json.loads, self.cluster.run("checkpoint", "list", "-o", "jsonl").stdout.splitlines())
+        return [item["complete"] for item in items if item["upto"] == 1]
+
+    def check_deletion(self, change, code, remaining):
+        def change_and_confirm():
+            change()
+            return "y"
+
+        actual_code, seen = run_on_tty(self.cluster.dir, change_and_confirm, "checkpoint", "delete", 1)
+        self.assertEqual((actual_code, self.list_completeness()), (code, remaining), seen)
+
+    def test_an_upload_that_is_completed_is_kept(self):
+        self.start_upload(1, self.STATE)
+        self.check_deletion(self.put, 7, [True])
+
+    def test_a_replacement_is_kept_and_reported(self):
+        def replace():
+            self.cluster.run("checkpoint", "delete", 1, "--yes")
+            self.put()
+
+        self.put()
+        self.check_deletion(replace, 7, [True])
+
+    def test_an_evicted_upload_does_not_stop_the_deletion(self):
+        def evict():
+            for size in range(1000, 1020):
+                self.start_upload(2, bytes(size))
+            self.assertEqual(self.list_completeness(), [True])
+
+        self.start_upload(1, b"other" * 200)
+        self.put()
+        self.assertEqual(self.list_completeness(), [False, True])
+        self.check_deletion(evict, 0, [])
 
 
 class DryRun(unittest.TestCase):

@@ -8,6 +8,8 @@
 namespace raftd::sim {
 namespace {
 
+constexpr uint32_t kAppHost = 170;
+
 struct SimClientRequestTest : SimFixture, testing::Test {
     pb::Request status, list;
     SimClientRequestTest() : SimFixture(23) {
@@ -15,13 +17,47 @@ struct SimClientRequestTest : SimFixture, testing::Test {
         list.mutable_list_members();
     }
     void SetUp() override { start_all(); }
-    client::Admin client() {
+    Client connect(std::unique_ptr<SimRunner> runner, Duration timeout) {
         client::SessionOptions options;
-        options.timeout = seconds(5);
+        options.timeout = timeout;
         for (const std::string& name : cluster.names()) options.endpoints.push_back(name + ":7002");
-        return client::Admin(client::make_client(std::make_unique<SimRunner>(*this, 170), options));
+        return client::make_client(std::move(runner), options);
+    }
+    client::Admin client() { return client::Admin(connect(std::make_unique<SimRunner>(*this, kAppHost), seconds(5))); }
+};
+
+/// Loses the response to a request: the leader cannot reach the client, and is killed after it has had time to commit.
+struct LosingRunner : SimRunner {
+    SimFixture& world;
+    uint32_t leader = 0;
+    Instant kill_at = kDistantFuture;
+
+    explicit LosingRunner(SimFixture& fixture) : SimRunner(fixture, kAppHost), world(fixture) {}
+    void lose_next_response() {
+        leader = world.leader();
+        world.network.block_link(leader, kAppHost, true);
+        kill_at = clock().now() + milliseconds(500);
+    }
+    bool turn(io::Handler& handler, Instant until) override {
+        if (clock().now() >= kill_at) {
+            world.cluster.kill(leader);
+            kill_at = kDistantFuture;
+        }
+        return SimRunner::turn(handler, std::min(until, kill_at));
     }
 };
+
+TEST_F(SimClientRequestTest, CheckpointDeletionSucceedsIfItsResponseIsLost) {
+    auto runner = std::make_unique<LosingRunner>(*this);
+    LosingRunner& faults = *runner;
+    Client api = connect(std::move(runner), seconds(30));
+    ASSERT_TRUE(api.append("x"));
+    const auto checkpoint = api.put_checkpoint(Lsn{1}, 1, {}, [](MutableBytes) { return Result<void>(); });
+    ASSERT_TRUE(checkpoint) << checkpoint.error().message;
+    faults.lose_next_response();
+    EXPECT_TRUE(api.delete_checkpoint(*checkpoint));
+    EXPECT_EQ(api.delete_checkpoint(*checkpoint).error().code, Errc::not_found);
+}
 
 TEST_F(SimClientRequestTest, CallEachReportsResultPerMember) {
     const uint32_t killed = follower(), paused = 6 - killed - leader(), leader_id = leader();

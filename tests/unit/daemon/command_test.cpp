@@ -120,7 +120,8 @@ std::vector<pb::Command> all_sample_commands() {
           "request { change_settings { settings { cleanup: COMPACT_AND_DELETE } } }",
           "request { change_rule {} } precondition_serial: 1",
           "request { note_clock { open { steady_ms: 1 idle_ms: 2 } } }",
-          "request { create_topics { keeps_partition_counts: true } }"})
+          "request { create_topics { keeps_partition_counts: true } }",
+          "request { delete_checkpoint { only_if_incomplete: true } }"})
         EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &commands.emplace_back())) << text;
     return commands;
 }

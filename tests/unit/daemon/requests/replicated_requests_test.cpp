@@ -123,6 +123,16 @@ TEST_F(ReplicatedRequestsTest, SettingsMustNotContradictARule) {
     EXPECT_TRUE(change("retention_ms: 0").has_retained());
 }
 
+TEST_F(ReplicatedRequestsTest, DeletionOfAnUploadSparesACompleteCheckpoint) {
+    start_as_leader();
+    append(5);
+    const uint64_t id = harness.rpc(checkpoint_part(4, 20, 0, 10)).retained().checkpoints(0).id();
+    ASSERT_FALSE(harness.rpc(checkpoint_part(4, 20, 10, 10)).has_error());
+    const std::string deletion = fmt::format("delete_checkpoint {{ id: {} only_if_incomplete: true }}", id);
+    EXPECT_TRUE(is_error(rpc(deletion), Errc::conflict, "not deleted"));
+    EXPECT_TRUE(rpc(fmt::format("delete_checkpoint {{ id: {} }}", id)).has_retained());
+}
+
 TEST_F(ReplicatedRequestsTest, ErasureNamesItsObstacleUntilThatIsRemoved) {
     start_as_leader();
     append(5);
