@@ -329,22 +329,6 @@ Result<std::vector<Checkpoint>> find_checkpoints_for(Client& client, Lsn upto) {
     return checkpoints;
 }
 
-/// Deletes `selected`, which are for one LSN. One that is already gone is skipped, unless it has been replaced.
-Result<void> delete_checkpoints(Client& client, const std::vector<Checkpoint>& selected) {
-    bool has_skipped = false;
-    for (const Checkpoint& checkpoint : selected) {
-        const auto deleted = client.delete_checkpoint(checkpoint);
-        if (!deleted && deleted.error().code != Errc::not_found) return deleted;
-        has_skipped |= !deleted;
-    }
-    if (!has_skipped) return {};
-    const Lsn upto = selected.front().upto;
-    TRY(replacements, find_checkpoints_for(client, upto));
-    if (replacements.empty()) return {};
-    return error(Errc::conflict, fmt::format("LSN {} has a new checkpoint or upload, which was not deleted", upto),
-                 "raftctl checkpoint list");
-}
-
 Result<ExitCode> checkpoint_delete(const Context& context, const CheckpointOptions& options) {
     const auto location = parse_location_argument(options.upto);
     if (!location || !location->number())
@@ -360,8 +344,16 @@ Result<ExitCode> checkpoint_delete(const Context& context, const CheckpointOptio
     const std::string subject = fmt::format(
         "the {} for LSN {}", newest_checkpoint(*selected) != nullptr ? "checkpoint" : "incomplete upload", upto);
     if (auto exit = confirm(context, connection.cluster, options.confirm, "delete " + subject)) return *exit;
-    if (const auto deleted = delete_checkpoints(connection.client, *selected); !deleted)
-        return fail_with_cluster(context, connection, deleted.error());
+    for (const Checkpoint& checkpoint : *selected) {
+        const auto deleted = connection.client.delete_checkpoint(checkpoint);
+        const bool is_gone = deleted || deleted.error().code == Errc::not_found;  // for example, during the prompt
+        if (!is_gone) return fail_with_cluster(context, connection, deleted.error());
+    }
+    const auto remaining = find_checkpoints_for(connection.client, upto);
+    if (!remaining) return fail_with_cluster(context, connection, remaining.error(), subject + " is gone, but ");
+    if (!remaining->empty())
+        return error(Errc::conflict, subject + " is gone, but that LSN has a new checkpoint or upload",
+                     "raftctl checkpoint list");
     print_summary(context, Json::object().add("upto", upto).add("deleted", true), "deleted " + subject + "\n");
     print_note(context, "its data can stay on disk until records that were appended after it are erased");
     return finish_output(ExitCode::success);

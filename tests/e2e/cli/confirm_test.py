@@ -134,18 +134,25 @@ class CheckpointChangesDuringThePrompt(unittest.TestCase):
     STATE = bytes(1000)
 
     def setUp(self):
-        self.cluster = self.enterContext(Cluster(1))
+        self.cluster = self.enterContext(Cluster(3, start=False))
+        self.cluster.start_patiently()
         self.cluster.run("append", "a", "b")
         (self.cluster.dir / "state.bin").write_bytes(self.STATE)
 
     def start_upload(self, upto, state):
-        host, port = self.cluster.status()["members"][0]["client"].split(":")
+        leader = self.cluster.wait_leader()
+        members = {member["name"]: member for member in self.cluster.status()["members"]}
+        host, port = members[leader]["client"].split(":")
         with wire.handshake((host, int(port))) as upload:
             upload.sendall(wire.put_checkpoint(1, upto, len(state), hashlib.sha256(state).digest(), state[:400]))
             wire.receive(upload)
 
     def put(self):
         self.cluster.run("checkpoint", "put", "state.bin", "--upto", 1)
+
+    def replace(self):
+        self.cluster.run("checkpoint", "delete", 1, "--yes")
+        self.put()
 
     def list_completeness(self):
         """Returns whether each item for LSN 1 is complete."""
@@ -157,7 +164,8 @@ class CheckpointChangesDuringThePrompt(unittest.TestCase):
             change()
             return "y"
 
-        actual_code, seen = run_on_tty(self.cluster.dir, change_and_confirm, "checkpoint", "delete", 1)
+        actual_code, seen = run_on_tty(self.cluster.dir, change_and_confirm, "checkpoint", "delete", 1,
+                                       "--timeout", f"{TIMEOUT}s")
         self.assertEqual((actual_code, self.list_completeness()), (code, remaining), seen)
 
     def test_an_upload_that_is_completed_is_kept(self):
@@ -165,12 +173,16 @@ class CheckpointChangesDuringThePrompt(unittest.TestCase):
         self.check_deletion(self.put, 7, [True])
 
     def test_a_replacement_is_kept_and_reported(self):
-        def replace():
-            self.cluster.run("checkpoint", "delete", 1, "--yes")
-            self.put()
+        self.put()
+        self.check_deletion(self.replace, 7, [True])
+
+    def test_a_replacement_is_reported_after_a_lost_request(self):
+        def replace_and_kill_leader():
+            self.replace()
+            self.cluster.kill(self.cluster.wait_leader())
 
         self.put()
-        self.check_deletion(replace, 7, [True])
+        self.check_deletion(replace_and_kill_leader, 7, [True])
 
     def test_an_evicted_upload_does_not_stop_the_deletion(self):
         def evict():

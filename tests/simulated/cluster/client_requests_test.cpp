@@ -30,7 +30,7 @@ struct SimClientRequestTest : SimFixture, testing::Test {
 struct LosingRunner : SimRunner {
     SimFixture& world;
     uint32_t leader = 0;
-    Instant kill_at = kDistantFuture;
+    Instant kill_at = kNever;
 
     explicit LosingRunner(SimFixture& fixture) : SimRunner(fixture, kAppHost), world(fixture) {}
     void lose_next_response() {
@@ -41,7 +41,7 @@ struct LosingRunner : SimRunner {
     bool turn(io::Handler& handler, Instant until) override {
         if (clock().now() >= kill_at) {
             world.cluster.kill(leader);
-            kill_at = kDistantFuture;
+            kill_at = kNever;
         }
         return SimRunner::turn(handler, std::min(until, kill_at));
     }
