@@ -28,6 +28,10 @@ raftd_add_unit_tests(cluster LONG START_EARLY BUSY
         topology_test.cpp
         verify_test.cpp
     LINK raftd_sim raftd_gateway raftd_client_admin raftd_view)
+# many_archives_test.cpp replaces operator new, which ThreadSanitizer also defines. The tsan preset omits these tests.
+if(RAFTD_SANITIZE MATCHES thread)
+    set_target_properties(test_cluster PROPERTIES EXCLUDE_FROM_ALL ON)
+endif()
 raftd_add_unit_tests(kafka LONG
     SOURCES gateway_shares_test.cpp kafka_admin_test.cpp kafka_coordinator_test.cpp kafka_fairness_test.cpp
         kafka_fetch_test.cpp kafka_group_test.cpp kafka_offsets_test.cpp kafka_producer_test.cpp
