@@ -1,4 +1,4 @@
-raftd_add_library(raftd_cli PCH raftd_daemon_pch
+raftd_add_library(raftd_cli PCH raftd_proto_pch
     SOURCES
         backup/backup_dir.cpp
         backup/backup_file.cpp

@@ -59,11 +59,11 @@ function(raftd_add_pch name)
 endfunction()
 
 # The installed libraries use raftd_std_pch, because they must not depend on fmt. A target that uses one of the other
-# precompiled headers must link fmt::fmt.
-set(RAFTD_DAEMON_PCH_HEADERS <base/format.h> <proto/control.pb.h> <daemon/context.h>)
+# precompiled headers must link fmt::fmt. None has a header of the daemon, whose changes would rebuild all its users.
+set(RAFTD_PROTO_PCH_HEADERS <base/format.h> <proto/control.pb.h>)
 raftd_add_pch(raftd_std_pch)
 raftd_add_pch(raftd_fmt_pch HEADERS <base/format.h> LINK fmt::fmt)
-raftd_add_pch(raftd_daemon_pch HEADERS ${RAFTD_DAEMON_PCH_HEADERS} LINK fmt::fmt raftd_pb)
+raftd_add_pch(raftd_proto_pch HEADERS ${RAFTD_PROTO_PCH_HEADERS} LINK fmt::fmt raftd_pb)
 
 # raftd_add_library(<name> [EXCLUDE_FROM_ALL] [PCH <target>] SOURCES <file>... [LINK <library>...])
 #

@@ -38,7 +38,7 @@ endif()
 
 # GCC rejects a precompiled header that was built with different flags, so test programs (-fPIE) have their own.
 foreach(pch raftd_test_pch raftd_busy_test_pch)
-    raftd_add_pch(${pch} HEADERS <gtest/gtest.h> ${RAFTD_DAEMON_PCH_HEADERS} LINK GTest::gtest fmt::fmt raftd_pb)
+    raftd_add_pch(${pch} HEADERS <gtest/gtest.h> ${RAFTD_PROTO_PCH_HEADERS} LINK GTest::gtest fmt::fmt raftd_pb)
     set_target_properties(${pch} PROPERTIES POSITION_INDEPENDENT_CODE OFF)
     target_compile_options(${pch} PRIVATE -fPIE)
 endforeach()

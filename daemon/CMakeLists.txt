@@ -1,4 +1,4 @@
-raftd_add_library(raftd_daemon PCH raftd_daemon_pch
+raftd_add_library(raftd_daemon PCH raftd_proto_pch
     SOURCES
         clients/authorization.cpp
         clients/clients.cpp

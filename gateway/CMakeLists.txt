@@ -1,4 +1,4 @@
-raftd_add_library(raftd_gateway PCH raftd_daemon_pch
+raftd_add_library(raftd_gateway PCH raftd_proto_pch
     SOURCES
         api/openapi.cpp
         api/responses.cpp

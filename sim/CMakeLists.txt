@@ -1,4 +1,19 @@
-raftd_add_library(raftd_sim PCH raftd_daemon_pch
+# The simulated clock, disks and network. The tests of the storage code link this library without the daemon.
+raftd_add_library(raftd_sim_world PCH raftd_fmt_pch
+    SOURCES
+        world/disk.cpp
+        world/endpoint.cpp
+        world/file_image.cpp
+        world/files.cpp
+        world/kernel.cpp
+        world/machine.cpp
+        world/network.cpp
+        world/process_exit.cpp
+        world/storage.cpp
+        world/store.cpp
+    LINK raftd_io raftd_proto raftd_state fmt::fmt)
+
+raftd_add_library(raftd_sim PCH raftd_proto_pch
     SOURCES
         actors/backup.cpp
         actors/bit_rot.cpp
@@ -50,17 +65,7 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         revision.cpp
         shrink.cpp
         simulation.cpp
-        world/disk.cpp
-        world/endpoint.cpp
-        world/file_image.cpp
-        world/files.cpp
-        world/kernel.cpp
-        world/machine.cpp
-        world/network.cpp
-        world/process_exit.cpp
-        world/storage.cpp
-        world/store.cpp
-    LINK raftd_daemon raftd_bootstrap raftd_gateway raftd_client raftd_view fmt::fmt)
+    LINK raftd_sim_world raftd_daemon raftd_bootstrap raftd_gateway raftd_client raftd_view fmt::fmt)
 if(RAFTD_HARDEN)
     target_compile_options(raftd_sim PRIVATE -O1)  # Releases do not need a fast simulator, and -O2 compiles slower.
 endif()

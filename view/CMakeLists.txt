@@ -1,4 +1,4 @@
-raftd_add_library(raftd_view PCH raftd_daemon_pch
+raftd_add_library(raftd_view PCH raftd_proto_pch
     SOURCES
         advice.cpp
         alarms.cpp

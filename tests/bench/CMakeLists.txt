@@ -11,7 +11,7 @@ target_link_libraries(bench_load PRIVATE raftd_load)
 # Writes long logs in the real on-disk formats. test_daemon also links this library.
 add_library(raftd_long_log STATIC EXCLUDE_FROM_ALL long_log.cpp)
 target_link_libraries(raftd_long_log PUBLIC raftd_daemon raftd_asio)
-target_precompile_headers(raftd_long_log REUSE_FROM raftd_daemon_pch)
+target_precompile_headers(raftd_long_log REUSE_FROM raftd_proto_pch)
 add_executable(bench_long_log EXCLUDE_FROM_ALL long_log_main.cpp)
 target_link_libraries(bench_long_log PRIVATE raftd_long_log)
 

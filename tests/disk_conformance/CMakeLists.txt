@@ -11,7 +11,7 @@ raftd_add_test_program(test_disk_calls
         faults_test.cpp
         main.cpp
         script.cpp
-    LINK raftd_snapshot raftd_wal raftd_asio raftd_sim)
+    LINK raftd_snapshot raftd_wal raftd_asio raftd_sim_world)
 target_compile_definitions(test_disk_calls PRIVATE RAFTD_DISK_SHIM="$<TARGET_FILE:raftd_disk_shim>")
 add_dependencies(test_disk_calls raftd_disk_shim)
 

@@ -67,7 +67,7 @@ if(NOT RAFTD_FUZZ)
         add_executable(${program} replay_main.cpp)
         target_include_directories(${program} BEFORE PRIVATE ${RAFTD_GENERATED_DIR}/${program})
         target_link_libraries(${program} PRIVATE raftd_daemon raftd_conf raftd_gateway raftd_sim raftd_asio)
-        target_precompile_headers(${program} REUSE_FROM raftd_daemon_pch)
+        target_precompile_headers(${program} REUSE_FROM raftd_proto_pch)
         target_compile_options(${program} PRIVATE -fPIC)  # The flags must match those of the precompiled header.
     endforeach()
     target_link_libraries(fuzz_replay_long PRIVATE raftd_cli)

@@ -9,7 +9,7 @@ raftd_add_library(raftd_raft_cluster EXCLUDE_FROM_ALL PCH raftd_fmt_pch
     LINK raftd_raft fmt::fmt)
 
 # A scripted cluster for the tests of the client and the gateway.
-raftd_add_library(raftd_fake_cluster EXCLUDE_FROM_ALL PCH raftd_daemon_pch
+raftd_add_library(raftd_fake_cluster EXCLUDE_FROM_ALL PCH raftd_proto_pch
     SOURCES
         fake_cluster.cpp
         fake_log.cpp

@@ -20,4 +20,4 @@ raftd_add_unit_tests(snapshot BATCH_SIZE 20
         snapshot_dir_test.cpp
         store_test.cpp
         topic_archive_test.cpp
-    LINK raftd_snapshot raftd_sim leveldb::leveldb PkgConfig::ZSTD)
+    LINK raftd_snapshot raftd_sim_world leveldb::leveldb PkgConfig::ZSTD)

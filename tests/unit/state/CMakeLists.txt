@@ -10,4 +10,4 @@ raftd_add_unit_tests(state
         state_test.cpp
         topic_state_test.cpp
         topic_table_test.cpp
-    LINK raftd_state raftd_snapshot raftd_sim)
+    LINK raftd_state raftd_snapshot raftd_sim_world)

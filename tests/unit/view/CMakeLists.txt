@@ -6,4 +6,4 @@ raftd_add_unit_tests(view
         metrics_test.cpp
         records_test.cpp
         top_test.cpp
-    LINK raftd_view raftd_cli)
+    LINK raftd_view)

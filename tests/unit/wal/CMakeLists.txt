@@ -16,4 +16,4 @@ raftd_add_unit_tests(wal BATCH_SIZE 20
         truncated_holes_test.cpp
         wal_test.cpp
         write_faults_test.cpp
-    LINK raftd_wal raftd_sim)
+    LINK raftd_wal raftd_sim_world)

@@ -8,6 +8,7 @@
 #include "base/uuid.h"
 #include "io/asio/loop.h"
 #include "snapshot/archive_reader.h"
+#include "snapshot/datadir/data_dir.h"
 #include "snapshot/leveldb_store.h"
 #include "state/state.h"
 #include "tests/bench/long_log.h"
