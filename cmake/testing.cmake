@@ -1,32 +1,51 @@
-# Functions that define test programs and register tests. A test belongs to the long tier if one of its labels
-# contains `long`.
+# Functions that define test programs and register tests. docs/internals/testing.md describes the tiers.
 
-# raftd_add_test(<name> LABELS <label>... [START_EARLY] COMMAND <argument>... [PROPERTIES <name> <value>...])
+# raftd_add_test(<kind>.<name> <tier> [PROGRAMS <target>...] [NEEDS <group>...] [START_EARLY] COMMAND <argument>...
+#                [PROPERTIES <name> <value>...])
 #
-# Registers a test that runs in the build directory. Use START_EARLY for the slowest tests of a tier, which would
-# otherwise finish long after the others.
-function(raftd_add_test name)
-    cmake_parse_arguments(PARSE_ARGV 1 ARG "START_EARLY" "" "LABELS;COMMAND;PROPERTIES")
-    add_test(NAME ${name} COMMAND ${ARG_COMMAND} WORKING_DIRECTORY ${PROJECT_BINARY_DIR})
-    # The timeout only stops a test that hangs. In the long tier, a low-priority test may wait a long time for the CPU.
+# Registers a test that runs in the build directory, with its kind and its tier as labels. The tier is `fast`, `ci`,
+# `long`, or `core` for the part of the fast tier that runs none of raftd's programs.
+#
+# scripts/test builds only the PROGRAMS of the tests that it runs, and installs only their NEEDS, which are groups of
+# packages in scripts/setup. Use START_EARLY for the slowest tests of a tier, which would otherwise finish long after
+# the others.
+function(raftd_add_test name tier)
+    cmake_parse_arguments(PARSE_ARGV 2 ARG "START_EARLY" "" "PROGRAMS;NEEDS;COMMAND;PROPERTIES")
+    if(NOT tier MATCHES "^(core|fast|ci|long)$")
+        message(FATAL_ERROR "${name} has the unknown tier ${tier}")
+    endif()
+    add_test(NAME ${name} WORKING_DIRECTORY ${PROJECT_BINARY_DIR}
+             COMMAND ${Python3_EXECUTABLE} -IBS ${PROJECT_SOURCE_DIR}/tests/measure.py ${ARG_COMMAND})
+
+    string(REGEX MATCH "^[^.]+" kind ${name})
+    list(TRANSFORM ARG_NEEDS PREPEND needs:)
+    set(labels ${kind} ${tier} ${ARG_NEEDS})
+    if(tier STREQUAL core)
+        list(APPEND labels fast)
+    endif()
+
+    # The timeout only stops a test that hangs. In a large tier, a low-priority test may wait a long time for the CPU.
     set(timeout 600)
-    if(ARG_LABELS MATCHES long)
+    if(NOT fast IN_LIST labels)
         set(timeout 3000)
     endif()
     if(RAFTD_COVERAGE OR RAFTD_SANITIZE)
         math(EXPR timeout "${timeout} * 6")
     endif()
-    set_tests_properties(${name} PROPERTIES LABELS "${ARG_LABELS}" TIMEOUT ${timeout} ${ARG_PROPERTIES})
+
+    list(TRANSFORM ARG_PROGRAMS REPLACE ".+" "$<TARGET_FILE:\\0>")
+    set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${timeout} REQUIRED_FILES "${ARG_PROGRAMS}"
+                         ${ARG_PROPERTIES})
     if(ARG_START_EARLY)
         set_tests_properties(${name} PROPERTIES COST 1000)
     endif()
 endfunction()
 
-# raftd_add_cpu_test(<name> <labels> <program> <argument>... [START_EARLY] [PROPERTIES <name> <value>...])
+# raftd_add_cpu_test(<kind>.<name> <tier> <program> <argument>... [START_EARLY] [PROPERTIES <name> <value>...])
 #
 # Registers a CPU-bound test. It runs at a low priority, so that it does not delay concurrent end-to-end tests.
-function(raftd_add_cpu_test name labels program)
-    raftd_add_test(${name} LABELS ${labels} COMMAND nice $<TARGET_FILE:${program}> ${ARGN})
+function(raftd_add_cpu_test name tier program)
+    raftd_add_test(${name} ${tier} PROGRAMS ${program} COMMAND nice $<TARGET_FILE:${program}> ${ARGN})
 endfunction()
 
 # Test code is not optimized by default, which makes it compile three times faster. _FORTIFY_SOURCE requires
@@ -47,7 +66,7 @@ target_compile_options(raftd_test_pch PRIVATE ${RAFTD_TEST_OPTIONS})
 # raftd_add_test_program(<name> [BUSY] [BATCH_SIZE <files>] SOURCES <file>... LINK <library>...)
 #
 # Defines a GoogleTest program. BUSY enables optimization, for tests that spend much of their time in test code. It
-# needs a second precompiled header, which is slow to compile, so only programs of the long tier should use it.
+# needs a second precompiled header, which is slow to compile, so the fast tier should not use it.
 function(raftd_add_test_program name)
     cmake_parse_arguments(ARG "BUSY" "BATCH_SIZE" "SOURCES;LINK" ${ARGN})
     if(NOT ARG_BATCH_SIZE)
@@ -65,32 +84,26 @@ function(raftd_add_test_program name)
     endif()
 endfunction()
 
-# raftd_add_unit_tests(<name> [LONG] [START_EARLY] <arguments of raftd_add_test_program>...)
+# raftd_add_unit_tests(<name> <tier> [START_EARLY] <arguments of raftd_add_test_program>...)
 #
-# Defines the program test_<name> and the test unit.<name>. LONG puts the whole program in the long tier. The cases
-# that are listed in tests/unit/long_cases.txt become the separate test unit.<name>.long.
-function(raftd_add_unit_tests name)
-    cmake_parse_arguments(ARG "LONG;START_EARLY" "" "" ${ARGN})
+# Defines the program test_<name> and the test unit.<name>. The cases that are listed in tests/unit/slow_cases.txt
+# become the separate test unit.<name>.slow in the CI tier.
+function(raftd_add_unit_tests name tier)
+    cmake_parse_arguments(ARG "START_EARLY" "" "" ${ARGN})
     raftd_add_test_program(test_${name} ${ARG_UNPARSED_ARGUMENTS} LINK GTest::gtest_main)
 
-    set(long_cases_file ${PROJECT_SOURCE_DIR}/tests/unit/long_cases.txt)
-    set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${long_cases_file})
-    file(STRINGS ${long_cases_file} long_cases REGEX "^${name} ")
-    list(TRANSFORM long_cases REPLACE "^${name} +" "")
-    list(JOIN long_cases : long_cases)
+    set(slow_cases_file ${PROJECT_SOURCE_DIR}/tests/unit/slow_cases.txt)
+    set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${slow_cases_file})
+    file(STRINGS ${slow_cases_file} slow_cases REGEX "^${name} ")
+    list(TRANSFORM slow_cases REPLACE "^${name} +" "")
+    list(JOIN slow_cases : slow_cases)
 
-    set(labels unit)
-    if(ARG_LONG)
-        list(APPEND labels long)
-        set_property(GLOBAL APPEND PROPERTY RAFTD_LONG_UNIT_PROGRAMS test_${name})
-    endif()
     set(scheduling "")
     if(ARG_START_EARLY)
         set(scheduling START_EARLY)
     endif()
-    raftd_add_cpu_test(unit.${name} "${labels}" test_${name} --gtest_brief=1 --gtest_filter=-${long_cases}
-                       ${scheduling})
-    if(long_cases)
-        raftd_add_cpu_test(unit.${name}.long "unit;long" test_${name} --gtest_brief=1 --gtest_filter=${long_cases})
+    raftd_add_cpu_test(unit.${name} ${tier} test_${name} --gtest_brief=1 --gtest_filter=-${slow_cases} ${scheduling})
+    if(slow_cases)
+        raftd_add_cpu_test(unit.${name}.slow ci test_${name} --gtest_brief=1 --gtest_filter=${slow_cases})
     endif()
 endfunction()

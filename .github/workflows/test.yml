@@ -1,4 +1,4 @@
-# Runs the fast tier and all unit tests for every change, and the long tier every night (docs/internals/testing.md).
+# Runs .ci/run for every change, and all three tiers every night (docs/internals/testing.md).
 name: test
 
 on:
@@ -10,7 +10,7 @@ on:
   workflow_dispatch:
     inputs:
       long:
-        description: Run the long tier instead of the fast tier
+        description: Also run the long tier
         type: boolean
 
 permissions:
@@ -41,14 +41,11 @@ jobs:
           git config --system safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 2  # The long tier runs the mutants in the files that the last commit changed.
+          fetch-depth: 2  # The CI tier runs the mutants in the files that the last commit changed.
           persist-credentials: false
-      - name: Fast tier
+      - name: Fast tier and CI tier
         if: github.event_name != 'schedule' && !inputs.long
-        run: scripts/test
-      - name: Remaining unit tests
-        if: github.event_name != 'schedule' && !inputs.long
-        run: scripts/test --long --no-setup '^unit'  # These tests need only the packages of the fast tier.
-      - name: Long tier
+        run: .ci/run
+      - name: All tiers
         if: github.event_name == 'schedule' || inputs.long
         run: scripts/test --long

@@ -8,7 +8,7 @@ import statistics
 import tempfile
 import time
 
-from tests.harness.cluster import Cluster, Load, SteadyWriter, verify
+from tests.harness.cluster import IMPATIENT, Cluster, Load, SteadyWriter, verify
 
 PROGRAMS = ["raftd", "raftctl"]
 STAND_INS = []
@@ -69,7 +69,8 @@ def measure_longest_gap(cluster, load, cause_event):
 
 def measure(options, programs, work):
     tempfile.tempdir = str(work)  # where the cluster is created
-    with Cluster(3, gateways=0) as cluster, Load(cluster, writers=1, writer_type=TimedWriter) as load:
+    with (Cluster(3, gateways=0, election_timeout=IMPATIENT) as cluster,
+          Load(cluster, writers=1, writer_type=TimedWriter) as load):
         load.progress()
         gaps = {event: [measure_longest_gap(cluster, load, cause_event) for _ in range(options.trials)]
                 for event, cause_event in EVENTS.items()}

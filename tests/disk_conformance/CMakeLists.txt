@@ -15,4 +15,4 @@ raftd_add_test_program(test_disk_calls
 target_compile_definitions(test_disk_calls PRIVATE RAFTD_DISK_SHIM="$<TARGET_FILE:raftd_disk_shim>")
 add_dependencies(test_disk_calls raftd_disk_shim)
 
-raftd_add_test(disk.calls LABELS disk long COMMAND test_disk_calls --gtest_brief=1)
+raftd_add_test(disk.calls ci PROGRAMS test_disk_calls COMMAND $<TARGET_FILE:test_disk_calls> --gtest_brief=1)

@@ -2,7 +2,7 @@
 // files, every prefix of them, and copies with each byte corrupted. A failure kills the process with a
 // signal.
 //
-// usage: fuzz_replay TARGET DIRECTORY
+// usage: fuzz_replay_TIER TARGET DIRECTORY
 #include <cstdint>
 #include <cstdio>
 #include <filesystem>

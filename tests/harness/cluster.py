@@ -19,12 +19,20 @@ import time
 import traceback
 import unittest
 
+from tests.harness.tiers import tiers_of_cases
+
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BUILD = pathlib.Path(os.environ.get("RAFTD_BUILD", ROOT / "build-dev"))
 TIMEOUT = 60  # seconds to wait for a condition before the test fails
 # For a command that is expected to time out. The timeout also limits each of the command's requests, so with a shorter
 # one, a member that is only slow would be reported as unreachable.
 EXPIRING = ("--timeout", "2s")
+# With the default election timeout of 1 s, a pause of half a second can cause an election, which happens on a busy
+# machine. A killed leader is still replaced at once, because its connections close.
+PATIENT = "5s"
+# Keeps raftd's default instead, for a benchmark, or for a test that waits for an election timeout or a gateway's lease.
+# Such a test must tolerate an election at any moment.
+IMPATIENT = None
 # A process writes its coverage counts and checks for leaks only if it exits normally.
 STOP_GRACEFULLY = bool(os.environ.get("RAFTD_STOP_GENTLY"))
 BUG = re.compile(r"^.*(: check failed: |Sanitizer: |: runtime error: )", re.M)
@@ -51,12 +59,6 @@ def lease_ports():
 
 
 BASE_PORT, _PORT_LEASE = lease_ports()
-
-
-def long_tier(test):
-    """Marks a test method or class to be run by `scripts/test --long` instead of `scripts/test`."""
-    test.is_long = True
-    return test
 
 
 def with_own_ports(words):
@@ -125,13 +127,14 @@ class Cluster:
 
     entered = []  # the clusters of this process that have not been removed yet
 
-    def __init__(self, nodes, start=True, flags=(), gateways=1):
+    def __init__(self, nodes, start=True, flags=(), gateways=1, election_timeout=PATIENT):
         self.names = [f"n{i}" for i in range(1, nodes + 1)]
         self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
         self.dir = self.work / "demo"
         self._start = start
         self._flags = flags  # passed to `raftctl init`
         self._gateways = gateways
+        self._election_timeout = election_timeout
 
     def __enter__(self):
         raftctl("init", "demo", *self.layout(), *self._flags, cwd=self.work)
@@ -144,6 +147,8 @@ class Cluster:
             for file in self.dir.glob("*/raftd.toml"):
                 # Segments are filled with zeros, and would grow to 64 MiB by default.
                 self.configure(file.parent.name, "log", segment_bytes="4MiB")
+                if self._election_timeout is not IMPATIENT:
+                    self.configure(file.parent.name, "raft", election_timeout=self._election_timeout)
             if self._start:
                 self.run("start")
         except BaseException:
@@ -186,13 +191,6 @@ class Cluster:
 
     def run(self, *arguments, **options):
         return raftctl(*arguments, cwd=self.dir, **options)
-
-    def start_patiently(self, election_timeout="5s"):
-        """Starts the members with a long election timeout, for a test that needs the leader to stay. By default, a
-        pause of half a second can cause an election."""
-        for name in self.names:
-            self.configure(name, "raft", election_timeout=election_timeout)
-        self.run("start", "--timeout", "30s")
 
     def append_refused(self, record):
         """Checks that the cluster keeps refusing `record`, and returns the completed raftctl. If the timeout expires
@@ -486,19 +484,14 @@ def verify(cluster, writers):
 
 
 class TierLoader(unittest.TestLoader):
-    """Loads the tests of the tier that RAFTD_TIER names (`fast` or `long`), or all tests if the variable is unset."""
+    """Loads the cases of the tier that RAFTD_TIER names, or all cases if the variable is unset."""
 
     def getTestCaseNames(self, case):
-        def tier(name):
-            return "long" if hasattr(case, "is_long") or hasattr(getattr(case, name), "is_long") else "fast"
-
-        return [name for name in super().getTestCaseNames(case) if os.environ.get("RAFTD_TIER") in (None, tier(name))]
-
-    def loadTestsFromModule(self, module, **options):
-        tests = super().loadTestsFromModule(module, **options)
-        if tests.countTestCases() == 0:  # before version 3.12, Python reports success
-            raise SystemExit("no case is selected; if all are long, use long_programs in tests/e2e/CMakeLists.txt")
-        return tests
+        names = super().getTestCaseNames(case)
+        if "RAFTD_TIER" not in os.environ:
+            return names
+        tiers = tiers_of_cases(pathlib.Path(sys.argv[0]).read_text(encoding="utf-8"))
+        return [name for name in names if tiers[f"{case.__name__}.{name}"] == os.environ["RAFTD_TIER"]]
 
 
 def print_logs_of_fixtures():
@@ -509,7 +502,7 @@ def print_logs_of_fixtures():
 
 
 class TimedResult(unittest.TextTestResult):
-    """Prints the duration of each test, which shows what to shorten or move to the long tier."""
+    """Prints the duration of each test, which shows what to shorten or move to the next tier."""
 
     def startTest(self, test):
         self.started = time.monotonic()

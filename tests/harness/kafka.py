@@ -55,8 +55,8 @@ def import_confluent_kafka():
 class KafkaCluster(Cluster):
     """A Cluster in which every member has a gateway with a Kafka listener. The ports start at BASE_PORT + 250."""
 
-    def __init__(self, nodes, start=True, flags=()):
-        super().__init__(nodes, start, ["--kafka", *flags], gateways=nodes)
+    def __init__(self, nodes, start=True, flags=(), **options):
+        super().__init__(nodes, start, ["--kafka", *flags], gateways=nodes, **options)
 
     def start_with_quick_cleaning(self):
         """Starts the cluster with delays that let a test see compaction within seconds."""

@@ -12,7 +12,7 @@ import threading
 import time
 
 from tests.harness import namespaces
-from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, raftctl, stop_processes_in, until
+from tests.harness.cluster import ENVIRONMENT, IMPATIENT, ROOT, TIMEOUT, Cluster, raftctl, stop_processes_in, until
 from tests.harness.kafka import DEBIAN_PYTHON
 
 PARTITIONS = 6
@@ -25,7 +25,7 @@ class KafkaMachines(Cluster):
     `gateway_settings` maps the name of a member to settings for its gateway.toml."""
 
     def __init__(self, gateway_settings=None):
-        super().__init__(3)
+        super().__init__(3, election_timeout=IMPATIENT)
         self.hosts = namespaces.Hosts([*self.names, "spare", "app"])
         self.host_of = {name: name for name in self.names}
         self.gateway_settings = gateway_settings or {}

@@ -2,47 +2,55 @@
 set(prefix ${PROJECT_BINARY_DIR}/installed)
 set(python ${Python3_EXECUTABLE} -B)
 set(here ${CMAKE_CURRENT_SOURCE_DIR})
+set(installed_programs raftd raftctl raftgate raftsim raftd_archive raftd_shared)
 
-raftd_add_test(install.api LABELS install
+raftd_add_test(install.api ci
     COMMAND ${python} ${here}/api_test.py ${CMAKE_CXX_COMPILER} ${PROJECT_SOURCE_DIR})
 
 # Installing does not remove the headers that an earlier version installed.
-raftd_add_test(install.tree LABELS install
+raftd_add_test(install.tree fast PROGRAMS ${installed_programs}
     COMMAND sh -c "rm -rf '${prefix}/include' && exec \"$@\"" sh
             ${CMAKE_COMMAND} --install ${PROJECT_BINARY_DIR} --prefix ${prefix}
     PROPERTIES FIXTURES_SETUP installed)
 
-raftd_add_test(install.symbols LABELS install
+raftd_add_test(install.symbols fast
     COMMAND ${python} ${here}/symbols_test.py ${prefix} PROPERTIES FIXTURES_REQUIRED installed)
 
 # An application that links instrumented libraries needs the matching runtime library.
 set(instrumentation "")
 if(RAFTD_SANITIZE)
-    set(instrumentation "-DCMAKE_CXX_FLAGS=-fsanitize=${RAFTD_SANITIZE} -fno-sanitize-recover=all")
+    set(instrumentation -fsanitize=${RAFTD_SANITIZE} -fno-sanitize-recover=all)
 elseif(RAFTD_COVERAGE)
-    set(instrumentation -DCMAKE_EXE_LINKER_FLAGS=${RAFTD_COVERAGE_FLAG})
+    set(instrumentation ${RAFTD_COVERAGE_FLAG})
 endif()
-raftd_add_test(install.examples LABELS install long
+raftd_add_test(install.client fast
+    COMMAND ${python} -m tests.install.client_test ${prefix} ${CMAKE_CXX_COMPILER} ${instrumentation}
+    PROPERTIES FIXTURES_REQUIRED installed)
+set_tests_properties(install.client PROPERTIES
+    ENVIRONMENT "PYTHONPATH=${PROJECT_SOURCE_DIR};RAFTD_BUILD=${PROJECT_BINARY_DIR}")
+
+list(JOIN instrumentation " " instrumentation)
+raftd_add_test(install.examples ci START_EARLY
     COMMAND ${CMAKE_CTEST_COMMAND} --build-and-test ${PROJECT_SOURCE_DIR}/examples ${PROJECT_BINARY_DIR}/examples
         --build-generator Ninja --build-noclean --build-options -DCMAKE_PREFIX_PATH=${prefix}
-        -DCMAKE_BUILD_TYPE=Debug -DCMAKE_CXX_COMPILER=${CMAKE_CXX_COMPILER} ${instrumentation}
+        -DCMAKE_BUILD_TYPE=Debug -DCMAKE_CXX_COMPILER=${CMAKE_CXX_COMPILER} "-DCMAKE_CXX_FLAGS=${instrumentation}"
         "-DCMAKE_CXX_COMPILER_LAUNCHER=${CMAKE_CXX_COMPILER_LAUNCHER}"
         --test-command ${PROJECT_BINARY_DIR}/examples/elect
     PROPERTIES FIXTURES_REQUIRED installed FIXTURES_SETUP examples)
 
-raftd_add_test(install.application LABELS install long
+raftd_add_test(install.application long
     COMMAND ${python} ${here}/application_test.py ${prefix} ${CMAKE_CXX_COMPILER} ${PROJECT_SOURCE_DIR}
     PROPERTIES FIXTURES_REQUIRED installed)
 
-raftd_add_test(install.election LABELS install long
+raftd_add_test(install.election ci
     COMMAND ${python} ${here}/election_test.py ${PROJECT_BINARY_DIR}/examples/election
     PROPERTIES FIXTURES_REQUIRED examples)
 
-raftd_add_test(install.pip LABELS install long COMMAND ${python} ${here}/pip_test.py ${RAFTD_VERSION})
+raftd_add_test(install.pip long NEEDS debian COMMAND ${python} ${here}/pip_test.py ${RAFTD_VERSION})
 
 # Builds examples/append.cpp in a project that embeds raftd with FetchContent. To save CPU time, only the client is
 # built, without optimization or debug information.
-raftd_add_test(install.subproject LABELS install long
+raftd_add_test(install.subproject long
     COMMAND nice ${CMAKE_CTEST_COMMAND} --build-and-test ${here}/subproject ${PROJECT_BINARY_DIR}/subproject
         --build-generator Ninja --build-noclean --build-target append
         --build-options -DCMAKE_CXX_COMPILER=${CMAKE_CXX_COMPILER} -DCMAKE_CXX_FLAGS=-O0 -DRAFTD_DEBUG_INFO=0)
@@ -50,11 +58,13 @@ raftd_add_test(install.subproject LABELS install long
 # These tests run scripts/package on the current preset.
 string(REPLACE ${PROJECT_SOURCE_DIR}/build- "" preset ${PROJECT_BINARY_DIR})
 foreach(name package machines)
-    raftd_add_test(install.${name} LABELS install long START_EARLY
+    raftd_add_test(install.${name} long START_EARLY
+        PROGRAMS ${installed_programs} NEEDS clients debian network s3 systemd
         COMMAND ${python} -m tests.install.${name}_test ${PROJECT_SOURCE_DIR} ${preset}
         PROPERTIES RESOURCE_LOCK package_directory ENVIRONMENT PYTHONPATH=${PROJECT_SOURCE_DIR})
 endforeach()
 
-raftd_add_test(install.containers LABELS install long START_EARLY
+raftd_add_test(install.containers long START_EARLY
+    PROGRAMS ${installed_programs} NEEDS clients containers network prometheus s3
     COMMAND ${python} -m tests.install.containers_test ${PROJECT_BINARY_DIR}
     PROPERTIES ENVIRONMENT PYTHONPATH=${PROJECT_SOURCE_DIR})

@@ -8,8 +8,9 @@ import subprocess
 import tarfile
 import unittest
 
-from tests.harness.cluster import Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
+from tests.harness.cluster import Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
 from tests.harness.terminal import run_on_tty
+from tests.harness.tiers import fast_tier
 
 SPECIAL_VALUES = ["[1,2]", "[INFO] port 80, ok [x]", "[]", "{}", "a,b", "a=b", "=", "x y", " ", "", "'", '"q"', "\\n",
                   "a\nb",
@@ -57,7 +58,6 @@ class Arguments(unittest.TestCase):
         self.assertEqual(self.read_last(len(SPECIAL_VALUES + DASHED)),
                          [as_bytes(text) for text in SPECIAL_VALUES + DASHED])
 
-    @long_tier
     def test_names_are_used_verbatim_and_must_not_be_empty(self):
         for text in SPECIAL_VALUES + DASHED:
             if text == "" or len(text) > 100:
@@ -75,6 +75,7 @@ class Arguments(unittest.TestCase):
                      ["status", "--cluster", ""]):
             self.assertIn(b"empty", self.ctl(*line, wanted=2).stderr)
 
+    @fast_tier
     def test_dash_reads_standard_input(self):
         self.ctl("append", "-", stdin=b"one\ntwo\n")
         self.assertEqual(self.read_last(2), [b"one", b"two"])
@@ -107,6 +108,7 @@ class TailFlags(unittest.TestCase):
     def tearDownClass(cls):
         cls.cluster.__exit__(None, None, None)
 
+    @fast_tier
     def test_flag_combinations_select_the_right_range(self):
         for line, expected in {
                 "-n 3 --to 55": [53, 54, 55], "-n 3 --to 68": [66, 67, 68], "-n 3 --to 900": [66, 67, 68],
@@ -192,6 +194,7 @@ class Errors(unittest.TestCase):
         self.assertIn("1048576", done.stderr)
         self.assertIn("line 2", done.stderr)
 
+    @fast_tier
     def test_missing_cluster_gives_a_hint(self):
         done = raftctl("status", cwd=self.cluster.work, check=False)
         self.assertIn(done.returncode, (2, 6), done.stderr)
@@ -204,6 +207,7 @@ class Errors(unittest.TestCase):
             done = self.cluster.run("append", "x", "--endpoint", f"127.0.0.1:{port}", check=3)
             self.assertIn(str(port), done.stderr)
 
+    @fast_tier
     def test_closed_output_is_silent(self):
         self.cluster.run("append", stdin="\n".join(map(str, range(20000))))
         process = subprocess.Popen(["raftctl", "tail", "-n", "all"], cwd=self.cluster.dir, env=ENVIRONMENT,
@@ -214,6 +218,7 @@ class Errors(unittest.TestCase):
         process.stderr.close()
         self.assertEqual(process.wait(TIMEOUT), 0)
 
+    @fast_tier
     def test_sigint_terminates_tail_follow(self):
         process = subprocess.Popen(["raftctl", "tail", "-f", "-n", "1"], cwd=self.cluster.dir, env=ENVIRONMENT,
                                    stdout=subprocess.PIPE, stderr=subprocess.PIPE)
@@ -225,6 +230,7 @@ class Errors(unittest.TestCase):
         process.stdout.close()
         process.stderr.close()
 
+    @fast_tier
     def test_binary_record_round_trips(self):
         data = bytes(range(256)) * 100
         done = subprocess.run(["raftctl", "append", "--format", "raw"], cwd=self.cluster.dir, env=ENVIRONMENT,
@@ -269,7 +275,6 @@ class Messages(unittest.TestCase):
             code, seen = run_on_tty(cluster.dir, "n", *bench)
             self.assertEqual((code, cluster.status()["commit_lsn"]), (1, before), seen)
 
-    @long_tier
     def test_bench_counts_the_silence_after_the_last_acknowledgment(self):
         with Cluster(1) as cluster:
             # The only append divides the run into at most two silences.
@@ -304,6 +309,7 @@ class Messages(unittest.TestCase):
                 self.assertIn(b"1 record was appended, ending at LSN 1", append.stderr.read())
             self.assertEqual(cluster.records("n1"), [(1, "one")])
 
+    @fast_tier
     def test_empty_log_is_reported(self):
         with Cluster(1) as cluster:
             self.assertIn("the log has no records yet", cluster.run("get", "1", check=6).stderr)

@@ -4,6 +4,7 @@ import unittest
 import unittest.mock
 
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, Cluster, main
+from tests.harness.tiers import fast_tier
 
 
 class Arguments(unittest.TestCase):
@@ -43,6 +44,7 @@ class Arguments(unittest.TestCase):
         for path, cause in (("x" * 300, "File name too long"), (self.backup / "x", "Not a directory")):
             self.assertIn(cause, self.cluster.run("snapshot", "save", path, check=False).stderr)
 
+    @fast_tier
     def test_common_mistakes_have_hints(self):
         (self.cluster.dir / "short.tar").write_bytes(self.backup.read_bytes()[:2000])
         (self.cluster.dir / "bad.toml").write_text("[[")

@@ -13,7 +13,8 @@ import tempfile
 import time
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, long_tier, main, raftctl
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, main, raftctl
+from tests.harness.tiers import fast_tier, long_tier
 
 CLUSTER = """format = 1
 [cluster]
@@ -61,6 +62,7 @@ class Bash(unittest.TestCase):
         self.assertEqual(done.stderr, "")
         return sorted(filter(None, done.stdout.splitlines()))
 
+    @fast_tier
     def test_completes_commands_and_subcommands(self):
         self.assertEqual(self.complete("raftctl sta"), ["start", "status"])
         self.assertIn("append", self.complete("raftctl "))

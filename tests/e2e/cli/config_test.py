@@ -6,7 +6,8 @@ import socket
 import subprocess
 import unittest
 
-from tests.harness.cluster import Cluster, ENVIRONMENT, TIMEOUT, main, until
+from tests.harness.cluster import ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, until
+from tests.harness.tiers import fast_tier
 
 
 def address(cluster, key, name="n1"):
@@ -19,7 +20,7 @@ def address(cluster, key, name="n1"):
 class Settings(unittest.TestCase):
     def refused(self, change, says, code=2):
         """Applies `change` to n1's raftd.toml and checks that startup fails with the file, line and column."""
-        with Cluster(1, start=False) as cluster:
+        with Cluster(1, start=False, election_timeout=IMPATIENT) as cluster:
             file = cluster.dir / "n1" / "raftd.toml"
             file.write_text(change(file.read_text()))
             done = subprocess.run(["raftd", "--config", file], env=ENVIRONMENT, text=True, capture_output=True,
@@ -98,6 +99,7 @@ class Settings(unittest.TestCase):
                 self.assertEqual({line[0] for line in log.read_text().splitlines()}, {begins})
                 self.assertIn("settings_warning", log.read_text())
 
+    @fast_tier
     def test_unknown_key_suggests_closest_match(self):
         self.refused(lambda text: text + "\n[raft]\nelection_timout = \"2s\"\n"
                      if "\n[raft]\n" not in text
@@ -114,6 +116,7 @@ class Settings(unittest.TestCase):
                      if "\n[raft]\n" not in text
                      else text.replace("\n[raft]\n", "\n[raft]\nheartbeat_interval = \"900ms\"\n"), "heartbeat")
 
+    @fast_tier
     def test_port_in_use_is_reported(self):
         with Cluster(1, start=False) as cluster, socket.socket() as taken:
             host, port = address(cluster, "client")
@@ -140,8 +143,9 @@ class ConfigCheck(unittest.TestCase):
             (cluster.dir / "n1/gateway.toml").write_text('format = 1\nkey = "a"\ncertificate = "b"\n')
             self.assertIn("requires a cluster with TLS", cluster.run("config", "check", check=2).stderr)
 
+    @fast_tier
     def test_reports_every_error_with_its_location(self):
-        with Cluster(2, start=False) as cluster:
+        with Cluster(2, start=False, election_timeout=IMPATIENT) as cluster:
             toml = cluster.dir / "cluster.toml"
             good = toml.read_text()
             toml.write_text(good.replace("id = 2", "id = 1").replace('role = "voter"', 'rolle = "voter"', 1))

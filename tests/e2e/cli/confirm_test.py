@@ -11,8 +11,9 @@ import subprocess
 import unittest
 
 from tests.harness import wire
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.terminal import run_on_tty
+from tests.harness.tiers import fast_tier
 
 
 class Records(unittest.TestCase):
@@ -37,6 +38,7 @@ class Records(unittest.TestCase):
         self.assertRegex(self.cluster.run(*command, "--dry-run").stdout, message)
         self.assertEqual(self.cluster.run("retention", "show", "-o", "json").stdout, policy)
 
+    @fast_tier
     def test_trim_and_retention_confirm_only_if_records_are_lost(self):
         directory = self.cluster.dir
         (directory / "state.bin").write_text("state")
@@ -90,7 +92,6 @@ class Records(unittest.TestCase):
                 self.assertEqual(move(8), f"cursor c skipped 5 unread records ({unit} 3 to 7)\n")
                 self.assertEqual(move(8) + move(2), "")
 
-    @long_tier
     def test_releasing_a_hold_needs_confirmation_although_nothing_is_deleted_yet(self):
         with Cluster(1) as cluster:
             def has_hold():
@@ -105,7 +106,6 @@ class Records(unittest.TestCase):
             cluster.run("cursor", "set", "audit", 1, "--yes")
             self.assertFalse(has_hold())
 
-    @long_tier
     def test_topic_delete_spares_a_topic_that_is_created_again_during_the_prompt(self):
         with Cluster(1) as cluster:
             def replace_and_confirm():
@@ -129,13 +129,11 @@ class Records(unittest.TestCase):
             cluster.run("cursor", "set", "audit", 1, "--hold-max", "1GiB")
 
 
-@long_tier
 class CheckpointChangesDuringThePrompt(unittest.TestCase):
     STATE = bytes(1000)
 
     def setUp(self):
-        self.cluster = self.enterContext(Cluster(3, start=False))
-        self.cluster.start_patiently()
+        self.cluster = self.enterContext(Cluster(3))
         self.cluster.run("append", "a", "b")
         (self.cluster.dir / "state.bin").write_bytes(self.STATE)
 
@@ -203,6 +201,7 @@ class DryRun(unittest.TestCase):
     def read_last_index(self, cluster):
         return re.search(r"^raftd_last_index.*", cluster.run("debug", "metrics").stdout, re.M)[0]
 
+    @fast_tier
     def test_no_dry_run_changes_the_log_or_cluster_toml(self):
         with Cluster(1) as cluster:
             file = cluster.dir / "cluster.toml"
@@ -240,6 +239,7 @@ class DryRun(unittest.TestCase):
 
 
 class Clusters(unittest.TestCase):
+    @fast_tier
     def test_repeated_destroy_spares_cluster_in_parent_directory(self):
         with Cluster(1, start=False) as cluster:
             cluster.run("init", "inner", "--nodes", 1)
@@ -255,7 +255,6 @@ class Clusters(unittest.TestCase):
             hint = other.run("--cluster", cluster.dir, "destroy", check=7).stderr.split("hint: ")[1]
             self.assertEqual(hint.count(f"raftctl --cluster {cluster.dir}"), hint.count("raftctl"))
 
-    @long_tier
     def test_hints_about_records_repeat_cluster_flag(self):
         with Cluster(1) as cluster:
             def run(*words, **options):
@@ -268,7 +267,6 @@ class Clusters(unittest.TestCase):
             run("checkpoint", "put", "-", "--upto", 1, stdin="state")
             self.assertIn(f"raftctl --cluster {cluster.dir} tail --from 2", run("checkpoint", "get"))
 
-    @long_tier
     def test_hint_repeats_endpoint_flag(self):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
@@ -319,7 +317,6 @@ class Clusters(unittest.TestCase):
                 cluster.run("start")
                 self.assertEqual(cluster.records("n1"), [(1, "one")])
 
-    @long_tier
     def test_destroy_refuses_data_that_belongs_to_another_cluster(self):
         with Cluster(1, start=False) as cluster:
             raftctl("init", "scratch", "--nodes", 1, cwd=cluster.work)
@@ -327,7 +324,6 @@ class Clusters(unittest.TestCase):
             self.assertIn("belongs to member n1 of cluster demo", cluster.run("destroy", "--yes", check=7).stderr)
             self.assertTrue((cluster.dir / "n1" / "data" / "identity.toml").exists())
 
-    @long_tier
     def test_destroy_in_a_copy_spares_a_member_directory_elsewhere(self):
         for mode in ("link", "path"):
             with self.subTest(mode), Cluster(1, start=False, flags=("--tls",)) as cluster:

@@ -8,6 +8,7 @@ import tarfile
 import unittest
 
 from tests.harness.cluster import ROOT, Cluster, main, until
+from tests.harness.tiers import fast_tier
 
 PAGE = ROOT / "docs/reference/operations.md"
 SAMPLE = re.compile(r'(raftd_\w+)\{cluster="demo"(?:,member="(n\d)")?(?:,(\w+)="([^"]*)")?\} (\d+(?:\.\d+)?)')
@@ -110,6 +111,7 @@ class Bundle(unittest.TestCase):
                          {name: len(data) for name, data in files.items()})
         return {name.removeprefix(path.stem + "/"): data for name, data in files.items()}
 
+    @fast_tier
     def test_contains_diagnostics_but_no_records_or_keys(self):
         with Cluster(3) as cluster:
             cluster.run("append", "--producer", "job", self.SECRET, self.SECRET * 100)

@@ -7,7 +7,7 @@ import subprocess
 import unittest
 import urllib.request
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, running, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, running, until
 
 PEER = f'peer = "127.0.0.1:{BASE_PORT + 9}"\n'
 MISSPELLED = f'[[member]]\nname = "n9"\n{PEER}rolle = "voter"\n'
@@ -76,7 +76,6 @@ class Drafts(unittest.TestCase):
         self.file.write_text(self.good + MISSPELLED.replace("n9", "n2") + 'data = "n2-2"\n')
         self.assertIn("is ignored", self.cluster.run("status").stderr)
 
-    @long_tier
     def test_stop_finds_a_directory_elsewhere_after_a_syntax_error(self):
         self.cluster.run("stop")
         settings = (self.cluster.dir / "n1").rename(self.cluster.work / "n1") / "raftd.toml"
@@ -89,7 +88,6 @@ class Drafts(unittest.TestCase):
             raftctl("--cluster", self.file, "stop", "n1")
             self.assertEqual(daemon.wait(TIMEOUT), 0)
 
-    @long_tier
     def test_only_addresses_apply_at_a_start(self):
         text = self.good.replace("priority = 0", "priority = 7")
         for offset in (0, 100, 200):

@@ -13,7 +13,7 @@ import unittest
 import unittest.mock
 
 from client.python import raftd
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 
 FOLLOWERS = (["tail", "-f"], ["events", "-f"], ["events", "-f", "-o", "jsonl"], ["logs", "-f"], ["status", "--watch"],
              ["append"])
@@ -122,7 +122,6 @@ class ClosedOutput(unittest.TestCase):
         until(lambda: self.cluster.status()["commit_lsn"] == before + 100000, "all records")
 
 
-@long_tier
 class Outage(unittest.TestCase):
     READERS = ("--cursor c", "--from 1", "--from -1h", "--topic t", "--topic t*", "--member n2 --from 1")
     CONSUMERS = ("new", "other --topic t")  # a cursor and its scope
@@ -168,7 +167,6 @@ class Outage(unittest.TestCase):
             self.assertTrue(events.stdout.readline())
             self.assertEqual(failing.wait(TIMEOUT), 6)
 
-    @long_tier
     def test_an_endpoint_gets_the_id_and_the_certificate_of_the_named_cluster(self):
         with Cluster(1, gateways=0, flags=["--tls"]) as cluster:
             other = cluster.work / "other"
@@ -200,7 +198,6 @@ class Outage(unittest.TestCase):
             raftctl("stop", cwd=other)
             self.assertEqual(waiter.returncode, 7)
 
-    @long_tier
     def test_a_wait_for_members_is_not_satisfied_by_another_cluster(self):
         with Cluster(1, gateways=0) as cluster, socket.create_server(("127.0.0.1", 0)) as listener:
             other = cluster.work / "other"

@@ -5,7 +5,8 @@ import re
 import subprocess
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, raftctl
+from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl
+from tests.harness.tiers import fast_tier
 
 
 def last_hint(done):
@@ -82,6 +83,7 @@ class Usage(unittest.TestCase):
 
 
 class Programs(unittest.TestCase):
+    @fast_tier
     def test_every_program_supports_version_and_help(self):
         for program in ("raftctl", "raftd", "raftgate", "raftsim"):
             for flag in ("--version", "-V", "--help"):
@@ -201,6 +203,7 @@ class QuotedCommands(unittest.TestCase):
                 for phrase in re.findall(r"(?<!_)raftctl ([^;:,&|`()\\]+)", literal):
                     yield file.name, phrase
 
+    @fast_tier
     def test_each_command_exists_with_its_flags(self):
         everything = self.help_of("help") + raftctl("help", "all").stdout
         known = set(re.findall(r"(?m)^  ([a-z-]+) ", everything))
@@ -252,7 +255,6 @@ class Hints(unittest.TestCase):
                                        stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT, check=False)
                 self.assertEqual(again.returncode, 0, f"{hint}: {again.stderr}")
 
-    @long_tier
     def test_hints_leave_arguments_alone_that_contain_flags(self):
         with Cluster(1, gateways=0) as cluster:
             cluster.run("append", "--producer", "job", "one", "two")
@@ -263,6 +265,7 @@ class Hints(unittest.TestCase):
             cluster.run("retention", "set", "--records", 1, "--yes")
             self.assertIn("cursor delete 'a -- b' --yes", cluster.run("cursor", "delete", "a -- b", check=2).stderr)
 
+    @fast_tier
     def test_status_hints_restore_health(self):
         with Cluster(3) as cluster:
             cluster.kill("n2")

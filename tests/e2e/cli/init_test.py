@@ -12,7 +12,8 @@ import unittest
 
 from tests.harness import small_disk
 from tests.harness.bounded import disk_usage
-from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
+from tests.harness.tiers import fast_tier
 
 
 def hints_of(done):
@@ -42,6 +43,7 @@ class Defaults(InTemporaryDirectory):
         ports = () if "--member" in arguments else ("--base-port", BASE_PORT)
         return raftctl("init", "x", *ports, *arguments, cwd=self.work, **options)
 
+    @fast_tier
     def test_an_empty_cluster_uses_at_most_20_mb(self):
         self.init("--nodes", 3)
         cluster = self.work / "x"
@@ -101,6 +103,7 @@ class Defaults(InTemporaryDirectory):
 
 
 class Init(unittest.TestCase):
+    @fast_tier
     def test_skips_busy_ports(self):
         with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
             with socket.create_server(("127.0.0.1", BASE_PORT)):
@@ -108,6 +111,7 @@ class Init(unittest.TestCase):
             member = json.loads(done.stdout)["members"][0]
             self.assertNotEqual(member["peer"], f"127.0.0.1:{BASE_PORT}")
 
+    @fast_tier
     def test_invalid_arguments_create_no_files(self):
         with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
             for arguments in (["--nodes", 0], ["--nodes", 10], ["--nodes", 9, "--learners", 8],
@@ -156,6 +160,7 @@ class Directories(unittest.TestCase):
         done = run_hint("mkdir gone && cd gone && rmdir ../gone && raftctl init x", self.work)
         self.assertEqual((done.returncode, done.stderr[:9]), (1, "raftctl: "), done.stderr)
 
+    @fast_tier
     def test_init_rejects_member_directory(self):
         raftctl("init", "demo", "--nodes", 1, cwd=self.work)
         self.assertIn("is a member's directory", raftctl("init", "demo/n1", cwd=self.work, check=7).stderr)
@@ -194,7 +199,6 @@ class Destinations(unittest.TestCase):
         done = self.cluster.run("snapshot", "restore", "../backup.tar", "gone/x", check=6)
         self.assertEqual(hints_of(done), [f"mkdir -p {self.cluster.dir}/gone"])
 
-    @long_tier
     def test_restore_onto_mount_point_is_rejected(self):
         if reason := small_disk.mount_skip_reason():
             self.skipTest(f"NOT TESTED: a restore into a mount point ({reason})")
@@ -209,7 +213,6 @@ class Destinations(unittest.TestCase):
         finally:
             subprocess.run(["umount", "-l", at], check=False)
 
-    @long_tier
     def test_insufficient_disk_space_is_rejected(self):
         if reason := small_disk.mount_skip_reason():
             self.skipTest(f"NOT TESTED: a backup that does not fit ({reason})")
@@ -228,7 +231,6 @@ class Destinations(unittest.TestCase):
             self.cluster.run(*command)
 
 
-@long_tier
 class Destroy(unittest.TestCase):
     def test_fails_and_can_be_repeated_if_a_file_cannot_be_removed(self):
         if reason := small_disk.mount_skip_reason():

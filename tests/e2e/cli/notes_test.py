@@ -7,8 +7,9 @@ import time
 import unittest
 
 from tests.e2e.cli.debug_test import scrape
-from tests.harness.cluster import Cluster, long_tier, main, until
+from tests.harness.cluster import Cluster, main, until
 from tests.harness.small_disk import MIB, SmallDisks, enter_own_mounts, mount_skip_reason
+from tests.harness.tiers import long_tier
 
 
 def causes(cluster):
@@ -28,6 +29,7 @@ def write_slowly(cluster, *flags):
     time.sleep(0.5)
 
 
+@long_tier
 class Notes(unittest.TestCase):
     def assert_reported(self, cluster, text, before_each=lambda: None):
         def run(*words):
@@ -82,7 +84,6 @@ class Notes(unittest.TestCase):
             until(lambda: service(cluster) == (0, 1, 0), "appends are refused")
             self.assertEqual(scrape(cluster)[1]["raftd_disk_available_bytes", "n1", None], 0)
 
-    @long_tier
     def test_a_writer_that_the_age_limit_will_stop_is_not_warned(self):
         if mount_skip_reason():
             self.skipTest(f"NOT TESTED: the forecast under an age limit ({mount_skip_reason()})")
@@ -93,7 +94,6 @@ class Notes(unittest.TestCase):
                 write_slowly(cluster)
                 self.assertEqual(causes(cluster), [])
 
-    @long_tier
     def test_a_writer_that_a_rule_will_stop_is_not_warned(self):
         if mount_skip_reason():
             self.skipTest(f"NOT TESTED: the forecast under the size limit of a rule ({mount_skip_reason()})")

@@ -11,7 +11,8 @@ import subprocess
 import tempfile
 import unittest
 
-from tests.harness.cluster import Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
+from tests.harness.cluster import Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
+from tests.harness.tiers import fast_tier
 
 
 def shell(command, cwd):
@@ -47,6 +48,7 @@ class Inspection(unittest.TestCase):
     def tearDownClass(cls):
         cls.cluster.__exit__(None, None, None)
 
+    @fast_tier
     def test_status_as_json(self):
         status = self.cluster.status()
         self.assertEqual(status["state"], "healthy")
@@ -69,6 +71,7 @@ class Inspection(unittest.TestCase):
             self.assertEqual(json.loads(self.cluster.run(*arguments).stdout)["schema"], 1)
         self.assertEqual(self.cluster.run("wait", "leader", "-q").stderr, "")
 
+    @fast_tier
     def test_errors_as_json_are_one_document(self):
         for code, arguments in ((2, ["stauts"]), (2, ["status", "--chek"]), (6, ["stop", "n9"]), (2, ["wait"]),
                                 (3, ["status", "--endpoint", "127.0.0.1:1"]), (6, ["get", "99"])):
@@ -83,6 +86,7 @@ class Inspection(unittest.TestCase):
         status = json.loads(raftctl("status", "-o", "json", "--endpoint", endpoint, cwd="/").stdout)
         self.assertEqual([member["state"] for member in status["members"]], ["up"] * 3)
 
+    @fast_tier
     def test_output_that_cannot_be_written_is_an_error(self):
         for target in (">&-", ">/dev/full"):
             # In a coverage build, the profile file would otherwise be opened as descriptor 1.
@@ -100,6 +104,7 @@ class Inspection(unittest.TestCase):
         os.close(unread)
         self.assertEqual(done.returncode, 2)
 
+    @fast_tier
     def test_logs_are_merged_by_time(self):
         lines = self.cluster.run("logs", "-n", "1000").stdout.splitlines()
         times = [line.split()[1] for line in lines]
@@ -112,6 +117,7 @@ class Inspection(unittest.TestCase):
         lines = self.cluster.run("logs", "n1", "-n", "1000").stdout.splitlines()
         self.assertEqual([line.split()[-1] for line in lines[:4]].count("older"), 3)
 
+    @fast_tier
     def test_debug_and_doctor_report_internals(self):
         self.assertIn("member=n1", self.cluster.run("debug", "dump", "n1").stdout)
         segment = min((self.cluster.dir / "n1" / "data" / "wal").glob("*.wal"))
@@ -181,6 +187,7 @@ class Streams(unittest.TestCase):
     def test_directory_is_rejected_as_input(self):
         self.assertIn("cannot read /tmp: ", self.cluster.run("append", "--file", "/tmp", check=2).stderr)
 
+    @fast_tier
     def test_names_with_control_characters_are_escaped(self):
         name = "a\x1b[2J\nhint: rm -r x"
         self.cluster.run("append", "--producer", name, stdin="1\n2\n3\n")
@@ -218,6 +225,7 @@ class Streams(unittest.TestCase):
             self.assertEqual(bench.wait(TIMEOUT), -signal.SIGINT)
 
 
+    @fast_tier
     def test_top_requires_terminal_and_restores_screen(self):
         self.assertIn("terminal", self.cluster.run("top", check=2).stderr)
         terminal, inside = pty.openpty()
@@ -263,7 +271,6 @@ class Quiet(unittest.TestCase):
 
 
 class JsonDocuments(unittest.TestCase):
-    @long_tier
     def test_document_is_streamed_and_ends_with_error(self):
         with Cluster(1) as cluster:
             cluster.run("append", "-q", stdin=("x" * 999 + "\n") * 40_000)
@@ -297,7 +304,6 @@ class JsonDocuments(unittest.TestCase):
         self.assertEqual((done.returncode, done.stderr.split("hint: ")[1]), (1, "raise the limit: ulimit -n 1024\n"))
 
 
-@long_tier
 class OtherPrograms(unittest.TestCase):
     def test_output_that_cannot_be_written_is_an_error(self):
         commands = [f"{program} {flag}" for program in ("raftd", "raftgate", "raftsim") for flag in ("-V", "--help")]

@@ -7,8 +7,10 @@ import time
 
 from tests.e2e.cli.run_test import RunTest
 from tests.harness.cluster import TIMEOUT, main, running, suspend, until
+from tests.harness.tiers import long_tier
 
 
+@long_tier
 class Hangs(RunTest):
     def test_only_the_hung_gateway_is_restarted(self):
         """For as long as the gateway of n4 hangs, n2 has no leader and n3 is paused as a whole."""

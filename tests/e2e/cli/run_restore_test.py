@@ -3,7 +3,8 @@
 import shutil
 
 from tests.e2e.cli.run_test import OTHER_ID, RunTest, address
-from tests.harness.cluster import Cluster, long_tier, main, until
+from tests.harness.cluster import Cluster, main, until
+from tests.harness.tiers import long_tier
 
 
 class Restore(RunTest):
@@ -164,7 +165,6 @@ class SecondRecovery(RunTest):
         self.assert_healthy(n2.start(), n3)
         self.assert_rejected(n1)
 
-    @long_tier
     def test_an_old_copy_of_the_survivor(self):
         n1, n2, n3 = self.members
         shutil.copytree(n1.dir, self.work / "old")

@@ -16,8 +16,9 @@ import unittest.mock
 import urllib.request
 
 from tests.harness.authority import Authority, install, requires_openssl, unfinished_handshake
-from tests.harness.cluster import (BASE_PORT, BUG, BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, raftctl,
+from tests.harness.cluster import (BASE_PORT, BUG, BUILD, ENVIRONMENT, PATIENT, TIMEOUT, Cluster, Load, main, raftctl,
                                    running, stop_processes_in, suspend, until, verify)
+from tests.harness.tiers import fast_tier, long_tier
 
 OTHER_ID = "0123456789abcdef0123456789abcdef"
 BASE_ENVIRONMENT = {key: value for key, value in ENVIRONMENT.items() if not key.startswith("RAFTD_")}
@@ -38,7 +39,8 @@ class Container:
     def __init__(self, work, name, settings):
         self.name, self.volume, self.output = name, work / name, work / f"{name}.out"
         self.dir = self.volume / "cluster"
-        self.settings = {"NAME": name, "ADDRESS": address(name), "LOG_SEGMENT_BYTES": "4MiB", **settings}
+        self.settings = {"NAME": name, "ADDRESS": address(name), "LOG_SEGMENT_BYTES": "4MiB",
+                         "RAFT_ELECTION_TIMEOUT": PATIENT, **settings}
         self.process = None
         self.volume.mkdir()
 
@@ -169,6 +171,7 @@ class OneMember(RunTest):
         (one.dir / "n1" / "data" / "lost+found").mkdir(parents=True)
         self.assertIn(f"mount it at {one.volume} instead", one.refusal(2))
 
+    @fast_tier
     def test_runs_logs_and_keeps_its_records(self):
         one = self.container("n1", KAFKA=BASE_PORT + 251, LOGGING_FORMAT="json", LOGING_LEVEL="x", PORT="tcp://a:1")
         (one.volume / "lost+found").mkdir(mode=0)
@@ -554,7 +557,6 @@ class Recovery(RunTest):
         self.assertIn(f"old_member peer={address('n1')}", n3.run("status", "--check", check=10).stdout)
         return n1, n2, n3, old_id
 
-    @long_tier
     def test_old_volumes_come_back(self):
         n1, n2, n3, _ = self.return_old_volumes()
         n3.stop(), n1.stop()

@@ -6,6 +6,7 @@ import subprocess
 import unittest
 
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl
+from tests.harness.tiers import long_tier
 
 PAGES = "".join(path.read_text() for path in sorted(ROOT.glob("docs/*/*.md")))
 RUNBOOK = (ROOT / "docs/guides/runbook.md").read_text()
@@ -13,6 +14,7 @@ NAMED_BLOCKS = re.findall(r"^```sh run=(\w+)\n(.*?)^```", PAGES, re.M | re.S)
 BLOCKS = dict(NAMED_BLOCKS)
 
 
+@long_tier
 class Running(unittest.TestCase):
     def run_block(self, name, then="", **options):
         """Runs a block, followed by the script `then` in the same shell."""

@@ -14,6 +14,7 @@ import unittest
 
 from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, Cluster, main
+from tests.harness.tiers import long_tier
 
 ADVERTISED, ACTUAL = ("127.0.0.1", BASE_PORT + 100), ("127.0.0.1", BASE_PORT + 150)
 DELAY = 0.6  # seconds
@@ -58,6 +59,7 @@ class SlowProxy(socketserver.ThreadingTCPServer):
     request_queue_size = 64
 
 
+@long_tier
 class SlowMember(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(Cluster(1, start=False, flags=["--tls"]))
@@ -80,6 +82,7 @@ class SlowMember(unittest.TestCase):
         self.assertIn("no other voter can take over", self.cluster.run("transfer-leader", *PATIENT, check=4).stderr)
 
 
+@long_tier
 class LostRequests(unittest.TestCase):
     def start(self, lost_field):
         """Returns a healthy cluster in which n1 never receives the requests with `lost_field`."""

@@ -5,6 +5,7 @@ import subprocess
 import unittest
 
 from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, EXPIRING, TIMEOUT, main, raftctl, until
+from tests.harness.tiers import fast_tier
 
 LONG = "600s"  # longer than TIMEOUT, so a command that waits in vain fails the test
 
@@ -29,6 +30,7 @@ def edit(file, old, new):
 
 
 class Preflight(unittest.TestCase):
+    @fast_tier
     def test_daemon_that_exits_is_not_reported_as_started(self):
         with Cluster(2, start=False) as cluster:
             (cluster.dir / "n1" / "data" / "identity.toml").unlink()
@@ -48,6 +50,7 @@ class Preflight(unittest.TestCase):
             self.assertIn("CURRENT", results[0][1])
             self.assertEqual(results[1], results[0])
 
+    @fast_tier
     def test_port_conflict_names_other_cluster(self):
         with Cluster(1) as cluster:
             raftctl("init", "second", "--nodes", 1, "--base-port", BASE_PORT + 50, cwd=cluster.work)

@@ -15,7 +15,8 @@ import subprocess
 import termios
 import unittest
 
-from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, EXPIRING, TIMEOUT, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, EXPIRING, IMPATIENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.tiers import fast_tier, long_tier
 
 TERMINAL = dict(ENVIRONMENT, TERM="xterm")
 
@@ -97,8 +98,7 @@ class Status(unittest.TestCase):
         cluster.run("append", "taken again")
 
     def test_quiet_check_prints_only_problems(self):
-        cluster = self.cluster(start=False)
-        cluster.start_patiently()
+        cluster = self.cluster()
         cluster.run("wait", "healthy")
         done = cluster.run("status", "--check", "-q")
         self.assertEqual((done.stdout, done.stderr), ("", ""))
@@ -158,8 +158,7 @@ class Status(unittest.TestCase):
         self.assertIn("--credentials", first["hint"])  # a restart would not help
 
     def test_hung_member_does_not_block_commands(self):
-        cluster = self.cluster(start=False)
-        cluster.start_patiently()
+        cluster = self.cluster()
         cluster.run("append", "one")
         hangs = next(name for name in cluster.names if name != cluster.leader())
         cluster.signal(hangs, signal.SIGSTOP)
@@ -186,7 +185,7 @@ class Status(unittest.TestCase):
 
     @long_tier
     def test_commands_fail_fast_without_quorum(self):
-        cluster = self.cluster()
+        cluster = self.cluster(election_timeout=IMPATIENT)
         cluster.run("append", "x")
         until(lambda: cluster.run("get", "1", "--stale", "--member", "n1", check=False).returncode == 0, "n1 has LSN 1")
         cluster.kill("n2", "n3")
@@ -205,7 +204,7 @@ class Status(unittest.TestCase):
             self.assertIn("no member of the cluster responded", output)
 
     def test_json_errors_have_a_specific_code_and_list_the_endpoints(self):
-        cluster = self.cluster(start=False)
+        cluster = self.cluster(start=False, election_timeout=IMPATIENT)
         endpoints = re.findall(r'^client = "(.*?)"', (cluster.dir / "cluster.toml").read_text(), re.M)
 
         def check(lines, exit_code, code):
@@ -222,8 +221,7 @@ class Status(unittest.TestCase):
         check(["append x", "member list", "wait leader --timeout 2s"], 4, "no_leader")
 
     def test_problems_are_shown_in_color(self):
-        cluster = self.cluster(start=False)
-        cluster.start_patiently()
+        cluster = self.cluster()
         follower = next(name for name in cluster.names if name != cluster.wait_leader())
         cluster.kill(follower)
         red, yellow = "\x1b[31mdown\x1b[0m", "\x1b[33mdegraded\x1b[0m"
@@ -251,9 +249,9 @@ class Status(unittest.TestCase):
 
 
 class Degraded(unittest.TestCase):
+    @fast_tier
     def test_check_and_wait_distinguish_degraded_from_down(self):
-        with Cluster(3, start=False) as cluster:
-            cluster.start_patiently()
+        with Cluster(3) as cluster:
             cluster.wait_leader()
             dead = next(name for name in cluster.names if name != cluster.leader())
             cluster.kill(dead)

@@ -9,8 +9,8 @@ import subprocess
 import tempfile
 import unittest
 
-from tests.harness.cluster import (BASE_PORT, Cluster, ENVIRONMENT, Load, TIMEOUT, long_tier, main, raftctl, running,
-                                   until, verify)
+from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, Load, TIMEOUT, main, raftctl, running, until, verify
+from tests.harness.tiers import fast_tier, long_tier
 
 
 def hints_of(done):
@@ -37,6 +37,7 @@ def last_hint(done):
 
 
 class Quorum(unittest.TestCase):
+    @fast_tier
     def test_stop_warns_about_quorum_loss(self):
         with Cluster(3) as cluster:
             self.assertEqual(cluster.run("stop", "n1").stderr, "")
@@ -48,6 +49,7 @@ class Quorum(unittest.TestCase):
 
 
 class Stop(unittest.TestCase):
+    @fast_tier
     def test_stop_signals_only_the_lock_holder(self):
         with Cluster(1) as cluster:
             cluster.run("stop")
@@ -59,8 +61,7 @@ class Stop(unittest.TestCase):
                 unrelated.kill()
 
     def test_a_member_whose_directory_was_removed_stops_and_cannot_be_started(self):
-        with Cluster(3, start=False) as cluster:
-            cluster.start_patiently()
+        with Cluster(3) as cluster:
             (cluster.dir / "n3" / "data").rename(cluster.work / "gone")
             until(lambda: not cluster.alive("n3"), "n3 stops")
             cluster.run("append", "x", "--timeout", "30s")  # waits for a successor if n3 was the leader
@@ -371,6 +372,7 @@ class Destroy(unittest.TestCase):
             self.assertIn("election_timeot", cluster.run("destroy", "--yes", check=2).stderr)
             self.assertTrue((cluster.dir / "n1" / "data" / "wal").is_dir())
 
+    @fast_tier
     def test_keeps_unknown_files(self):
         with Cluster(1) as cluster:
             cluster.run("stop")

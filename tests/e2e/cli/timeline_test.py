@@ -7,12 +7,14 @@ import unittest
 
 from tests.harness.browser import PROGRAM, Browser
 from tests.harness.cluster import BUILD, ROOT, main
+from tests.harness.tiers import long_tier
 
 DRAWN = "new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))"
 LIST = "[...document.querySelectorAll('#events li')].map((one) => one.textContent)"
 EVENT = "document.getElementById('event').textContent"
 
 
+@long_tier
 @unittest.skipUnless(PROGRAM, "NOT TESTED: raftsim's timeline in a browser (chromium-headless-shell is not installed)")
 class SimulatorTimeline(unittest.TestCase):
     @classmethod
@@ -74,6 +76,7 @@ class SimulatorTimeline(unittest.TestCase):
         self.assertRegex(terms, "^[·1]+12[·1]*$")  # only the new leader has an entry of term 2
 
 
+@long_tier
 @unittest.skipUnless(PROGRAM, "NOT TESTED: Raft by example in a browser (chromium-headless-shell is not installed)")
 class Examples(unittest.TestCase):
     def test_every_documented_scenario_passes_and_renders(self):

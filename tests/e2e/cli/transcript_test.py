@@ -16,8 +16,9 @@ import tempfile
 import time
 import unittest
 
-from tests.harness.cluster import BUILD, ENVIRONMENT, ROOT, TIMEOUT, long_tier, main, raftctl, stop_processes_in, until
+from tests.harness.cluster import BUILD, ENVIRONMENT, ROOT, TIMEOUT, main, raftctl, stop_processes_in, until
 from tests.harness.kafka import requires_kcat
+from tests.harness.tiers import fast_tier
 
 DEFAULT_PORTS = [*range(7101, 7105), *range(7201, 7205), *range(7301, 7305), *range(7351, 7354)]
 MASKS = [
@@ -148,6 +149,7 @@ class Examples(unittest.TestCase):
         self.start_cluster(document)
         self.check_blocks(document)
 
+    @fast_tier
     def test_readme(self):
         *tour, cleanup = read_transcript("README.md")
         for command, quoted in tour:
@@ -159,14 +161,12 @@ class Examples(unittest.TestCase):
         self.assertEqual(os.listdir(self.variables["PWD"]), [])
         self.assertEqual(list(filter(is_listening, DEFAULT_PORTS)), [])
 
-    @long_tier
     def test_tutorial(self):
         self.variables["HOME"] = str(self.work)
         self.check_blocks("docs/guides/tutorial.md")
         self.assertFalse(os.path.exists(self.variables["work"]))
         self.assertEqual(list(filter(is_listening, DEFAULT_PORTS)), [])
 
-    @long_tier
     def test_recipes(self):
         recipes = sorted(ROOT.glob("docs/recipes/*.md"))
         self.start_cluster(*recipes)
@@ -175,6 +175,7 @@ class Examples(unittest.TestCase):
         for recipe in recipes:
             self.check_blocks(recipe)
 
+    @fast_tier
     def test_recipes_quote_their_programs(self):
         """Each excerpt must be in the program that the page has linked to last."""
         for recipe in ROOT.glob("docs/recipes/*.md"):
@@ -185,11 +186,9 @@ class Examples(unittest.TestCase):
             for program, excerpt in excerpts:
                 self.assertIn(excerpt, (ROOT / program).read_text(encoding="utf-8"), recipe)
 
-    @long_tier
     def test_topics(self):
         self.check_guide("docs/guides/topics.md")
 
-    @long_tier
     def test_retention(self):
         self.check_guide("docs/guides/retention.md")
         self.check_step("raftctl trim --topic audit/login --before 2 --yes -q", [])
@@ -197,7 +196,6 @@ class Examples(unittest.TestCase):
         self.check_step("raftctl tail --topic audit/login --from first",
                         ["warning: the records before position 2 were trimmed", "bob"])
 
-    @long_tier
     @requires_kcat
     def test_sharing(self):
         self.check_guide("docs/guides/sharing.md")
@@ -210,7 +208,6 @@ class Examples(unittest.TestCase):
         self.check_step(f"{kcat} -L -t audit.logins | grep 'topic \"'",
                         ['  topic "audit.logins" with 0 partitions: Broker: Topic authorization failed'])
 
-    @long_tier
     @requires_kcat
     def test_kafka(self):
         self.variables["PATH"] = ENVIRONMENT["PATH"]
@@ -220,7 +217,6 @@ class Examples(unittest.TestCase):
         confirmed = re.sub(r"raftctl group (reset|delete)", r"\g<0> --yes", groups)
         self.assertEqual(self.shell("set -e\n" + confirmed + listener)[0], 0)
 
-    @long_tier
     @requires_kcat
     def test_kafka_with_tls(self):
         self.variables["PATH"] = ENVIRONMENT["PATH"]
@@ -232,7 +228,6 @@ class Examples(unittest.TestCase):
             (self.work / "demo/n1/gateway.toml").write_text(settings, encoding="utf-8")
             self.assertEqual(self.shell("raftctl config check n1/gateway.toml")[0], 0)
 
-    @long_tier
     def test_faq(self):
         self.check_guide("docs/guides/faq.md")
 

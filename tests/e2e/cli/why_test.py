@@ -9,7 +9,8 @@ import signal
 import subprocess
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.tiers import fast_tier
 
 
 class Why(unittest.TestCase):
@@ -54,6 +55,7 @@ class Why(unittest.TestCase):
         until(lambda: self.why(cluster) == (0, []), "why reports no findings")
         cluster.run("append", "works")
 
+    @fast_tier
     def test_healthy_cluster_has_no_findings(self):
         cluster = self.cluster()
         self.assertEqual(self.why(cluster), (0, []))
@@ -77,6 +79,7 @@ class Why(unittest.TestCase):
         self.follow(cluster, one["hint"])
         self.wait_healthy(cluster)
 
+    @fast_tier
     def test_diagnoses_killed_member(self):
         cluster = self.cluster()
         _, others = self.followers(cluster)
@@ -224,7 +227,6 @@ class Why(unittest.TestCase):
             cluster.signal(name, signal.SIGHUP)
         self.wait_healthy(cluster)
 
-    @long_tier
     def test_diagnoses_stalled_disk(self):
         cluster = self.cluster()
         _, others = self.followers(cluster)

@@ -8,8 +8,9 @@ import shutil
 import tempfile
 import unittest
 
-from tests.harness.cluster import ROOT, long_tier, main
+from tests.harness.cluster import ROOT, main
 from tests.harness.prometheus import ALERTS, DASHBOARD, METRIC, RULES_FILE, dashboard_expressions, promtool
+from tests.harness.tiers import long_tier
 
 GIB = 1 << 30
 PAGES = {"RaftdNoMetrics", "RaftdNobodyAnswers", "RaftdQuorumLost", "RaftdNoLeader", "RaftdAppendsRefused",

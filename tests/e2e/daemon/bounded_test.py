@@ -6,8 +6,10 @@ import unittest
 from tests.harness import bounded
 from tests.harness.bounded import MIB
 from tests.harness.cluster import Cluster, main, until
+from tests.harness.tiers import long_tier
 
 
+@long_tier
 class BoundedResources(unittest.TestCase):
     SETTINGS = bounded.Settings(retention=96 * MIB, segment=4 * MIB, wal_keep=8 * MIB, transfer_keep=32 * MIB)
     PARTS, PART = 9, 128 * MIB  # a complete part can be written before the policy is enforced

@@ -3,6 +3,7 @@
 import unittest
 
 from tests.harness.cluster import Cluster, Load, main, verify
+from tests.harness.tiers import fast_tier
 
 
 def current_log(cluster, name):
@@ -35,6 +36,7 @@ class GracefulStop(unittest.TestCase):
                 cluster.run("start", old)
             self.appends_never_fail(cluster, load)
 
+    @fast_tier
     def test_rolling_restart_waits_until_the_member_follows_the_leader(self):
         """The leader's last contact with the old process is recent, but says nothing about the new process."""
         with Cluster(3, start=False) as cluster:

@@ -11,7 +11,8 @@ import unittest
 import unittest.mock
 import urllib.request
 
-from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.tiers import long_tier
 
 # Runs a command with a private /etc/hosts, leaving the machine's file unchanged.
 PREFIX = ["unshare", "--mount", "--map-root-user", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"']

@@ -10,9 +10,10 @@ import time
 import unittest
 
 from tests.e2e.cli import run_test
-from tests.harness.cluster import BASE_PORT, Cluster, main, running, until
+from tests.harness.cluster import BASE_PORT, IMPATIENT, Cluster, main, running, until
 from tests.harness.prometheus import Prometheus
 from tests.harness.small_disk import MIB, SmallDisks, enter_own_mounts, mount_skip_reason
+from tests.harness.tiers import long_tier
 
 requires_prometheus = unittest.skipUnless(shutil.which("prometheus"), "NOT TESTED: incidents (package prometheus)")
 # These alerts depend on the load and the disk of the machine that runs the test.
@@ -61,12 +62,13 @@ class Exporter(http.server.BaseHTTPRequestHandler):
         pass
 
 
+@long_tier
 @requires_prometheus
 class Machines(unittest.TestCase):
     """Monitors one cluster in both documented ways, with a job for each."""
 
     def setUp(self):
-        self.cluster = cluster = self.enterContext(Cluster(3, gateways=3))
+        self.cluster = cluster = self.enterContext(Cluster(3, gateways=3, election_timeout=IMPATIENT))
         self.exporter = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", BASE_PORT + 291), Exporter))
         self.exporter.cluster, self.exporter.dead = cluster, set()
         threading.Thread(target=self.exporter.serve_forever).start()
@@ -116,6 +118,7 @@ class Machines(unittest.TestCase):
         self.expect("RaftdNobodyAnswers", gateways=["RaftdNoMetrics"])
 
 
+@long_tier
 @requires_prometheus
 class Disks(unittest.TestCase):
     def test_filling_disks_page_before_and_when_appends_are_refused(self):
@@ -142,6 +145,7 @@ class Disks(unittest.TestCase):
         cluster.run("append", "accepted again")
 
 
+@long_tier
 @requires_prometheus
 class Volumes(run_test.RunTest):
     def test_blank_volumes_page_as_a_lost_quorum_and_then_as_a_new_cluster(self):

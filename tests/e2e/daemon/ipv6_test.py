@@ -13,6 +13,7 @@ from client.python import raftd
 from tests.e2e.cli import run_test
 from tests.harness.authority import Authority, install, requires_openssl
 from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main
+from tests.harness.tiers import long_tier
 
 UNSHARE = ["unshare", "--net", "--mount", "--map-root-user"]
 
@@ -37,6 +38,7 @@ def set_sysctl(name):
     pathlib.Path("/proc/sys/net/ipv6", name).write_text("1")
 
 
+@long_tier
 class Families(run_test.RunTest):
     def set_hosts(self, text):
         (self.work / "hosts").write_text("127.0.0.1 localhost\n" + text)

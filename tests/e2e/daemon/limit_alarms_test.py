@@ -10,8 +10,9 @@ import urllib.request
 
 from client.python import raftd
 from tests.harness import wire
-from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, main, until
 from tests.harness.kafka import KafkaCluster
+from tests.harness.tiers import long_tier
 
 OFFSET_COMMIT, JOIN_GROUP, CREATE_TOPICS = 8, 11, 19
 

@@ -8,6 +8,7 @@ import unittest
 
 from tests.harness import wire
 from tests.harness.cluster import Cluster, is_sanitized, main, until
+from tests.harness.tiers import fast_tier
 
 MIB = 1 << 20
 
@@ -46,6 +47,7 @@ class Memory(unittest.TestCase):
             self.addCleanup(connection.close)
         return connections
 
+    @fast_tier
     def test_clients_cannot_exhaust_member_memory(self):
         with Cluster(1) as cluster:
             process = pathlib.Path("/proc") / str(cluster.pid("n1"))

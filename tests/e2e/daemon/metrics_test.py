@@ -9,8 +9,9 @@ import tempfile
 import unittest
 import urllib.request
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main
 from tests.harness.prometheus import ALERTS, METRIC, RULES_FILE, dashboard_expressions, promtool
+from tests.harness.tiers import long_tier
 
 
 class Metrics(unittest.TestCase):

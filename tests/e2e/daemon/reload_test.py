@@ -9,6 +9,7 @@ import subprocess
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.tiers import fast_tier
 
 
 class Reload(unittest.TestCase):
@@ -21,6 +22,7 @@ class Reload(unittest.TestCase):
         cluster.signal("n1", signal.SIGHUP)
         return until(lambda: [line for line in self.log(cluster)[seen:] if event in line], event)[0]
 
+    @fast_tier
     def test_sighup_applies_reloadable_settings(self):
         with Cluster(1) as cluster:
             cluster.run("append", "one")

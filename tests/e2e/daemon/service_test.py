@@ -11,9 +11,9 @@ import tarfile
 import unittest
 
 from tests.harness import stopped_thread
-from tests.harness.cluster import (BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, SteadyWriter, long_tier, main, until,
-                                   verify)
+from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, SteadyWriter, main, until, verify
 from tests.harness.service_manager import ServiceManager
+from tests.harness.tiers import long_tier
 
 OLDER = pathlib.Path(os.environ.get("RAFTD_OLDER", BUILD))
 OWN_UNIT = """[Service]

@@ -11,9 +11,10 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.e2e.storage.erasure_test import search, secret
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, Writer, long_tier, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, Writer, main, until
 from tests.harness.corruption import data_files
 from tests.harness.small_disk import MIB, SmallDisks, enter_own_mounts, mount_skip_reason
+from tests.harness.tiers import fast_tier, long_tier
 
 KIB = 1 << 10
 SHORT_DELAY = "100ms"
@@ -169,7 +170,9 @@ class CleaningCase(unittest.TestCase):
             self.assertNotIn("cleaning_diverged", (self.cluster.dir / name / "raftd.log").read_text(), name)
 
 
+@long_tier
 class Expiry(CleaningCase):
+    @fast_tier
     def test_expired_records_become_a_gap_and_leave_the_disk(self):
         def is_archived():
             return any("/snapshot/" in file for file in self.find("SECRET"))
@@ -193,7 +196,6 @@ class Expiry(CleaningCase):
         self.run_("get", 3, check=6)
         self.check_bystanders()
 
-    @long_tier
     def test_short_lived_topic_has_flat_disk_use_next_to_one_that_keeps_everything(self):
         def is_small_under_load():
             self.append("debug", [self.make_noise(16 * KIB)])
@@ -214,7 +216,6 @@ class Expiry(CleaningCase):
         self.assertEqual(self.read_values("debug"), [])
         self.check_end()
 
-    @long_tier
     def test_size_limit_applies_to_each_partition(self):
         record_bytes = 16 * KIB
         limit_records = MIB // record_bytes
@@ -378,7 +379,6 @@ class Erasure(CleaningCase):
         self.check_end()
 
 
-@long_tier
 class FullDisks(CleaningCase):
     def check_appends_resume_after(self, *command):
         """Fills the disks with the topic `big`, in many small archives that also have bystanders."""
@@ -424,6 +424,7 @@ class FullDisks(CleaningCase):
     def test_appends_resume_after_a_trim(self):
         self.check_appends_resume_after("trim", "--topic", "big", "--before", "end")
 
+    @long_tier
     def test_paused_installation_does_not_keep_deleted_files_on_its_source(self):
         if mount_skip_reason():
             self.skipTest(f"NOT TESTED: cleaning of full disks ({mount_skip_reason()})")
@@ -446,6 +447,7 @@ class FullDisks(CleaningCase):
         cluster.signal("n3", signal.SIGCONT)
         self.check_end()
 
+    @long_tier
     def test_rewrite_needs_only_the_room_for_its_result(self):
         if mount_skip_reason():
             self.skipTest(f"NOT TESTED: cleaning of full disks ({mount_skip_reason()})")

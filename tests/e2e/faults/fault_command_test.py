@@ -4,13 +4,13 @@
 import json
 import unittest
 
-from tests.harness.cluster import Cluster, Load, long_tier, main, until, verify
+from tests.harness.cluster import Cluster, Load, main, until, verify
+from tests.harness.tiers import fast_tier
 
 
 class FaultsDisabled(unittest.TestCase):
     def test_all_faults_are_denied_by_default(self):
-        with Cluster(3, start=False) as cluster:
-            cluster.start_patiently()
+        with Cluster(3) as cluster:
             leader = cluster.wait_leader()
             for words in (("disconnect", leader), ("drop", leader, 100), ("delay", leader, "1s"),
                           ("duplicate", leader, 100), ("timeout", leader), ("reconnect", leader), ("clear", leader),
@@ -40,7 +40,7 @@ class Faults(unittest.TestCase):
         self.addCleanup(lambda: self.cluster.__exit__(None, None, None))
         for name in self.cluster.names:
             self.cluster.configure(name, "debug", faults=True)
-        self.cluster.start_patiently()
+        self.cluster.run("start")
         self.leader = self.cluster.wait_leader()
         self.others = [name for name in self.cluster.names if name != self.leader]
 
@@ -71,7 +71,6 @@ class Faults(unittest.TestCase):
         for kind in ("fault ", "fault_cleared "):
             self.assertIn(kind, events)
 
-    @long_tier
     def test_disconnect_can_select_direction_and_peer(self):
         one, other = self.others
         self.fault("disconnect", one, "--to", other, "--from", f"{self.leader},{other}")
@@ -109,6 +108,7 @@ class Faults(unittest.TestCase):
         self.cluster.run("wait", "healthy")
         verify(self.cluster, load.writers)
 
+    @fast_tier
     def test_timeout_starts_an_election(self):
         one = self.others[0]
         self.cluster.run("wait", "caught-up", one)  # otherwise it would get no votes
@@ -120,7 +120,6 @@ class Faults(unittest.TestCase):
         done = self.fault("timeout", one, check=7)
         self.assertIn("is already the leader", done.stderr)
 
-    @long_tier
     def test_bench_identifies_the_member_with_a_slow_link(self):
         late = self.others[0]
         self.fault("delay", late, "200ms", "--to", self.leader, "--for", "10m")

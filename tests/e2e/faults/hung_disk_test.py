@@ -13,7 +13,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness import kafka_wire, stopped_thread, wire
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, until, verify
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until, verify
 from tests.harness.kafka import KafkaCluster
 
 MIB = 1 << 20
@@ -25,11 +25,11 @@ class HungDisk(unittest.TestCase):
     def setUp(self):
         if reason := stopped_thread.skip_reason():
             self.skipTest(f"NOT TESTED: hung disks (cannot stop a thread: {reason})")
-        self.cluster = Cluster(3, start=False).__enter__()
+        self.cluster = Cluster(3, start=False, election_timeout=f"{STALL_MS}ms").__enter__()
         self.addCleanup(lambda: self.cluster.__exit__(None, None, None))
         for name in self.cluster.names:
             self.cluster.configure(name, "log", buffer_bytes="4MiB")
-        self.cluster.start_patiently(election_timeout=f"{STALL_MS}ms")
+        self.cluster.run("start")
         self.leader = self.cluster.wait_leader()
         self.others = [name for name in self.cluster.names if name != self.leader]
 
@@ -63,7 +63,6 @@ class HungDisk(unittest.TestCase):
             self.assertEqual((cluster.dir / "cluster.toml").read_text(), before)
             cluster.run("append", "still works")
 
-    @long_tier
     def test_requests_do_not_wait_for_the_disk_of_a_former_leader(self):
         """The followers commit the new producer, which the leader cannot apply. The query has to wait for it too."""
         cluster = self.cluster
@@ -76,7 +75,6 @@ class HungDisk(unittest.TestCase):
             cluster.run("cursor", "list", *patient)
             append.result()
 
-    @long_tier
     def test_a_deletion_that_the_former_leader_committed_is_finished_and_reported(self):
         cluster = self.cluster
         cluster.run("append", "x")
@@ -103,7 +101,6 @@ class HungDisk(unittest.TestCase):
                 delete()
                 self.assertEqual(cluster.run("checkpoint", "list").stdout, "")
 
-    @long_tier
     def test_a_topic_that_the_former_leader_created_is_not_reported_as_an_old_one(self):
         cluster = self.cluster
         gateway = re.search(r'http = "(.*?)"', (cluster.dir / "cluster.toml").read_text())[1]
@@ -150,7 +147,6 @@ class HungDisk(unittest.TestCase):
         self.assertGreaterEqual(int(re.search(r" disk_recovered ms=(\d+)", log)[1]), STALL_MS)
         self.assertEqual(self.stall_events(old), ["disk_stalled", "disk_recovered"])
 
-    @long_tier
     def test_hung_follower_under_heavy_load_keeps_memory_bounded(self):
         cluster, hung = self.cluster, self.others[0]
         term = cluster.status()["term"]
@@ -197,7 +193,6 @@ class HungDisk(unittest.TestCase):
         verify(cluster, load.writers)
 
 
-@long_tier
 class HungReads(unittest.TestCase):
     def setUp(self):
         if reason := stopped_thread.skip_reason():

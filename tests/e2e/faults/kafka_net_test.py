@@ -14,6 +14,7 @@ from tests.harness import namespaces
 from tests.harness.cluster import main, until
 from tests.harness.kafka import has_debian_module, install_kafkajs
 from tests.harness.kafka_machines import KafkaLoad, KafkaMachines
+from tests.harness.tiers import long_tier
 
 HERE = pathlib.Path(__file__).resolve().parent
 SKIP_REASON = namespaces.skip_reason()
@@ -101,12 +102,14 @@ class Faults:
             load.finish()
 
 
+@long_tier
 @unittest.skipIf(SKIP_REASON and not REQUIRED, f"NOT TESTED: Kafka in network namespaces ({SKIP_REASON})")
 @unittest.skipUnless(has_debian_module("confluent_kafka"), "NOT TESTED: librdkafka (no python3-confluent-kafka)")
 class Librdkafka(Faults, unittest.TestCase):
     command = KafkaLoad.LIBRDKAFKA
 
 
+@long_tier
 @unittest.skipIf(SKIP_REASON and not REQUIRED, f"NOT TESTED: Kafka in network namespaces ({SKIP_REASON})")
 class Kafkajs(Faults, unittest.TestCase):
     commits_before_joining = False  # the client joins again at once if a commit or a heartbeat fails

@@ -12,7 +12,7 @@ import time
 import unittest
 import urllib.request
 
-from tests.harness.cluster import ROOT, TIMEOUT, main, running, suspend, until
+from tests.harness.cluster import IMPATIENT, ROOT, TIMEOUT, main, running, suspend, until
 from tests.harness.kafka import KafkaCluster, import_confluent_kafka
 
 confluent_kafka = import_confluent_kafka()
@@ -146,7 +146,7 @@ class KafkaTest(unittest.TestCase):
     """Provides three members with gateways."""
 
     def setUp(self):
-        self.cluster = self.enterContext(KafkaCluster(3, start=False))
+        self.cluster = self.enterContext(KafkaCluster(3, start=False, election_timeout=IMPATIENT))
         for name in self.cluster.names:
             self.cluster.configure(name, "debug", faults=True)
         self.cluster.run("start")

@@ -2,12 +2,13 @@
 
 import unittest
 
-from tests.harness.cluster import Cluster, Load, long_tier, main, verify
+from tests.harness.cluster import IMPATIENT, Cluster, Load, main, verify
+from tests.harness.tiers import fast_tier
 
 
 class Kill(unittest.TestCase):
     def kill_leaders(self, nodes, times):
-        with Cluster(nodes) as cluster, Load(cluster) as load:
+        with Cluster(nodes, election_timeout=IMPATIENT) as cluster, Load(cluster) as load:
             for _ in range(times):
                 load.progress()
                 dead = cluster.wait_leader()
@@ -20,19 +21,18 @@ class Kill(unittest.TestCase):
             print(f"{nodes} nodes, {times} leaders killed: {count} records, "
                   f"{load.unknown()} of unknown outcome")
 
+    @fast_tier
     def test_leader_of_three_dies_5_times(self):
         self.kill_leaders(3, 5)
 
-    @long_tier
     def test_leader_of_three_dies_20_times(self):
         self.kill_leaders(3, 20)
 
-    @long_tier
     def test_leader_of_five_dies_10_times(self):
         self.kill_leaders(5, 10)
 
     def kill_all(self, nodes, times):
-        with Cluster(nodes) as cluster, Load(cluster) as load:
+        with Cluster(nodes, election_timeout=IMPATIENT) as cluster, Load(cluster) as load:
             for _ in range(times):
                 load.progress()
                 cluster.kill(*cluster.names)
@@ -43,13 +43,14 @@ class Kill(unittest.TestCase):
             print(f"{nodes} nodes, all killed {times} times: {count} records, "
                   f"{load.unknown()} of unknown outcome")
 
+    @fast_tier
     def test_single_member_dies(self):
         self.kill_all(1, 5)
 
+    @fast_tier
     def test_all_of_three_die_at_once(self):
         self.kill_all(3, 5)
 
-    @long_tier
     def test_all_of_five_die_at_once(self):
         self.kill_all(5, 3)
 

@@ -10,7 +10,8 @@ import unittest
 import urllib.error
 import urllib.request
 
-from tests.harness.cluster import BUILD, ENVIRONMENT, EXPIRING, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import BUILD, ENVIRONMENT, EXPIRING, IMPATIENT, TIMEOUT, Cluster, main, until
+from tests.harness.tiers import long_tier
 
 UNUSED_USER = 2_000_000 + os.getpid()  # root is exempt from the limit on threads
 
@@ -44,7 +45,7 @@ class OsLimits(unittest.TestCase):
 
     @long_tier
     def test_limit_on_file_size_reaches_the_alarm_and_the_clients(self):
-        with Cluster(1) as cluster:
+        with Cluster(1, election_timeout=IMPATIENT) as cluster:
             # The segments of 2 MiB still fit, but their successors are larger.
             resource.prlimit(cluster.pid("n1"), resource.RLIMIT_FSIZE, (3 << 20, 3 << 20))
             acknowledged = []

@@ -4,7 +4,8 @@ import signal
 import subprocess
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, Cluster, Load, long_tier, main, until, verify
+from tests.harness.cluster import ENVIRONMENT, IMPATIENT, Cluster, Load, main, until, verify
+from tests.harness.tiers import fast_tier
 
 
 class Pause(unittest.TestCase):
@@ -15,8 +16,9 @@ class Pause(unittest.TestCase):
         finally:
             cluster.signal(name, signal.SIGCONT)
 
+    @fast_tier
     def test_appends_continue_while_one_of_three_is_paused(self):
-        with Cluster(3) as cluster, Load(cluster) as load:
+        with Cluster(3, election_timeout=IMPATIENT) as cluster, Load(cluster) as load:
             for _ in range(3):
                 load.progress()
                 self.paused(cluster, load, cluster.wait_leader())
@@ -26,10 +28,9 @@ class Pause(unittest.TestCase):
             load.finish()
             verify(cluster, load.writers)
 
-    @long_tier
     def test_following_readers_spread_and_leave_a_paused_member(self):
         """With the long timeout, a reader that waited for it would fail the test."""
-        with Cluster(3) as cluster:
+        with Cluster(3, election_timeout=IMPATIENT) as cluster:
             cluster.run("append", "start")
             outputs = [cluster.work / f"reader{i}" for i in range(20)]
             readers = []
@@ -53,7 +54,7 @@ class Pause(unittest.TestCase):
                 cluster.run("wait", "healthy")
 
     def test_appends_continue_while_two_of_five_are_paused(self):
-        with Cluster(5) as cluster, Load(cluster) as load:
+        with Cluster(5, election_timeout=IMPATIENT) as cluster, Load(cluster) as load:
             load.progress()
             leader = cluster.wait_leader()
             two = [name for name in cluster.names if name != leader][:2]

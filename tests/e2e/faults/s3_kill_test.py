@@ -6,6 +6,7 @@ import unittest
 from tests.harness.cluster import Cluster, Load, Writer, main, until
 from tests.harness.s3_server import Garage, SeaweedFs, requires
 from tests.harness.saver import LOCATION, Saver, cursors, document, periods, start_restored
+from tests.harness.tiers import long_tier
 
 
 class SlowWriter(Writer):
@@ -17,6 +18,7 @@ class SlowWriter(Writer):
             self.stopping.wait(0.15)
 
 
+@long_tier
 class Kill(unittest.TestCase):
     def run_faults(self, server, cluster, load):
         """Returns the LSN that the saver has reported last."""

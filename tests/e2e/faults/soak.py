@@ -27,7 +27,7 @@ def parse_bytes(text):
 
 
 def soak_chaos(options):
-    """Runs five real members under random faults. `scripts/test --long` runs the same test for one minute.
+    """Runs five real members under random faults. The CI tier runs the same test for one minute.
 
     The test kills, pauses and partitions members; drops, duplicates and delays messages; blocks and fills disks; and
     steps clocks. It also changes the membership, renews certificates, and saves and restores backups. Meanwhile, eight
@@ -92,14 +92,14 @@ def show(watch, given, started, restarts):
 
 def soak_bounded(options):
     from tests.harness import bounded
-    from tests.harness.cluster import Cluster, until
+    from tests.harness.cluster import IMPATIENT, Cluster, until
     settings = bounded.Settings(retention=options.retention)
     bound = settings.disk_max()
     print(f"limits per member: {bound / MIB:.0f} MiB of disk, {bounded.RSS_MAX / MIB:.0f} MiB of memory, "
           f"{bounded.DESCRIPTORS_MAX} descriptors, {RESTART_SECONDS_MAX} s for a restart")
     restarts, started = [], time.monotonic()
     end = started + 60 * (options.minutes or 30)
-    with Cluster(3, start=False) as cluster:
+    with Cluster(3, start=False, election_timeout=IMPATIENT) as cluster:
         bounded.set_up(cluster, settings)
         watch, writer = bounded.ResourceMonitor(cluster, every_s=0.5), bounded.BulkWriter(cluster, options.record)
         reader = bounded.SleepingReader(cluster)

@@ -16,6 +16,7 @@ from tests.harness.browser import PROGRAM, Browser
 from tests.harness.cluster import TIMEOUT, Cluster, main, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.lossy_proxy import LossyProxy
+from tests.harness.tiers import long_tier
 
 STATE = "document.getElementById('state').textContent"
 FOUND = "document.getElementById('findings')"
@@ -44,6 +45,7 @@ class PageTest(unittest.TestCase):
         self.browser.wait(f"JSON.stringify({cells}) === JSON.stringify({json.dumps(expected)})", f"the rows {expected}")
 
 
+@long_tier
 class Dashboard(PageTest):
     def setUp(self):
         self.open(Cluster(3))
@@ -353,6 +355,7 @@ class Dashboard(PageTest):
         self.assertTrue(browser.run("document.activeElement.matches('.lsn')"))
 
 
+@long_tier
 class KafkaDashboard(PageTest):
     def setUp(self):
         self.open(KafkaCluster(1))

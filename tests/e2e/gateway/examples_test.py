@@ -11,9 +11,11 @@ import threading
 import unittest
 
 from client.python import raftd
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, until
+from tests.harness.tiers import long_tier
 
 
+@long_tier
 class Examples(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(Cluster(1))
@@ -27,7 +29,6 @@ class Examples(unittest.TestCase):
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout
 
-    @long_tier
     def test_change_feed(self):
         if not shutil.which("node"):
             print("NOT TESTED: examples/change_feed.mjs (requires nodejs)")
@@ -45,7 +46,6 @@ class Examples(unittest.TestCase):
                     feed.send_signal(signal.SIGKILL)
             self.assertEqual(output.read_text(), expected)
 
-    @long_tier
     @unittest.skipUnless(shutil.which("node"), "NOT TESTED: examples/change_feed.mjs (requires nodejs)")
     def test_change_feed_finds_a_namesake_on_a_later_page(self):
         class Pages(http.server.BaseHTTPRequestHandler):
@@ -65,7 +65,6 @@ class Examples(unittest.TestCase):
         done = subprocess.run(command, text=True, capture_output=True, timeout=TIMEOUT, check=False)
         self.assertIn("Error: cursor feed belongs to topic orders", done.stderr)
 
-    @long_tier
     def test_documented_programs(self):
         blocks = re.findall(r"^```python\n(import .*?)^```", (ROOT / "docs/guides/python.md").read_text(), re.M | re.S)
         outputs = [self.python("-c", block.replace("http://127.0.0.1:7301", self.url)) for block in blocks]

@@ -18,8 +18,8 @@ import subprocess
 import unittest
 
 from tests.harness.authority import unfinished_handshake
-from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, is_sanitized, long_tier, main, suspend,
-                                   until)
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, is_sanitized, main, suspend, until
+from tests.harness.tiers import long_tier
 
 MIB = 1 << 20
 ADDRESS = ("127.0.0.1", BASE_PORT + 200)

@@ -16,8 +16,9 @@ import urllib.error
 import urllib.request
 
 from client.python import raftd
-from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, running,
-                                   suspend, until)
+from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, running, suspend,
+                                   until)
+from tests.harness.tiers import long_tier
 
 SPARE_ADDRESS = f"127.0.0.1:{BASE_PORT + 250}"
 
@@ -215,8 +216,8 @@ class Changes(unittest.TestCase):
                 self.assertIn("127.0.0.1:81 uses a privileged port", run_unprivileged(command))
 
 
+@long_tier
 class Monitoring(unittest.TestCase):
-    @long_tier
     def test_a_gateway_that_is_down_is_reported_everywhere(self):
         down = 'raftd_gateway_up{cluster="demo",member="n2"} 0\n'
         with Cluster(2, gateways=2) as cluster:
@@ -250,7 +251,6 @@ class Monitoring(unittest.TestCase):
             for files in ([], ["n2"], ["n2/gateway.toml"], ["edge.toml"]):
                 self.assertEqual(cluster.run("config", "check", *files, check=2).stderr.count("expected a list"), 2)
 
-    @long_tier
     def test_start_replaces_a_gateway_that_hangs(self):
         with Cluster(1) as cluster:
             pid = gateway_pid(cluster, "n1")
@@ -260,7 +260,6 @@ class Monitoring(unittest.TestCase):
             self.assertFalse(running(pid))
             self.assertEqual(states(cluster), {"n1": "up"})
 
-    @long_tier
     def test_a_rolling_restart_stops_if_a_gateway_does_not_come_back(self):
         with Cluster(3, gateways=3) as cluster:
             kill_gateway(cluster, "n1")

@@ -12,7 +12,8 @@ import subprocess
 import threading
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, running, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, running, until
+from tests.harness.tiers import fast_tier
 
 BATCHES = 150
 
@@ -98,6 +99,7 @@ class Follower(threading.Thread):
 
 
 class ExactlyOnce(unittest.TestCase):
+    @fast_tier
     def test_batches_commit_once_despite_kills(self):
         """Retries each numbered batch until it is acknowledged, and alternately kills the gateway and the leader."""
         with Cluster(3) as cluster:
@@ -160,6 +162,7 @@ class BadInput(unittest.TestCase):
         self.assertEqual((status, response["error"]["code"]), (expected, code), response)
         return response["error"]
 
+    @fast_tier
     def test_invalid_requests_return_documented_status(self):
         self.assertIn("/v1/records", self.refused(404, "not_found", "GET", "/v1/recrods")["hint"])
         self.refused(400, "bad_input", "GET", "/v1/records?from=abc")
@@ -198,6 +201,7 @@ class BadInput(unittest.TestCase):
         self.assertEqual(response.count(b"HTTP/1.1 "), 1, response)
         self.assertIn(b"Connection: close", response)
 
+    @fast_tier
     def test_trimmed_record_returns_410(self):
         with Cluster(1) as cluster:
             gateway = Gateway(cluster)
@@ -209,6 +213,7 @@ class BadInput(unittest.TestCase):
 
 
 class Lifecycle(unittest.TestCase):
+    @fast_tier
     def test_starts_and_stops_with_cluster(self):
         with Cluster(1, start=False) as cluster:
             gateway = Gateway(cluster)
@@ -241,7 +246,6 @@ class Lifecycle(unittest.TestCase):
         self.assertIn("100 Continue", done.stderr)
         self.assertEqual(json.loads(done.stdout)["count"], 2 << 20)
 
-    @long_tier
     def test_port_in_use_is_a_warning(self):
         with Cluster(1, start=False) as cluster:
             host, port = Gateway(cluster).address.split(":")
@@ -250,7 +254,6 @@ class Lifecycle(unittest.TestCase):
             self.assertIn("Address already in use", started)
             self.assertRegex(started, "degraded: .*n1's gateway is down")
 
-    @long_tier
     def test_start_moves_gateway_to_new_address(self):
         with Cluster(1) as cluster:
             gateway = Gateway(cluster)
@@ -263,7 +266,6 @@ class Lifecycle(unittest.TestCase):
             with self.assertRaises(ConnectionRefusedError):
                 gateway.request("GET", "/readyz")
 
-    @long_tier
     def test_apply_moves_and_stops_gateways_to_match_file(self):
         with Cluster(3) as cluster:
             gateway = Gateway(cluster)
@@ -287,7 +289,6 @@ class Lifecycle(unittest.TestCase):
             shutil.rmtree(cluster.dir)
             until(lambda: not running(pid), "the gateway to exit after its directory was removed")
 
-    @long_tier
     def test_membership_change_keeps_gateway_address(self):
         with Cluster(2) as cluster:
             gateway = Gateway(cluster)

@@ -12,7 +12,8 @@ import unittest
 from client.python import raftd
 from tests.harness.authority import Clock
 from tests.harness.browser import PROGRAM, Browser
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.tiers import fast_tier, long_tier
 
 RECORDS = 90
 
@@ -66,6 +67,7 @@ class Authentication(unittest.TestCase):
     def status(self, path, *flags):
         return self.site.curl(path, *flags)[0]
 
+    @fast_tier
     def test_certificate_determines_permissions(self):
         self.assertIn(f"also over HTTP: {self.site.url}\n", self.started)
         reader, writer = self.site.certificate("reader", "read"), self.site.certificate("writer", "append")
@@ -95,6 +97,7 @@ class Authentication(unittest.TestCase):
             cursor = json.loads(site.curl("/v1/cursors/audit", *owner)[1])
             self.assertEqual((cursor["lsn"], cursor["hold"]), (2, True))
 
+    @fast_tier
     def test_a_token_works_until_it_is_revoked(self):
         token = self.cluster.run("token", "create", "alice", "--permissions", "read").stdout.strip()
         self.assertEqual(self.status("/metrics", *bearer(token)), 200)
@@ -255,8 +258,8 @@ class Dashboard(unittest.TestCase):
             browser.wait(f"!window.old && {state} === 'demo is healthy'", "the cluster state after the reload")
 
 
+@long_tier
 class FullCursorTable(unittest.TestCase):
-    @long_tier
     def test_a_stale_topic_id_does_not_make_an_existing_cursor_count_as_new(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             site = Site(cluster)

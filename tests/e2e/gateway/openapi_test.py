@@ -12,6 +12,7 @@ import urllib.parse
 import jsonschema
 
 from tests.harness.cluster import TIMEOUT, Cluster, main, until
+from tests.harness.tiers import fast_tier
 
 EVENT_STREAM = {"Accept": "text/event-stream"}
 
@@ -89,6 +90,7 @@ class CheckedClient:
 
 
 class OpenApi(unittest.TestCase):
+    @fast_tier
     def test_responses_match_the_document(self):
         with Cluster(3) as cluster:
             client = CheckedClient(cluster.url())

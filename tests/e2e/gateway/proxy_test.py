@@ -13,7 +13,8 @@ import subprocess
 import unittest
 
 from tests.harness.browser import PROGRAM, Browser
-from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, main, running, until
+from tests.harness.cluster import BASE_PORT, IMPATIENT, ROOT, TIMEOUT, Cluster, main, running, until
+from tests.harness.tiers import long_tier
 
 GUIDE = (ROOT / "docs/guides/gateway.md").read_text()
 GATEWAY_PORT, PROXY_PORT = BASE_PORT + 200, BASE_PORT + 250
@@ -33,6 +34,7 @@ def stop_gateway(cluster, number):
     until(lambda: not running(pid), "the exit of the gateway")
 
 
+@long_tier
 class Proxies(unittest.TestCase):
     def start(self, program, configuration, *arguments, tls=False):
         path = shutil.which(program, path=os.environ["PATH"] + ":/usr/sbin")
@@ -132,10 +134,11 @@ class Proxies(unittest.TestCase):
         self.check_proxy(lines_per_append=300, hides_aborts=True)
 
 
+@long_tier
 @unittest.skipUnless(PROGRAM, "NOT TESTED: EventSource in a browser (chromium-headless-shell is not installed)")
 class EventSource(unittest.TestCase):
     def test_no_record_is_missed_through_a_restart_and_a_quorum_outage(self):
-        with Cluster(3, start=False) as cluster, Browser() as browser:
+        with Cluster(3, start=False, election_timeout=IMPATIENT) as cluster, Browser() as browser:
             # The page and the stream have different origins, so the browser also checks the CORS headers.
             page = f"http://localhost:{GATEWAY_PORT}"
             (cluster.dir / "n1/gateway.toml").write_text(f'format = 1\norigins = ["{page}"]\n')

@@ -10,7 +10,7 @@ import unittest.mock
 
 from client.python import raftd
 from tests.e2e.gateway.python_test import OneMember
-from tests.harness.cluster import TIMEOUT, long_tier, main, until
+from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.lossy_proxy import LossyProxy
 
 
@@ -69,7 +69,6 @@ class Api(OneMember):
         log.append("d")
         self.assertEqual([record.data for record in records], [b"d"])
 
-    @long_tier
     def test_a_hanging_gateway_leaves_time_for_the_next(self):
         with socket.create_server(("127.0.0.1", 0)) as silent:
             self.log(f"http://127.0.0.1:{silent.getsockname()[1]}", self.url, timeout=6).append("x")

@@ -17,8 +17,9 @@ import urllib.error
 import urllib.request
 
 from client.python import raftd
-from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, suspend, until
+from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, main, suspend, until
 from tests.harness.lossy_proxy import LossyProxy
+from tests.harness.tiers import fast_tier, long_tier
 
 WRITERS = 8
 
@@ -93,8 +94,8 @@ class SlowLinks(unittest.TestCase):
         monitor.assert_not_called()
 
 
-@long_tier
 class Failover(unittest.TestCase):
+    @long_tier
     def test_records_commit_once_and_in_order(self):
         """Runs eight writers and a reader through three gateways while gateways and leaders are killed."""
         with Cluster(3, start=False) as cluster:
@@ -169,6 +170,7 @@ class Failover(unittest.TestCase):
                     log.close()
             self.assertEqual(cluster.records("n1"), [(1, "one"), (2, "two")])
 
+    @long_tier
     def test_only_a_stream_leaves_a_gateway_that_is_cut_off(self):
         with Cluster(1) as cluster, raftd.Log(cluster.url(), cluster.url()) as log:
             def is_isolated():
@@ -185,16 +187,19 @@ class Failover(unittest.TestCase):
             with self.assertRaisesRegex(ConnectionError, "cut off"):
                 gateways._check_alive(0, None, TIMEOUT, is_stream=True)
 
+    @long_tier
     def test_a_new_reader_starts_at_the_gateway_that_responded_last(self):
         with Cluster(1) as cluster, raftd.Log(f"http://127.0.0.1:{BASE_PORT + 299}", cluster.url()) as log:
             log.append("one")
             with log._create_reader() as reader:
                 self.assertEqual(reader._get_producer().gateways._current, 1)
 
+    @long_tier
     def test_an_unused_async_tail_lets_the_program_exit_during_an_outage(self):
         program = f"import raftd; tail = raftd.AsyncLog('http://127.0.0.1:{BASE_PORT + 299}').tail('end', follow=True)"
         subprocess.run([sys.executable, "-B", "-c", program], cwd=ROOT / "client/python", timeout=TIMEOUT, check=True)
 
+    @long_tier
     def test_another_cluster_at_the_address_is_refused(self):
         """After a restore from a backup, resuming by LSN alone would skip records or mix two logs."""
         with Cluster(1) as cluster:
@@ -233,6 +238,7 @@ class OneMember(unittest.TestCase):
 
 
 class Outcomes(OneMember):
+    @fast_tier
     def test_committed_append_returns_lsns(self):
         log = self.log()
         records = [b"", "Gr\u00fc\u00dfe", b"\xff\x00\n"]
@@ -251,6 +257,7 @@ class Outcomes(OneMember):
             self.assertEqual(log.cursor(name), 1)
             log.delete_cursor(name)
 
+    @fast_tier
     def test_refused_append_raises_with_code(self):
         log = self.log()
         for code, records, options in (("condition_failed", ["x"], {"expect_lsn": 1 << 40}),
@@ -287,6 +294,7 @@ class Outcomes(OneMember):
         texts = [item.data for item in self.log().tail("first", follow=False)]
         self.assertEqual([texts.count(b"lost answer"), texts.count(b"lost request")], [1, 0])
 
+    @fast_tier
     def test_opening_producer_fences_previous_owner(self):
         old, new = self.log(producer="taken"), self.log(producer="taken")
         old.append("one", "two")
@@ -332,6 +340,7 @@ class Outcomes(OneMember):
                 until(lambda: lossy.late, "the delayed open request")
                 self.assertEqual(log.append("two").last_lsn, lsn + 1)
 
+    @fast_tier
     def test_fails_over_to_another_gateway(self):
         self.log().append("x")
         with LossyProxy(self.url) as lossy:
@@ -354,6 +363,7 @@ class Outcomes(OneMember):
             self.assertEqual((type(caught.exception), caught.exception.code), (raftd.Error, "unknown_outcome"))
             self.assertEqual(self.log().cursor("lossy"), 1)
 
+    @fast_tier
     def test_cursors_and_positions_select_start_of_tail(self):
         log = self.log()
         lsn = log.append("a", "b", "c").first_lsn
@@ -387,6 +397,7 @@ class Outcomes(OneMember):
             list(log.tail(tomorrow, follow=True))
         self.assertEqual(seen, [None])
 
+    @fast_tier
     def test_a_list_is_a_batch(self):
         self.assertEqual(self.log().append(["listed a", b"listed b"]).count, 2)
         self.assertEqual(self.texts("listed"), ["listed a", "listed b"])
@@ -487,6 +498,7 @@ class Outcomes(OneMember):
         self.assertEqual(direct.cursor("retried"), lsn)
 
 
+@long_tier
 class ConsumerOutage(unittest.TestCase):
     """Stops the cluster while a consumer processes the last record. tests/simulated/cluster/consumer_test.cpp has the
     same cases for C++."""
@@ -516,7 +528,6 @@ class ConsumerOutage(unittest.TestCase):
 
         self.log.consume("c", handle, **options)
 
-    @long_tier
     def test_following_consumer_waits_to_save(self):
         def end_outage():
             self.cluster.run("start")
@@ -525,12 +536,10 @@ class ConsumerOutage(unittest.TestCase):
         self.consume(end_outage)
         self.assertEqual(self.cluster.run("cursor", "get", "c").stdout, "3\n")
 
-    @long_tier
     def test_waiting_consumer_can_be_stopped(self):
         self.assertRaises(raftd.Error, self.consume, self.log.close)
         self.assertEqual(self.failed_saves, 3)  # including the final attempt
 
-    @long_tier
     def test_consumer_that_does_not_follow_fails(self):
         self.assertRaises(raftd.Error, self.consume, self.log.close, follow=False)
         self.assertEqual(self.failed_saves, 2)  # including the final attempt

@@ -18,6 +18,7 @@ from client.python import raftd
 from tests.e2e.storage.erasure_test import search, secret
 from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, until
 from tests.harness.lossy_proxy import Forwarder, LossyProxy
+from tests.harness.tiers import long_tier
 
 # Runs a Python program with a client that waits as long as the test does, because the test holds its requests back.
 # If the first argument is not 0, the program is killed just before the SQL statement with that number.
@@ -62,6 +63,7 @@ class AppendHolder(Forwarder):
         return until(attempt, "a definite response to the held append")
 
 
+@long_tier
 class Recipes(unittest.TestCase):
     @classmethod
     def setUpClass(cls):

@@ -10,8 +10,8 @@ import ssl
 import subprocess
 import unittest
 
-from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, stop_processes_in, suspend,
-                                   until)
+from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, raftctl,
+                                   stop_processes_in, suspend, until)
 
 
 def send(directory, token, path="/v1/cursors", name="n1", method="GET"):
@@ -49,7 +49,7 @@ class Tokens(unittest.TestCase):
                 self.assertIn(f"hint: raftctl token revoke {name};", done.stderr)
 
     def test_a_change_on_one_machine_takes_effect_on_the_others(self):
-        with Cluster(1, flags=["--tls"]) as cluster:
+        with Cluster(1, flags=["--tls"], election_timeout=IMPATIENT) as cluster:
             early = create(cluster.dir, "early")
             self.assertEqual(status(cluster.dir, early), 200)
             machines = {"n1": cluster.dir}

@@ -14,10 +14,11 @@ import time
 import unittest
 import urllib.request
 
-from tests.harness.cluster import BASE_PORT, TIMEOUT, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.kafka_wire import Client
 from tests.harness.terminal import run_on_tty
+from tests.harness.tiers import fast_tier
 
 CONSUME = ["-q", "-X", "auto.offset.reset=earliest", "-X", "fetch.wait.max.ms=10"]
 
@@ -51,6 +52,7 @@ class Groups(GroupTest):
     def consume(self, name, *topics):
         return sorted(self.cluster.kcat("-G", name, *CONSUME, "-e", *topics).stdout.split())
 
+    @fast_tier
     def test_a_consumer_continues_where_a_reset_has_moved_its_group(self):
         run = self.cluster.run
         run("topic", "create", "orders", "orders:1", "orders:2")
@@ -99,14 +101,12 @@ class Groups(GroupTest):
             run("group", *command, check=6)
         self.assertEqual(self.consume("billing", "refunds"), ["r"])
 
-    @long_tier
     def test_a_member_that_joins_during_the_confirmation_prevents_the_change(self):
         self.cluster.run("topic", "create", "jobs")
         self.cluster.run("group", "reset", "late", "end", "--topic", "jobs", "--yes")
         code, seen = run_on_tty(self.cluster.dir, lambda: self.join("late", "jobs") or "y", "group", "delete", "late")
         self.assertEqual((code, self.offsets("late")), (7, [("jobs", 0, 0)]), seen)
 
-    @long_tier
     def test_an_offset_that_appears_during_the_confirmation_fails_the_deletion(self):
         def commit(topic):
             self.cluster.run("group", "reset", "grown", "end", "--topic", topic, "--yes")
@@ -129,7 +129,6 @@ class Groups(GroupTest):
         for invalid in ("", "a/../b", "x" * 123):
             self.cluster.run("group", "reset", invalid, "end", "--topic", "odd", "--yes", check=2)
 
-    @long_tier
     def test_the_entire_log_is_a_partition_and_its_hold_is_kept(self):
         self.cluster.run("append", "x")
         self.cluster.run("cursor", "set", "kafka/mirror", "end")
@@ -140,7 +139,6 @@ class Groups(GroupTest):
         self.cluster.run("cursor", "delete", "kafka/mirror")
 
 
-@long_tier
 @requires_kcat
 class WithoutGateway(GroupTest):
     def test_only_a_group_without_members_can_be_changed(self):
@@ -161,7 +159,6 @@ class WithoutGateway(GroupTest):
         self.assertEqual([group["name"] for group in self.group("list")["groups"]], ["busy"])
 
 
-@long_tier
 class LimitedCredentials(GroupTest):
     def test_a_limited_client_sees_and_changes_only_its_own_offsets(self):
         self.cluster = cluster = self.enterContext(KafkaCluster(1, flags=["--tls"]))
@@ -182,7 +179,6 @@ class LimitedCredentials(GroupTest):
         self.assertEqual(self.offsets("shop-g"), [("bank-a", 0, 0)])
 
 
-@long_tier
 class Outage(GroupTest):
     def relay_until_partitions(self, listener, count):
         """Forwards one connection to the member. Kills the member instead of sending it a request once only `count`
@@ -220,7 +216,6 @@ class Outage(GroupTest):
             self.assertIn(message, done.stderr)
 
 
-@long_tier
 class ManyOffsets(GroupTest):
     def commit(self, stream, name, partitions):
         """Commits offset 0 in the first partitions of the topic `t` with OffsetCommit version 2."""
@@ -243,7 +238,6 @@ class ManyOffsets(GroupTest):
             self.assertEqual([(group["name"], group["partitions"], group["lag_records"]) for group in groups], expected)
 
 
-@long_tier
 class OffsetBeyondTheEnd(unittest.TestCase):
     def test_describe_warns(self):
         with KafkaCluster(1) as cluster:

@@ -11,6 +11,7 @@ import unittest
 
 from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.kafka import DEBIAN_PYTHON, KafkaCluster, has_debian_module, install_kafkajs
+from tests.harness.tiers import long_tier
 
 HERE = pathlib.Path(__file__).resolve().parent
 RSYSLOGD = shutil.which("rsyslogd", path="/usr/sbin") if glob.glob("/usr/lib/*/rsyslog/omkafka.so") else None
@@ -29,6 +30,7 @@ input(type="imkafka" broker={brokers} topic="syslog" consumergroup="rsyslog" rul
 """
 
 
+@long_tier
 class Clients(unittest.TestCase):
     @classmethod
     def setUpClass(cls):

@@ -18,6 +18,7 @@ import unittest.mock
 from tests.harness.cluster import TIMEOUT, main, running, until
 from tests.harness.kafka import KafkaCluster, import_confluent_kafka
 from tests.harness.kafka_wire import Client
+from tests.harness.tiers import long_tier
 
 confluent = import_confluent_kafka()
 batches = importlib.util.find_spec("kafka") and importlib.import_module("kafka.record")
@@ -67,6 +68,7 @@ class Member:
                                         allowed=[REBALANCING, ILLEGAL_GENERATION])[1]
 
 
+@long_tier
 @unittest.skipUnless(confluent and batches, "NOT TESTED: Kafka's frameworks (a Python client for Kafka is missing)")
 class Frameworks(unittest.TestCase):
     def setUp(self):

@@ -15,9 +15,10 @@ import urllib.error
 import urllib.request
 
 from tests.harness.browser import PROGRAM, Browser
-from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, running, suspend,
+from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, raftctl, running, suspend,
                                    until)
 from tests.harness.kafka import KafkaCluster, requires_kcat
+from tests.harness.tiers import long_tier
 
 FIRST, SECOND, THIRD = (f"127.0.0.1:{BASE_PORT + offset}" for offset in (270, 271, 272))
 # raftd takes this spelling of 127.0.0.1 for a remote host, so the tests need no port that other machines can reach.
@@ -184,7 +185,7 @@ class Operations(unittest.TestCase):
                 raftctl("status", "--check", cwd=directory)
 
     def test_the_kafka_ports_are_open_when_a_command_returns(self):
-        with KafkaCluster(3, start=False) as cluster:
+        with KafkaCluster(3, start=False, election_timeout=IMPATIENT) as cluster:
             self.assertNotIn("warning", cluster.run("start", "n1").stderr)  # has no quorum to wait for
             for command in (["start"], ["restart"], ["restart", "--rolling"], ["member", "add", "n4", "--local"],
                             ["member", "replace", "n2", "--yes"]):
@@ -198,7 +199,7 @@ class Operations(unittest.TestCase):
             cluster.run("status", "--check")
 
     def test_a_paused_gateway_is_reported_from_the_table(self):
-        with KafkaCluster(3) as cluster:
+        with KafkaCluster(3, election_timeout=IMPATIENT) as cluster:
             endpoint = ["--endpoint", f"127.0.0.1:{BASE_PORT + 100}"]
             pid = cluster.gateway_pid("n2")
             suspend(pid)

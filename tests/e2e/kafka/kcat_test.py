@@ -10,8 +10,9 @@ import unittest
 import urllib.request
 
 from tests.harness.browser import PROGRAM, Browser
-from tests.harness.cluster import TIMEOUT, long_tier, main, until
+from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
+from tests.harness.tiers import fast_tier, long_tier
 
 FROM_START = ["-X", "auto.offset.reset=earliest"]
 # A consumer learns that it has reached the end from a fetch that stays empty for this long.
@@ -27,6 +28,7 @@ def list_cursors(cluster, topic):
 
 @requires_kcat
 class FirstSteps(unittest.TestCase):
+    @fast_tier
     def test_produce_consume_and_join_a_group(self):
         with KafkaCluster(1) as cluster:
             cluster.kcat("-P", "-t", "orders", stdin="one\ntwo\nthree\n")
@@ -36,7 +38,6 @@ class FirstSteps(unittest.TestCase):
             self.assertEqual(cluster.kcat("-G", "billing", "-c", 1, "orders").stdout, "three\n")
 
 
-@long_tier
 @requires_kcat
 class Interfaces(unittest.TestCase):
     @classmethod
@@ -104,6 +105,7 @@ class Interfaces(unittest.TestCase):
         self.assertEqual(self.consume("__all", "%o %s;", "-o", -2),
                          b"%d in a topic;%d without a topic;" % (last["lsn"] - 2, last["lsn"] - 1))
 
+    @long_tier
     def test_lag_appears_in_cursor_list_metrics_and_dashboard(self):
         self.cluster.kcat("-P", "-t", "mail", stdin="".join(f"{i}\n" for i in range(10)))
         self.cluster.kcat("-G", "sender", *FROM_START, "-c", 3, "mail")
@@ -130,7 +132,6 @@ class Interfaces(unittest.TestCase):
         self.assertEqual(row[:3], ["kafka/sender in mail", "4", "7"])
 
 
-@long_tier
 @requires_kcat
 class Authentication(unittest.TestCase):
     @classmethod
@@ -200,7 +201,6 @@ class Authentication(unittest.TestCase):
         until(lambda: "SASL authentication error" in output(), "the consumer fails to reconnect")
 
 
-@long_tier
 @requires_kcat
 class TrailingGap(unittest.TestCase):
     def test_consumer_reaches_an_end_that_has_no_record(self):

@@ -9,7 +9,8 @@ import signal
 import subprocess
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, raftctl, verify
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, Load, main, raftctl, verify
+from tests.harness.tiers import fast_tier, long_tier
 
 
 def members(cluster):
@@ -202,6 +203,7 @@ class Apply(unittest.TestCase):
             self.assertNotEqual(cluster.pid(moved), pid)
             cluster.run("wait", "healthy")
 
+    @fast_tier
     def test_status_reports_unapplied_or_outdated_file(self):
         with Cluster(3) as cluster:
             file, old = File(cluster), str(File(cluster))

@@ -5,8 +5,10 @@ import sys
 import unittest
 
 from tests.harness.cluster import TIMEOUT, Cluster, Load, SteadyWriter, main, verify
+from tests.harness.tiers import long_tier
 
 
+@long_tier
 class Members(unittest.TestCase):
     def voters(self, cluster):
         listed = json.loads(cluster.run("member", "list", "-o", "json").stdout)["members"]

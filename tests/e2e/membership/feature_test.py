@@ -9,6 +9,7 @@ import subprocess
 import unittest
 
 from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, EXPIRING, TIMEOUT, Cluster, main, until
+from tests.harness.tiers import fast_tier
 
 NEWER = BUILD / "newer"
 TOO_NEW = 24
@@ -113,6 +114,7 @@ class Upgrade(unittest.TestCase):
         self.assertRegex(done.stderr, "feature level")
         self.assertRegex(done.stderr, "install the version that the other members run")
 
+    @fast_tier
     def test_new_cluster_starts_at_the_highest_level(self):
         with Mixed(made_by_old=False) as cluster:
             self.stops_as_too_old(cluster, "n1")

@@ -6,6 +6,7 @@ import subprocess
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until, verify
+from tests.harness.tiers import fast_tier
 
 
 def voters(cluster):
@@ -14,6 +15,7 @@ def voters(cluster):
 
 
 class Changes(unittest.TestCase):
+    @fast_tier
     def test_apply_completes_when_the_leader_is_killed(self):
         with Cluster(5) as cluster, Load(cluster) as load:
             load.progress()
@@ -63,6 +65,7 @@ class Changes(unittest.TestCase):
             cluster.run("restart", lost)
             cluster.run("wait", "healthy")
 
+    @fast_tier
     def test_events_follow_prints_new_events(self):
         with Cluster(3) as cluster:
             leader = cluster.wait_leader()

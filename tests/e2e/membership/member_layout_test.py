@@ -6,7 +6,8 @@ import subprocess
 import tomllib
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.tiers import long_tier
 
 
 def edit(file, old, new):

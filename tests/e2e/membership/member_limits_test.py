@@ -4,12 +4,12 @@ import json
 import re
 import unittest
 
-from tests.harness.cluster import Cluster, main, raftctl, until
+from tests.harness.cluster import IMPATIENT, Cluster, main, raftctl, until
 
 
 class MemberLimits(unittest.TestCase):
     def test_min_members_delays_only_the_first_election(self):
-        with Cluster(3, start=False, flags=("--min-members", "3")) as cluster:
+        with Cluster(3, start=False, flags=("--min-members", "3"), election_timeout=IMPATIENT) as cluster:
             cluster.run("start", "n1", "n2", "--wait", "ready")
             done = cluster.run("wait", "leader", "--timeout", "3s", check=4)
             self.assertIn("waiting for members (2 of the 3 required for the first election are up)", done.stderr)

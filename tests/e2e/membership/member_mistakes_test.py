@@ -8,9 +8,10 @@ import signal
 import subprocess
 import unittest
 
-from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.directories import copy_directory
 from tests.harness.terminal import run_on_tty
+from tests.harness.tiers import long_tier
 
 
 def last_hint(done):
@@ -117,8 +118,7 @@ class Mistakes(unittest.TestCase):
         self.assertIn("corruption in n3", cluster.run("verify", "--deep", check=8).stderr)
 
     def test_rolled_back_member_is_rejected(self):
-        cluster = self.cluster(start=False)
-        cluster.start_patiently()
+        cluster = self.cluster()
         cluster.run("stop", "n3")
         shutil.copytree(cluster.dir / "n3", cluster.work / "old", symlinks=True)
         cluster.run("start", "n3")
@@ -216,7 +216,7 @@ class Mistakes(unittest.TestCase):
         cluster.run("start", "n4")
 
     def test_transfer_to_a_paused_member_fails(self):
-        cluster = self.cluster()
+        cluster = self.cluster(election_timeout=IMPATIENT)
         hangs = next(name for name in cluster.names if name != cluster.leader())
         cluster.signal(hangs, signal.SIGSTOP)
         self.assertIn(f"{hangs}: the process was paused by a signal", cluster.run("doctor", check=False).stdout)
@@ -243,8 +243,8 @@ class Mistakes(unittest.TestCase):
         self.assertIn("its addresses belong to another cluster", cluster.run("status", check=7).stdout)
 
 
+@long_tier
 class OtherCluster(unittest.TestCase):
-    @long_tier
     def test_another_cluster_at_the_address_of_a_member_is_not_taken_for_it(self):
         with Cluster(1, gateways=0) as cluster:
             cluster.run("append", "one")
@@ -260,7 +260,6 @@ class OtherCluster(unittest.TestCase):
                     self.assertNotEqual(done.returncode, 0, done.stdout)
                     self.assertIn("but this is cluster", done.stdout)
 
-    @long_tier
     def test_the_gateway_of_another_cluster_is_not_reported_as_up(self):
         with Cluster(1) as cluster:
             cluster.run("stop")
@@ -274,8 +273,8 @@ class OtherCluster(unittest.TestCase):
             self.assertEqual([gateway["state"] for gateway in status["gateways"]], ["unknown"])
 
 
+@long_tier
 class Checks(unittest.TestCase):
-    @long_tier
     def test_a_missing_or_misplaced_directory_is_reported(self):
         with Cluster(2, start=False) as cluster:
             shutil.rmtree(cluster.dir / "n1" / "data")
@@ -286,13 +285,11 @@ class Checks(unittest.TestCase):
             for done in (doctor, cluster.run("fsck", check=False), cluster.run("config", "check", check=False)):
                 self.assertIn("the data directory n2 for member n2 is missing", done.stderr)
 
-    @long_tier
     def test_fsck_assumes_no_other_members_if_the_snapshot_is_unreadable(self):
         with Cluster(1, start=False) as cluster:
             (cluster.dir / "n1/data/snapshot/CURRENT").unlink()
             self.assertIn("otherwise create a new cluster from a backup", cluster.run("fsck", check=8).stderr)
 
-    @long_tier
     def test_a_changed_cluster_name_is_refused(self):
         with Cluster(1, gateways=0) as cluster:
             file = cluster.dir / "cluster.toml"
@@ -300,7 +297,6 @@ class Checks(unittest.TestCase):
             for command in ("config check", "member diff", "member apply --yes"):
                 self.assertIn("the cluster's name is demo, not other", cluster.run(*command.split(), check=2).stderr)
 
-    @long_tier
     def test_a_running_member_that_the_file_omits_is_reported(self):
         with Cluster(1, gateways=0) as cluster:
             old = (cluster.dir / "cluster.toml").read_text()

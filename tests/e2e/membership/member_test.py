@@ -6,9 +6,10 @@ import socket
 import subprocess
 import unittest
 
-from tests.harness.cluster import (ENVIRONMENT, EXPIRING, Cluster, Load, SteadyWriter, long_tier, main, raftctl,
+from tests.harness.cluster import (ENVIRONMENT, EXPIRING, IMPATIENT, Cluster, Load, SteadyWriter, main, raftctl,
                                    run_foreground, until, verify)
 from tests.harness.directories import remove_directory_in_use
+from tests.harness.tiers import fast_tier, long_tier
 
 
 def steady_load(cluster):
@@ -85,6 +86,7 @@ class Members(unittest.TestCase):
             load.finish()
             verify(cluster, load.writers)
 
+    @fast_tier
     def test_a_lost_disk_is_replaced_by_a_new_member_of_the_same_name(self):
         with Cluster(3) as cluster, Load(cluster) as load:
             load.progress()
@@ -126,6 +128,7 @@ class Members(unittest.TestCase):
             self.add(cluster, "n5", "--learner")
             self.assertGreater(members(cluster)["n5"]["id"], first)
 
+    @fast_tier
     def test_removed_or_replaced_member_refuses_to_start(self):
         with Cluster(3) as cluster:
             self.add(cluster, "n4")
@@ -176,6 +179,7 @@ class Members(unittest.TestCase):
             cluster.run("member", "remove", "n3", "--yes")
             cluster.run("member", "remove", "n2")  # no prompt: two voters already tolerate no failure
 
+    @fast_tier
     def test_adding_an_unreachable_member_changes_nothing(self):
         with Cluster(3) as cluster:
             before = members(cluster)
@@ -244,6 +248,7 @@ data = "{name}"
             self.assertEqual(voters(cluster), cluster.names)
             self.assertEqual(sorted(path.name for path in cluster.dir.iterdir()), ["cluster.toml", *cluster.names])
 
+    @fast_tier
     def test_demote_and_promote_change_the_role(self):
         with Cluster(3) as cluster:
             leader = cluster.wait_leader()
@@ -298,7 +303,7 @@ data = "{name}"
         (cluster.dir / "wanted.toml").write_text("\n[[member]]\n".join(kept))
 
     def test_a_change_that_depends_on_a_member_without_data_is_refused(self):
-        with Cluster(3) as cluster:
+        with Cluster(3, election_timeout=IMPATIENT) as cluster:
             leader = cluster.wait_leader()
             broken, healthy = (name for name in cluster.names if name != leader)
             self.remove_data(cluster, broken)
@@ -340,6 +345,7 @@ data = "{name}"
             self.assertEqual(voters(cluster), ["n1"])
             cluster.run("append", "still works")
 
+    @fast_tier
     def test_diff_dry_run_and_apply_agree(self):
         with Cluster(3) as cluster:
             self.assertEqual(cluster.run("member", "diff", "cluster.toml").stdout, "")

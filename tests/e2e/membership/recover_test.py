@@ -9,8 +9,9 @@ import unittest
 import urllib.error
 import urllib.request
 
-from tests.harness.cluster import (BASE_PORT, BUILD, TIMEOUT, Cluster, Load, PacedWriter, long_tier, main, raftctl,
+from tests.harness.cluster import (BASE_PORT, BUILD, IMPATIENT, TIMEOUT, Cluster, Load, PacedWriter, main, raftctl,
                                    until, verify)
+from tests.harness.tiers import fast_tier
 
 
 class Recover(unittest.TestCase):
@@ -18,6 +19,7 @@ class Recover(unittest.TestCase):
         return json.loads(cluster.run("recover", "--force-new-cluster", f"{name}/data", "--dry-run", "-o",
                                       "json").stdout)
 
+    @fast_tier
     def test_new_cluster_keeps_all_records_of_the_survivor(self):
         with Cluster(3) as cluster:
             with Load(cluster, writer_type=PacedWriter) as load:
@@ -74,7 +76,6 @@ class Recover(unittest.TestCase):
                 cluster.run("wait", "caught-up", name)
             self.assertGreater(verify(cluster, load.writers), facts["last_lsn"] + 2)
 
-    @long_tier
     def test_report_follows_a_trim_past_an_expired_hold(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin="old\n" * 100)
@@ -93,7 +94,6 @@ class Recover(unittest.TestCase):
         cluster.dir = into
         cluster.run("start")
 
-    @long_tier
     def test_archives_survive_repeated_recovery_and_restore(self):
         with Cluster(3) as cluster:
             for begin in (0, 100):
@@ -268,9 +268,8 @@ class OldMembers(unittest.TestCase):
             cluster.run("start")
             self.assertEqual(cluster.run("append", "two").stdout, "2\n")
 
-    @long_tier
     def test_the_gateway_of_an_old_member_stops_serving(self):
-        with Cluster(3) as cluster:
+        with Cluster(3, election_timeout=IMPATIENT) as cluster:
             url = cluster.url()
             cluster.kill(*cluster.names)
             cluster.run("recover", "--force-new-cluster", "n3", "--yes")
@@ -288,7 +287,6 @@ class OldMembers(unittest.TestCase):
             cluster.run("start")
             self.assertEqual(cluster.records("n1"), [(1, "accepted by the old majority")])
 
-    @long_tier
     def test_copies_never_disturb_the_original(self):
         with Cluster(3, gateways=0) as cluster:
             cluster.run("append", "one")
@@ -316,7 +314,6 @@ class OldMembers(unittest.TestCase):
                 cluster.dir = original
                 cluster.run("append", name)
 
-    @long_tier
     def test_recover_warns_if_it_cannot_stop_the_old_members(self):
         with Cluster(3, gateways=0) as cluster:
             def recover(name, *words):
@@ -342,7 +339,6 @@ class OldMembers(unittest.TestCase):
             cluster.run("why")
 
 
-@long_tier
 class Survivor(unittest.TestCase):
     def test_why_recommends_the_most_recent_log(self):
         with Cluster(5, gateways=0) as cluster:
@@ -368,7 +364,6 @@ class Survivor(unittest.TestCase):
             self.assertEqual(cluster.records("n2"), [(1, "a"), (2, "b"), (3, "c")])
 
 
-@long_tier
 class Settings(unittest.TestCase):
     def recover(self, cluster, into, *flags):
         """Recovers n1 quietly. Returns the warnings and each new member's `http`."""

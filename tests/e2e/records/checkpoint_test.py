@@ -7,7 +7,8 @@ import subprocess
 import unittest
 
 from tests.harness import wire
-from tests.harness.cluster import ENVIRONMENT, Cluster, Load, PacedWriter, long_tier, main, until
+from tests.harness.cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
+from tests.harness.tiers import fast_tier
 
 
 class Checkpoints(unittest.TestCase):
@@ -29,6 +30,7 @@ class Checkpoints(unittest.TestCase):
     def listed(self):
         return json.loads(self.run_("checkpoint", "list", "-o", "json").stdout)["checkpoints"]
 
+    @fast_tier
     def test_a_checkpoint_is_deleted_after_confirmation(self):
         self.run_("append", "a", "b")
         first = self.create("state.bin", 10)
@@ -42,7 +44,6 @@ class Checkpoints(unittest.TestCase):
         self.assertIn("its data can stay on disk", self.run_("checkpoint", "delete", 2, "--yes").stderr)
         self.assertEqual(self.fetched(), first)
 
-    @long_tier
     def test_a_trim_reports_the_hold_that_stopped_it(self):
         self.run_("append", "a", "b", "c")
         self.run_("cursor", "set", "slow", 2, "--hold")
@@ -123,6 +124,7 @@ class Checkpoints(unittest.TestCase):
         self.assertIn(b"hint: set TMPDIR to another directory", done.stderr)
         self.assertEqual([c["upto"] for c in self.listed()], [3])
 
+    @fast_tier
     def test_interrupted_upload_is_not_served(self):
         self.run_("append", "one")
         self.create("state.bin", 64 << 20)

@@ -8,7 +8,8 @@ import subprocess
 import time
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.tiers import fast_tier
 
 PRINT = "cat; echo"
 # Prints the record. For LSN 3, then waits until the test writes a line to the named pipe `resume`.
@@ -71,6 +72,7 @@ class Consumer(unittest.TestCase):
     def resume(self):
         (self.cluster.dir / "resume").write_text("\n")
 
+    @fast_tier
     def test_no_job_is_skipped_if_the_worker_crashes(self):
         self.ctl("append", stdin=numbers(1, 100))
         crashed = self.consume("if [ $RAFTD_LSN = 5 ]; then kill -KILL $$; fi; " + PRINT, "-f", check=1)
@@ -87,6 +89,7 @@ class Consumer(unittest.TestCase):
         self.assertEqual(self.consume(PRINT).stdout, numbers(10, 100))
         self.assertEqual((self.consume(PRINT).stdout, self.position()), ("", 101))
 
+    @fast_tier
     def test_command_receives_the_record_and_its_metadata(self):
         self.assertEqual((self.consume("false").stdout, self.position()), ("", 1))  # the log is empty
         records = ["a\0b", "", "x" * 1_000_000]  # the last one is larger than a pipe buffer
@@ -126,7 +129,6 @@ class Consumer(unittest.TestCase):
         process.terminate()
         self.assertEqual((process.wait(TIMEOUT), process.stdout.read()), (-signal.SIGTERM, numbers(4, 6)))
 
-    @long_tier
     def test_a_hangup_interrupts_the_consumer_unless_it_is_ignored(self):
         self.ctl("append", stdin=numbers(1, 5))
         words = ["raftctl", "tail", "--cursor", "jobs", "--exec", "kill -HUP $PPID"]

@@ -11,7 +11,8 @@ import signal
 import subprocess
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.cluster import ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, until
+from tests.harness.tiers import fast_tier
 
 
 class Data(unittest.TestCase):
@@ -46,6 +47,7 @@ class Data(unittest.TestCase):
     def lsns(self, done):
         return [int(line) for line in done.stdout.split()]
 
+    @fast_tier
     def test_each_framing_keeps_every_byte(self):
         any_bytes = [b"", b"\0", b"\xff\xfe\x00", os.urandom(70_000), b"x" * (1 << 20), b"a\r\n\0b"]
         framings = {
@@ -75,6 +77,7 @@ class Data(unittest.TestCase):
                                   env=ENVIRONMENT, capture_output=True, timeout=TIMEOUT, check=True).stdout
         self.assertEqual(copy, complete)
 
+    @fast_tier
     def test_many_records_keep_their_order(self):
         first = self.end()
         lines = [f"{i} {self.random.random()}" for i in range(50_000)]
@@ -87,6 +90,7 @@ class Data(unittest.TestCase):
         self.assertEqual(self.ctl("tail", "--from", first, "--count", 3).stdout.decode().splitlines(), lines[:3])
         self.assertEqual(self.ctl("tail", "-n", 3).stdout.decode().splitlines(), lines[-3:])
 
+    @fast_tier
     def test_append_accepts_arguments_and_files_and_prints_json(self):
         first = self.end()
         self.assertEqual(self.lsns(self.ctl("append", "a", "", "ä")), [first, first + 1, first + 2])
@@ -113,6 +117,7 @@ class Data(unittest.TestCase):
         self.ctl("append", "--format", "length", stdin=b"\0\0\0\5abc", wanted=2)
         self.assertEqual(self.end(), first + 1)
 
+    @fast_tier
     def test_errors_have_documented_exit_codes(self):
         self.ctl("append", "there")
         self.ctl("get", 0, wanted=2)
@@ -175,6 +180,7 @@ class Data(unittest.TestCase):
         follow.send_signal(signal.SIGINT)
         self.assertEqual(follow.wait(TIMEOUT), -signal.SIGINT)
 
+    @fast_tier
     def test_follow_survives_leader_failure(self):
         start = self.end()
         follow = self.start("tail", "-f", "--from", start, "--count", 300, "--with-lsn")
@@ -190,6 +196,7 @@ class Data(unittest.TestCase):
         self.assertEqual({int(lsn): text for lsn, text in result.items()}, appended)
         self.assertEqual(sorted(appended), list(range(start, start + 300)))
 
+    @fast_tier
     def test_interrupt_with_append_in_flight_reports_unknown(self):
         with Cluster(3) as cluster:
             leader = cluster.wait_leader()
@@ -219,8 +226,9 @@ class Data(unittest.TestCase):
             cluster.wait_leader()
             self.assertIn(cluster.run("tail", "-n", "all").stdout, ("first\n", "first\nmaybe\n"))
 
+    @fast_tier
     def test_without_a_quorum_append_and_tail_fail(self):
-        with Cluster(3) as cluster:
+        with Cluster(3, election_timeout=IMPATIENT) as cluster:
             cluster.run("append", "before")
             leader = cluster.wait_leader()
             others = [name for name in cluster.names if name != leader]

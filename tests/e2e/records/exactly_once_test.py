@@ -8,7 +8,8 @@ import subprocess
 import threading
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.tiers import fast_tier, long_tier
 
 
 def popen(cluster, *arguments, **options):
@@ -110,6 +111,7 @@ class Repeated:
 
 
 class ExactlyOnce(unittest.TestCase):
+    @fast_tier
     def test_two_pipelines_survive_three_leader_failures(self):
         self.kill_leaders(kills=3, pipelines=2)
 
@@ -164,6 +166,7 @@ class ExactlyOnce(unittest.TestCase):
                   f"{repeated.count} retries deduplicated")
             return repeated.count
 
+    @fast_tier
     def test_newer_producer_fences_older_with_same_name(self):
         with Cluster(3) as cluster:
             older = popen(cluster, "append", "--producer", "job")
@@ -180,6 +183,7 @@ class ExactlyOnce(unittest.TestCase):
             cluster.run("append", "--producer", "job", stdin="new-2\n")
             self.assertEqual([r for _, r in cluster.records("n1")], ["old-1", "old-2", "new-1", "new-2"])
 
+    @fast_tier
     def test_an_input_is_resumed_after_kill_9_of_the_appender(self):
         with Cluster(3) as cluster:
             lines = [f"line {i}" for i in range(1, 60001)]
@@ -321,6 +325,7 @@ class ExactlyOnce(unittest.TestCase):
             cluster.run("append", "--resume", check=2)
             self.assertNotIn("producer", json.loads(cluster.run("append", "--no-producer", "-o", "jsonl", "d").stdout))
 
+    @fast_tier
     def test_expect_lsn_rejects_mismatch(self):
         with Cluster(3) as cluster:
             self.assertEqual(cluster.run("append", "--expect-lsn", 1, "a", "b").stdout, "1\n2\n")

@@ -6,7 +6,8 @@ import unittest
 
 from tests.e2e.faults import key_updates
 from tests.harness import wire
-from tests.harness.cluster import Cluster, long_tier, main, until
+from tests.harness.cluster import Cluster, main, until
+from tests.harness.tiers import fast_tier, long_tier
 
 DAY_MS = 86_400_000
 
@@ -45,6 +46,7 @@ class Keys(unittest.TestCase):
             connection.sendall(wire.create_topic(1, name, **settings))
             wire.receive(connection)
 
+    @fast_tier
     def test_metadata_is_written_shown_and_copied(self):
         self.append("--key", "a\tb", "--header", "h=1=2", "--header", "none", "one")
         self.append("--key-separator", "::", stdin="c::x::y\n::\n")
@@ -81,6 +83,7 @@ class Keys(unittest.TestCase):
         self.assertIn("differ", self.append(*resume, stdin="a=1\nc=2\nd=3\n", check=2).stderr)
         self.assertEqual(self.append(*resume, stdin="a=1\nb=2\nd=3\n").stdout, "3\n")
 
+    @fast_tier
     def test_readers_skip_what_compaction_has_removed(self):
         self.rule("t", "--compact")
         self.append("--key-separator", "=", "a=1", "gone=2", "b=3", *(f"a={n}" for n in range(4, 21)))

@@ -16,10 +16,12 @@ import unittest
 from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, stop_processes_in, until
 from tests.harness.kv_cluster import EXAMPLES, Client, Kvd, Link, kv, merged
 from tests.harness.linearizable import NEVER, Op, first_contradiction, linearizable
+from tests.harness.tiers import long_tier
 
 FAULT_SECONDS = float(os.environ.get("RAFTD_KV_SECONDS", "12"))
 
 
+@long_tier
 class Checker(unittest.TestCase):
     """Tests the linearizability checker itself."""
 
@@ -186,6 +188,7 @@ class Linearizable(unittest.TestCase):
         self.assertGreater(max(server.start_lsn for server in servers), 1, "no kvd started from a checkpoint")
 
 
+@long_tier
 class Readme(unittest.TestCase):
     def test_commands_work_as_written(self):
         [script] = re.findall(r"^```sh\n(.*?)^```", (ROOT / "examples/kv/README.md").read_text(), re.M | re.S)
@@ -199,6 +202,7 @@ class Readme(unittest.TestCase):
         self.assertEqual((done.returncode, done.stdout.splitlines().count("green")), (0, 4), done.stdout + done.stderr)
 
 
+@long_tier
 class Server(unittest.TestCase):
     def setUp(self):
         self.cluster = Cluster(3)

@@ -3,7 +3,7 @@
 import signal
 import unittest
 
-from tests.harness.cluster import EXPIRING, Cluster, main, until
+from tests.harness.cluster import EXPIRING, IMPATIENT, Cluster, main, until
 
 
 class CaughtUp(unittest.TestCase):
@@ -21,7 +21,7 @@ class CaughtUp(unittest.TestCase):
 
 class MaxLag(unittest.TestCase):
     def test_member_without_quorum_rejects_read(self):
-        with Cluster(3) as cluster:
+        with Cluster(3, election_timeout=IMPATIENT) as cluster:
             cluster.run("append", "one")
             follower = next(name for name in cluster.names if name != cluster.wait_leader())
             local = ("--member", follower, "--stale")

@@ -4,7 +4,7 @@ import json
 import unittest
 
 from tests.e2e.records.topics_test import append, background, objects, run_hint, tail
-from tests.harness.cluster import TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import TIMEOUT, Cluster, main, until
 
 ORDERS = ("--topic", "order/*")
 ECHO = ("--exec", "cat; echo")
@@ -50,7 +50,6 @@ class Patterns(unittest.TestCase):
             cluster.run("topic", "delete", "order/1", "--yes")
             self.assertEqual(tail(cluster, "order/*"), ["4"])
 
-    @long_tier
     def test_consumers_skip_only_lost_records(self):
         with Cluster(1, gateways=0) as cluster:
             cluster.run("retention", "set", "--topic", "order/2", "--forever", "--yes")
@@ -111,7 +110,6 @@ class Patterns(unittest.TestCase):
                 self.assertEqual(tail(cluster, "order/*", "--cursor", name, *ECHO, *flags), list(expected), name)
             self.assertEqual([c for c in objects(cluster, "cursor", "list") if c["trimmed"]], [])
 
-    @long_tier
     def test_cursor_remembers_more_deletions_than_the_cluster(self):
         with Cluster(1, gateways=0) as cluster:
             add_orders(cluster)
@@ -127,7 +125,6 @@ class Patterns(unittest.TestCase):
             self.fails(cluster, 6, "tail", *ORDERS, "--cursor", "behind")
             self.assertEqual(tail(cluster, "order/*", "--cursor", "ahead"), ["6"])
 
-    @long_tier
     def test_deletion_fails_a_follower_that_is_behind(self):
         with Cluster(1, gateways=0) as cluster:
             append(cluster, "order/1", "first")
@@ -142,7 +139,6 @@ class Patterns(unittest.TestCase):
                 self.assertIsNone(last)
                 self.assertEqual(follower.wait(TIMEOUT), 6)
 
-    @long_tier
     def test_follower_saves_progress_and_survives_its_member(self):
         with Cluster(3, gateways=0) as cluster:
             with background(cluster, "tail", "-f", *ORDERS, "--cursor", "c", *ECHO, "--count", "5") as consumer:

@@ -6,6 +6,7 @@ import subprocess
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
+from tests.harness.tiers import fast_tier
 
 
 def numbers(first, last):
@@ -58,6 +59,7 @@ class Retention(unittest.TestCase):
         policy = json.loads(self.cluster.run("retention", "set", "--age", "1y", "--bytes", "10GB", "-o", "json").stdout)
         self.assertEqual((policy["age_ms"], policy["bytes"]), (365 * 86_400_000, 10**10))
 
+    @fast_tier
     def test_cursor_hold_limits_trim(self):
         self.run_("append", stdin=numbers(1, 20))
         self.assertEqual(self.document("cursor", "list")["cursors"], [])
@@ -90,6 +92,7 @@ class Retention(unittest.TestCase):
         self.run_("trim", "--yes", "--before", 11)
         self.assertRegex(self.run_("cursor", "list").stdout, r"job +6 +15 +trimmed")
 
+    @fast_tier
     def test_a_tail_moves_its_cursor(self):
         self.run_("append", stdin=numbers(1, 20))
         self.run_("tail", "--cursor", "job", check=6)
@@ -115,6 +118,7 @@ class Retention(unittest.TestCase):
         self.assertEqual(done.stdout, numbers(10, 25))
         self.assertIn("warning", done.stderr)
 
+    @fast_tier
     def test_trim_frees_disk_space_immediately(self):
         # As on a full disk, no appends follow the trim, so no later snapshot would release the files.
         for part in range(3):

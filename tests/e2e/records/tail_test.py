@@ -5,7 +5,8 @@ import select
 import subprocess
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until
+from tests.harness.tiers import fast_tier
 
 
 class Tail(unittest.TestCase):
@@ -49,7 +50,6 @@ class Tail(unittest.TestCase):
             cluster.run("append", "a", "b", "wanted", "d")
             self.assertEqual(by_lsn.communicate(timeout=TIMEOUT)[0], "103\twanted\n")
 
-    @long_tier
     def test_a_tail_from_the_end_waits_until_a_member_knows_the_end(self):
         with Cluster(3, gateways=0) as cluster:
             for record in "abc":
@@ -95,6 +95,7 @@ class Gaps(unittest.TestCase):
     def read_cursor(self, name):
         return int(self.cluster.run("cursor", "get", name).stdout)
 
+    @fast_tier
     def test_tail_skips_gaps_and_warns_once(self):
         for flags, records, gaps in [("--from first", "a b c", ["2"]), ("--from 3", "b c", ["3"]),
                                      ("--from 4 --to 5", "b", ["5"]), ("--from 2 --to 3", "", ["2"]),

@@ -7,7 +7,8 @@ import json
 import subprocess
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, Cluster, long_tier, main
+from tests.harness.cluster import ENVIRONMENT, Cluster, main
+from tests.harness.tiers import long_tier
 
 RECORD_BYTES = 150_000
 ROUNDS = 30

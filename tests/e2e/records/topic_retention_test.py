@@ -7,7 +7,8 @@ import subprocess
 import unittest
 
 from tests.e2e.storage.erasure_test import erase_briefly
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.tiers import fast_tier, long_tier
 
 YEAR_MS = 365 * 86_400_000
 MIB = 1 << 20
@@ -105,6 +106,7 @@ class TopicRetention(unittest.TestCase):
         until(lambda: {name: self.document("topic", "describe", name)["first_position"] for name in expected}
               == expected, "the first positions that the preview implied")
 
+    @fast_tier
     def test_a_topic_is_trimmed_and_described(self):
         self.start(1)
         self.run_("append", "--topic", "other", "x")

@@ -9,9 +9,10 @@ import struct
 import subprocess
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.corruption import archives, flip, small_log
 from tests.harness.terminal import run_on_tty
+from tests.harness.tiers import fast_tier, long_tier
 
 
 def objects(cluster, *arguments):
@@ -85,6 +86,7 @@ class Topics(unittest.TestCase):
             cluster.run("append", "--topic-id", new, "x", check=2)
             self.assertEqual(tail(cluster, "t"), ["b", "c"])
 
+    @fast_tier
     def test_topic_reads_equal_the_filtered_log(self):
         with Cluster(3, gateways=0) as cluster:
             interleave(cluster, 1)
@@ -96,6 +98,7 @@ class Topics(unittest.TestCase):
             self.assertEqual(append(cluster, "a", "--expect-position", 4, "x", "y"), [4, 5])
             self.check_topics(cluster, {"a": 6, "b": 2}, *(name for name in cluster.names if name != leader))
 
+    @fast_tier
     def test_incomplete_reads_are_reported(self):
         with Cluster(1, gateways=0) as cluster:
             append(cluster, "gone", "x")
@@ -155,6 +158,7 @@ class Topics(unittest.TestCase):
                 output, errors = reader.communicate(timeout=TIMEOUT)
                 self.assertEqual((output.strip(), reader.returncode), ("b", 0), errors)
 
+    @fast_tier
     def test_following_readers_can_start_first(self):
         with Cluster(1, gateways=0, start=False) as cluster, contextlib.ExitStack() as stack:
             def follow(*flags):
@@ -442,7 +446,6 @@ class Topics(unittest.TestCase):
                 self.assertIn("identical on 3 of 3 members", cluster.run("verify", "--deep").stdout)
             self.check_topics(cluster, {"a": 13, "b": 13}, "n1")
 
-    @long_tier
     def test_backup_restore_and_recover_keep_topics(self):
         with Cluster(1) as cluster:
             append(cluster, "trimmed", "1", "2")

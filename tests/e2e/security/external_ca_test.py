@@ -16,8 +16,8 @@ import urllib.request
 
 from client.python import raftd
 from tests.harness.authority import Authority, Clock, install, requires_openssl
-from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, run_foreground,
-                                   until)
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, run_foreground, until
+from tests.harness.tiers import long_tier
 
 CLIENTS = "admin.corp.test=admin, reader.corp.test=read, *.apps.corp.test=append+read"
 

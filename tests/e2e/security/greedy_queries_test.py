@@ -11,6 +11,7 @@ import unittest
 from tests.harness import wire
 from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster
+from tests.harness.tiers import long_tier
 
 ERROR, CURSORS, CHANGE_CURSOR = 1, 83, 84  # field numbers in the messages Request and Response
 CURSOR_COUNT, CONNECTIONS, PIPELINED = 6000, 300, 64
@@ -28,6 +29,7 @@ def request(message):
     return wire.frame(40, 1, struct.pack("<I", 4 + len(message)) + message)
 
 
+@long_tier
 class GreedyQueries(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(KafkaCluster(3, start=False, flags=["--tls"]))

@@ -8,6 +8,7 @@ import unittest
 
 from tests.harness import wire
 from tests.harness.cluster import Cluster, TIMEOUT, main
+from tests.harness.tiers import fast_tier
 
 
 def address(cluster, key, name="n1"):
@@ -17,6 +18,7 @@ def address(cluster, key, name="n1"):
     return host, int(port)
 
 
+@fast_tier
 class MalformedInput(unittest.TestCase):
 
     def send(self, where, data):

@@ -12,7 +12,7 @@ import subprocess
 import tempfile
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, stop_processes_in, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, main, raftctl, stop_processes_in, until
 
 OWNER = "nobody"
 
@@ -83,7 +83,6 @@ class OtherUsersDirectory(unittest.TestCase):
         self.run_("tls", "renew", "n1", check=9)
         self.assertEqual(contents_of(self.victim), before)
 
-    @long_tier
     def test_renew_fails_if_it_must_skip_the_members(self):
         self.init("--tls")
         settings = self.own / "raftd.toml"
@@ -142,7 +141,6 @@ class OtherUsersDirectory(unittest.TestCase):
         raftctl("status", "--check", cwd=other)
         raftctl("stop", "--kill", cwd=other)
 
-    @long_tier
     def test_another_user_cannot_pose_as_an_unlisted_member(self):
         raftctl("init", "demo", "--nodes", 1, "--base-port", BASE_PORT, cwd=self.work)
         fake = self.work / "fake"
@@ -156,7 +154,6 @@ class OtherUsersDirectory(unittest.TestCase):
             (fake / "raftd.pid").write_text(str(process.pid))
             self.run_("destroy", "--yes")
 
-    @long_tier
     def test_stop_accounts_for_an_outside_member_of_another_user(self):
         raftctl("init", "demo", "--nodes", 2, "--base-port", BASE_PORT, "--no-http", cwd=self.work)
         file = self.dir / "cluster.toml"
@@ -205,13 +202,11 @@ class OtherUsersDirectory(unittest.TestCase):
         self.run_("append", "x")
         return daemon
 
-    @long_tier
     def test_a_user_stops_members_that_run_in_another_group(self):
         self.init()
         self.assert_outcome(["stop"], 0, r"\A\Z", start=True, group=1)  # may signal them, but not inspect them
         self.run_("status", check=3)
 
-    @long_tier
     def test_a_user_is_not_told_of_a_private_cluster_if_all_members_are_accounted_for(self):
         (self.work / "private").mkdir(0o700)
         raftctl("init", "private/other", "--nodes", 1, "--base-port", BASE_PORT + 10, "--no-http", cwd=self.work)
@@ -220,7 +215,6 @@ class OtherUsersDirectory(unittest.TestCase):
         for command in ["stop"], ["stop", "n1"]:
             self.assert_outcome(command, 0, r"\A\Z", start=True)
 
-    @long_tier
     def test_a_user_is_warned_of_an_outside_member_that_an_unrelated_user_runs(self):
         daemon = self.start_with_outside_member(user=1)
         for command in ["stop"], ["stop", "-q"]:
@@ -229,7 +223,6 @@ class OtherUsersDirectory(unittest.TestCase):
         file.write_text(file.read_text().rpartition("[[member]]")[0])
         self.assert_outcome(["stop", "-q"], 0, rf"(?s)warning: cannot tell .*\b{daemon.pid}\b")
 
-    @long_tier
     def test_a_user_is_told_of_a_listed_member_that_proc_hides(self):
         hide = 'mount -t proc -o hidepid=2 proc /proc && exec "$@"'
         namespace = ["unshare", "--mount", "sh", "-c", hide, "sh"]
@@ -247,7 +240,6 @@ class OtherUsersDirectory(unittest.TestCase):
                               capture_output=True, timeout=TIMEOUT, check=False)
         self.assertEqual(done.returncode, 9, done.stderr)
 
-    @long_tier
     def test_a_user_is_told_of_a_member_whose_port_an_unrelated_user_has_for_ipv6(self):
         if not socket.has_dualstack_ipv6():
             self.skipTest("NOT TESTED: two listeners on one port (requires IPv6)")
@@ -261,7 +253,6 @@ class OtherUsersDirectory(unittest.TestCase):
         listener.listen()
         self.assert_outcome(["stop"], 7, "n2 is still running")
 
-    @long_tier
     def test_a_user_is_told_of_an_outside_member_that_root_runs(self):
         self.start_with_outside_member(user=0)
         file = self.dir / "cluster.toml"

@@ -13,7 +13,7 @@ import unittest
 
 from tests.e2e.security import external_ca_test
 from tests.harness.authority import install, requires_openssl
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver
 
@@ -179,7 +179,6 @@ class AnotherCa(unittest.TestCase):
             with connect(cluster.holder("shop.apps.corp.test")) as connection:
                 self.assertTrue(api_versions(connection))
 
-    @long_tier
     def test_a_key_stays_revoked_as_a_compressed_point(self):
         def openssl(*words):
             return subprocess.run(["openssl", *map(str, words)], cwd=cluster.ca.dir, env=ENVIRONMENT, text=True,

@@ -12,8 +12,9 @@ import urllib.request
 
 from client.python import raftd
 from tests.harness.authority import Clock
-from tests.harness.cluster import TIMEOUT, long_tier, main, raftctl
+from tests.harness.cluster import TIMEOUT, main, raftctl
 from tests.harness.kafka import KafkaCluster, import_confluent_kafka, requires_kcat
+from tests.harness.tiers import fast_tier, long_tier
 
 confluent = import_confluent_kafka()
 DENIED = 9
@@ -66,6 +67,7 @@ class Sharing(unittest.TestCase):
         return {"security.protocol": "sasl_ssl", "ssl.ca.location": str(self.ca), "sasl.mechanism": "PLAIN",
                 "sasl.username": team, "sasl.password": self.token(team, grants_of(team))}
 
+    @fast_tier
     def test_raftctl_works_on_a_teams_own_topics(self):
         run = self.certificate("shop", grants_of("shop"))
         self.cluster.run("retention", "set", "--topic", "shop.*", "--age", "30d", "--yes")

@@ -11,6 +11,7 @@ import unittest
 from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster
+from tests.harness.tiers import long_tier
 
 OPEN_PRODUCER, CLOSE_PRODUCER = 20, 21  # field numbers in the messages Request and Response
 OFFSET_COMMIT, JOIN_GROUP = 8, 11  # Kafka's requests
@@ -39,10 +40,10 @@ def kafka_string(text):
     return struct.pack(">h", len(text)) + text.encode()
 
 
+@long_tier
 class TableShares(unittest.TestCase):
     def setUp(self):
-        self.cluster = self.enterContext(KafkaCluster(1, start=False, flags=["--tls"]))
-        self.cluster.start_patiently()  # the raw requests below are not retried after an election
+        self.cluster = self.enterContext(KafkaCluster(1, flags=["--tls"]))
         for team in ("shop", "bank"):
             grants = [f"--allow={action}:{team}*" for action in ("append", "read", "cursor")]
             self.cluster.run("tls", "client", team, *grants)

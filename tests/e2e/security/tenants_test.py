@@ -7,7 +7,7 @@ import struct
 import unittest
 
 from tests.harness import wire
-from tests.harness.cluster import BASE_PORT, EXPIRING, TIMEOUT, long_tier, main, until
+from tests.harness.cluster import BASE_PORT, EXPIRING, TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster
 
 # Field numbers in the messages Request and Response.
@@ -98,7 +98,6 @@ class Tenants(unittest.TestCase):
         self.assertIn(name, self.receive(shop))
         self.assertEqual(self.cluster.run(*append).stdout, "")
 
-    @long_tier
     def test_topics_that_are_created_again_after_a_deletion_count_toward_the_limit(self):
         def create(*names):
             return field(CREATE_TOPICS, b"".join(field(1, b"shop-" + name) for name in names))
@@ -152,7 +151,6 @@ class Tenants(unittest.TestCase):
         self.cluster.run("topic", "create", *covered, "part.x", "part:0", "part:1a", "part:x")
         self.assertEqual(list(self.topics("exact")), covered)
 
-    @long_tier
     def test_credentials_are_not_bypassed_after_an_unapplied_edit_of_the_addresses(self):
         self.cluster.run("append", "--topic", "bank-moved", "secret")
         file = self.cluster.dir / "cluster.toml"

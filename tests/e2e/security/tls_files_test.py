@@ -14,7 +14,7 @@ import tempfile
 import unittest
 
 from tests.harness.authority import Clock
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.directories import has_opened
 
 
@@ -123,7 +123,6 @@ class Certificates(unittest.TestCase):
         self.assertFalse(any(item["expires_soon"] for item in self.shown().values()))
         self.assertEqual(self.files()["tls/authority/members-ca.pem"], before["tls/authority/members-ca.pem"])
 
-    @long_tier
     def test_renew_into_serves_remote_member(self):
         self.init("--tls")
         shutil.move(self.dir / "n3", self.work / "n3")
@@ -149,7 +148,6 @@ class Certificates(unittest.TestCase):
         self.run_("destroy", "--yes")
         self.assertFalse(self.dir.exists())
 
-    @long_tier
     def test_renewal_hints_keep_the_directory_and_the_permissions(self):
         self.init("--tls")
         self.run_("tls", "client", "ingest", "--permissions", "append", "--into", "app-tls")
@@ -189,7 +187,6 @@ class Certificates(unittest.TestCase):
         self.assertEqual(connect(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem")[0],
                          "client/admin/admin")
 
-    @long_tier
     def test_renew_uses_id_from_data_directory(self):
         """Until a replacement member has caught up, its ID differs from the one in cluster.toml."""
         self.init("--tls")
@@ -199,7 +196,6 @@ class Certificates(unittest.TestCase):
         identity, _ = connect(self.dir / "n2/tls", self.dir / "n1/tls", "member", "members-ca.pem")
         self.assertEqual(identity, "member/1")
 
-    @long_tier
     def test_renew_reads_ca_after_acquiring_lock(self):
         self.init("--tls")
         shutil.copytree(self.dir, self.work / "copy")
@@ -218,7 +214,6 @@ class Certificates(unittest.TestCase):
         self.assertEqual((self.dir / "n1/tls/clients-ca.pem").read_bytes(),
                          (self.work / "copy/tls/authority/clients-ca.pem").read_bytes())
 
-    @long_tier
     def test_new_member_ca_requires_restart_even_after_interruption(self):
         self.init("--tls")
         old = (self.dir / "n2/tls/members-ca.pem").read_bytes()
@@ -229,7 +224,6 @@ class Certificates(unittest.TestCase):
         restart += [json.loads(self.run_("tls", "init", "-o", "json").stdout)["restart_all"] for _ in range(2)]
         self.assertEqual(restart, [True, True, False])
 
-    @long_tier
     def test_refuses_to_sign_when_clock_is_behind(self):
         self.init("--tls")
         before = self.files()
@@ -238,7 +232,6 @@ class Certificates(unittest.TestCase):
                 self.assertIn("clock is behind", self.run_("tls", command, check=1).stderr)
         self.assertEqual(self.files(), before)
 
-    @long_tier
     def test_commands_fail_without_ca(self):
         self.init()
         for command in (["renew"], ["client", "x", "--permissions", "read"], ["show"]):
@@ -265,7 +258,6 @@ class Certificates(unittest.TestCase):
                          "run chmod 600 ")
 
 
-@long_tier
 class Reloading(unittest.TestCase):
     def test_invalid_settings_do_not_block_certificate_reload(self):
         with Cluster(1, flags=["--tls"]) as cluster:
@@ -277,7 +269,6 @@ class Reloading(unittest.TestCase):
             until(lambda: "applied=certificate" in log.read_text()[seen:], "the certificate reload")
 
 
-@long_tier
 class Joining(unittest.TestCase):
     def test_new_member_gets_certificate(self):
         with Cluster(1, flags=["--tls"]) as cluster:

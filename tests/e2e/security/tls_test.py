@@ -13,6 +13,7 @@ import urllib.request
 from tests.harness.authority import Clock
 from tests.harness.cluster import (BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, raftctl,
                                    run_foreground, until, verify)
+from tests.harness.tiers import fast_tier
 
 
 class TlsCluster(unittest.TestCase):
@@ -64,6 +65,7 @@ class TlsCluster(unittest.TestCase):
         self.cluster.run("member", "add", "n5", "--local")
         self.cluster.run("member", "remove", "n5")
 
+    @fast_tier
     def test_certificate_determines_permissions(self):
         reader, writer = self.client("reader", "read"), self.client("writer", "append")
         self.assertTrue(int(writer("append", "by writer").stdout) > 0)
@@ -74,6 +76,7 @@ class TlsCluster(unittest.TestCase):
         reader("status")
         self.assertNotIn("\nx\n", reader("tail", "-n", "all").stdout)
 
+    @fast_tier
     def test_unauthenticated_clients_are_denied(self):
         for words in (["append", "x"], ["tail"], ["status"]):
             done = raftctl("--endpoint", self.endpoints(), *words, cwd="/", check=9)
@@ -140,6 +143,7 @@ class TlsCluster(unittest.TestCase):
         self.cluster.run("append", "renewed")
         self.assertEqual(self.cluster.pid("n2"), boots)
 
+    @fast_tier
     def test_another_members_certificate_is_rejected(self):
         own, other = (self.cluster.dir / name / "tls" for name in ("n1", "n2"))
         log = self.cluster.dir / "n1" / "raftd.log"

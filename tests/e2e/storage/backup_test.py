@@ -15,8 +15,8 @@ import tarfile
 import unittest
 import unittest.mock
 
-from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, long_tier, main, raftctl,
-                                   run_foreground, until)
+from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, main, raftctl, run_foreground, until
+from tests.harness.tiers import fast_tier
 
 PORTS = BASE_PORT + 40  # base port of restored clusters
 
@@ -67,6 +67,7 @@ class Backup(unittest.TestCase):
             self.assertIn("No space left", json.loads(done.stdout)["error"]["message"])
             self.assertEqual(list(other_dir.iterdir()), [])
 
+    @fast_tier
     def test_backup_includes_checkpoint_and_cursor_after_the_last_record(self):
         with Cluster(1) as cluster:
             for begin in (0, 100, 200):
@@ -86,7 +87,6 @@ class Backup(unittest.TestCase):
                 self.assertIn("audit", new.run("cursor", "list").stdout)
                 self.assertEqual(new.run("append", "next").stdout.split()[-1], "301")
 
-    @long_tier
     def test_follower_backup_under_load_restores_to_one_and_three_members(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:
@@ -310,6 +310,7 @@ class Backup(unittest.TestCase):
                            "--to", "@2026-12-20T10:57", check=2)
             self.assertIn("has no time zone", done.stderr)
 
+    @fast_tier
     def test_restores_up_to_an_lsn_or_a_time(self):
         with Cluster(1) as cluster:
             for n in range(30):
@@ -363,6 +364,7 @@ class Backup(unittest.TestCase):
             with Restored(cluster.work, directory, ["n1"]) as new:
                 self.assertEqual(len(self.records(new, "n1")), 50)
 
+    @fast_tier
     def test_force_replaces_only_a_regular_backup_file(self):
         with Cluster(1) as cluster:
             cluster.run("append", "x")
@@ -396,7 +398,6 @@ class Backup(unittest.TestCase):
             cluster.run("checkpoint", "put", state, "--upto", 1)
             self.assertIn("not a regular file", cluster.run("checkpoint", "get", device, check=2).stderr)
 
-    @long_tier
     def test_invalid_backup_files_are_rejected(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin="".join(f"{n}\n" for n in range(50)))
@@ -507,6 +508,7 @@ class Incremental(unittest.TestCase):
         self.assertIn(message, cluster.run("snapshot", "save", "--into", directory, *flags, check=code).stderr)
         self.assertEqual(versions_of(directory), before)
 
+    @fast_tier
     def test_second_save_fetches_only_the_new_archive(self):
         with Cluster(1) as cluster:
             directory = cluster.work / "backup"
@@ -524,7 +526,6 @@ class Incremental(unittest.TestCase):
             for line in ("save --into -", "verify -"):
                 cluster.run("snapshot", *line.split(), check=2)
 
-    @long_tier
     def test_members_that_compress_differently_share_a_directory(self):
         with Cluster(3, start=False) as cluster:
             cluster.configure("n2", "snapshot", compression=15)
@@ -555,7 +556,6 @@ class Incremental(unittest.TestCase):
                 new.run("append", "after the restore")
                 self.assertEqual(save_into(new, cluster.work / "second")["fetched_archives"], 1)
 
-    @long_tier
     def test_corrupt_archives_are_fetched_again_and_trimmed_archives_are_removed(self):
         with Cluster(1) as cluster:
             directory = cluster.work / "backup"
@@ -586,7 +586,6 @@ class Incremental(unittest.TestCase):
             self.assert_no_leftovers(directory)
             self.assertEqual(verified_lsn(cluster, directory), 3)
 
-    @long_tier
     def test_verify_calls_only_intact_files_good(self):
         with Cluster(1) as cluster:
             original, directory = cluster.work / "original", cluster.work / "backup"
@@ -608,7 +607,6 @@ class Incremental(unittest.TestCase):
                     report = json.loads(cluster.run("snapshot", "verify", directory, "-o", "json", check=8).stdout)
                     self.assertEqual([item["file"] for item in report["files"] if item["ok"]], intact)
 
-    @long_tier
     def test_interrupted_save_leaves_a_usable_backup(self):
         with Cluster(1) as cluster:
             original, directory = cluster.work / "original", cluster.work / "backup"
@@ -632,7 +630,6 @@ class Incremental(unittest.TestCase):
                 self.assertTrue(1 < call < 29, fault)
             self.assertEqual(outcomes, {(1, 2), (1, 1), (1, 0), (3, 0)})
 
-    @long_tier
     def test_foreign_and_newer_directories_are_refused(self):
         with Cluster(1) as cluster:
             directory, other = cluster.work / "backup", cluster.work / "other"
@@ -671,14 +668,12 @@ class Incremental(unittest.TestCase):
             cluster.run("append", "--batch", 1, *"ABCDEFGHIJKLMNOP")
             self.assert_refused(cluster, directory, "different history")
 
-    @long_tier
     def test_directory_records_tls(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             cluster.run("append", "one")
             save_into(cluster, "../backup/")
             self.assertIn("the original cluster used TLS, so", restore(cluster, "../backup/", "../new").stderr)
 
-    @long_tier
     def test_concurrent_saves_exclude_each_other(self):
         with Cluster(1) as cluster:
             directory = cluster.work / "backup"
@@ -697,7 +692,6 @@ class Incremental(unittest.TestCase):
                 cluster.run("snapshot", "verify", directory, check=7)
                 restore(cluster, directory, cluster.work / "new", check=7)
 
-    @long_tier
     def test_restore_reads_stdin_and_prints_the_actual_last_lsn(self):
         with Cluster(1) as cluster:
             for batch in ("ab", "cde"):

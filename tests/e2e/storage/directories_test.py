@@ -8,9 +8,10 @@ import subprocess
 import unittest
 import unittest.mock
 
-from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, long_tier, main,
-                                   raftctl, run_foreground, until, verify)
+from tests.harness.cluster import (BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl,
+                                   run_foreground, until, verify)
 from tests.harness.directories import copy_directory, remove_directory_in_use
+from tests.harness.tiers import fast_tier
 
 
 def content(directory):
@@ -37,7 +38,6 @@ class Directories(unittest.TestCase):
         follower = next(name for name in cluster.names if name != cluster.wait_leader())
         return follower, cluster.dir / follower / "data"
 
-    @long_tier
     def test_old_copy_over_the_only_member_is_rejected(self):
         with Cluster(1, gateways=0) as cluster:
             data, old = cluster.dir / "n1" / "data", cluster.work / "old"
@@ -58,6 +58,7 @@ class Directories(unittest.TestCase):
             cluster.run("start")
             self.assertEqual(cluster.run("tail", "--from", "first").stdout, "old\n")
 
+    @fast_tier
     def test_wiped_directory_is_rejected(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
@@ -224,6 +225,7 @@ class Directories(unittest.TestCase):
             os.truncate(segment, 8192)
             self.refused(cluster, "n1", 21)
 
+    @fast_tier
     def test_directory_in_use_is_rejected(self):
         with Cluster(1) as cluster:
             code, output = run_foreground(cluster, "n1")
@@ -238,6 +240,7 @@ class Directories(unittest.TestCase):
         cluster.names.remove(member)
         verify(cluster, load.writers)
 
+    @fast_tier
     def test_rolled_back_directory_is_rejected(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
@@ -256,6 +259,7 @@ class Directories(unittest.TestCase):
             self.assertIn("rolled back", output)
             self.check_without(cluster, load, follower)
 
+    @fast_tier
     def test_copy_is_rejected_after_the_original_has_restarted(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)

@@ -19,10 +19,11 @@ from tests.e2e.storage.definitions import describe_definitions, state_keys
 from tests.e2e.storage.freeze import (ARCHIVED_ORDERS, DAY_S, EARLY, FROZEN, JOB, LATE, RECENT_ORDERS, STATE,
                                       TRIMMED_COUNT, address_of, connect_kafka, own_clock, request_as_shop)
 from tests.harness import wire
-from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, long_tier, main, run_foreground, until
+from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main, run_foreground, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver, document
+from tests.harness.tiers import fast_tier
 
 UNSUPPORTED = FROZEN / "cluster-0.3.0.tar.zst"
 DECADES_S = 30 * 365 * DAY_S
@@ -94,6 +95,7 @@ class OldVersion(unittest.TestCase):
         self.assertNotEqual(done.returncode, 0, arguments)
         self.assertIn("version 0.3.0 or earlier", done.stderr, arguments)
 
+    @fast_tier
     def test_a_data_directory_is_refused_and_not_modified(self):
         with Cluster(1, start=False) as cluster:
             unpack(UNSUPPORTED, cluster.dir)
@@ -138,6 +140,7 @@ class OldVersion(unittest.TestCase):
 
 
 class Releases(unittest.TestCase):
+    @fast_tier
     def test_every_supported_release_has_fixtures(self):
         for version in set(freeze.released_versions()) - {"0.1.0", "0.2.0", "0.3.0"}:
             for file in freeze.fixtures_of(version):
@@ -146,6 +149,7 @@ class Releases(unittest.TestCase):
     def test_the_fixtures_of_a_release_cannot_be_replaced(self):
         self.assertRaisesRegex(SystemExit, "never change", freeze.freeze, "0.1.0")
 
+    @fast_tier
     def test_no_frozen_definition_has_changed(self):
         current, files = set(describe_definitions()), list(FROZEN.glob("definitions-*.txt"))
         self.assertTrue(files)
@@ -153,7 +157,6 @@ class Releases(unittest.TestCase):
             self.assertEqual([line for line in file.read_text().splitlines() if line not in current], [], file.name)
 
 
-@long_tier
 @requires_kcat
 class DiskFormat(unittest.TestCase):
     """Reads the fixtures of all supported releases, and one that the current programs have just created. The

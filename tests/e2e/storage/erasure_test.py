@@ -8,8 +8,9 @@ import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
 from tests.harness.corruption import FILLER, active_log
+from tests.harness.tiers import fast_tier
 
 
 def read_contents(file):
@@ -92,6 +93,7 @@ class Erasure(unittest.TestCase):
             cluster.run("append", "c")
             self.assertEqual(cluster.records("n2"), [(5, "c")])
 
+    @fast_tier
     def test_kept_records_are_erased_by_topic(self):
         trimmed, deleted, kept = secret("trimmed"), secret("deleted"), secret("kept")
         with Cluster(3) as cluster:
@@ -139,7 +141,6 @@ class Erasure(unittest.TestCase):
             self.assertEqual(cluster.run("tail", "--from", "first").stdout,
                              "without a topic\nin the same batch\nnewest\n")
 
-    @long_tier
     def test_erasure_names_a_checkpoint_and_waits_for_a_hold(self):
         with Cluster(1) as cluster, ThreadPoolExecutor() as pool:
             cluster.run("append", "first")
@@ -183,7 +184,6 @@ class Erasure(unittest.TestCase):
             cluster.run("trim", "--before", 3, "--erase", "--yes")
             self.expect_erased(cluster, "SECRET")
 
-    @long_tier
     def test_recycled_segment_and_stopped_member(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:

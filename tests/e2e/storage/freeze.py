@@ -29,7 +29,8 @@ import unittest.mock
 from client.python import raftd
 from tests.e2e.storage.definitions import describe_definitions
 from tests.harness import clocks, kafka_wire, wire
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, run_foreground, stop_processes_in, until
+from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, IMPATIENT, ROOT, TIMEOUT, run_foreground, stop_processes_in,
+                                   until)
 from tests.harness.kafka import KafkaCluster
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import Saver, append, document
@@ -274,7 +275,8 @@ def add_backups(cluster, bucket):
 def freeze_cluster(file):
     """Creates the archive `file`."""
     began_s = round(time.time()) - 2 * DAY_S
-    with (KafkaCluster(2, start=False) as cluster, StubServer() as server, server.configured(),
+    with (KafkaCluster(2, start=False, election_timeout=IMPATIENT) as cluster,
+          StubServer() as server, server.configured(),
           own_clock(cluster, began_s)):
         recover(cluster)
         issued = add_limited_client(cluster)

@@ -8,6 +8,7 @@ import unittest
 
 from tests.harness.cluster import Cluster, main, raftctl, until
 from tests.harness.corruption import flip
+from tests.harness.tiers import fast_tier
 
 
 class Fsck(unittest.TestCase):
@@ -77,6 +78,7 @@ class Fsck(unittest.TestCase):
         self.assertIn("state_rebuilt", (self.cluster.dir / "n1" / "raftd.log").read_text())
         self.cluster.run("append", "goes on")
 
+    @fast_tier
     def test_reports_corruption_that_cannot_be_repaired_locally(self):
         self.cluster.run("snapshot", "take")
         self.stop()

@@ -8,7 +8,7 @@ import signal
 import unittest
 
 from tests.e2e.storage.erasure_test import erase_briefly, search
-from tests.harness.cluster import Cluster, long_tier, main, until
+from tests.harness.cluster import Cluster, main, until
 from tests.harness.corruption import archives, data_files, flip
 
 AUDIT = [f"audit {n}" for n in range(1, 7)]
@@ -83,7 +83,6 @@ class KeptFiles(unittest.TestCase):
             cluster.run(*created["resume_rules"].split()[1:], "--yes")
             self.assertFalse(document(cluster, "retention", "show")["expiry_paused"])
 
-    @long_tier
     def test_paused_rules_are_noted_while_they_have_a_limit(self):
         def is_noted(*command):
             done = cluster.run(*command, check=False)
@@ -104,7 +103,6 @@ class KeptFiles(unittest.TestCase):
             cluster.run("retention", "set", "--resume", "--yes")
             self.assertFalse(is_noted("status") or is_noted("topic", "describe", "audit"))
 
-    @long_tier
     def test_deletion_promises_no_deadline_while_the_rules_are_paused(self):
         with Cluster(1) as cluster:
             cluster.run("retention", "set", "--topic", "audit", *AGE_LIMIT)
@@ -136,7 +134,6 @@ class KeptFiles(unittest.TestCase):
             self.assertEqual(created["incomplete_topics"], [{"name": "debug"}])
             self.assertEqual(created["deleted_topics"], [{"name": "gone"}])
 
-    @long_tier
     def test_restore_names_a_topic_that_was_trimmed_after_the_point(self):
         with Cluster(1) as cluster:
             keep_audit(cluster)
@@ -159,7 +156,6 @@ class KeptFiles(unittest.TestCase):
             created = start_restored(cluster, "../before.tar", "complete", "--to", 8, "--yes")
             self.assertEqual((created["incomplete_topics"], read_audit(cluster)), ([{"name": "debug"}], AUDIT))
 
-    @long_tier
     def test_recovered_member_finishes_the_round_that_its_log_commits(self):
         with Cluster(1) as cluster:
             obstacle = cluster.dir / "n1/data/snapshot/kept.tmp"
@@ -179,7 +175,6 @@ class KeptFiles(unittest.TestCase):
             cluster.run("stop")
             self.assertIn("1 kept file", cluster.run("fsck", "n1").stdout)
 
-    @long_tier
     def test_member_that_missed_the_snapshot_of_a_plan_can_erase(self):
         with Cluster(1) as cluster:
             cluster.run("retention", "set", "--topic", "audit", "--forever")
@@ -202,7 +197,6 @@ class KeptFiles(unittest.TestCase):
             cluster.run("trim", "--erase", "--timeout", "30s")
             self.assertEqual((len(listed(cluster, "n1")), read_audit(cluster)), (1, AUDIT))
 
-    @long_tier
     def test_hint_for_a_lost_file_unblocks_cleaning(self):
         def count_attempts():
             return (cluster.dir / "n1/raftd.log").read_text().count(" cleaning_blocked round=")
@@ -258,7 +252,6 @@ class KeptFiles(unittest.TestCase):
                              [*remaining, "second after", "last"])
             cluster.run("verify", "--deep")
 
-    @long_tier
     def test_copy_of_a_lost_file_from_a_backup_unblocks_cleaning(self):
         with Cluster(1) as cluster:
             trim_past_audit(cluster)
@@ -272,7 +265,6 @@ class KeptFiles(unittest.TestCase):
             self.assertEqual(read_audit(cluster), AUDIT)
             until(lambda: not cluster.status()["members"][0]["alarms"], "the end of the alarms")
 
-    @long_tier
     def test_members_repair_and_fetch_kept_files(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:

@@ -10,9 +10,10 @@ import subprocess
 import time
 import unittest
 
-from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, Load, Writer, long_tier, main, raftctl,
-                                   running, suspend, until, verify)
+from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, Load, Writer, main, raftctl, running,
+                                   suspend, until, verify)
 from tests.harness.directories import copy_directory, has_opened, remove_directory_in_use
+from tests.harness.tiers import long_tier
 
 PROGRAMS = ("raftd", "raftgate")
 

@@ -7,6 +7,7 @@ import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, until
 from tests.harness.corruption import archives, data_files, fill, flip, flip_in_record, small_log
+from tests.harness.tiers import fast_tier
 
 
 def events(cluster):
@@ -68,6 +69,7 @@ class Repair(unittest.TestCase):
             cluster.run("fsck", "n1/data")
             cluster.run("recover", "--force-new-cluster", "n1/data", "--dry-run")
 
+    @fast_tier
     def test_reader_gets_correct_records_despite_corruption(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster, keep="64MiB")

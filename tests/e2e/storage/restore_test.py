@@ -7,7 +7,7 @@ import shlex
 import struct
 import unittest
 
-from tests.harness.cluster import BASE_PORT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl, until
 from tests.harness.corruption import archives, flip
 
 RECOVER = ("recover", "--force-new-cluster", "n1/data")
@@ -58,7 +58,6 @@ class Retention(unittest.TestCase):
             for key in ("bytes", "age_ms", "records"):
                 self.assertEqual(resumed[key], policy[key])
 
-    @long_tier
     def test_recover_turns_off_a_policy_in_the_log_and_reports_its_trims(self):
         with Cluster(1) as cluster:
             append_singly(cluster, 20)
@@ -86,7 +85,6 @@ class Retention(unittest.TestCase):
                         self.assertEqual([hold["name"] for hold in output["dropped_holds"]], dropped)
 
 
-@long_tier
 class RestorePoints(unittest.TestCase):
     def test_time_includes_the_commands_after_the_last_batch(self):
         with Cluster(1) as cluster:
@@ -123,7 +121,6 @@ class RestorePoints(unittest.TestCase):
             self.assertIn("the original cluster used TLS, so", done.stderr)
 
 
-@long_tier
 class DerivedData(unittest.TestCase):
     def test_recover_restore_and_fsck_rebuild_the_topic_rows(self):
         with Cluster(1) as cluster:
@@ -157,7 +154,6 @@ class DerivedData(unittest.TestCase):
             cluster.run("verify", "--deep")
 
 
-@long_tier
 class ForeignFiles(unittest.TestCase):
     NAMES = (".DS_Store", ".nfs0001", ".snapshot/hourly.0", "@eaDir/index", "CURRENT~", "manifest-0.json~", "notes.tmp",
              "video.part", "notes.repair", "notes.unfinished")

@@ -7,12 +7,14 @@ from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl, until
 from tests.harness.s3_server import Garage, requires
 from tests.harness.saver import (LOCATION, Saver, append, cursors, document, erase_all, periods, start_restored,
                                  wait_for_uptime)
+from tests.harness.tiers import long_tier
 
 
 def lsn_ranges(cluster):
     return [(period["first_lsn"], period["last_lsn"]) for period in periods(cluster)]
 
 
+@long_tier
 @requires(Garage)
 class Follow(unittest.TestCase):
     @classmethod

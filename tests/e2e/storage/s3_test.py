@@ -9,11 +9,12 @@ import struct
 import unittest
 
 from tests.harness import wire
-from tests.harness.cluster import BASE_PORT, Cluster, long_tier, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl, until
 from tests.harness.corruption import archives, flip, small_log
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import (LOCATION, Saver, append, cursors, document, erase_all, periods, start_restored,
                                  wait_for_uptime)
+from tests.harness.tiers import fast_tier, long_tier
 
 MARKER = "demo/unverified-gap"
 
@@ -49,6 +50,7 @@ class Commands(unittest.TestCase):
         self.server = self.enterContext(StubServer())
         self.enterContext(self.server.configured())
 
+    @fast_tier
     def test_save_uploads_only_new_archives_and_restore_has_all_records(self):
         with Cluster(1, gateways=0) as cluster:
             self.assertIn("the log is empty", cluster.run("snapshot", "save", "--into", LOCATION, check=6).stderr)

@@ -7,8 +7,9 @@ import subprocess
 import threading
 import unittest
 
-from tests.harness.cluster import Cluster, Load, long_tier, main, until
+from tests.harness.cluster import Cluster, Load, main, until
 from tests.harness.corruption import SMALL_LOG_FILES, archives, small_log
+from tests.harness.tiers import fast_tier
 
 
 def segments(cluster, name):
@@ -36,7 +37,6 @@ class Snapshot(unittest.TestCase):
         self.assertEqual(len({(m["index"], m["lsn"], m["hash"], m["bytes"]) for m in taken["members"]}), 1, taken)
         return taken["members"]
 
-    @long_tier
     def test_snapshots_are_identical_and_records_remain_readable(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster)
@@ -70,6 +70,7 @@ class Snapshot(unittest.TestCase):
             self.assertEqual(cluster.records("n3")[-1], (len(expected) + 1, "behind"))
             self.assertEqual(cluster.run("get", "1").stdout, expected[0])
 
+    @fast_tier
     def test_snapshots_survive_kills_under_load(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster, keep="256MiB")
@@ -101,7 +102,6 @@ class Snapshot(unittest.TestCase):
                 left = list((cluster.dir / name / "data" / "snapshot").glob("*.tmp"))
                 self.assertEqual(left, [])
 
-    @long_tier
     def test_corrupt_archive_is_reported_and_repaired(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster)

@@ -6,6 +6,7 @@ import unittest
 
 from tests.harness.cluster import Cluster, Load, main, until
 from tests.harness.corruption import SMALL_LOG_FILES, active_log, archives, data_files, fill, flip, small_log
+from tests.harness.tiers import fast_tier
 
 
 def verify(cluster, *flags, code=True):
@@ -42,6 +43,7 @@ class Verify(unittest.TestCase):
             self.assertIn("identical on 3 of 3 members", text)
             self.assertEqual([alarm for m in cluster.status()["members"] for alarm in m["alarms"]], [])
 
+    @fast_tier
     def test_deep_verify_locates_corruption(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster)

@@ -2,9 +2,14 @@
 pages for users must stay within their word budgets."""
 
 import functools
+import pathlib
 import re
+import runpy
 
 from tree import rule
+
+# The linter runs as a script, so it cannot import from the package `tests`.
+tiers_of_cases = runpy.run_path(str(pathlib.Path(__file__).parents[2] / "harness/tiers.py"))["tiers_of_cases"]
 
 DIRECTORIES = ("base|cli|client|cmake|conf|daemon|docs|examples|gate|gateway|include|io|lib|proto|raft|scripts|sim"
                "|snapshot|state|tests|view|wal")
@@ -193,18 +198,14 @@ def mark_without_test(tree):
 
 @rule("fast-tier", "scripts/test checks every guarantee against real processes",
       {TEST_MAP: "## P1 A\n**Tested by** `e2e.chaos`, `e2e.kill.test_slow`.\n",
-       "tests/e2e/CMakeLists.txt": "set(long_programs chaos)\n",
-       "tests/e2e/faults/kill_test.py": "    @long_tier\n    def test_slow(self):\n"})
+       "tests/e2e/faults/chaos_test.py": "class Chaos(TestCase):\n    def test_slow(self): pass\n",
+       "tests/e2e/faults/kill_test.py": "class Kill(TestCase):\n    def test_slow(self): pass\n"
+                                        "    @fast_tier\n    def test_quick(self): pass\n"})
 def guarantee_without_fast_test(tree):
-    listed = re.search(r"set\(long_programs\s([^)]*)\)", tree.text.get("tests/e2e/CMakeLists.txt", ""))
-    long_programs = listed[1].split() if listed else []
-
     def is_fast_end_to_end(name):
         kind, program, case, *_ = *name.split("."), "", ""
-        source = e2e_source(tree, program) or ""
-        # The decorator is on the case itself or on the case's class.
-        marked = rf"^(    @long_tier\n(    @.*\n)*|@long_tier\n(@.*\n)*class .*\n(( .*)?\n)*)    def {case}\("
-        return kind == "e2e" and program not in long_programs and not re.search(marked, source, re.M)
+        tiers = tiers_of_cases(e2e_source(tree, program) or "") if kind == "e2e" else {}
+        return any(tier == "fast" for each, tier in tiers.items() if not case or each.endswith(f".{case}"))
 
     for mark, (number, tests) in sections(tree, TEST_MAP).items():
         if mark.startswith("P") and not any(is_fast_end_to_end(name) for _, name in tests):

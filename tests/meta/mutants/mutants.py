@@ -29,7 +29,7 @@ import threading
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
-CHANGED_MAX = 10  # Limits the mutants that --always adds for changed files.
+CHANGED_MAX = 10  # Limits the mutants that --changed runs.
 TIMEOUT_SECONDS = 240  # Each mutant should name a fast test.
 # The simulator batch that --shrink runs, unless the mutant's test is itself a simulator batch.
 BATCH = "raftsim --profile swarm --seeds 40"
@@ -289,9 +289,12 @@ def chosen(options):
     if stale:
         raise MutantError("\n".join(stale))
     if options.always:
+        mutants = [mutant for mutant in mutants if mutant.always]
+    if options.changed:
+        # An end-to-end test may need packages of the long tier, and would fail without them.
         files = changed()
-        others = [mutant for mutant in mutants if not mutant.always and mutant.file in files]
-        mutants = [mutant for mutant in mutants if mutant.always] + others[:CHANGED_MAX]
+        mutants = [mutant for mutant in mutants if mutant.file in files and not mutant.test.startswith("e2e ")]
+        mutants = mutants[:CHANGED_MAX]
     return [mutant for mutant in mutants if re.search(options.pattern, f"{mutant.file} {mutant.name}")]
 
 
@@ -299,6 +302,7 @@ def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--build")
     parser.add_argument("--always", action="store_true")
+    parser.add_argument("--changed", action="store_true")
     parser.add_argument("--list", action="store_true")
     parser.add_argument("--shrink", action="store_true")
     parser.add_argument("--programs", action="store_true")
@@ -335,7 +339,7 @@ def main():
                   + ("" if is_detected else f"\n    {mutant.why}; {mutant.test}\n    {reason}"), flush=True)
     tried = len(mutants) - skipped
     print(f"{tried - missed} of {tried} mutants were detected in {time.monotonic() - started:.0f} s")
-    return 1 if missed or not mutants else 0
+    return 1 if missed or not (mutants or options.changed) else 0
 
 
 if __name__ == "__main__":

@@ -12,6 +12,6 @@ raftd_add_test_program(test_flips BUSY
         ../../support/sim_env.cpp
     LINK raftd_sim leveldb::leveldb GTest::gtest_main)
 
-raftd_add_cpu_test(unit.flips "unit;long" test_flips --gtest_brief=1)
-raftd_add_cpu_test(sim.flips sim-long test_flips --gtest_brief=1 --gtest_filter=*RandomBits* START_EARLY
+raftd_add_cpu_test(unit.flips ci test_flips --gtest_brief=1)
+raftd_add_cpu_test(sim.flips long test_flips --gtest_brief=1 --gtest_filter=*RandomBits* START_EARLY
                    PROPERTIES ENVIRONMENT RAFTD_FLIPS=10000)

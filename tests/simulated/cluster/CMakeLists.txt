@@ -1,5 +1,5 @@
 # Tests of complete clusters in the simulator.
-raftd_add_unit_tests(cluster LONG START_EARLY BUSY
+raftd_add_unit_tests(cluster ci START_EARLY BUSY
     SOURCES
         backup_test.cpp
         catch_up_test.cpp
@@ -32,13 +32,13 @@ raftd_add_unit_tests(cluster LONG START_EARLY BUSY
 if(RAFTD_SANITIZE MATCHES thread)
     set_target_properties(test_cluster PROPERTIES EXCLUDE_FROM_ALL ON)
 endif()
-raftd_add_unit_tests(kafka LONG
+raftd_add_unit_tests(kafka ci
     SOURCES gateway_shares_test.cpp kafka_admin_test.cpp kafka_coordinator_test.cpp kafka_fairness_test.cpp
         kafka_fetch_test.cpp kafka_group_test.cpp kafka_offsets_test.cpp kafka_producer_test.cpp
         kafka_settings_test.cpp kafka_test.cpp revocation_test.cpp tokens_test.cpp
     LINK raftd_sim raftd_gateway)
-raftd_add_unit_tests(bucket LONG SOURCES bucket_random_test.cpp bucket_test.cpp LINK raftd_cli raftd_sim)
-raftd_add_unit_tests(eraser LONG SOURCES eraser_test.cpp LINK raftd_sim)
-raftd_add_unit_tests(keeping LONG SOURCES keeping_test.cpp LINK raftd_sim)
-raftd_add_unit_tests(grants LONG SOURCES grants_matrix_test.cpp grants_test.cpp table_shares_test.cpp
+raftd_add_unit_tests(bucket ci SOURCES bucket_random_test.cpp bucket_test.cpp LINK raftd_cli raftd_sim)
+raftd_add_unit_tests(eraser ci SOURCES eraser_test.cpp LINK raftd_sim)
+raftd_add_unit_tests(keeping ci SOURCES keeping_test.cpp LINK raftd_sim)
+raftd_add_unit_tests(grants ci SOURCES grants_matrix_test.cpp grants_test.cpp table_shares_test.cpp
     LINK raftd_sim raftd_gateway)

@@ -12,5 +12,5 @@ raftd_add_test_program(test_crash BUSY
         ../../support/sim_env.cpp
     LINK raftd_cli raftd_sim leveldb::leveldb)
 
-raftd_add_cpu_test(unit.crash "unit;long" test_crash --disks-min 2000 --gtest_brief=1 --gtest_filter=-*Slow*)
-raftd_add_cpu_test(sim.crash sim-long test_crash --disks 3000 --disks-min 20000 --gtest_brief=1 START_EARLY)
+raftd_add_cpu_test(unit.crash ci test_crash --disks-min 2000 --gtest_brief=1 --gtest_filter=-*Slow*)
+raftd_add_cpu_test(sim.crash long test_crash --disks 3000 --disks-min 20000 --gtest_brief=1 START_EARLY)

@@ -9,4 +9,4 @@ raftd_add_library(raftd_raft_model EXCLUDE_FROM_ALL
 add_executable(raft_model main.cpp)
 target_link_libraries(raft_model PRIVATE raftd_raft_model)
 
-raftd_add_cpu_test(scenario.raft_model "scenario;long" raft_model --states 250000)
+raftd_add_cpu_test(scenario.raft_model ci raft_model --states 250000)

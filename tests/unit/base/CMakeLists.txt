@@ -1,4 +1,4 @@
-raftd_add_unit_tests(base
+raftd_add_unit_tests(base core
     SOURCES
         access_list_test.cpp
         backoff_test.cpp

@@ -1,4 +1,4 @@
-raftd_add_unit_tests(cli LONG BATCH_SIZE 20
+raftd_add_unit_tests(cli ci BATCH_SIZE 20
     SOURCES
         archive_differences_test.cpp
         backup_file_test.cpp
@@ -19,4 +19,4 @@ raftd_add_unit_tests(cli LONG BATCH_SIZE 20
         resume_skipper_test.cpp
     LINK raftd_cli raftd_sim)
 
-raftd_add_unit_tests(s3 LONG SOURCES s3_test.cpp LINK raftd_cli)
+raftd_add_unit_tests(s3 ci SOURCES s3_test.cpp LINK raftd_cli)

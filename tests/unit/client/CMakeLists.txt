@@ -1,4 +1,4 @@
-raftd_add_unit_tests(client
+raftd_add_unit_tests(client ci
     SOURCES
         appender_test.cpp
         client_test.cpp

@@ -1,4 +1,4 @@
-raftd_add_unit_tests(conf
+raftd_add_unit_tests(conf ci
     SOURCES
         edit_test.cpp
         load_test.cpp

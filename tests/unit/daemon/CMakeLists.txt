@@ -1,4 +1,4 @@
-raftd_add_unit_tests(daemon LONG
+raftd_add_unit_tests(daemon ci
     SOURCES
         clients/client_connections_test.cpp
         clients/client_limits_test.cpp

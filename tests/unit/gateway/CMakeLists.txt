@@ -1,4 +1,4 @@
-raftd_add_unit_tests(gateway LONG
+raftd_add_unit_tests(gateway ci
     SOURCES
         api_docs_test.cpp
         append_queue_test.cpp

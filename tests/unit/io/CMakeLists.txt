@@ -1,4 +1,4 @@
-raftd_add_unit_tests(io LONG
+raftd_add_unit_tests(io ci
     SOURCES
         certificates.cpp
         disk_test.cpp

@@ -1,4 +1,4 @@
-raftd_add_unit_tests(raft
+raftd_add_unit_tests(raft core
     SOURCES
         follower_test.cpp
         fuzz_test.cpp

@@ -1,4 +1,4 @@
-raftd_add_unit_tests(sim LONG BUSY
+raftd_add_unit_tests(sim ci BUSY
     SOURCES
         history_test.cpp
         network_test.cpp

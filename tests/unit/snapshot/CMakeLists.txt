@@ -1,4 +1,4 @@
-raftd_add_unit_tests(snapshot BATCH_SIZE 20
+raftd_add_unit_tests(snapshot core BATCH_SIZE 20
     SOURCES
         ../../support/sim_env.cpp
         address_hints_test.cpp

@@ -1,4 +1,4 @@
-raftd_add_unit_tests(state
+raftd_add_unit_tests(state core
     SOURCES
         archive_bounds_test.cpp
         cleaning_test.cpp

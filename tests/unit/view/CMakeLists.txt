@@ -1,4 +1,4 @@
-raftd_add_unit_tests(view
+raftd_add_unit_tests(view ci
     SOURCES
         diagnosis_test.cpp
         events_test.cpp

@@ -1,4 +1,4 @@
-raftd_add_unit_tests(wal BATCH_SIZE 20
+raftd_add_unit_tests(wal core BATCH_SIZE 20
     SOURCES
         concurrent_jobs_test.cpp
         crash_test.cpp
