@@ -59,7 +59,8 @@ function(raftd_add_pch name)
 endfunction()
 
 # The installed libraries use raftd_std_pch, because they must not depend on fmt. A target that uses one of the other
-# precompiled headers must link fmt::fmt. None has a header of the daemon, whose changes would rebuild all its users.
+# precompiled headers must link fmt::fmt. No precompiled header includes a header from daemon/, because each change
+# there would rebuild the gateway and all tests.
 set(RAFTD_PROTO_PCH_HEADERS <base/format.h> <proto/control.pb.h>)
 raftd_add_pch(raftd_std_pch)
 raftd_add_pch(raftd_fmt_pch HEADERS <base/format.h> LINK fmt::fmt)

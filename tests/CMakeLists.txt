@@ -20,9 +20,8 @@ endif()
 
 # raftd_add_sim_test(<profile> FAST <seeds> [LONG <seeds> [<argument>...]])
 #
-# Runs the first seeds of a simulator profile as sim.<profile> in the fast tier, and the next ones, a fifth of the long
-# tier's number, as sim.<profile>.ci. sim.<profile>.long starts at the first seed again, because the coverage points and
-# the further arguments apply to a whole batch.
+# sim.<profile> runs the first FAST seeds of a simulator profile, and sim.<profile>.ci the next LONG / 5 seeds.
+# sim.<profile>.long runs LONG seeds from seed 1, because coverage points and the arguments apply to a whole batch.
 function(raftd_add_sim_test profile)
     cmake_parse_arguments(ARG "" FAST LONG ${ARGN})
     set(simulate raftsim --profile ${profile})
@@ -53,8 +52,10 @@ if(PROJECT_BINARY_DIR STREQUAL ${PROJECT_SOURCE_DIR}/build-dev)
     set(alone PROPERTIES RUN_SERIAL ON)
     raftd_add_test(script.demo ci NEEDS tour PROGRAMS raftd raftctl raftgate
                    COMMAND ${scripts}/demo --no-setup ${alone})
-    raftd_add_test(script.changed_mutants ci COMMAND ${scripts}/mutants --changed ${alone})
-    raftd_add_test(script.fixed_mutants long NEEDS clients COMMAND ${scripts}/mutants --always ${alone})
+    raftd_add_test(script.changed_mutants ci NEEDS clients git PROGRAMS raftd_disk_shim
+                   COMMAND ${scripts}/mutants --changed ${alone})
+    raftd_add_test(script.fixed_mutants long NEEDS clients PROGRAMS raftd_disk_shim
+                   COMMAND ${scripts}/mutants --always ${alone})
     raftd_add_test(script.fuzz long NEEDS clang COMMAND ${scripts}/fuzz ${alone})
 endif()
 

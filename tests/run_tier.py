@@ -28,7 +28,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 # End-to-end tests spend most of their time waiting. Each needs one of the 74 port ranges of tests/harness/cluster.py.
 JOBS = min(4 * len(os.sched_getaffinity(0)), 32)
 
-# `programs` are paths in the build directory, and `needs` are groups of packages for scripts/setup.
+# `programs` are CMake targets, and `needs` are groups of packages for scripts/setup.
 Test = collections.namedtuple("Test", "name tier programs needs command")
 Result = collections.namedtuple("Result", "name seconds cpu_seconds has_passed output")
 
@@ -73,10 +73,10 @@ def list_tests(build, *selection):
     listing = json.loads(output_of("ctest", "--test-dir", build, "--show-only=json-v1", *selection))
     tests = []
     for test in listing["tests"]:
-        properties = {each["name"]: each["value"] for each in test["properties"]}
-        [tier] = set(TIERS) & set(properties["LABELS"])
-        programs = [os.path.relpath(file, build) for file in properties.get("REQUIRED_FILES", [])]
-        needs = [label.removeprefix("needs:") for label in properties["LABELS"] if label.startswith("needs:")]
+        [labels] = [each["value"] for each in test["properties"] if each["name"] == "LABELS"]
+        [tier] = set(TIERS) & set(labels)
+        programs = [label.removeprefix("builds:") for label in labels if label.startswith("builds:")]
+        needs = [label.removeprefix("needs:") for label in labels if label.startswith("needs:")]
         tests.append(Test(test["name"], tier, programs, needs, test["command"]))
     return tests
 
@@ -109,6 +109,7 @@ def check_budgets(build):
             "seed": sum(int(test.command[test.command.index("--seeds") + 1])
                         for test in tests if "--seeds" in test.command),
             "line": sum(file.read_bytes().count(b"\n") for file in sources),
+            "other_test": sum(test.name.startswith(("lint.", "install.", "script.")) for test in tests),
         }
 
         cost = round(sum(count * budget["prices"][unit] for unit, count in counts.items()))
@@ -151,7 +152,7 @@ def run_ctest(build, selection):
     print("== tests", flush=True)
     report = build / "Testing" / "results.xml"
     report.unlink(missing_ok=True)
-    code = run("ctest", "--preset", "dev", "--parallel", str(JOBS), "--no-label-summary", *selection,
+    code = run("ctest", "--preset", "dev", "--parallel", str(JOBS), *selection,
                "--output-junit", report, "--test-output-size-passed", "10000000")
     cases = ElementTree.parse(report).iter("testcase") if report.exists() else []
     return code, [read_result(case) for case in cases]

@@ -1,6 +1,6 @@
 # Registers each NAME_test.py in the subdirectories as the test e2e.NAME. These programs run clusters of real processes.
-# The cases choose their tiers (tests/harness/tiers.py). If they are in several, e2e.NAME has those of the smallest
-# tier, and e2e.NAME.TIER those of each other one.
+# Each case has a tier (tests/harness/tiers.py). If a program has cases in several tiers, e2e.NAME runs the cases of the
+# smallest tier, and e2e.NAME.ci and e2e.NAME.long run the rest.
 
 # The tests that need each group of packages from scripts/setup, in addition to `clients`.
 set(groups browser clocks ext4 kafka network node prometheus proxies s3 shells strace)
@@ -26,8 +26,10 @@ function(raftd_add_e2e_test name tier module)
     endforeach()
 
     set(programs raftd raftctl raftgate raftd_disk_shim)
-    if(name MATCHES "^(help|output|timeline)($|\\.)")
+    if(name MATCHES "^(help|output)($|\\.)")
         list(APPEND programs raftsim)
+    elseif(name STREQUAL timeline)
+        list(APPEND programs raftsim raft_scenario)
     elseif(name MATCHES "^(feature|service)($|\\.)")
         list(APPEND programs raftd_newer raftctl_newer)
     endif()

@@ -27,9 +27,9 @@ TIMEOUT = 60  # seconds to wait for a condition before the test fails
 # For a command that is expected to time out. The timeout also limits each of the command's requests, so with a shorter
 # one, a member that is only slow would be reported as unreachable.
 EXPIRING = ("--timeout", "2s")
-# With the default election timeout of 1 s, a pause of half a second can cause an election, which happens on a busy
+# With raftd's default election timeout of 1 s, a pause of half a second can cause an election, which happens on a busy
 # machine. A killed leader is still replaced at once, because its connections close.
-PATIENT = "5s"
+LONG_ELECTION_TIMEOUT = "5s"
 # Keeps raftd's default instead, for a benchmark, or for a test that waits for an election timeout or a gateway's lease.
 # Such a test must tolerate an election at any moment.
 IMPATIENT = None
@@ -127,7 +127,7 @@ class Cluster:
 
     entered = []  # the clusters of this process that have not been removed yet
 
-    def __init__(self, nodes, start=True, flags=(), gateways=1, election_timeout=PATIENT):
+    def __init__(self, nodes, start=True, flags=(), gateways=1, election_timeout=LONG_ELECTION_TIMEOUT):
         self.names = [f"n{i}" for i in range(1, nodes + 1)]
         self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
         self.dir = self.work / "demo"

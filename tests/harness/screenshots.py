@@ -13,7 +13,7 @@ import tempfile
 import time
 
 from tests.harness.browser import PROGRAM, Browser
-from tests.harness.cluster import ENVIRONMENT, Cluster
+from tests.harness.cluster import ENVIRONMENT, IMPATIENT, Cluster
 
 CHART_SECONDS = 300  # The dashboard's charts cover five minutes if the gateway has been running for that long.
 BATCHES_PER_SECOND = 20
@@ -43,7 +43,7 @@ def restart_leader(cluster):
 
 def capture_dashboard(browser, file):
     """Shows a cluster under a varying load, after a follower was disconnected and the leader was killed."""
-    with Cluster(3, start=False) as cluster:
+    with Cluster(3, start=False, election_timeout=IMPATIENT) as cluster:
         for name in cluster.names:
             cluster.configure(name, "debug", faults=True)
         cluster.run("start")

@@ -64,7 +64,8 @@ class SmallDisks(Cluster):
     """A cluster in which each member has its own small file system."""
 
     def __init__(self, nodes, size_mib=40, kind="tmpfs", reserve="6MiB", flags=()):
-        super().__init__(nodes, start=False, flags=flags)
+        # Tests wait for several election timeouts, but a spurious election would look like an effect of the full disk.
+        super().__init__(nodes, start=False, flags=flags, election_timeout="3s")
         self.size_mib, self.kind, self.reserve = size_mib, kind, reserve
         self.possible = True
         self.disks = {name: self.work / f"disk-{name}" for name in self.names}
@@ -82,8 +83,6 @@ class SmallDisks(Cluster):
             data.symlink_to(disk / "data")
             self.configure(name, "log", disk_free_min="12MiB", disk_free_reserve=self.reserve)
             self.configure(name, "snapshot", wal_keep_bytes="4MiB")
-            # A generous timeout avoids spurious elections, which could be mistaken for effects of the full disk.
-            self.configure(name, "raft", election_timeout="3s")
         self.run("start")
         self.run("wait", "healthy")
         return self

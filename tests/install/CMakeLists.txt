@@ -65,6 +65,6 @@ foreach(name package machines)
 endforeach()
 
 raftd_add_test(install.containers long START_EARLY
-    PROGRAMS ${installed_programs} NEEDS clients containers network prometheus s3
+    PROGRAMS ${installed_programs} NEEDS clients containers git network prometheus s3 systemd
     COMMAND ${python} -m tests.install.containers_test ${PROJECT_BINARY_DIR}
     PROPERTIES ENVIRONMENT PYTHONPATH=${PROJECT_SOURCE_DIR})

@@ -16,8 +16,8 @@ import unittest.mock
 import urllib.request
 
 from tests.harness.authority import Authority, install, requires_openssl, unfinished_handshake
-from tests.harness.cluster import (BASE_PORT, BUG, BUILD, ENVIRONMENT, PATIENT, TIMEOUT, Cluster, Load, main, raftctl,
-                                   running, stop_processes_in, suspend, until, verify)
+from tests.harness.cluster import (BASE_PORT, BUG, BUILD, ENVIRONMENT, LONG_ELECTION_TIMEOUT, TIMEOUT, Cluster, Load,
+                                   main, raftctl, running, stop_processes_in, suspend, until, verify)
 from tests.harness.tiers import fast_tier, long_tier
 
 OTHER_ID = "0123456789abcdef0123456789abcdef"
@@ -40,7 +40,7 @@ class Container:
         self.name, self.volume, self.output = name, work / name, work / f"{name}.out"
         self.dir = self.volume / "cluster"
         self.settings = {"NAME": name, "ADDRESS": address(name), "LOG_SEGMENT_BYTES": "4MiB",
-                         "RAFT_ELECTION_TIMEOUT": PATIENT, **settings}
+                         "RAFT_ELECTION_TIMEOUT": LONG_ELECTION_TIMEOUT, **settings}
         self.process = None
         self.volume.mkdir()
 

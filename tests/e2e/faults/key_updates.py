@@ -6,7 +6,7 @@ import json
 import random
 import subprocess
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, until
+from tests.harness.cluster import ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, until
 
 MIB = 1 << 20
 KILLS = 20
@@ -81,7 +81,7 @@ def kill_during_round(cluster, updater, count, kills_leader):
 def run(updates, keys, value_bytes):
     """Prints the disk use after each kill. Raises AssertionError if it stays too high or a replay is wrong."""
     disk_max = 24 * MIB + 3 * keys * (value_bytes + 24)
-    with Cluster(3, start=False, gateways=0) as cluster:
+    with Cluster(3, start=False, election_timeout=IMPATIENT, gateways=0) as cluster:
         for name in cluster.names:
             cluster.configure(name, "log", segment_bytes="2MiB")
             cluster.configure(name, "snapshot", wal_keep_bytes="2MiB", clean_delay="100ms")

@@ -12,6 +12,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.harness.cluster import IMPATIENT
 from tests.harness.kafka import DEBIAN_PYTHON, KafkaCluster, has_debian_module
 
 # The tests for each kind of cluster; see start_cluster(). Test 0045 has functions for two kinds.
@@ -189,7 +190,8 @@ def run_scenario(directory, scenario, numbers, jobs):
     """Runs tests on a new cluster, and prints a line for each process. Returns pairs of a number and a result."""
     runs = [(number, subtest) for number in numbers for subtest in SUBTESTS.get((scenario, number), [""])]
     logs, processes, outcomes = directory / "logs", [], []
-    with KafkaCluster(3, start=False, flags=["--tls"] if scenario == "sasl" else []) as cluster:
+    flags = ["--tls"] if scenario == "sasl" else []
+    with KafkaCluster(3, start=False, flags=flags, election_timeout=IMPATIENT) as cluster:
         settings = start_cluster(cluster, scenario)
         (logs / "test.conf").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         environment = {"TEST_SCENARIO": scenario if scenario == "noautocreate" else "default",

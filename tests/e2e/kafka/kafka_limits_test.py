@@ -165,9 +165,7 @@ class TwoCallers(GatewayCase):
     """The attacker connects from another address, which makes it another caller."""
 
     def setUp(self):
-        self.cluster = self.enterContext(KafkaCluster(1, start=False))
-        self.cluster.configure("n1", "raft", election_timeout="60s")  # the lease must outlast each pause
-        self.cluster.run("start")
+        self.cluster = self.enterContext(KafkaCluster(1, election_timeout="60s"))  # the lease must outlast each pause
         self.cluster.run("append", "--topic", "t", stdin="x" * 500_000 + "\n")
         self.victim = self.connect()
         self.member = self.join(self.victim, b"victim", 10)

@@ -7,7 +7,7 @@ include(FetchContent)
 FetchContent_Declare(raftd SOURCE_DIR ${raftd_root})
 FetchContent_MakeAvailable(raftd)
 
-foreach(target fast_tier raftd_archive)
+foreach(target test_raft raftd_archive)
     if(TARGET ${target})
         message(FATAL_ERROR "raftd defined the target ${target}, which belongs only in a top-level build")
     endif()

@@ -291,10 +291,8 @@ def chosen(options):
     if options.always:
         mutants = [mutant for mutant in mutants if mutant.always]
     if options.changed:
-        # An end-to-end test may need packages of the long tier, and would fail without them.
         files = changed()
-        mutants = [mutant for mutant in mutants if mutant.file in files and not mutant.test.startswith("e2e ")]
-        mutants = mutants[:CHANGED_MAX]
+        mutants = [mutant for mutant in mutants if mutant.file in files][:CHANGED_MAX]
     return [mutant for mutant in mutants if re.search(options.pattern, f"{mutant.file} {mutant.name}")]
 
 
@@ -339,7 +337,9 @@ def main():
                   + ("" if is_detected else f"\n    {mutant.why}; {mutant.test}\n    {reason}"), flush=True)
     tried = len(mutants) - skipped
     print(f"{tried - missed} of {tried} mutants were detected in {time.monotonic() - started:.0f} s")
-    return 1 if missed or not (mutants or options.changed) else 0
+    if not mutants and not options.changed:  # A commit may change no file that has mutants.
+        return 1
+    return 1 if missed else 0
 
 
 if __name__ == "__main__":
