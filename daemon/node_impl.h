@@ -65,7 +65,6 @@ struct Node::Impl {
     FileServer file_server{context, replica, peers, transfer_pin, reader, snapshot_files, repair};
     Scrubber scrubber{context, *wal, reader, snapshot_files, repair};
     VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, scrubber};
-    FeatureRequests feature_requests{context, applier.state(), peers, clients, pending};
     AutoTrimmer auto_trimmer{context, replica, applier.state(), ages, peers, wal_limiter};
     TrimFinder trim_finder{context, applier.state(), reader, topic_index};
     Expirer expirer{context, replica, applier.state(), reader, ages, trim_finder};
@@ -80,6 +79,7 @@ struct Node::Impl {
                                    ages,    snapshotter, snapshot_files, reader};
     FaultRequests fault_requests{context, replica, peers, clients};
     GatewayService gateways{context, replica, applier.state(), peers, clients, pending};
+    FeatureRequests feature_requests{context, applier.state(), peers, gateways, clients, pending};
     LimitMonitor limits{context, replica, applier.state(), ages, clients};
     StatusRequests status_requests{context,    replica,        *wal,
                                    peers,      clients,        reader,

@@ -13,6 +13,14 @@ namespace {
 /// The number of early boundaries allowed without a delay, and the delay added by each further boundary.
 constexpr uint64_t kEarlyArchivesFree = 32, kEarlyArchiveDelayMs = 100;
 
+bool requests_boundary(const pb::Request& request) {
+    // The records before a jump of the clocks could otherwise expire only together with later ones.
+    if (request.note_clock().has_open()) return true;
+    // The programs of version 0.4.0 look for a newer feature level only in manifests, so one must follow soon.
+    if (request.has_raise_feature()) return true;
+    return request.has_take_snapshot() || request.keep().has_clean() || request.keep().has_end_purge();
+}
+
 }  // namespace
 
 ArchiveBounds::ArchiveBounds(const ArchiveLimits& limits, const LogPoint& base) : limits_(limits) {
@@ -27,9 +35,7 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     if (header.kind == EntryKind::command) {
         const pb::Command command = decode_command(body);
         const pb::Request& request = command.request();
-        // The records before a jump of the clocks could otherwise expire only together with later ones.
-        requested = request.has_take_snapshot() || request.note_clock().has_open() || request.keep().has_clean() ||
-                    request.keep().has_end_purge();
+        requested = requests_boundary(request);
         is_forced = command.is_forced();
         is_change = !request.has_take_snapshot() && !request.has_note_clock();
     }

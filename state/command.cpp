@@ -1,12 +1,28 @@
 #include "state/command.h"
 
-#include "base/features.h"
 #include "base/format.h"
 #include "base/topic.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
 
 namespace raftd::state {
+namespace {
+
+/// Returns the reason why a program with the levels up to `level_max` cannot apply an entry, or an empty string.
+std::string find_unsupported(const EntryHeader& header, ByteView body, uint32_t level_max) {
+    if (header.kind > EntryKind::command)
+        return fmt::format("this version does not support entries of kind {}", static_cast<int>(header.kind));
+    if (header.kind != EntryKind::command) return {};
+
+    const pb::Command command = decode_command(body);
+    if (!is_supported(command)) return "this version does not support the command";
+    const uint32_t level = command.request().raise_feature().to();
+    if (level <= level_max) return {};
+    return fmt::format("the entry raises the feature level to {}, but this version only supports levels up to {}",
+                       level, level_max);
+}
+
+}  // namespace
 
 pb::Command command_of(const pb::Request& request) {
     pb::Command command;
@@ -28,6 +44,16 @@ pb::Command decode_command(ByteView body) {
 }
 
 bool is_supported(const pb::Command& command) { return proto::properties_of(command.request()).is_command; }
+
+Result<void> check_supported(ByteView entries, uint32_t level_max) {
+    for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
+        const std::string problem = find_unsupported(*header, cursor.body(), level_max);
+        if (!problem.empty())
+            return error(Errc::too_new, fmt::format("cannot apply entry {}: {}", header->index, problem),
+                         "use the version that wrote this log, or a later one");
+    }
+    return {};
+}
 
 bool is_within_bounds(const pb::Command& command) {
     return command.request().open_producer().name().size() <= stored_name_bytes_max(command.owner()) &&

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "base/entry.h"
+#include "base/features.h"
 #include "base/result.h"
 
 namespace raftd::pb {
@@ -37,6 +38,9 @@ pb::Command decode_command(ByteView body);
 /// Returns true if this version can apply `command`. A member must stop at an unsupported command, because
 /// its state would otherwise diverge.
 bool is_supported(const pb::Command& command);
+/// Fails with `too_new` if one of the encoded `entries` has a kind or a command that this version does not know, or
+/// raises the feature level above `level_max`. A program must not use a log beyond such an entry (H17).
+Result<void> check_supported(ByteView entries, uint32_t level_max = feature_level_max());
 /// Returns true if the producer name and the eviction list in `command` are within their size limits. A
 /// command that exceeds the limits does not open or close a producer.
 bool is_within_bounds(const pb::Command& command);

@@ -59,12 +59,12 @@ if(PROJECT_BINARY_DIR STREQUAL ${PROJECT_SOURCE_DIR}/build-dev)
     raftd_add_test(script.fuzz long NEEDS clang COMMAND ${scripts}/fuzz ${alone})
 endif()
 
-# The upgrade tests run newer/raftd and newer/raftctl, which imitate a future version with feature level 5. They differ
-# from the real programs in one object file.
+# The programs in newer/ imitate a future version with feature level 6. They differ from the real programs in one object
+# file.
 add_library(raftd_newer_features OBJECT ${PROJECT_SOURCE_DIR}/lib/base/features.cpp)
-target_compile_definitions(raftd_newer_features PRIVATE RAFTD_FEATURE_LEVEL=5)
+target_compile_definitions(raftd_newer_features PRIVATE RAFTD_FEATURE_LEVEL=6)
 target_link_libraries(raftd_newer_features PRIVATE raftd_base)
-foreach(program raftd raftctl)
+foreach(program raftd raftctl raftgate)
     add_executable(${program}_newer $<TARGET_OBJECTS:${program}> $<TARGET_OBJECTS:raftd_newer_features>)
     target_link_libraries(${program}_newer PRIVATE $<TARGET_PROPERTY:${program},LINK_LIBRARIES>)
     set_target_properties(${program}_newer PROPERTIES OUTPUT_NAME ${program}

@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "cli/framework/command.h"
 #include "snapshot/backup/restored_state.h"
+#include "state/command.h"
 #include "view/location.h"
 #include "view/text.h"
 
@@ -285,6 +286,7 @@ Result<void> BucketReader::read_log(LogPoint point, Index last, const EntryVisit
         const std::optional<LogPoint> next = continue_log(point, needed);
         if (!next) return mark_lost(*objects[i]);
         point = *next;
+        TRY_VOID(state::check_supported(needed));
         TRY_VOID(visit(needed));
     }
     if (point.index == last) return {};

@@ -46,7 +46,7 @@ public:
     /// no period; damaged, naming the newest restorable point, if an object is missing or corrupt; unavailable if the
     /// snapshot has expired since the listing; too_new.
     Result<Selection> select(const std::optional<snapshot::RestoreTarget>& target);
-    /// Calls `visit` with the verified entries after `point` up to the entry `last`. Errors: damaged.
+    /// Calls `visit` with the verified entries after `point` up to the entry `last`. Errors: damaged; too_new.
     Result<void> read_log(LogPoint point, Index last, const EntryVisitor& visit);
     /// Downloads and verifies every snapshot and the log, but skips the snapshots that expire meanwhile. Returns a
     /// warning for each corrupt log object that others replace. Errors: damaged, naming the newest restorable point.

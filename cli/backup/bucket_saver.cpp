@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/features.h"
 #include "base/format.h"
 #include "cli/backup/backup_dir.h"
 #include "snapshot/file_names.h"
@@ -30,6 +31,13 @@ Error other_history_error(const Bucket& bucket, const std::string& reason) {
 }
 
 }  // namespace
+
+pb::Request make_entries_request(Index after) {
+    pb::Request request;
+    request.mutable_read_entries()->set_after(raw(after));
+    request.mutable_read_entries()->set_feature_level(feature_level_max());
+    return request;
+}
 
 /// Uploads the files of one snapshot as they arrive from a member. Holds at most kTransferBytes of them.
 class BucketSaver::SnapshotUpload final : public client::BackupSink {
@@ -218,6 +226,8 @@ bool BucketSaver::is_maintenance_due() const {
     // Until the log has reached the member's snapshot, saving that snapshot would leave a gap. But a log that cannot be
     // uploaded must not hold up expiry, because the bucket may be full.
     if (raw(position_->index) < member_.snapshot_index() && !problems_.contains(Task::log)) return false;
+    // Until the bucket has a manifest of a raised level, version 0.4.0 would restore entries that it may misread.
+    if (member_.snapshot_feature_level() > saved_feature_level_) return true;
     return clock_.now() >= maintenance_due_at_ || log_bytes_ >= options_.snapshot_log_bytes;
 }
 
@@ -267,6 +277,7 @@ Result<BucketSaver::Contents> BucketSaver::try_load() {
         if (checker_.evidence()) start_over();  // The backup was deleted.
         return contents;
     }
+    saved_feature_level_ = contents.newest->current.snapshot->feature_level;
     TRY(end, checker_.adopt(contents.catalog, *contents.newest));
     check_due_at_ = clock_.now() + options_.check_interval;
     // After a gap, the log in the bucket is ahead of the newest snapshot's until the next snapshot has been saved.

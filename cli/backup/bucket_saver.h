@@ -33,6 +33,9 @@ struct Uptime {
     bool includes(LogTime time) const;
 };
 
+/// Returns the request for the committed entries after the index `after`, with the feature level of this program.
+pb::Request make_entries_request(Index after);
+
 /// The cluster that a saver copies. The errors unavailable, unreachable and closed are temporary.
 class BackupOrigin {
 public:
@@ -162,6 +165,8 @@ private:
     std::optional<LogPoint> position_;
     Index log_start_{};
     bool is_overtaken_ = false;  // The cluster has removed the entry after `position_`.
+
+    uint32_t saved_feature_level_ = 0;  // This is the level of the newest manifest in the bucket.
 
     std::optional<Index> empty_at_;  // Up to this commit index, the log has nothing to save.
     Index caught_up_at_{};           // No later entry was committed before `caught_up_ms_`.

@@ -23,9 +23,7 @@ Result<pb::LogEntries> ClusterOrigin::read_entries(Index after) {
 
 Result<pb::LogEntries> ClusterOrigin::query_entries(Index after) {
     if (!reader_) TRY_VOID(connect());
-    pb::Request request;
-    request.mutable_read_entries()->set_after(raw(after));
-    Result<pb::Response> response = query_member(*reader_, request);
+    Result<pb::Response> response = query_member(*reader_, make_entries_request(after));
     if (!response || !response->log_entries().is_leader()) reader_.reset();  // the next read looks for the leader
     if (!response) return response.error();
     if (!response->has_log_entries()) return decode_error(response->error());

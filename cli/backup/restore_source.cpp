@@ -7,6 +7,7 @@
 #include "cli/backup/backup_dir.h"
 #include "proto/control.pb.h"
 #include "snapshot/incoming.h"
+#include "state/command.h"
 #include "wal/offline.h"
 
 namespace raftd::cli {
@@ -228,6 +229,7 @@ Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
                                           raw(next) - 1));
         if (!entries) return entries.error();
         if (entries->empty()) return {};
+        TRY_VOID(state::check_supported(entries->view()));
         TRY_VOID(visit(entries->view()));
         EntryCursor cursor(entries->view());
         while (const EntryHeader* header = cursor.next()) next = point_after(*header).lsn_next;

@@ -1,4 +1,4 @@
-// `raftctl feature` shows the feature levels that the members support and raises the cluster's level.
+// `raftctl feature` shows the feature levels that members and gateways support, and raises the cluster's level.
 #include <algorithm>
 
 #include "cli/cluster/confirm.h"
@@ -11,7 +11,7 @@ namespace raftd::cli {
 namespace {
 
 struct FeatureOptions {
-    uint32_t to = 0;  // --to; 0 means the highest level that all members support
+    uint32_t to = 0;  // --to; 0 means the highest level that all members and gateways support
 };
 
 /// Sends `request` to the leader and returns the feature levels from its response.
@@ -25,10 +25,11 @@ std::string format_feature_level(const pb::Features& features) {
     return "feature level " + std::to_string(features.level());
 }
 
-/// Returns the highest level that all members support, but at least the current level.
+/// Returns the highest level that all members and gateways support, but at least the current level.
 uint32_t highest_common_level(const pb::Features& features) {
     uint32_t highest = features.level_max();
     for (const pb::MemberFeatures& member : features.members()) highest = std::min(highest, member.level_max());
+    for (const pb::MemberFeatures& gateway : features.gateways()) highest = std::min(highest, gateway.level_max());
     return std::max(highest, features.level());
 }
 
@@ -39,11 +40,20 @@ Json features_to_json(const pb::Features& features) {
                         .add("id", member.id())
                         .add("name", member.name())
                         .add("level_max", null_if_empty(member.level_max())));
+    Json gateways = Json::array();
+    for (const pb::MemberFeatures& gateway : features.gateways())
+        gateways.add(Json::object().add("name", gateway.name()).add("level_max", null_if_empty(gateway.level_max())));
     return Json::object()
         .add("level", features.level())
         .add("raisable_to", highest_common_level(features))
         .add("raised", features.raised())
-        .add("members", members);
+        .add("members", members)
+        .add("gateways", gateways);
+}
+
+/// Describes the levels of a member or a gateway. The leader reports 0 if it does not know them.
+std::string format_levels(uint32_t level_max, const char* if_unknown) {
+    return level_max == 0 ? if_unknown : "up to " + std::to_string(level_max);
 }
 
 Result<ExitCode> feature_show(const Context& context) {
@@ -54,8 +64,9 @@ Result<ExitCode> feature_show(const Context& context) {
     print_result(context, features_to_json(features), [&] {
         std::string text = format_feature_level(features) + "\n";
         for (const pb::MemberFeatures& member : features.members())
-            text += member.name() + "  " +
-                    (member.level_max() == 0 ? "not connected" : "up to " + std::to_string(member.level_max())) + "\n";
+            text += member.name() + "  " + format_levels(member.level_max(), "not connected") + "\n";
+        for (const pb::MemberFeatures& gateway : features.gateways())
+            text += "gateway " + gateway.name() + "  " + format_levels(gateway.level_max(), "not known yet") + "\n";
         write_stdout(text);
         if (highest_common_level(features) > features.level()) print_hint(context, "raftctl feature raise");
     });
@@ -85,14 +96,14 @@ void add_feature(Command& raftctl) {
                                                .examples = "raftctl feature show\nraftctl feature raise"});
     command
         .add_subcommand({.name = "show",
-                         .summary = "show the feature levels of the cluster and its members",
+                         .summary = "show the feature levels of the cluster, members and gateways",
                          .examples = "raftctl feature show\nraftctl feature show -o json"})
         .set_handler(feature_show);
     Command& raise = command.add_subcommand({.name = "raise",
-                                             .summary = "enable new features after all members are upgraded",
+                                             .summary = "enable new features after upgrading members and gateways",
                                              .examples = "raftctl feature raise\nraftctl feature raise -o json"});
     raise.add_number("--to N", raise.set_handler(feature_raise).to,
-                     "target level; default: the highest level that all members support", {1, 1000});
+                     "target level; default: the highest that all members and gateways support", {1, 1000});
 }
 
 }  // namespace raftd::cli

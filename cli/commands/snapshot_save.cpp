@@ -113,8 +113,7 @@ Result<Uptime> query_uptime(MemberConnection& connection) {
     pb::Request request;
     request.mutable_status();
     TRY(status, query_member(connection, request));
-    request.mutable_read_entries()->set_after(UINT64_MAX);
-    TRY(log, query_member(connection, request));
+    TRY(log, query_member(connection, make_entries_request(Index{UINT64_MAX})));
     return Uptime{milliseconds(static_cast<int64_t>(status.status().uptime_ms())),
                   WallTime{log.log_entries().time_ms()}};
 }

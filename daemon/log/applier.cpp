@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "base/features.h"
 #include "base/format.h"
 #include "proto/control.pb.h"
 #include "state/command.h"
@@ -29,22 +28,10 @@ constexpr uint64_t kProducerKeyBytes = 640;
 
 /// Exits if the entry has a kind, command or feature level that this version does not support. Continuing
 /// would make this member's state diverge.
-void check_supported(const EntryHeader& header, ByteView body) {
-    std::string problem;
-    if (header.kind > EntryKind::command) {
-        problem = fmt::format("this version does not support entries of kind {}", static_cast<int>(header.kind));
-    } else if (header.kind == EntryKind::command) {
-        const pb::Command command = state::decode_command(body);
-        const uint32_t level = command.request().raise_feature().to();
-        if (!state::is_supported(command))
-            problem = "this version does not support the command";
-        else if (level > feature_level_max())
-            problem =
-                fmt::format("the entry raises the feature level to {}, but this version only supports levels up to {}",
-                            level, feature_level_max());
-    }
-    if (problem.empty()) return;
-    fatal(ExitCode::too_new, fmt::format("cannot apply entry {}: {}", header.index, problem),
+void exit_if_unsupported(ByteView entry) {
+    const Result<void> supported = state::check_supported(entry);
+    if (supported) return;
+    fatal(ExitCode::too_new, supported.error().message,
           "install the version that the other members run, then restart this member");
 }
 
@@ -164,7 +151,7 @@ uint64_t Applier::apply(ByteView entries) {
         if (header == nullptr) return entries.size();
         CHECK_LE(header->index, raw(target_));  // an uncommitted entry must never be applied
         check_continues(state_.point(), *header);
-        if (header->kind != EntryKind::batch) check_supported(*header, cursor.body());
+        if (header->kind != EntryKind::batch) exit_if_unsupported(cursor.entry());
         if (context_.options.simulated && header->kind == EntryKind::command) check_evictions(*header, cursor.body());
         state::ApplyResult effects = state_.apply(*header, cursor.body());
         turn_work_ += effects.work;

@@ -10,6 +10,7 @@
 #include "base/uuid.h"
 #include "daemon/requests/responses.h"
 #include "proto/control.pb.h"
+#include "state/command.h"
 
 namespace raftd::daemon {
 namespace {
@@ -155,6 +156,10 @@ void BackupRequests::fill_status(pb::Status& status) const {
 }
 
 void BackupRequests::handle_read_entries(const Requester& from, const pb::Request& request) {
+    // An outdated saver would add entries to a backup whose manifests let its own version restore them.
+    const uint32_t level = feature_level_of_caller(request.read_entries().feature_level());
+    if (level < state_.feature_level()) return send_error(clients_, from, outdated_program_error("saver", level));
+
     std::optional<Shares::Claim> slot = entry_read_slots_.try_claim(from.client());
     if (!slot || context_.world.network.send_capacity(from.conn) == 0)
         return send_error(clients_, from, error(Errc::unavailable, "too many backups are reading the log"));
@@ -171,15 +176,19 @@ void BackupRequests::handle_read_entries(const Requester& from, const pb::Reques
     if (state_.has_plan()) log.set_round(state_.cleaning().plan()->round);
     if (const SharedManifest& current = files_.current()) {
         log.set_snapshot_index(raw(current->at.index));
+        log.set_snapshot_feature_level(current->feature_level);
         log.set_finished_round(current->cleaning.finished);
     }
     const Index after{request.read_entries().after()}, last = std::min(context_.committed.index, reader_.durable());
     if (after >= last) return send_response(clients_, from, response);
     entry_reads_.emplace(++last_id_, EntryRead{from, std::move(*slot)});
-    const auto respond = [this, id = last_id_, response](const wal::ReadResult& result) mutable {
+    const auto respond = [this, id = last_id_, level, response](const wal::ReadResult& result) mutable {
         const Requester to = entry_reads_.extract(id).mapped().from;
         if (result.code != wal::ReadCode::ok && result.code != wal::ReadCode::discarded)
             return send_error(clients_, to, error(Errc::unavailable, "cannot read the log: " + result.message));
+        // A raise is committed before this member applies it. A saver of this version needs no scan for one.
+        if (level < feature_level_max() && !state::check_supported(result.entries.view(), level))
+            return send_error(clients_, to, outdated_program_error("saver", level));
         response.mutable_log_entries()->set_is_trimmed(result.code == wal::ReadCode::discarded);
         if (result.code == wal::ReadCode::ok)
             response.mutable_log_entries()->set_entries(result.entries.data(), result.entries.size());

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/features.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "conf/tls.h"
 #include "conf/tokens.h"
 #include "daemon/peers/handshake.h"
@@ -104,6 +105,7 @@ struct GatewayService::Lease {
     bool is_responding = false;  // the gateway cannot send a heartbeat, because the leader's read is in progress
     Index proposed{};
     uint64_t tokens_version = 0;             // that the gateway has reported
+    uint32_t feature_level = 0;              // the highest that the gateway supports, while `conn` is open
     std::optional<std::string> holder = {};  // the name in the certificate, while `conn` is open
 };
 
@@ -146,6 +148,7 @@ bool GatewayService::update_term() {
     for (const auto& [version, waiter] : std::exchange(token_waiters_, {}))
         send_error(clients_, waiter, error(Errc::unknown, "the leader changed before all gateways had the tokens"));
     tokens_proposed_ = {};
+    proposed_level_ = 0;
     failed_since_.clear();
     for (const GatewayInfo& row : contents().table().gateways())
         if (is_ready && row.state() == GatewayInfo::LIVE)
@@ -154,7 +157,6 @@ bool GatewayService::update_term() {
     return is_ready;
 }
 
-/// Returns true if this member can handle requests about gateways. Otherwise sends an error.
 bool GatewayService::check_ready(const Requester& from) {
     if (update_term()) return true;
     send_error(clients_, from, not_applied_error(), context_.stopping ? NodeId{} : context_.dir.identity.id);
@@ -215,6 +217,10 @@ Result<void> GatewayService::check_available(const GatewayInfo& row) const {
 void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& request) {
     if (!check_ready(from)) return;
     const pb::GatewayHeartbeat& params = request.gateway_heartbeat();
+    const uint32_t level = feature_level_of_caller(params.feature_level());
+    if (level < std::max(state_.feature_level(), proposed_level_))
+        return send_error(clients_, from, outdated_program_error("gateway", level));
+
     const Result<GatewayInfo> row = make_row(*clients_.find(from.conn), params.gateway());
     if (!row) return send_error(clients_, from, row.error());
     if (const Result<void> available = check_available(*row); !available)
@@ -239,6 +245,7 @@ void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& 
               .waiter = Waiter{from, params.table_version(), params.tokens_version(), context_.now, wait},
               .proposed = lease ? lease->proposed : Index{},
               .tokens_version = params.tokens_version(),
+              .feature_level = level,
               .holder = holder});
     deadline_ = context_.now;
 }
@@ -463,10 +470,19 @@ void GatewayService::add_gateways(pb::Status& status) const {
     for (const pb::RevokedKey& key : contents().tokens().revoked_keys()) status.add_revoked_keys(key.id());
 }
 
+void GatewayService::add_gateways(pb::Features& features) const {
+    for (const auto& [id, lease] : leases_) {
+        pb::MemberFeatures& gateway = *features.add_gateways();
+        gateway.set_id(id);
+        gateway.set_name(escape_unprintable(lease->row.name()));
+        if (lease->row.state() == GatewayInfo::LIVE) gateway.set_level_max(lease->feature_level);
+    }
+}
+
 bool GatewayService::check_invariants() const {
     if (term_ == Term{}) {
         CHECK(leases_.empty() && failed_since_.empty() && token_waiters_.empty());
-        CHECK(tokens_proposed_ == Index{} && deadline_ == kNever);
+        CHECK(tokens_proposed_ == Index{} && proposed_level_ == 0 && deadline_ == kNever);
     }
     CHECK_IMPLIES(!leases_.empty(), deadline_ != kNever);
     for (const auto& [id, lease] : leases_) {

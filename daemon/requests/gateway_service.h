@@ -12,6 +12,7 @@
 #include "daemon/requests/pending_requests.h"
 
 namespace raftd::pb {
+class Features;
 class GatewayInfo;
 class Status;
 }  // namespace raftd::pb
@@ -32,8 +33,9 @@ public:
     ~GatewayService() override;
 
     /// Renews a gateway's lease, and responds once the table has the gateway's row and there is news or the request's
-    /// wait has ended. Responds with Errc::conflict if another process holds the lease for the same ID, and with
-    /// Errc::not_found if the gateway's member is not in the cluster.
+    /// wait has ended. Responds with Errc::conflict if another process holds the lease for the same ID, with
+    /// Errc::not_found if the gateway's member is not in the cluster, and with Errc::too_new if the gateway does not
+    /// support the cluster's feature level.
     void handle_heartbeat(const Requester& from, const pb::Request& request);
     /// Stores consumer groups. Responds with Reason::fenced if the coordinator has been replaced.
     void handle_store_groups(const Requester& from, const pb::Request& request);
@@ -45,6 +47,14 @@ public:
     void handle_change_tokens(const Requester& from, const pb::Request& request);
     /// Adds the table of gateways and the revoked keys to `status`.
     void add_gateways(pb::Status& status) const;
+    /// Returns true if this member leads and has applied the entries of earlier terms. Otherwise sends an error.
+    bool check_ready(const Requester& from);
+    /// Adds the gateways that have a lease to `features`, with the level 0 if theirs is unknown. That lasts from an
+    /// election or a lost connection until the next heartbeat, or until the table shows the end of the lease.
+    void add_gateways(pb::Features& features) const;
+    /// Refuses gateways below `level` from now on. Call this when a raise is proposed, because such a gateway could
+    /// otherwise register before the raise is applied.
+    void require_feature_level(uint32_t level) { proposed_level_ = std::max(proposed_level_, level); }
 
     /// Expires leases, proposes the rows that have changed, and starts the responses that are due.
     void begin_turn() override;
@@ -60,7 +70,6 @@ private:
     struct Waiter;
 
     const pb::GatewayState& contents() const;
-    bool check_ready(const Requester& from);
     bool update_term();
     Result<pb::GatewayInfo> make_row(const ClientConn& conn, pb::GatewayInfo row) const;
     Result<void> check_available(const pb::GatewayInfo& row) const;
@@ -83,6 +92,7 @@ private:
     std::map<uint64_t, std::unique_ptr<Lease>> leases_;  // by gateway ID; empty if `term_` is 0
     std::map<uint64_t, Instant> failed_since_;     // by ID, for the standalone gateways that have a row but no lease
     Index tokens_proposed_{};                      // the latest token command of `term_`
+    uint32_t proposed_level_ = 0;                  // the highest feature level that was proposed in `term_`
     std::map<uint64_t, Requester> token_waiters_;  // by the version of the tokens that every live gateway must have
     Instant checked_at_{}, deadline_ = kNever;
 };

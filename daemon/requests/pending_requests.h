@@ -31,6 +31,8 @@ public:
     PendingRequests(Context& context, Replica& replica, const DiskAdmission& disk, const DiskMonitor& monitor,
                     const state::State& state, Clients& clients);
 
+    /// Returns true if this member can propose commands and start reads. Otherwise sends an error.
+    bool check_accepting(const Requester& from);
     /// Proposes `command` and returns the header of its entry. Once the entry is applied, `callback` is
     /// called and must send the response. If leadership is lost first, the client gets Errc::unknown instead.
     ///
@@ -83,7 +85,6 @@ private:
         uint64_t serial = 0;           // the last precondition that had been issued at the time
         state::ChangeId precondition;  // 0 if the change presented none
     };
-    bool check_accepting(const Requester& from);
     void add_ready(PendingQuery query);
     void refuse_unknown(const PendingChange& change);
     void refuse_unapplied();

@@ -1,6 +1,7 @@
 #include "gateway/backend/registration.h"
 
 #include "base/check.h"
+#include "base/features.h"
 
 namespace raftd::gateway {
 namespace {
@@ -89,6 +90,7 @@ void Registration::send_heartbeat(Instant now) {
     pb::GatewayHeartbeat& heartbeat = *request.mutable_gateway_heartbeat();
     *heartbeat.mutable_gateway() = self_;
     for (const std::string& alarm : alarms_()) heartbeat.mutable_gateway()->add_alarms(alarm);
+    heartbeat.set_feature_level(feature_level_max());
     heartbeat.set_table_version(table_.version());
     heartbeat.set_tokens_version(tokens_.version());
     if (state_ == State::live) {

@@ -17,6 +17,13 @@ inline constexpr uint32_t kFirstFeatureLevel = 4;
 /// features.cpp with a different RAFTD_FEATURE_LEVEL.
 uint32_t feature_level_max();
 
+/// Returns the highest level that a gateway or a saver supports, given the field `feature_level` of its request.
+/// Version 0.4.0 does not send that field.
+constexpr uint32_t feature_level_of_caller(uint32_t field) { return field == 0 ? kFirstFeatureLevel : field; }
+
+/// Returns the error for a `program`, such as "gateway", that supports only the levels up to `supported`.
+Error outdated_program_error(std::string_view program, uint32_t supported);
+
 /// Returns the error for data or a program from before kFirstFeatureLevel. `subject` is, for example, "the backup".
 Error too_old_error(std::string_view subject);
 

@@ -4,7 +4,6 @@
 #include <set>
 #include <utility>
 
-#include "base/features.h"
 #include "base/format.h"
 #include "io/lookups.h"
 #include "sim/actors/backup.h"
@@ -33,7 +32,7 @@ snapshot::Genesis make_genesis(const ClusterOptions& options) {
     snapshot::Genesis genesis;
     genesis.cluster_id = {0x5eed, options.members};
     genesis.cluster_name = "simulated";
-    genesis.feature_level = feature_level_max();
+    genesis.feature_level = options.feature_level;
     genesis.members = make_members(options, genesis.cluster_id, 0);
     return genesis;
 }

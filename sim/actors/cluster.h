@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "base/features.h"
 #include "daemon/log/topic_index.h"
 #include "daemon/node.h"
 #include "sim/actors/context.h"
@@ -39,8 +40,9 @@ struct ClusterOptions {
     uint64_t batch_bytes_max = 64u << 10, in_flight_bytes_max = 256u << 10;
     uint64_t append_queue_bytes_max = 64u << 20;
     uint64_t turn_work_max = daemon::NodeOptions{}.turn_work_max;
-    bool use_tls = false;  // members and clients present certificates, as with TLS
-    Lsn restore_lsn{};     // a restore keeps the records up to this LSN; 0 keeps the entire backup
+    uint32_t feature_level = feature_level_max();  // of the genesis
+    bool use_tls = false;                          // members and clients present certificates, as with TLS
+    Lsn restore_lsn{};  // a restore keeps the records up to this LSN; 0 keeps the entire backup
     state::StateLimits state{.producers_max = 64,
                              .results_each_max = 128,
                              .results_total_max = 1024,

@@ -31,7 +31,7 @@ function(raftd_add_e2e_test name tier module)
     elseif(name STREQUAL timeline)
         list(APPEND programs raftsim raft_scenario)
     elseif(name MATCHES "^(feature|service)($|\\.)")
-        list(APPEND programs raftd_newer raftctl_newer)
+        list(APPEND programs raftd_newer raftctl_newer raftgate_newer)
     endif()
 
     raftd_add_test(e2e.${name} ${tier} PROGRAMS ${programs} NEEDS ${needs}

@@ -8,6 +8,7 @@
 #include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
+#include "raftd/instant.h"
 
 namespace raftd::sim {
 

@@ -15,7 +15,6 @@ from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, St
 from tests.harness.service_manager import ServiceManager
 from tests.harness.tiers import long_tier
 
-OLDER = pathlib.Path(os.environ.get("RAFTD_OLDER", BUILD))
 OWN_UNIT = """[Service]
 ExecStart=/usr/bin/raftd --config /var/lib/raftd/demo/n1/raftd.toml
 Restart=always
@@ -227,13 +226,11 @@ class Service(unittest.TestCase):
 
 @long_tier
 class Upgrade(unittest.TestCase):
-    """Replaces the programs while the members run, as a package upgrade does, and then restarts the members. Set
-    RAFTD_OLDER=DIR to start with the programs of an older build."""
+    """Replaces the programs while the members run, as a package upgrade does, and then restarts the members."""
 
     def install(self, programs):
         for name in ("raftd", "raftctl", "raftgate"):
-            present = programs / name if (programs / name).exists() else BUILD / name  # both versions share the gateway
-            (self.installed / "new").symlink_to(present)
+            (self.installed / "new").symlink_to(programs / name)
             (self.installed / "new").rename(self.installed / name)
 
     def raftctl(self, *words):
@@ -244,7 +241,7 @@ class Upgrade(unittest.TestCase):
         self.cluster = self.enterContext(Cluster(3, start=False))
         self.installed = self.cluster.work / "bin"
         self.installed.mkdir()
-        self.install(OLDER)
+        self.install(BUILD)
         systemd = self.enterContext(ServiceManager(self.cluster.work, self.installed))
         units = [systemd.unit(f"raftd@demo-{name}.service") for name in self.cluster.names]
         for unit in units:
@@ -260,9 +257,9 @@ class Upgrade(unittest.TestCase):
             load.finish()
         self.assertEqual(load.unknown(), 0)
         verify(self.cluster, load.writers)
-        self.assertIn("feature level 5", self.raftctl("feature", "raise").stdout)
+        self.assertIn("feature level 6", self.raftctl("feature", "raise").stdout)
 
-        self.install(OLDER)  # downgrade
+        self.install(BUILD)  # downgrade
         units[2].starts = []
         self.cluster.run("restart", "n3", check=False)  # n3 may respond before it applies the new feature level
         until(lambda: not units[2].thread.is_alive(), "n3 to fail")

@@ -1,4 +1,4 @@
-"""Tests feature levels with two versions. build/newer has raftd and raftctl built from the same sources for the next
+"""Tests feature levels with two versions. build/newer has the programs built from the same sources for the next
 level. A mixed cluster runs at the older level, which can be raised after all members are upgraded. The older raftd then
 exits with code 24 and a hint."""
 
@@ -13,7 +13,7 @@ from tests.harness.tiers import fast_tier
 
 NEWER = BUILD / "newer"
 TOO_NEW = 24
-NEXT = 5  # must match tests/CMakeLists.txt
+NEXT = 6  # must match tests/CMakeLists.txt
 
 
 class Mixed(Cluster):

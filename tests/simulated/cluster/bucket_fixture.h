@@ -266,8 +266,7 @@ public:
     }
 
     Result<pb::LogEntries> read_entries(Index after) override {
-        pb::Request request;
-        request.mutable_read_entries()->set_after(raw(after));
+        const pb::Request request = cli::make_entries_request(after);
         const uint32_t other = random_member();
         const daemon::Node* node = fixture_.cluster.node(other);
         const bool is_follower = node != nullptr && node->core().role() != raft::Role::leader;

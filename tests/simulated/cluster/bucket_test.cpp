@@ -4,6 +4,7 @@
 
 #include "daemon/requests/backup_requests.h"
 #include "tests/simulated/cluster/bucket_fixture.h"
+#include "tests/support/state_log.h"
 
 namespace raftd::sim {
 namespace {
@@ -550,6 +551,51 @@ TEST_F(BucketBackup, FailingTaskIsReportedAndStopsNoOther) {
 
 // The requests that a member serves
 
+// Version 0.4.0 finds a newer level only in a manifest, and would otherwise restore the later entries for an hour.
+TEST(BucketFeatureLevel, SaverUploadsAManifestSoonAfterARaise) {
+    ClusterOptions cluster_options = no_log_kept();
+    cluster_options.feature_level = kFirstFeatureLevel;
+    BucketCluster fixture(cluster_options);
+    fixture.options.snapshot_interval = seconds(3600);
+    fixture.append(3);
+    fixture.follow_for(seconds(30)).value();
+    ASSERT_EQ(fixture.stored(StoredKind::manifest).size(), 1u);
+
+    pb::Request request;
+    request.mutable_raise_feature();
+    ASSERT_TRUE(fixture.admin.call(request).value().features().raised());
+    fixture.follow_for(seconds(30)).value();
+    EXPECT_EQ(fixture.stored(StoredKind::manifest).size(), 2u);
+    EXPECT_EQ(fixture.open_reader()->select({}).value().backup.snapshot().feature_level, feature_level_max());
+}
+
+// No member can commit such an entry, so the test stores it as a newer saver would.
+TEST_F(BucketBackup, LogThatRaisesTheFeatureLevelTooFarIsRefused) {
+    append(3);
+    save().value();
+    daemon::StateLog newer;
+    newer.end = point(committed());
+    newer.term = newer.end.term;
+    newer.now_ms = raw(newer.end.timestamp_ms);
+    const daemon::LoggedEntry raise = newer.raise_feature(feature_level_max() + 1);
+    std::string encoded(as_text(std::as_bytes(std::span(&raise.header, 1))));
+    encoded += as_text(raise.body);
+    const std::string content = cli::compress_entries(encoded);
+    BackupObject object{StoredKind::log,
+                        {},
+                        committed(),
+                        newer.end.index,
+                        newer.end.lsn_next,
+                        raw(newer.end.timestamp_ms),
+                        true,
+                        stored(StoredKind::manifest).back().history};
+    object.set_content(content);
+    objects[object.info.name] = content;
+
+    EXPECT_EQ(code_of(restore()), Errc::too_new);
+    EXPECT_EQ(code_of(open_reader()->verify()), Errc::too_new);
+}
+
 TEST_F(BucketBackup, MemberServesOnlyCommittedEntries) {
     append(3);
     const uint32_t member = leader();
@@ -577,8 +623,7 @@ TEST_F(BucketBackup, MemberReportsTrimmedEntries) {
 TEST_F(BucketBackup, OneClientCannotUseAllReadsOfTheLog) {
     append(3);
     cluster.disk(leader()).hung_until = now() + milliseconds(200);
-    pb::Request request;
-    request.mutable_read_entries();
+    const pb::Request request = cli::make_entries_request(Index{});
     for (int i = 0; i < 10; ++i) appender.send_request(request);
     run_until([&] { return appender.responses.control.size() == 10 - daemon::BackupRequests::kBackupsMax / 2; });
     for (const auto& [stream, response] : appender.responses.control)

@@ -227,6 +227,20 @@ state::State replay_recovered(io::Files& files) {
     return state;
 }
 
+// The manifest has the old level, so only the log shows that this version could misread the later entries (H17).
+TEST(Recover, RefusesALogThatRaisesTheFeatureLevelTooFar) {
+    for (const LogLayout log : kLogLayouts) {
+        for (const uint32_t level : {feature_level_max(), feature_level_max() + 1}) {
+            StoppedMember old(log, {1, 2, 3}, BackupSource(1),
+                              [&](BackupSource& cluster) { cluster.apply_entry(cluster.log.raise_feature(level)); });
+            sim::SimFiles files(old.storage);
+            const auto recovered = recover(files, restore_plan(1));
+            EXPECT_EQ(recovered ? Errc::ok : recovered.error().code,
+                      level > feature_level_max() ? Errc::too_new : Errc::ok);
+        }
+    }
+}
+
 // The trims in the log must have their original effect, which depends on the policy, but no later trim may have any.
 TEST(Recover, TurnsThePolicyOffAfterReplayingTheLog) {
     for (const LogLayout log : kLogLayouts) {

@@ -34,6 +34,7 @@ raftd_add_unit_tests(daemon ci
         requests/cursor_requests_test.cpp
         requests/deferred_refusals_test.cpp
         requests/disk_admission_test.cpp
+        requests/feature_requests_test.cpp
         requests/gateway_requests_test.cpp
         requests/invalid_requests_test.cpp
         requests/join_service_test.cpp

@@ -326,7 +326,7 @@ bool NodeHarness::run_until(const std::function<bool()>& done) {
 bool NodeHarness::wait_for_leadership() {
     return run_until([&] {
         const raft::Core& core = node_->core();
-        return core.role() == raft::Role::leader && core.status().commit == core.last();
+        return core.role() == raft::Role::leader && node_->state().applied() == core.last();
     });
 }
 

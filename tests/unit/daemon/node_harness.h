@@ -107,7 +107,7 @@ public:
     /// Runs until `done` returns true, n1 exits or 30 simulated seconds pass. Returns the final value of
     /// `done`.
     bool run_until(const std::function<bool()>& done);
-    bool wait_for_leadership();  // waits until n1 leads and the no-op of its term is committed
+    bool wait_for_leadership();  // waits until n1 leads and the no-op of its term is applied
 
     Responses responses;  // client responses, by stream id
     uint32_t send_append(const AppendDraft& draft);

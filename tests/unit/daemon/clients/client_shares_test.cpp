@@ -102,9 +102,9 @@ TEST_F(ClientSharesTest, QueriesOfClientsTakeTurns) {
 
 TEST_F(ClientSharesTest, HeartbeatPrecedesTheQueriesOfAllClients) {
     start_as_leader();
-    rpc("raise_feature {}");
     const io::ConnId gateway = connect_as("n1", true);
-    const pb::Request heartbeat = parse_request("gateway_heartbeat { gateway { name: 'n1' incarnation: 1 } }");
+    pb::Request heartbeat = parse_request("gateway_heartbeat { gateway { name: 'n1' incarnation: 1 } }");
+    heartbeat.mutable_gateway_heartbeat()->set_feature_level(feature_level_max());
     ASSERT_TRUE(wait_for_response(post(gateway, heartbeat)).has_gateway_lease());
     std::vector<io::ConnId> clients;
     for (int i = 0; i < 100; ++i) clients.push_back(connect_as("client" + std::to_string(i)));

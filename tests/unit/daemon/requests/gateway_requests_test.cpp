@@ -160,10 +160,10 @@ struct GatewayRequests : testing::Test {
     void SetUp() override {
         harness.start();
         ASSERT_TRUE(harness.wait_for_leadership());
-        harness.rpc(parse_gateway_request("raise_feature {}"));
     }
     pb::Response heartbeat(const std::string& fields) {
-        return harness.rpc(parse_gateway_request("gateway_heartbeat { gateway { " + fields + " } }"));
+        return harness.rpc(parse_gateway_request(
+            fmt::format("gateway_heartbeat {{ gateway {{ {} }} feature_level: {} }}", fields, feature_level_max())));
     }
     pb::GatewayTable table() {
         return harness.rpc(parse_gateway_request("status { with_metrics: true }")).status().gateways();
@@ -192,8 +192,9 @@ TEST_F(GatewayRequests, LateHeartbeatOnAnAbandonedConnectionDoesNotAffectTheLeas
     const pb::GatewayLease lease = heartbeat(self).gateway_lease();
     ASSERT_EQ(lease.table().coordinator(), 1u);
     const pb::Request request = parse_gateway_request(
-        fmt::format("gateway_heartbeat {{ gateway {{ {} }} table_version: {} tokens_version: {} wait_ms: 500 }}", self,
-                    lease.table().version(), lease.tokens().version()));
+        fmt::format("gateway_heartbeat {{ gateway {{ {} }} table_version: {} tokens_version: {} wait_ms: 500 "
+                    "feature_level: {} }}",
+                    self, lease.table().version(), lease.tokens().version(), feature_level_max()));
     const uint32_t waiting = harness.send_request(request);
 
     harness.deliver(abandoned, message_frame(proto::FrameType::request, 1000, request), false);

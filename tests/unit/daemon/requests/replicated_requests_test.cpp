@@ -63,7 +63,9 @@ TEST_F(ReplicatedRequestsTest, LeaderWithUnappliedLogRejectsProducerClose) {
     harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
         return DiskFault{call.op == DiskOp::open && !call.creates && call.path.starts_with("/data/wal/") ? EMFILE : 0};
     };
-    ASSERT_TRUE(harness.wait_for_leadership());
+    const raft::Core& core = harness.node().core();
+    ASSERT_TRUE(
+        harness.run_until([&] { return core.role() == raft::Role::leader && core.status().commit == core.last(); }));
     ASSERT_TRUE(harness.node().core().accepts_proposals());
     const std::string close = "close_producer { id: " + std::to_string(id) + " epoch: 1 }";
     EXPECT_TRUE(is_error(rpc(close), Errc::unavailable, "not accepting requests"));
