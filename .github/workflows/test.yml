@@ -41,7 +41,7 @@ jobs:
           git config --system safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 2  # The CI tier runs the mutants in the files that the last commit changed.
+          fetch-depth: 0  # The upgrade test builds an earlier commit, and the mutants depend on the last one.
           persist-credentials: false
       - name: Fast tier and CI tier
         if: github.event_name != 'schedule' && !inputs.long

@@ -3,10 +3,11 @@
 # smallest tier, and e2e.NAME.ci and e2e.NAME.long run the rest.
 
 # The tests that need each group of packages from scripts/setup, in addition to `clients`.
-set(groups browser clocks ext4 kafka network node prometheus proxies s3 shells strace)
+set(groups browser clocks ext4 git kafka network node prometheus proxies s3 shells strace)
 set(need_browser dashboard gateway_tls.long kafka_listeners.long kcat.long proxy timeline)
 set(need_clocks clocks disk_format.ci mixed)
 set(need_ext4 failed_disk full_disk power_loss why.ci)
+set(need_git upgrade)
 set(need_kafka confluent_kafka kafka kafka_clients kafka_frameworks kafka_net sharing.long)
 set(need_network chaos ipv6 kafka_net mixed net)
 set(need_node examples kafka_clients kafka_net)
@@ -39,7 +40,7 @@ function(raftd_add_e2e_test name tier module)
     set_tests_properties(e2e.${name} PROPERTIES
         ENVIRONMENT "PYTHONPATH=${PROJECT_SOURCE_DIR};RAFTD_BUILD=${PROJECT_BINARY_DIR};RAFTD_TIER=${tier}")
     # These programs take longest, so ctest starts them first.
-    if(name MATCHES "^(cleaning.long|full_disk|kafka|(member|status|why).ci|net|notes|run.long)$")
+    if(name MATCHES "^(cleaning.long|full_disk|kafka|(member|status|why).ci|net|notes|run.long|upgrade)$")
         set_tests_properties(e2e.${name} PROPERTIES COST 1000)
     endif()
     # These programs run the key-value server from examples/.
