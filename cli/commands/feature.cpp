@@ -1,6 +1,7 @@
 // `raftctl feature` shows the feature levels that members and gateways support, and raises the cluster's level.
 #include <algorithm>
 
+#include "base/features.h"
 #include "cli/cluster/confirm.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
@@ -81,7 +82,10 @@ Result<ExitCode> feature_raise(const Context& context, const FeatureOptions& opt
     TRY(features, query_features(context, cluster, request));
     print_result(context, features_to_json(features), [&] {
         write_summary(context, format_feature_level(features) + "\n");
-        if (!features.raised()) print_note(context, "the feature level is unchanged");
+        if (features.raised()) return;
+        print_note(context, "the feature level is unchanged");
+        if (options.to == 0 && features.level() < feature_level_max())
+            print_hint(context, "the members run an older version than this raftctl; upgrade and restart them first");
     });
     return finish_output(ExitCode::success);
 }
@@ -100,7 +104,7 @@ void add_feature(Command& raftctl) {
                          .examples = "raftctl feature show\nraftctl feature show -o json"})
         .set_handler(feature_show);
     Command& raise = command.add_subcommand({.name = "raise",
-                                             .summary = "enable new features after upgrading members and gateways",
+                                             .summary = "enable new features after an upgrade; cannot be undone",
                                              .examples = "raftctl feature raise\nraftctl feature raise -o json"});
     raise.add_number("--to N", raise.set_handler(feature_raise).to,
                      "target level; default: the highest that all members and gateways support", {1, 1000});

@@ -42,7 +42,7 @@ Result<void> check_all_support(const pb::Features& features, uint32_t level) {
         return error(Errc::conflict,
                      fmt::format("feature level {} is not supported by {}; the level remains {}", level,
                                  fmt::join(lacking, ", "), features.level()),
-                     "start or upgrade those first; raftctl feature show lists them");
+                     "start or upgrade those members, and upgrade or stop those gateways");
 
     // The client retries, because such a gateway soon sends a heartbeat or loses its lease.
     if (!unknown.empty())

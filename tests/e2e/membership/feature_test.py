@@ -61,6 +61,7 @@ class Upgrade(unittest.TestCase):
             cluster.old("start")
             self.assertEqual(cluster.old("append", "by all old").stdout, "1\n")
             self.assertIn("the feature level is unchanged", cluster.old("feature", "raise").stderr)
+            self.assertIn("upgrade and restart them first", cluster.new("feature", "raise").stderr)
             cluster.upgrade("n1")
             cluster.upgrade("n2")
             cluster.all_linked()
