@@ -57,7 +57,7 @@ struct Node::Impl {
     TailService tails{context, replica, reader, topic_index, clients, applier.state()};
     FollowerLatencies follower_latencies;
     Pump pump{context, replica, *wal, reader, applier, peers, divergence, appends, tails, health, follower_latencies};
-    MemberRequests member_requests{context, replica, peers, clients, disk};
+    MemberRequests member_requests{context, replica, applier.state(), peers, clients, disk};
     JoinService joins{context, replica, applier.state(), peers, member_requests};
     SnapshotInstaller installer{context, replica,     *wal,           reader,    peers,
                                 applier, snapshotter, snapshot_files, divergence};

@@ -2,6 +2,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "cli/backup/restore_source.h"
 #include "cli/files/files.h"
 #include "cli/framework/flags.h"
 #include "cli/fsck/check.h"
@@ -146,6 +147,15 @@ void print_fsck_hints(const Context& context, const std::vector<FsckReport>& rep
         print_hint(context, "run raftctl fsck --repair to fix the problems that can be repaired from local data");
 }
 
+/// Fails if the log in `dir` has raised the feature level too far, which no manifest may show yet. Other errors are
+/// left to the check itself.
+Result<void> check_log_is_supported(io::Files& files, const std::string& dir) {
+    const Result<RestoreSource> member = open_member_source(files, dir);
+    if (!member) return {};
+    const Result<void> read = for_each_log_chunk(files, *member, [](ByteView) { return Result<void>(); });
+    return read || read.error().code == Errc::too_new ? read : Result<void>();
+}
+
 Result<ExitCode> run_fsck(const Context& context, const FsckOptions& options) {
     TRY(dirs, select_data_dirs(context, options));
     io::asio::FileTable table;
@@ -155,6 +165,7 @@ Result<ExitCode> run_fsck(const Context& context, const FsckOptions& options) {
         if (const auto data = snapshot::inspect_data_dir(files, dir); !data && data.error().code == Errc::too_new)
             return data.error();
     TRY(locks, lock_data_dirs(dirs));
+    for (const std::string& dir : dirs) TRY_VOID(check_log_is_supported(files, dir));
     std::vector<FsckReport> reports;
     uint64_t corruptions = 0;
     for (const std::string& dir : dirs) {

@@ -301,8 +301,8 @@ uint64_t Peers::probe(NodeId id, const std::string& address) {
     return last_probe_;
 }
 
-void Peers::finish_probe(Conn& conn, std::optional<Incarnation> incarnation, Failure failure) {
-    probe_results_.push_back({conn.probe, conn.peer, incarnation, std::move(failure)});
+void Peers::finish_probe(Conn& conn, std::optional<HelloInfo> remote, Failure failure) {
+    probe_results_.push_back({conn.probe, conn.peer, std::move(remote), std::move(failure)});
     drop(conn.id);
 }
 
@@ -396,7 +396,7 @@ void Peers::on_hello_accept(Conn& conn, const io::Frame& frame) {
             fmt::format("expected member {} at this address but reached member {}", conn.peer, remote->id),
             "check the addresses in cluster.toml"};
     if (conn.probe != 0 && refusal) return finish_probe(conn, std::nullopt, {refusal->message, refusal->hint});
-    if (conn.probe != 0) return finish_probe(conn, remote->incarnation, {});
+    if (conn.probe != 0) return finish_probe(conn, std::move(remote), {});
     if (refusal) return refuse(conn, *refusal);
     if (conn.bulk) return on_bulk_validated(conn, *remote);
     // The configured address works, so any address that the peer advertised earlier is obsolete.

@@ -79,7 +79,7 @@ public:
     struct ProbeResult {
         uint64_t number;
         NodeId id;
-        std::optional<Incarnation> incarnation;  // unset if the probe failed; see `failure`
+        std::optional<HelloInfo> remote;  // unset if the probe failed; see `failure`
         Failure failure;
     };
     /// Removes and returns the result of the next finished probe, or std::nullopt if there is none.
@@ -191,7 +191,7 @@ private:
     void on_hello(Conn& conn, const io::Frame& frame);
     void on_hello_accept(Conn& conn, const io::Frame& frame);
     void on_hello_reject(Conn& conn, const io::Frame& frame);
-    void finish_probe(Conn& conn, std::optional<Incarnation> incarnation, Failure failure);
+    void finish_probe(Conn& conn, std::optional<HelloInfo> remote, Failure failure);
     void on_bulk_validated(Conn& conn, const HelloInfo& remote);
     void on_validated(Conn& conn, const HelloInfo& remote);
     void finish_handshake(Conn& conn);

@@ -100,9 +100,9 @@ std::optional<Error> validate_member(const MemberInfo& info, const MemberInfos& 
 
 }  // namespace
 
-MemberRequests::MemberRequests(Context& context, Replica& replica, Peers& peers, Clients& clients,
-                               const DiskMonitor& disk)
-    : Component(context), replica_(replica), peers_(peers), clients_(clients), disk_(disk) {}
+MemberRequests::MemberRequests(Context& context, Replica& replica, const state::State& state, Peers& peers,
+                               Clients& clients, const DiskMonitor& disk)
+    : Component(context), replica_(replica), state_(state), peers_(peers), clients_(clients), disk_(disk) {}
 
 void MemberRequests::handle_list(const Requester& from, const pb::Request& request) {
     pb::Response response;
@@ -337,8 +337,8 @@ void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
     // Ignore probes that belong to an earlier, refused change.
     if (!pending_ || pending_->probes.erase(probe.number) == 0) return;
     auto found = pending_->infos.find(probe.id);
-    if (!probe.incarnation && pending_->dry_run) pending_->absent.insert(probe.id);
-    if (!probe.incarnation && !pending_->dry_run) {
+    if (!probe.remote && pending_->dry_run) pending_->absent.insert(probe.id);
+    if (!probe.remote && !pending_->dry_run) {
         PendingChange failed = std::move(*pending_);
         pending_.reset();
         const auto& [reason, hint] = probe.failure;
@@ -348,7 +348,17 @@ void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
                                         found->second.peer, reason),
                             hint.empty() ? "start the new member there first, and check the address" : hint));
     }
-    if (probe.incarnation) found->second.incarnation = *probe.incarnation;
+    // An outdated member would store the log and could become a voter before it exits at the entry of the raise.
+    if (probe.remote && probe.remote->feature_level < state_.feature_level()) {
+        const PendingChange failed = *std::exchange(pending_, std::nullopt);
+        return refuse(failed.from,
+                      error(Errc::conflict,
+                            fmt::format("{} supports only the feature levels up to {}, but the cluster has level {}; "
+                                        "the membership was not changed",
+                                        name_of(failed, probe.id), probe.remote->feature_level, state_.feature_level()),
+                            "start the new member with the version that the other members run"));
+    }
+    if (probe.remote) found->second.incarnation = probe.remote->incarnation;
     if (!pending_->probes.empty()) return;
     PendingChange ready = *std::exchange(pending_, std::nullopt);
     if (ready.dry_run) return send_plan(ready);

@@ -12,6 +12,7 @@
 #include "daemon/peers/peers.h"
 #include "daemon/requests/membership_plan.h"
 #include "daemon/requests/responses.h"
+#include "state/state.h"
 
 namespace raftd::pb {
 class ChangeMembers;
@@ -29,7 +30,8 @@ namespace raftd::daemon {
 /// - A pending change has the name and the addresses of each member of its target.
 class MemberRequests final : public Component {
 public:
-    MemberRequests(Context& context, Replica& replica, Peers& peers, Clients& clients, const DiskMonitor& disk);
+    MemberRequests(Context& context, Replica& replica, const state::State& state, Peers& peers, Clients& clients,
+                   const DiskMonitor& disk);
 
     /// Responds with the active membership and, if still known, the membership at the requested earlier
     /// index.
@@ -100,6 +102,7 @@ private:
     void refuse(const Requester& from, const Error& err);
 
     Replica& replica_;
+    const state::State& state_;
     Peers& peers_;
     Clients& clients_;
     const DiskMonitor& disk_;

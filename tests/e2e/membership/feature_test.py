@@ -82,6 +82,7 @@ class Upgrade(unittest.TestCase):
                   "an error that names the disconnected member")
             self.assertEqual(cluster.features()["level"], NEXT - 1)
 
+            shutil.copytree(cluster.dir / "n3/data/snapshot", cluster.work / "snapshot before the raise")
             cluster.new("start", "n3")
             cluster.new("wait", "healthy", "--timeout", "30s")
             cluster.all_linked()
@@ -92,7 +93,17 @@ class Upgrade(unittest.TestCase):
             beyond = cluster.new("feature", "raise", "--to", NEXT + 1, check=7)
             self.assertIn(f"older version, level {NEXT}", beyond.stderr)
             self.assertEqual(cluster.new("append", "at the next level").stdout, "4\n")
+            self.check_old_member_cannot_be_added(cluster)
             self.check_over_restarts(cluster)
+
+    def check_old_member_cannot_be_added(self, cluster):
+        """The directory of a new member has only the genesis, whose level does not stop the old raftd."""
+        add = ("member", "add", "n4", "--peer", f"127.0.0.1:{BASE_PORT + 20}")
+        cluster.new(*add, "--prepare-dir", cluster.work / "elsewhere")
+        cluster.old("start", "--wait", "none", cwd=cluster.work / "elsewhere")
+        refusal = f"n4 supports only the feature levels up to {NEXT - 1}"
+        until(lambda: refusal in cluster.new(*add, check=None).stderr, "the refusal of n4")
+        self.assertEqual(len(cluster.features()["members"]), 3)
 
     def check_over_restarts(self, cluster):
         """Checks that the level survives a restart of all members, and that the old version refuses to start."""
@@ -101,7 +112,12 @@ class Upgrade(unittest.TestCase):
         self.assertEqual(cluster.features()["level"], NEXT)
         cluster.new("stop", "n3")
         self.stops_as_too_old(cluster, "n3")
-        shutil.rmtree(cluster.dir / "n3/data/state", ignore_errors=True)  # the log alone must suffice
+
+        # The log alone must suffice, as after a crash before the next manifest.
+        shutil.rmtree(cluster.dir / "n3/data/state", ignore_errors=True)
+        shutil.rmtree(cluster.dir / "n3/data/snapshot")
+        (cluster.work / "snapshot before the raise").rename(cluster.dir / "n3/data/snapshot")
+        self.assertIn(f"raises the feature level to {NEXT}", cluster.old("fsck", "n3", check=1).stderr)
         self.stops_as_too_old(cluster, "n3")
         cluster.new("start", "n3")
         cluster.new("wait", "healthy", "--timeout", "30s")

@@ -64,6 +64,7 @@ struct FakeNewMember {
         accept.mutable_incarnation()->set_high(incarnation);
         accept.mutable_incarnation()->set_low(incarnation);
         accept.set_boot(1);
+        accept.set_features(feature_level_max());
         raw_client.send(raw_client.received.front().conn, message_frame(proto::FrameType::hello_accept, 0, accept));
     }
 };
