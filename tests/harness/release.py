@@ -43,10 +43,9 @@ def build_release():
             return
         export_source()
 
-        # The low priority keeps the compiler from delaying concurrent tests.
         build, finished = SOURCE / "build-dev", SOURCE / "finished"
         subprocess.run(["cmake", "--preset", "dev", "-DRAFTD_TESTS=OFF", "-DRAFTD_CCACHE=OFF"], cwd=SOURCE, check=True)
-        subprocess.run(["nice", "ninja", "-C", build, f"-j{len(os.sched_getaffinity(0))}", *NAMES], check=True)
+        subprocess.run(["ninja", "-C", build, f"-j{len(os.sched_getaffinity(0))}", *NAMES], check=True)
 
         finished.mkdir()
         for name in NAMES:
