@@ -91,14 +91,13 @@ public:
     /// Returns the number of queued or sent bytes that the peer has not acknowledged, or 0 if that is
     /// unknown. A falling value shows that the peer is alive during a long transfer. May make a system call.
     virtual uint64_t unacknowledged_bytes(ConnId conn) = 0;
-    /// Returns the number of received bytes of a frame that is not complete yet, or 0 if that is unknown. A changing
-    /// value shows that the peer is alive during a long transfer.
-    virtual uint64_t partial_frame_bytes(ConnId) { return 0; }
     /// Pauses or resumes reading from `conn`, to apply backpressure to the sender.
     virtual void pause_reading(ConnId conn, bool paused) = 0;
     /// Closes `conn` after a best-effort attempt to send its queued data. No further events are delivered for
     /// `conn`.
     virtual void close(ConnId conn) = 0;
+    /// Like close(), but discards the data that has not arrived yet, and resets the connection.
+    virtual void abort(ConnId conn) { close(conn); }
     /// Charges the buffers and turns of the accepted connection `conn` to `client`. Until then, the admin connections
     /// are one urgent client, and all other connections are one client without a name.
     virtual void assign(ConnId /*conn*/, const ClientId& /*client*/) {}

@@ -56,6 +56,11 @@ struct Closed {
 struct Writable {
     ConnId conn;
 };
+/// Reports that a frame is still arriving, at kTransferRateMin or faster (base/transfer.h). Whoever waits for a frame
+/// restarts its timeout.
+struct Receiving {
+    ConnId conn;
+};
 /// Reports that the time requested with Clock::wake_at() has been reached.
 struct Wakeup {};
 /// Requests a shutdown. The first Stop asks for a graceful shutdown, and the second for an immediate one.
@@ -66,7 +71,7 @@ struct Reload {};
 /// One input to a Handler, with the time of its delivery.
 struct Event {
     Instant now;
-    std::variant<Frame, Completed, Opened, Closed, Writable, Wakeup, Stop, Reload> payload;
+    std::variant<Frame, Completed, Opened, Closed, Writable, Receiving, Wakeup, Stop, Reload> payload;
 };
 
 /// Receives a node's events. In each turn, the loop calls handle() for the ready events (disk completions

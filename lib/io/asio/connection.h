@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/shares.h"
+#include "base/transfer.h"
 #include "io/asio/frame_reader.h"
 #include "io/asio/send_queue.h"
 #include "io/asio/sockets.h"
@@ -33,7 +34,8 @@ struct Connection {
           timer(context),
           reader(pool, options),
           queue(pool),
-          claims(std::move(claims_in)) {}
+          claims(std::move(claims_in)),
+          attempt_timer(context) {}
 
     enum class State : uint8_t {
         connecting,   // outgoing data is queued
@@ -63,7 +65,7 @@ struct Connection {
     std::string host;     // of an outgoing connection, as it was dialed
     State state = State::connecting;
     boost::asio::posix::stream_descriptor socket;
-    boost::asio::steady_timer timer;  // timeout for connecting or draining
+    boost::asio::steady_timer timer;  // for connecting, draining and check_held_input()
     std::unique_ptr<TlsSession> tls;  // null without TLS
     bool is_socket_drained = false;   // with TLS, the last recv() emptied the socket
     FrameReader reader;
@@ -73,16 +75,21 @@ struct Connection {
     bool ready = false;                                             // in a ready list
     bool needs_flush = false;                                       // in the flush list
     bool paused = false;
+    Instant congestion_check_at{};       // the next call of replace_bbr_if_overrunning()
+    std::optional<uint32_t> held_bytes;  // while the timer watches an incomplete frame; see check_held_input()
     bool above_high_water = false;
-    Instant sent_at{};                                 // when the queue last made progress or became non-empty
-    bool is_waiting_for_quota = false;                 // reading is suspended until quota is free
-    Instant last_received_at{};                        // when the incomplete frame last grew
-    uint32_t stalled_checks = 0, reserved_checks = 0;  // checks since the frame grew, and since it got quota
-    Instant started_at{};                              // when accepted, or when the handshake finished
-    int send_error = 0;                                // sending failed; the receive path reports the close
-    std::optional<Address> resolving;                  // set while the connection waits for a lookup
-    std::vector<SocketAddress> untried_addresses;      // addresses left to connect to
-    int connect_error = 0;                             // errno of the last attempt
+    Instant sent_at{};                             // when the queue last made progress or became non-empty
+    bool is_waiting_for_quota = false;             // reading is suspended until quota is free
+    Instant last_received_at{};                    // when the incomplete frame last grew
+    ArrivalMeter arrival;                          // of the incomplete frame
+    uint32_t stalled_checks = 0;                   // checks since that frame made progress
+    Instant started_at{};                          // when accepted, or when the handshake finished
+    int send_error = 0;                            // sending failed; the receive path reports the close
+    std::optional<Address> resolving;              // set while the connection waits for a lookup
+    std::vector<SocketAddress> untried_addresses;  // addresses left to connect to
+    std::vector<boost::asio::posix::stream_descriptor> attempts;  // sockets that are connecting; one becomes `socket`
+    boost::asio::steady_timer attempt_timer;                      // starts the next attempt
+    int connect_error = 0;                                        // errno of the last attempt
 };
 
 }  // namespace raftd::io::asio

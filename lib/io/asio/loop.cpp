@@ -113,9 +113,9 @@ struct Loop::Impl {
 };
 
 void Loop::Impl::mirror_waits() {
-    network.mirror_waits(*wait_set);
+    const Instant next_attempt_at = network.mirror_waits(*wait_set);
     wait_set->watch(disk.descriptor(), EPOLLIN);
-    wait_set->set_timer(has_queued_events() ? Instant{} : clock.deadline());
+    wait_set->set_timer(has_queued_events() ? Instant{} : std::min(clock.deadline(), next_attempt_at));
 }
 
 void Loop::Impl::watch_signals() {

@@ -13,6 +13,7 @@ namespace raftd::io::asio {
 namespace {
 
 constexpr size_t kIovecsMax = 128;  // per sendmsg()
+constexpr Duration kSocketCheckInterval = milliseconds(80);
 constexpr uint64_t kHandshakesPerTurn = 16;
 constexpr Duration kClientsTurnMax = milliseconds(10);  // bounds the delay of heartbeats and acknowledgments
 
@@ -82,11 +83,6 @@ uint64_t RealNetwork::unacknowledged_bytes(ConnId id) {
     return queued_bytes(id) + static_cast<uint64_t>(in_kernel);
 }
 
-uint64_t RealNetwork::partial_frame_bytes(ConnId id) {
-    const Connection* conn = find(id);
-    return conn == nullptr ? 0 : conn->reader.pending_bytes();
-}
-
 void RealNetwork::pause_reading(ConnId id, bool paused) {
     Connection* conn = find(id);
     if (conn == nullptr || conn->state != Connection::State::open || conn->paused == paused) return;
@@ -97,6 +93,7 @@ void RealNetwork::pause_reading(ConnId id, bool paused) {
 /// Resumes reading unless another reason to pause remains.
 void RealNetwork::resume_reading(Connection& conn) {
     conn.stalled_checks = 0;
+    conn.arrival.reset();
     if (conn.can_read() && !conn.is_waiting_readable) mark_ready(conn);
 }
 
@@ -145,7 +142,8 @@ void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
         if (conn == nullptr || conn->state == Connection::State::draining ||
             conn->state == Connection::State::half_closed)
             continue;  // the node has closed the connection
-        if (std::holds_alternative<Writable>(notice) && conn->state != Connection::State::open) continue;
+        const bool needs_open = std::holds_alternative<Writable>(notice) || std::holds_alternative<Receiving>(notice);
+        if (needs_open && conn->state != Connection::State::open) continue;
         if (closing) destroy(*conn);
         const bool has_ended_handshake = std::holds_alternative<Opened>(notice) && conn->tls != nullptr;
         budget.consume(0);
@@ -211,7 +209,6 @@ bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget
     if (received > 0) {
         counters_.recv_bytes += static_cast<uint64_t>(received);
         conn.reader.commit(static_cast<uint32_t>(received));
-        conn.stalled_checks = 0;
         if (!dispatch_frames(conn, handler, budget)) return conn.state == Connection::State::open && conn.can_read();
         if (has_more) return true;
     }
@@ -233,7 +230,27 @@ ssize_t RealNetwork::receive_raw(Connection& conn, MutableBytes into, bool& has_
         ++counters_.recv_calls;
     } while (received < 0 && errno == EINTR);
     has_more = received == static_cast<ssize_t>(into.size());
+    // Count the bytes here, because TLS yields no plaintext until a record of up to 16 KiB is complete.
+    if (received > 0 && conn.state == Connection::State::open) record_arrival(conn, static_cast<uint64_t>(received));
     return received;
+}
+
+void RealNetwork::record_arrival(Connection& conn, uint64_t bytes) {
+    if (!conn.arrival.add(bytes, now())) return;
+    conn.stalled_checks = 0;
+    notices_.push_back(Receiving{conn.id});
+    if (conn.kind != ConnClass::peer_control || conn.held_bytes) return;
+    conn.held_bytes = 0;
+    set_timer(conn, kSocketCheckInterval);
+}
+
+/// Counts the bytes that the kernel holds back behind a lost packet. On a congested link, the retransmission can take
+/// longer than a member waits for its leader, although the leader's packets keep arriving.
+void RealNetwork::check_held_input(Connection& conn) {
+    if (conn.reader.pending_bytes() == 0) return conn.held_bytes.reset();
+    const uint32_t before = std::exchange(*conn.held_bytes, received_memory_bytes(conn.socket.native_handle()));
+    if (*conn.held_bytes > before) record_arrival(conn, *conn.held_bytes - before);
+    set_timer(conn, kSocketCheckInterval);
 }
 
 /// Delivers the complete frames. Returns false if it stopped early because the budget ran out or the
@@ -261,6 +278,8 @@ bool RealNetwork::dispatch_frames(Connection& conn, Handler& handler, TurnBudget
             return false;
         }
         release_quota(conn);
+        conn.arrival.reset();
+        conn.stalled_checks = 0;
         budget.consume(header.length);
         ++counters_.events;
         ++counters_.frames;
@@ -306,11 +325,7 @@ void RealNetwork::wait_writable(Connection& conn) {
                                Connection* connection = error ? nullptr : find(id);
                                if (connection == nullptr) return;
                                connection->is_waiting_writable = false;
-                               if (!clear_write_interest(*connection)) return;
-                               if (connection->state == Connection::State::connecting)
-                                   on_connected(*connection);
-                               else
-                                   schedule_flush(*connection);
+                               if (clear_write_interest(*connection)) schedule_flush(*connection);
                            });
 }
 
@@ -346,6 +361,10 @@ void RealNetwork::flush() {
 }
 
 void RealNetwork::flush_connection(Connection& conn) {
+    if (conn.congestion_check_at != kNever && now() >= conn.congestion_check_at) {
+        const bool uses_bbr = replace_bbr_if_overrunning(conn.socket.native_handle());
+        conn.congestion_check_at = uses_bbr ? now() + kSocketCheckInterval : kNever;
+    }
     if (conn.is_waiting_writable) return;
     std::array<iovec, kIovecsMax> impl;
     while (conn.tls == nullptr ? !conn.queue.empty() : encrypt_queued(conn)) {

@@ -41,9 +41,9 @@ public:
     uint64_t queued_bytes(ConnId conn) override;
     uint64_t send_capacity(ConnId conn) override;
     uint64_t unacknowledged_bytes(ConnId conn) override;
-    uint64_t partial_frame_bytes(ConnId conn) override;
     void pause_reading(ConnId conn, bool paused) override;
     void close(ConnId conn) override;
+    void abort(ConnId conn) override;
     void assign(ConnId conn, const ClientId& client) override;
 
     /// Returns true if deliver() has events that are ready.
@@ -54,8 +54,8 @@ public:
     /// Sends queued data and re-arms the socket waits. Call at the end of each turn.
     void flush();
     /// Makes `set` watch the descriptors that this network waits for. Once this function was called, it must be called
-    /// after every flush(), with the same set.
-    void mirror_waits(WaitSet& set);
+    /// after every flush(), with the same set. Returns when the next attempt to connect is due, or kNever.
+    Instant mirror_waits(WaitSet& set);
     std::vector<std::string> listen_addresses() const;
     /// Uses `tls` for new connections and disconnects clients that it no longer trusts.
     void set_tls_keys(std::shared_ptr<const TlsKeys> tls);
@@ -81,7 +81,7 @@ private:
         Instant next_line_at = kDistantPast;
         uint64_t suppressed = 0;  // since the last line
     };
-    using Notice = std::variant<Opened, Closed, Writable>;
+    using Notice = std::variant<Opened, Closed, Writable, Receiving>;
 
     static Instant now();
     Connection* find(ConnId conn);
@@ -95,11 +95,14 @@ private:
     void log_lookup(const std::string& host, const Resolution& result);
     // network_connect.cpp: opening and closing connections
     static bool attach(Connection& conn, int socket);
+    void close_descriptor(boost::asio::posix::stream_descriptor& socket);
     void close_socket(Connection& conn);
     void try_next_address(Connection& conn);
-    void on_connected(Connection& conn);
+    bool begin_attempt(Connection& conn, int socket);
+    void on_attempt_done(Connection& conn, int socket);
     void start_session(Connection& conn);
     void mark_open(Connection& conn);
+    int add_listener(ConnClass kind, int socket, std::string address);
     void accept_connections(Listener& listener);
     void wait_for_connections(Listener& listener);
     void pause_accepting(Listener& listener, Backoff::Limits pause, const std::string& reason);
@@ -122,6 +125,8 @@ private:
     static bool encrypt_queued(Connection& conn);
     // network.cpp: the hot path
     ssize_t receive_raw(Connection& conn, MutableBytes into, bool& has_more);
+    void record_arrival(Connection& conn, uint64_t bytes);
+    void check_held_input(Connection& conn);
     void wait_readable(Connection& conn);
     void wait_writable(Connection& conn);
     bool clear_write_interest(Connection& conn);

@@ -22,6 +22,7 @@ constexpr Backoff::Limits kPauseAfterError{milliseconds(50), seconds(1)};
 constexpr size_t kClosingMax = 256;                 // closed connections that may drain concurrently
 constexpr uint32_t kReservedAdminConnections = 16;  // available even when clients are at their limit
 constexpr Duration kFirstFrameGrace = seconds(1);
+constexpr Duration kAttemptDelay = milliseconds(250);  // between the addresses of a host (RFC 8305, section 5)
 
 bool is_peer(ConnClass kind) { return kind == ConnClass::peer_control || kind == ConnClass::peer_bulk; }
 
@@ -40,6 +41,9 @@ CloseReason reason_of_connect(int error) {
 }
 
 auto chrono_of(Duration duration) { return std::chrono::nanoseconds(duration.ns); }
+Instant instant_of(std::chrono::steady_clock::time_point at) {
+    return {std::chrono::nanoseconds(at.time_since_epoch()).count()};
+}
 
 }  // namespace
 
@@ -84,14 +88,7 @@ ConnId RealNetwork::connect(ConnClass kind, std::string_view text) {
     if (!parse_address(text, address)) {
         try_next_address(conn);
     } else if (address.is_unix) {
-        int socket = begin_connect_unix(address.host, conn.connect_error);
-        if (socket < 0) {
-            try_next_address(conn);
-        } else if (attach(conn, socket)) {
-            wait_writable(conn);
-        } else {
-            try_next_address(conn);
-        }
+        if (!begin_attempt(conn, begin_connect_unix(address.host, conn.connect_error))) try_next_address(conn);
     } else {
         conn.host = address.host;
         resolve(conn, address);
@@ -109,16 +106,28 @@ bool RealNetwork::attach(Connection& conn, int socket) {
     return false;
 }
 
-void RealNetwork::close_socket(Connection& conn) {
-    if (!conn.socket.is_open()) return;
-    if (wait_set_ != nullptr) wait_set_->watch(conn.socket.native_handle(), 0);
-    conn.socket.close();
+void RealNetwork::close_descriptor(boost::asio::posix::stream_descriptor& socket) {
+    if (!socket.is_open()) return;
+    if (wait_set_ != nullptr) wait_set_->watch(socket.native_handle(), 0);
+    socket.close();
 }
 
-void RealNetwork::mirror_waits(WaitSet& set) {
+/// Closes the connection's socket, or all its attempts to connect.
+void RealNetwork::close_socket(Connection& conn) {
+    close_descriptor(conn.socket);
+    for (auto& attempt : conn.attempts) close_descriptor(attempt);
+    conn.attempts.clear();
+    conn.untried_addresses.clear();
+}
+
+Instant RealNetwork::mirror_waits(WaitSet& set) {
     wait_set_ = &set;
     constexpr uint32_t kRead = EPOLLIN, kWrite = EPOLLOUT;
+    Instant next_attempt_at = kNever;
     for (const auto& [id, conn] : connections_) {
+        for (auto& attempt : conn->attempts) set.watch(attempt.native_handle(), kWrite);
+        if (!conn->untried_addresses.empty())
+            next_attempt_at = std::min(next_attempt_at, instant_of(conn->attempt_timer.expiry()));
         if (!conn->socket.is_open()) continue;
         set.watch(conn->socket.native_handle(),
                   (conn->is_waiting_readable ? kRead : 0) | (conn->is_waiting_writable ? kWrite : 0));
@@ -128,30 +137,60 @@ void RealNetwork::mirror_waits(WaitSet& set) {
         set.watch(listener->socket.native_handle(), is_paused ? 0 : kRead);
     }
     if (lookup_signal_.is_open()) set.watch(lookup_signal_.native_handle(), kRead);
+    return next_attempt_at;
 }
 
+/// Starts to connect to the next address. The earlier attempts continue, because a silent address may only be far away
+/// (RFC 8305). Ends the connection once all attempts have failed.
 void RealNetwork::try_next_address(Connection& conn) {
     while (!conn.untried_addresses.empty()) {
-        SocketAddress address = conn.untried_addresses.front();
+        const SocketAddress address = conn.untried_addresses.front();
         conn.untried_addresses.erase(conn.untried_addresses.begin());
-        int socket = begin_connect(address, conn.connect_error);
-        if (socket < 0 || !attach(conn, socket)) continue;
-        wait_writable(conn);
+        if (!begin_attempt(conn, begin_connect(address, conn.connect_error))) continue;
+        if (conn.untried_addresses.empty()) return;
+
+        conn.attempt_timer.expires_after(chrono_of(kAttemptDelay));
+        conn.attempt_timer.async_wait([this, id = conn.id](boost::system::error_code cancelled) {
+            Connection* connection = cancelled ? nullptr : find(id);
+            if (connection != nullptr && !connection->untried_addresses.empty()) try_next_address(*connection);
+        });
         return;
     }
+    if (!conn.attempts.empty()) return;
+
     // These errors come from the socket file, for example one of another user, and not from routing.
     const bool local = conn.connect_error == EACCES || conn.connect_error == ENOTSOCK;
     disconnect(conn, reason_of_connect(conn.connect_error), local ? std::strerror(conn.connect_error) : "");
 }
 
-void RealNetwork::on_connected(Connection& conn) {
-    conn.connect_error = connect_result(conn.socket.native_handle());
+/// Waits for `socket` to connect. Returns false if `socket` is -1 or cannot be registered, in which case it is closed.
+bool RealNetwork::begin_attempt(Connection& conn, int socket) {
+    if (socket < 0 || !attach(conn, socket)) return false;
+    conn.attempts.push_back(std::move(conn.socket));
+    conn.attempts.back().async_wait(boost::asio::posix::stream_descriptor::wait_write,
+                                    [this, id = conn.id, socket](boost::system::error_code cancelled) {
+                                        Connection* connection = cancelled ? nullptr : find(id);
+                                        if (connection != nullptr) on_attempt_done(*connection, socket);
+                                    });
+    return true;
+}
+
+void RealNetwork::on_attempt_done(Connection& conn, int socket) {
+    const auto attempt =
+        std::ranges::find_if(conn.attempts, [=](auto& each) { return each.native_handle() == socket; });
+    if (attempt == conn.attempts.end()) return;  // another attempt has won in the same turn
+    conn.connect_error = connect_result(socket);
     if (conn.connect_error != 0) {
-        close_socket(conn);
-        try_next_address(conn);
-        return;
+        close_descriptor(*attempt);
+        conn.attempts.erase(attempt);
+        return try_next_address(conn);
     }
-    conn.address = text_of(remote_address(conn.socket.native_handle()));
+
+    // Registering the socket again ends Asio's interest in writability; see clear_write_interest().
+    attempt->release();
+    close_socket(conn);
+    if (!attach(conn, socket)) return disconnect(conn, CloseReason::reset);
+    conn.address = text_of(remote_address(socket));
     start_session(conn);
 }
 
@@ -185,16 +224,28 @@ int RealNetwork::listen(ConnClass kind, std::string_view text) {
     int error = 0;
     int socket = listen_on(address, error);
     if (socket < 0) return error;
+    const int other = bind_other_family(address, socket);
+    error = add_listener(kind, socket, address.is_unix ? std::string(text) : text_of(local_address(socket)));
+    if (error == 0 && address.is_unix) listeners_.back()->unix_path = address.host;
+    if (other < 0) return error;
+
+    if (error == 0) error = start_listening(other);
+    if (error == 0) return add_listener(kind, other, text_of(local_address(other)));
+    ::close(other);
+    return error;
+}
+
+/// Accepts connections on the listening `socket`. Returns 0, or closes the socket and returns an errno value.
+int RealNetwork::add_listener(ConnClass kind, int socket, std::string address) {
     auto listener = std::make_unique<Listener>(context_);
     listener->kind = kind;
-    boost::system::error_code assign_error;
-    listener->socket.assign(socket, assign_error);
-    if (assign_error) {
+    boost::system::error_code error;
+    listener->socket.assign(socket, error);
+    if (error) {
         ::close(socket);
-        return assign_error.value();
+        return error.value();
     }
-    if (address.is_unix) listener->unix_path = address.host;
-    listener->address = address.is_unix ? std::string(text) : text_of(local_address(socket));
+    listener->address = std::move(address);
     listeners_.push_back(std::move(listener));
     wait_for_connections(*listeners_.back());
     return 0;
@@ -335,6 +386,8 @@ void RealNetwork::set_timer(Connection& conn, Duration after) {
         Connection* connection = cancelled ? nullptr : find(id);
         // A timer that was set again after it expired still runs its old handler.
         if (connection == nullptr || connection->timer.expiry() > std::chrono::steady_clock::now()) return;
+        if (connection->state == Connection::State::open && connection->held_bytes)
+            return check_held_input(*connection);
         if (connection->state == Connection::State::connecting && connection->resolving)
             return connect_resolved(*connection, CloseReason::timed_out);
         const bool is_unreported = connection->accepted && connection->state == Connection::State::handshaking;
@@ -375,6 +428,14 @@ void RealNetwork::close(ConnId id) {
     release_quota(*conn);
     set_timer(*conn, options_.linger);
     schedule_flush(*conn);
+}
+
+void RealNetwork::abort(ConnId id) {
+    Connection* conn = find(id);
+    if (conn == nullptr) return;
+    const ::linger option{1, 0};
+    ::setsockopt(conn->socket.native_handle(), SOL_SOCKET, SO_LINGER, &option, sizeof option);
+    destroy(*conn);
 }
 
 /// Shuts down the sending side once the queue is empty, and waits for the peer to close.

@@ -82,7 +82,7 @@ bool RealNetwork::try_reserve_quota(Connection& conn) {
     const bool is_first =
         !quota_waiters_.any_of([&](const ClientId& client, ConnId) { return client == conn.client(); });
     if (is_first && reserved.try_add(bytes)) {
-        conn.stalled_checks = conn.reserved_checks = 0;
+        conn.stalled_checks = 0;
         return true;
     }
     conn.is_waiting_for_quota = true;
@@ -109,7 +109,6 @@ void RealNetwork::admit_waiting_frames() {
         Connection& next = *find(*id);
         next.is_waiting_for_quota = false;
         next.claims.large_frame.set(next.reader.frame_bytes());
-        next.reserved_checks = 0;
         resume_reading(next);
     }
 }
@@ -162,22 +161,18 @@ void RealNetwork::drop_partial_frame(Connection& conn) {
     disconnect(conn, CloseReason::timed_out);
 }
 
-/// Drops connections whose frame has stalled. If the frame is_blocking_frames(), the timeout is shorter and also
-/// applies when the frame grows too slowly.
+/// Drops connections whose frame has stalled or arrives below kTransferRateMin. If the frame is_blocking_frames(), the
+/// timeout is shorter.
 void RealNetwork::check_partial_frames() {
     forget_completed_frames();
     if (partial_senders_.empty()) return;
     for (const ConnId id : partial_senders_) {
         Connection& conn = *find(id);
-        if (conn.paused || conn.is_waiting_for_quota)
-            conn.stalled_checks = conn.reserved_checks = 0;  // not the client's fault
+        if (conn.paused || conn.is_waiting_for_quota) conn.stalled_checks = 0;  // not the client's fault
         if (conn.is_backpressured() && conn.claims.large_frame.amount() == 0) conn.stalled_checks = 0;
         ++conn.stalled_checks;
-        ++conn.reserved_checks;
-        const bool blocks_others = is_blocking_frames(conn);
-        const bool is_slow = blocks_others && conn.reserved_checks > kPartialFrameChecks;
-        const bool is_stalled = conn.stalled_checks > (blocks_others ? kPartialFrameChecks / 4 : kPartialFrameChecks);
-        if (is_slow || is_stalled) drop_partial_frame(conn);
+        const uint32_t checks_max = is_blocking_frames(conn) ? kPartialFrameChecks / 4 : kPartialFrameChecks;
+        if (conn.stalled_checks > checks_max) drop_partial_frame(conn);
     }
     partial_frame_timer_.expires_after(
         std::chrono::nanoseconds(options_.partial_frame_timeout.ns / kPartialFrameChecks));

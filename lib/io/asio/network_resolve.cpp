@@ -2,6 +2,7 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstring>
 
@@ -10,6 +11,20 @@
 #include "io/lookups.h"
 
 namespace raftd::io::asio {
+namespace {
+
+/// Makes the address families alternate, so that a broken family delays the other by only one attempt (RFC 8305,
+/// section 4). The first address and the order within each family stay.
+void interleave_families(std::vector<SocketAddress>& addresses) {
+    for (auto previous = addresses.begin(); previous != addresses.end(); ++previous) {
+        const auto other = std::find_if(previous, addresses.end(), [&](const SocketAddress& address) {
+            return address.storage.ss_family != previous->storage.ss_family;
+        });
+        if (other != addresses.end()) std::rotate(previous + 1, other, other + 1);
+    }
+}
+
+}  // namespace
 
 /// Connects to a numeric host immediately. For a name, starts a lookup and continues in connect_resolved()
 /// when the lookup completes or the connection's timer expires.
@@ -76,6 +91,7 @@ void RealNetwork::connect_resolved(Connection& conn, CloseReason failure) {
     if (result.addresses.empty())
         return disconnect(conn, failure, std::string(io::text_of(CloseReason::unresolved)) + ": " + result.error);
     conn.untried_addresses = std::move(result.addresses);
+    interleave_families(conn.untried_addresses);
     set_timer(conn, options_.connect_timeout);
     try_next_address(conn);
 }

@@ -6,6 +6,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <array>
 #include <cerrno>
 #include <cstring>
 
@@ -15,6 +16,8 @@
 namespace raftd::io::asio {
 namespace {
 
+constexpr int kUnsentBytesMax = 64 << 10;
+constexpr uint64_t kSlowBytesPerMicrosecond = 3;  // 24 Mbit/s
 constexpr int kBacklog = 1024;
 
 void set_option(int socket, int level, int name, int value) {
@@ -251,6 +254,19 @@ int bind_to(const Address& address, int& error) {
     return -1;
 }
 
+int bind_other_family(const Address& address, int socket) {
+    if (address.is_unix) return -1;
+    const SocketAddress bound = local_address(socket);
+    for (SocketAddress candidate : last_resolution(address).addresses) {
+        if (candidate.storage.ss_family == bound.storage.ss_family) continue;
+        // The port has the same offset in both families.
+        set_port(candidate, ntohs(reinterpret_cast<const sockaddr_in*>(&bound.storage)->sin_port));
+        int error = 0;
+        if (const int other = bind_socket(candidate, error); other >= 0) return other;
+    }
+    return -1;
+}
+
 int begin_connect(const SocketAddress& address, int& error) {
     int socket = new_socket(address.storage.ss_family, error);
     if (socket < 0) return -1;
@@ -290,13 +306,41 @@ void set_socket_options(int socket, ConnClass kind, Duration peer_user_timeout) 
     set_option(socket, IPPROTO_TCP, TCP_KEEPIDLE, peer ? 3 : 30);
     set_option(socket, IPPROTO_TCP, TCP_KEEPINTVL, peer ? 1 : 10);
     set_option(socket, IPPROTO_TCP, TCP_KEEPCNT, 3);
-    if (peer) {
+    // The kernel keeps sending for a paused process, and it hides a slow reader's progress from a running one. This
+    // limits only unsent data, not data in flight, so a high-latency link can still be saturated.
+    set_option(socket, IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentBytesMax);
+    if (peer)
         set_option(socket, IPPROTO_TCP, TCP_USER_TIMEOUT, static_cast<int>(peer_user_timeout.ns / 1'000'000));
-        // This limits only unsent data, not data in flight, so a high-latency link can still be saturated.
-        set_option(socket, IPPROTO_TCP, TCP_NOTSENT_LOWAT, 1 << 20);
-    } else {
+    else
         set_option(socket, SOL_SOCKET, SO_SNDBUF, 1 << 20);
-    }
+}
+
+// BBR ignores losses. On a slow link with a short queue, one connection then starves the others for seconds, including
+// those that carry heartbeats. Algorithms that react to losses share such a link, and Reno is always permitted.
+bool replace_bbr_if_overrunning(int socket) {
+    std::array<char, 16> current{};
+    socklen_t bytes = current.size() - 1;
+    if (::getsockopt(socket, IPPROTO_TCP, TCP_CONGESTION, current.data(), &bytes) != 0) return false;
+    if (!std::string_view(current.data()).starts_with("bbr")) return false;
+
+    tcp_info info{};
+    bytes = sizeof info;
+    if (::getsockopt(socket, IPPROTO_TCP, TCP_INFO, &info, &bytes) != 0) return false;
+    // The random losses for which an operator chooses BBR are much rarer than one packet in eight.
+    const bool is_overrunning = info.tcpi_lost >= std::max(3u, info.tcpi_unacked / 8);
+    const bool is_slow = uint64_t{info.tcpi_snd_cwnd} * info.tcpi_snd_mss < info.tcpi_rtt * kSlowBytesPerMicrosecond;
+    if (!is_overrunning || !is_slow) return true;
+
+    for (const std::string_view name : {"cubic", "reno"})
+        if (::setsockopt(socket, IPPROTO_TCP, TCP_CONGESTION, name.data(), static_cast<socklen_t>(name.size())) == 0)
+            break;
+    return false;
+}
+
+uint32_t received_memory_bytes(int socket) {
+    uint32_t bytes = 0;  // the first field, SK_MEMINFO_RMEM_ALLOC
+    socklen_t size = sizeof bytes;
+    return ::getsockopt(socket, SOL_SOCKET, SO_MEMINFO, &bytes, &size) == 0 ? bytes : 0;
 }
 
 }  // namespace raftd::io::asio

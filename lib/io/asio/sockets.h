@@ -55,6 +55,9 @@ SocketAddress address_to_bind(const SocketAddress& address);
 int bind_socket(const SocketAddress& address, int& error);
 /// Returns bind_socket() for the first usable address of the host.
 int bind_to(const Address& address, int& error);
+/// If the host of `address` also has an address of the other family than the bound `socket`, returns bind_socket() for
+/// the first usable one, with the same port. Otherwise returns -1. A firewall may let only one family through.
+int bind_other_family(const Address& address, int socket);
 /// Makes a socket from bind_to() accept connections. Returns 0 or an errno value.
 int start_listening(int socket);
 /// Starts a non-blocking connect. Returns the socket, or -1 with `error` set.
@@ -69,5 +72,11 @@ SocketAddress remote_address(int socket);
 /// Disables Nagle's algorithm, enables dead peer detection and limits the kernel's unsent data, so that a
 /// backlog shows up in the application's send queue.
 void set_socket_options(int socket, ConnClass kind, Duration peer_user_timeout);
+
+/// Replaces the congestion control BBR on a socket that is overrunning a slow link. Returns false if the socket does
+/// not use BBR afterward, so that further calls are pointless.
+bool replace_bbr_if_overrunning(int socket);
+/// Returns the memory that the kernel holds for received data, including data behind a lost packet, or 0 on an error.
+uint32_t received_memory_bytes(int socket);
 
 }  // namespace raftd::io::asio

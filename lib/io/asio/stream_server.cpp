@@ -134,11 +134,12 @@ StreamServer::~StreamServer() {
 Instant StreamServer::now() const { return loop_.world().clock.now(); }
 
 Result<std::string> StreamServer::bind(const std::string& address) {
+    const size_t first_new = acceptors_.size();
     auto bound = bind(
         address, [this, index = listener_count_](int fd) { return std::make_shared<PlainStream>(*this, fd, index); });
     if (!bound) return bound;
     ++listener_count_;
-    acceptors_.back()->is_for_streams = true;
+    for (size_t i = first_new; i < acceptors_.size(); ++i) acceptors_[i]->is_for_streams = true;
     return bound;
 }
 
@@ -149,7 +150,8 @@ Result<std::string> StreamServer::bind(const std::string& text, Factory factory)
     int error_number = 0;
     const int socket = bind_to(address, error_number);
     if (socket < 0) return listen_error(text, error_number);
-    acceptors_.push_back(std::make_shared<Acceptor>(Acceptor{{loop_.context(), socket}, std::move(factory)}));
+    for (const int each : {socket, bind_other_family(address, socket)})
+        if (each >= 0) acceptors_.push_back(std::make_shared<Acceptor>(Acceptor{{loop_.context(), each}, factory}));
     return text_of(local_address(socket));
 }
 
@@ -163,8 +165,9 @@ Result<void> StreamServer::open(const std::shared_ptr<Acceptor>& acceptor) {
 }
 
 Result<std::string> StreamServer::listen(const std::string& address, Factory factory) {
+    const size_t first_new = acceptors_.size();
     TRY(bound, bind(address, std::move(factory)));
-    TRY_VOID(open(acceptors_.back()));
+    for (size_t i = first_new; i < acceptors_.size(); ++i) TRY_VOID(open(acceptors_[i]));
     return bound;
 }
 

@@ -102,6 +102,25 @@ class Families(run_test.RunTest):
         self.assertEqual(self.containers[0].run("--endpoint", "[fd00::1]:7201", "tail").stdout, "a\n")
 
     @in_namespace
+    def test_a_family_that_drops_all_packets_does_not_hide_the_other(self):
+        self.set_hosts("fd00::1 both.test\n10.77.0.1 both.test\n")
+        for command in ("ip address add fd00::1 dev lo nodad", "ip address add 10.77.0.1 dev lo",
+                        # The second class gets the IPv6 packets, and has no room for any.
+                        "tc qdisc add dev lo root handle 1: htb", "tc class add dev lo classid 1:2 htb rate 1mbit",
+                        "tc qdisc add dev lo parent 1:2 pfifo limit 0",
+                        "tc filter add dev lo protocol ipv6 u32 match u32 0 0 flowid 1:2"):
+            subprocess.run(command.split(), check=True)
+        self.assertEqual(socket.getaddrinfo("both.test", 1)[0][0], socket.AF_INET6)
+        with Cluster(3, start=False) as cluster:
+            file = cluster.dir / "cluster.toml"
+            file.write_text(file.read_text().replace("127.0.0.1", "both.test"))
+            for name in cluster.names:
+                cluster.configure(name, "listen", exposure="unencrypted")
+            cluster.run("start")
+            cluster.run("append", "a")
+            self.assert_listening("10.77.0.1", BASE_PORT + 200)
+
+    @in_namespace
     def test_a_machine_without_ipv6_listens_on_ipv4(self):
         set_sysctl("conf/all/disable_ipv6")
         set_sysctl("bindv6only")

@@ -7,5 +7,6 @@ raftd_add_unit_tests(base core
         histogram_test.cpp
         principal_test.cpp
         shares_test.cpp
+        transfer_test.cpp
         types_test.cpp
     LINK raftd_base)

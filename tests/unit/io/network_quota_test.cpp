@@ -2,6 +2,7 @@
 // connections.
 #include <utility>
 
+#include "base/transfer.h"
 #include "io/asio/frame_reader.h"
 #include "io/asio/process.h"
 #include "tests/unit/io/test_world.h"
@@ -150,6 +151,30 @@ TEST(NetworkQuota, PartialLargeFramesTimeOutAndReleaseQuota) {
     for (const auto& client : clients) EXPECT_TRUE(client->closed.empty());
 }
 
+// One byte now and then would otherwise keep the memory of a large frame forever.
+TEST(NetworkQuota, AFrameIsDroppedOnlyIfItArrivesBelowTheMinimumRate) {
+    LoopOptions options;
+    options.partial_frame_timeout = milliseconds(400);
+    QuotaServer rig(options);
+    const std::unique_ptr<RawSocket> steady = rig.connect_raw_client(), trickling = rig.connect_raw_client();
+    const ConnId to_trickling = rig.server.frames.back().conn;
+    rig.announce_frame(*steady, 16 * kOneMiB);
+    rig.announce_frame(*trickling, kOneMiB);
+    // Writing by the clock keeps both rates, however slowly the turns run.
+    Instant written_at = rig.server.world.clock.now();
+    ASSERT_TRUE(run_until({&rig.server}, [&] {
+        const Duration elapsed = rig.server.world.clock.now() - written_at;
+        if (elapsed < milliseconds(10)) return false;
+        written_at = written_at + elapsed;
+        steady->write(std::string(slowest_transfer_bytes(elapsed) * 4, 'x'));
+        trickling->write("x");
+        return !rig.server.closed.empty();
+    }));
+    ASSERT_EQ(rig.server.closed.size(), 1u);
+    EXPECT_EQ(rig.server.closed[0].conn, to_trickling);
+    EXPECT_GT(rig.server.receiving, 0u);
+}
+
 // Each frame is too small to need a reservation, but thousands of them could exhaust the memory.
 TEST(NetworkQuota, StalledSmallFramesAreEvictedBeforeActiveFrames) {
     LoopOptions options = options_with_quota(8 * BlockPool::kBlockBytes);
@@ -233,11 +258,9 @@ TEST(NetworkQuota, WaitingFramesDoNotShortenTheTimeoutsOfAClientThatHoldsLess) {
     modest->write(frame_header_only(kOneMiB));
     rig.run_turns(2);
     for (const auto& raw : greedy) raw->write("x");
-    // A frame that blocks others must be complete after nine checks. Five pairs of drops take more than that.
-    ASSERT_TRUE(run_until({&rig.server}, [&] {
-        modest->write("x");
-        return rig.server.closed.size() >= 10;
-    }));
+    modest->write("x");
+    // A stalled frame is dropped at the third check if it blocks others, and otherwise at the ninth.
+    ASSERT_TRUE(run_until({&rig.server}, [&] { return rig.server.closed.size() >= 4; }));
     for (const Closed& closed : rig.server.closed) EXPECT_NE(closed.conn, to_modest);
 }
 
@@ -256,10 +279,9 @@ TEST(NetworkQuota, ClosingAWaitingConnectionAdmitsTheNextFrame) {
     }
     TestWorld last;
     ConnId to_server{};
-    const ConnId to_last = rig.connect_client(last, to_server);
+    rig.connect_client(last, to_server);
     send_frame(last, to_server, 9, std::string(kOneMiB, 'x'));
-    ASSERT_TRUE(
-        run_until({&rig.server, &last}, [&] { return rig.server.world.network.partial_frame_bytes(to_last) > 0; }));
+    last.loop.turn(last, last.world.clock.now());
     rig.run_turns(2);
     rig.server.world.network.close(conns[0]);
     rig.server.world.network.close(conns[2]);

@@ -52,6 +52,7 @@ public:
         if (auto* opened_event = std::get_if<Opened>(&event.payload)) opened.push_back(*opened_event);
         if (auto* closed_event = std::get_if<Closed>(&event.payload)) closed.push_back(*closed_event);
         if (std::holds_alternative<Writable>(event.payload)) ++writable;
+        if (std::holds_alternative<Receiving>(event.payload)) ++receiving;
         if (std::holds_alternative<Wakeup>(event.payload)) wakeups.push_back(event.now);
         if (std::holds_alternative<Stop>(event.payload)) ++stops;
         if (std::holds_alternative<Reload>(event.payload)) ++reloads;
@@ -72,6 +73,7 @@ public:
     std::function<void(Frame&)> on_frame;
     std::function<void()> on_turn_end;
     bool keep_frames = true;
+    uint32_t receiving = 0;
     std::vector<Frame> frames;
     std::vector<Completed> completed;
     std::vector<Opened> opened;
