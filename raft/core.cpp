@@ -94,11 +94,13 @@ void Core::State::on(const ev::Tick&) {
 
 void Core::State::on(const ev::Durable& event) {
     CHECK_LE(raw(event.id), raw(last_write));
+    if (event.id <= durable_write && !pending_writes.empty()) report_to_leader(true);
     durable_write = std::max(durable_write, event.id);
     while (!pending_writes.empty() && pending_writes.front().id <= event.id) {
         durable = std::max(durable, pending_writes.front().last);
         pending_writes.pop_front();
     }
+    if (!pending_writes.empty()) pending_writes[0].progress_at = now;
     if (is_leader())
         advance_commit();
     else if (std::holds_alternative<Candidate>(role))
@@ -170,6 +172,7 @@ void Core::State::on(const ev::LinkChanged& event) {
     const bool has_lost_leader = follower != nullptr && !event.up && event.peer == follower->leader;
     if (!has_lost_leader || follower->link_lost) return;
     follower->link_lost = true;
+    fail_forwarded_reads();  // their requests or responses may be lost
     follower->election_at = std::min(follower->election_at, early_election_time());
 }
 

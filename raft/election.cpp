@@ -53,6 +53,7 @@ void Core::State::become_follower(Term term, NodeId leader_id) {
         outbox.clear();  // the queued messages belong to the old term
         pending_ack = {};
         promised_match = Index{};
+        term_leader = NodeId{};
     }
     fail_forwarded_reads();
     const Duration timeout = random_election_timeout();
@@ -60,6 +61,7 @@ void Core::State::become_follower(Term term, NodeId leader_id) {
 }
 
 void Core::State::on_leader_contact(NodeId from) {
+    term_leader = from;
     auto* follower = as<Follower>();
     if (follower == nullptr) {  // another candidate won the election
         become_follower(hard.term, from);

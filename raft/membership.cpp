@@ -295,6 +295,16 @@ void Core::State::begin_transfer(NodeId to, bool is_requested, bool must_step_do
         Leader::LeadershipTransfer{to, now + options.election_timeout, false, must_step_down, is_requested};
 }
 
+// Both wait for a fixed index, so they still end. A transfer that nobody has requested must not block appends for long.
+void Core::State::extend_deadlines(const Progress& follower) {
+    auto& leader = std::get<Leader>(role);
+    if (leader.write_check && follower.match < leader.write_check_index)
+        leader.write_check->deadline = now + options.election_timeout * 2;
+    const bool awaits_follower = leader.transfer && leader.transfer->to == follower.id;
+    if (awaits_follower && leader.transfer->is_requested && !leader.transfer->timeout_now_sent)
+        leader.transfer->deadline = now + options.election_timeout;
+}
+
 void Core::State::advance_transfer() {
     auto& leader = std::get<Leader>(role);
     if (!leader.transfer) return;

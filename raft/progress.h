@@ -69,14 +69,15 @@ struct Progress {
     Index match{};  // matchIndex: the follower's log is durable and matches up to here
     Index next{};   // nextIndex; invariant: match < next <= last + 1
     Inflights inflights;
-    Instant last_contact;        // time of the last response in this term
-    Instant unacked_since;       // valid only if has_unacked
-    Instant paused_until;        // send no entries until then (after a rejection or a failed fetch)
-    Instant remove_at = kNever;  // when to stop replicating to a removed member
-    uint64_t round = 0;          // the latest round that the follower echoed
-    uint64_t match_round = 0;    // the leader's round when `match` last advanced
-    uint64_t fetch_id = 0;       // ID of the fetch in progress, or 0
-    FetchedRange fetched;        // empty if fetched.first is 0
+    uint64_t window_bytes = UINT64_MAX;  // see ev::SendWindow
+    Instant last_contact;                // time of the last response in this term
+    Instant unacked_since;               // when the sent entries last made progress; valid only if has_unacked
+    Instant paused_until;                // send no entries until then (after a rejection or a failed fetch)
+    Instant remove_at = kNever;          // when to stop replicating to a removed member
+    uint64_t round = 0;                  // the latest round that the follower echoed
+    uint64_t match_round = 0;            // the leader's round when `match` last advanced
+    uint64_t fetch_id = 0;               // ID of the fetch in progress, or 0
+    FetchedRange fetched;                // empty if fetched.first is 0
     Index commit_sent{};
     Index blocked_at{};        // the follower could not store this entry; probe until it does
     bool has_unacked = false;  // some sent entries are not acknowledged yet
@@ -99,8 +100,8 @@ struct Progress {
 
     template <class Archive>
     void serialize(Archive& archive) {
-        archive(id, mode, match, next, inflights, last_contact, unacked_since, paused_until, remove_at, round,
-                match_round, fetch_id, fetched, commit_sent, blocked_at, has_unacked, is_send_due, probe_sent,
+        archive(id, mode, match, next, inflights, window_bytes, last_contact, unacked_since, paused_until, remove_at,
+                round, match_round, fetch_id, fetched, commit_sent, blocked_at, has_unacked, is_send_due, probe_sent,
                 readers_waiting, regressed, has_chain_mismatch, caught_up_rounds);
     }
 };

@@ -95,6 +95,8 @@ void Core::State::expire_reads() {
         reads_failed.push_back(forwarded_reads.front().id);
     auto* leader = as<Leader>();
     if (leader == nullptr) return;
+    // A round may wait behind entries on a slow link. If it never completes, CheckQuorum ends the read.
+    if (options.check_quorum && log.term_at(commit) == hard.term) return;
     size_t done = 0;
     for (; done < leader->reads.size() && leader->reads[done].deadline <= now; ++done) {
         const PendingRead& read = leader->reads[done];

@@ -11,7 +11,7 @@ namespace raftd::raft {
 namespace {
 // Change this tag whenever the serialized layout changes. The size of the state is mixed in to detect other
 // incompatible builds.
-constexpr uint64_t kLayoutTag = 0x7261'6674'6262'0005u ^ (uint64_t{sizeof(Core::State)} << 16);
+constexpr uint64_t kLayoutTag = 0x7261'6674'6262'0006u ^ (uint64_t{sizeof(Core::State)} << 16);
 
 template <class T>
 struct IsVector : std::false_type {};
@@ -125,12 +125,12 @@ template <class Archive>
 void serialize(Archive& archive, Core::State& state) {
     archive(state.options, state.self, state.random, state.now, state.health, state.boot, state.hard, state.hard_dirty,
             state.hard_write, state.log, state.commit, state.durable, state.role, state.last_write, state.durable_write,
-            state.pending_writes, state.written_upto, state.unchanged_upto, state.promised_match,
+            state.pending_writes, state.written_upto, state.unchanged_upto, state.term_leader, state.promised_match,
             state.removed_at_index, state.is_vote_needed, state.ineligible_peers, state.contacted_peers,
-            state.readers_waiting, state.read_counter, state.fetch_counter, state.forwarded_reads, state.outbox,
-            state.pending_ack, state.reset, state.install, state.in_doubt_after, state.diverged, state.transfer_result,
-            state.reads_done, state.reads_failed, state.reported_role, state.reported_config_version,
-            state.checks_invariants);
+            state.readers_waiting, state.is_advancing, state.read_counter, state.fetch_counter, state.forwarded_reads,
+            state.outbox, state.pending_ack, state.reset, state.install, state.in_doubt_after, state.diverged,
+            state.transfer_result, state.reads_done, state.reads_failed, state.reported_role,
+            state.reported_config_version, state.checks_invariants);
 }
 
 /// Appends a checksum of the bytes in `out` and returns the finished record.

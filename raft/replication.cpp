@@ -115,6 +115,26 @@ Core::AppendResult Core::State::on_append_entries(const ev::Message& event, cons
     return {check.keep_upto, log.last()};
 }
 
+// The leader's heartbeats wait behind the message, so its bytes take their place in both directions. A member that has
+// timed out during a gap in the message follows that leader again, as it would after a heartbeat.
+void Core::State::on(const ev::Receiving& event) {
+    if (term_leader == NodeId{} || event.from != term_leader) return;
+    on_leader_contact(event.from);
+    for (size_t at = 0; at < forwarded_reads.size(); ++at)
+        forwarded_reads[at].deadline = now + options.election_timeout;
+    // While a write is pending, only the disk can show progress, because arriving bytes would hide that it has stalled.
+    // Entries that this member will reject are no progress either.
+    report_to_leader(pending_writes.empty() && health.can_ack && health.hole_first == Index{});
+}
+
+/// Responds to the leader, if there is one, although no message has arrived.
+void Core::State::report_to_leader(bool has_advanced) {
+    const auto* follower = as<Follower>();
+    if (follower == nullptr || follower->leader == NodeId{}) return;
+    is_advancing |= has_advanced;
+    if (pending_ack.to != follower->leader) pending_ack = {follower->leader, Index{}, 0};
+}
+
 // Sends at most one acknowledgment per turn. New entries are acknowledged once, by a response that waits for
 // their write. Until then, responses to heartbeats report the durable index, so that a member with a slow
 // disk does not appear dead.
@@ -129,8 +149,9 @@ void Core::State::flush_append_ack(Output& output) {
         match = std::min(match, durable);
     promised_match = std::max(promised_match, match);
     output.send.push_back(
-        {pending_ack.to, msg::AppendAck{hard.term, match, pending_ack.round, readers_waiting}, after});
+        {pending_ack.to, msg::AppendAck{hard.term, match, pending_ack.round, readers_waiting, is_advancing}, after});
     pending_ack = {};
+    is_advancing = false;
 }
 
 // --- the leader
@@ -174,7 +195,9 @@ void Core::State::on_append_ack(NodeId from, const msg::AppendAck& ack) {
     progress->last_contact = now;
     progress->round = std::max(progress->round, ack.round);
     progress->readers_waiting = ack.readers_waiting;
+    if (ack.is_advancing) progress->unacked_since = now;
     const bool has_advanced = progress->on_ack(ack.match, leader->round, now);
+    if (has_advanced || ack.is_advancing) extend_deadlines(*progress);
     switch (progress->mode) {
         case FollowerMode::probe:
             if (progress->match + 1 >= progress->next) {
@@ -310,12 +333,11 @@ Index Core::State::next_batch(Progress& progress, uint64_t& bytes, Output& outpu
         return std::exchange(progress.fetched, {}).last;
     }
     const uint64_t in_flight = progress.inflights.bytes();
-    if (progress.next > log.last() || progress.inflights.is_full() || in_flight >= options.in_flight_bytes_max)
-        return prev_index;
+    const uint64_t window = std::min(progress.window_bytes, options.in_flight_bytes_max);
+    if (progress.next > log.last() || progress.inflights.is_full() || in_flight >= window) return prev_index;
     const bool is_streaming = progress.mode == FollowerMode::stream;
     // A probe is likely to be rejected, so keep it small.
-    const uint64_t budget = is_streaming ? std::min(options.batch_bytes_max, options.in_flight_bytes_max - in_flight)
-                                         : options.batch_bytes_max / 4;
+    const uint64_t budget = std::min(options.batch_bytes_max / (is_streaming ? 1 : 4), window - in_flight);
     const bool at_least_one = is_streaming ? progress.inflights.empty() : progress.blocked_at != Index{};
     if (!log.sizes().contains(progress.next)) {
         if (progress.fetch_id == 0 && (is_streaming || at_least_one)) {
@@ -325,9 +347,16 @@ Index Core::State::next_batch(Progress& progress, uint64_t& bytes, Output& outpu
         return prev_index;
     }
     Index last = log.sizes().last_within(progress.next, log.last(), budget);
-    if (last == prev_index && at_least_one) last = progress.next;
+    // One entry may exceed the follower's window. Otherwise large entries would travel one at a time on a long link.
+    const bool fits_limit = in_flight + log.sizes().bytes(progress.next, progress.next) <= options.in_flight_bytes_max;
+    const bool may_exceed = at_least_one || (is_streaming && fits_limit);
+    if (last == prev_index && may_exceed) last = progress.next;
     if (last != prev_index) bytes = log.sizes().bytes(progress.next, last);
     return last;
+}
+
+void Core::State::on(const ev::SendWindow& event) {
+    if (Progress* progress = find_progress(event.to)) progress->window_bytes = event.bytes;
 }
 
 void Core::State::on(const ev::Fetched& event) {

@@ -136,10 +136,10 @@ struct Leader {
 struct PendingWrite {
     WriteId id;
     Index last;
-    Instant started_at;
+    Instant progress_at;  // when the write was requested, or when the disk last synced a part of the queue
     template <class Archive>
     void serialize(Archive& archive) {
-        archive(id, last, started_at);
+        archive(id, last, progress_at);
     }
 };
 
@@ -183,9 +183,9 @@ struct Core::State {
     void reject_stale(const ev::Message&);
 
     bool is_hard_state_durable() const { return !hard_dirty && hard_write <= durable_write; }
-    /// Returns true if the oldest pending write is older than `limit`.
+    /// Returns true if the pending writes have made no progress for longer than `limit`.
     bool is_disk_stalled(Duration limit) const {
-        return !pending_writes.empty() && now - pending_writes.front().started_at > limit;
+        return !pending_writes.empty() && now - pending_writes.front().progress_at > limit;
     }
     /// Returns the write that will make the term and vote durable, or 0 if that write has completed.
     WriteId pending_hard_state_write() const { return hard_write > durable_write ? hard_write : WriteId{}; }
@@ -256,6 +256,8 @@ struct Core::State {
     // --- replication.cpp
     AppendResult on(const ev::Propose&);
     void on(const ev::Fetched&);
+    void on(const ev::Receiving&);
+    void on(const ev::SendWindow&);
     /// The result of the consistency check for an AppendEntries message.
     struct AppendCheck {
         enum class Kind : uint8_t { malformed, conflict, diverged, disk_full, repairing, accepted } kind;
@@ -275,6 +277,7 @@ struct Core::State {
     }
     size_t find_conflict(std::span<const EntryMeta> entries) const;
     AppendResult on_append_entries(const ev::Message& event, const msg::AppendEntries& append);
+    void report_to_leader(bool has_advanced);
     void flush_append_ack(Output& output);
     void on_append_ack(NodeId from, const msg::AppendAck& ack);
     void on_append_reject(NodeId from, const msg::AppendReject& reject);
@@ -315,6 +318,8 @@ struct Core::State {
     bool is_changing() const;
     std::optional<ChangeRefusal> check_new_voters(const std::vector<Member>& target) const;
     void advance_write_check();
+    /// Gives a requested transfer and a write check more time if they wait for `follower`, which has made progress.
+    void extend_deadlines(const Progress& follower);
     void begin_change(const std::vector<Member>& target);
     void maintain_membership();
     void promote_learners();
@@ -357,11 +362,13 @@ struct Core::State {
     Index written_upto{};    // last index of the latest Output::write
     Index unchanged_upto{};  // the lowest last index since that write
 
+    NodeId term_leader{};         // the other member that has led in `hard.term`, even if it has fallen silent, or 0
     Index promised_match{};       // highest match index sent or queued to this term's leader
     Index removed_at_index{};     // index of a committed configuration that excludes this member
     bool is_vote_needed = false;  // a candidate with an older log needs this vote; see should_campaign()
     std::vector<NodeId> ineligible_peers, contacted_peers;
     bool readers_waiting = false;
+    bool is_advancing = false;  // see msg::AppendAck
     uint64_t read_counter = 0, fetch_counter = 0;
     Ring<ForwardedRead> forwarded_reads;
 

@@ -54,7 +54,7 @@ struct MessageFormatter {
     }
     std::string operator()(const msg::AppendAck& m) const {
         return "append-ok" + term_text(m.term) + " match=" + number_text(m.match) + " round=" + number_text(m.round) +
-               (m.readers_waiting ? " readers" : "");
+               (m.readers_waiting ? " readers" : "") + (m.is_advancing ? " advancing" : "");
     }
     std::string operator()(const msg::AppendReject& m) const {
         return "append-no" + term_text(m.term) + " " + name_of(m.reason) + " hint=" + to_text(m.hint) +
@@ -88,6 +88,10 @@ struct EventFormatter {
     std::string operator()(const ev::Message& e) const {
         return "from " + to_text(e.from) + " " + to_text(e.message) +
                (e.entries.empty() ? "" : " " + to_text(e.entries));
+    }
+    std::string operator()(const ev::Receiving& e) const { return "receiving from " + to_text(e.from); }
+    std::string operator()(const ev::SendWindow& e) const {
+        return "window " + to_text(e.to) + " bytes=" + number_text(e.bytes);
     }
     std::string operator()(const ev::Durable& e) const { return "durable #" + number_text(e.id); }
     std::string operator()(const ev::Fetched& e) const {

@@ -95,7 +95,7 @@ public:
     /// `target` must not be a joint configuration.
     std::optional<ChangeRefusal> check_change(const Configuration& target) const;
     /// Returns true while this leader waits for the new voters of a change to sync a fresh entry. The check
-    /// ends with a request for the joint configuration, or without one after two election timeouts.
+    /// ends with a request for the joint configuration, or without one after two election timeouts without progress.
     bool is_checking_writes() const;
     /// Returns the highest member ID ever used in this cluster. A new member needs a higher ID.
     NodeId max_member_id() const;

@@ -33,6 +33,8 @@ struct AppendAck {
     Index match;
     uint64_t round;
     bool readers_waiting;  // asks the leader to send the next commit index immediately
+    /// Since its last response, the follower has received or synced a part of the entries after `match`.
+    bool is_advancing = false;
 };
 /// A negative response to AppendEntries. After a conflict, `hint` is the follower's last entry that may still
 /// match: the last one before prev.index whose term is at most prev.term. The leader can thus skip a whole

@@ -14,8 +14,8 @@ struct Options {
     /// The maximum election timeout, T. Timeouts are drawn from [T/2, T). Leader stickiness and CheckQuorum
     /// use T/2.
     Duration election_timeout = seconds(1);
-    /// How long a write may remain unsynced, or a follower may fail to acknowledge entries, before the
-    /// member's disk is considered stalled.
+    /// How long the pending writes, or the entries that a follower has not acknowledged, may make no progress before
+    /// the member's disk is considered stalled.
     Duration disk_stall_max = seconds(1);
     /// The maximum size of the entries in one AppendEntries message. A larger entry is sent alone.
     uint64_t batch_bytes_max = 1u << 20;

@@ -70,7 +70,19 @@ struct Message {
     msg::Any message;
     std::span<const EntryMeta> entries;  // for AppendEntries: the entries in (prev.index, last]
 };
-/// Reports that write `id` and all earlier writes are synced to disk.
+/// Reports that a long message from the peer `from` is still arriving. If `from` has led in this term, this counts
+/// as contact, and the follower responds. Pass this event only while the message arrives at a useful rate.
+struct Receiving {
+    NodeId from;
+};
+/// Limits the unacknowledged entries for follower `to` until this leader steps down. Options::in_flight_bytes_max still
+/// applies. One entry may exceed `bytes`, unless that is 0.
+struct SendWindow {
+    NodeId to;
+    uint64_t bytes;
+};
+/// Reports that write `id` and all earlier writes are synced to disk. Repeat the last ID after syncing only a part of
+/// the next write, to show that the disk has not stalled.
 struct Durable {
     WriteId id;
 };
@@ -149,7 +161,8 @@ struct Event {
     Instant now;
     std::variant<ev::Tick, ev::Propose, ev::ProposeMembership, ev::Message, ev::Durable, ev::Fetched,
                  ev::SnapshotProgress, ev::SnapshotInstalled, ev::Dropped, ev::LinkChanged, ev::PeerHealth, ev::Health,
-                 ev::TransferLeadership, ev::Read, ev::ReadersWaiting, ev::ChainMismatch, ev::Repaired>
+                 ev::TransferLeadership, ev::Read, ev::ReadersWaiting, ev::ChainMismatch, ev::Repaired, ev::Receiving,
+                 ev::SendWindow>
         payload;
 };
 

@@ -169,6 +169,11 @@ struct TailClose {
     uint32_t size;
     uint32_t reserved;
 };
+/// Tells a client that its request is still arriving, or that the log which it waits for is slow but advancing.
+struct Progress {
+    uint32_t size;
+    uint32_t reserved;
+};
 inline constexpr uint32_t kTailCaughtUp = 1;  // TailData flag: all locally committed entries were sent
 /// TailData flag: the requested LSN or time is in the future, and the entries before it will not be sent. The
 /// frame has no entries and does not set the stream's position, so the next frame counts as the first.

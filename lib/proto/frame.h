@@ -39,6 +39,7 @@ enum class FrameType : uint16_t {
     tail_credit = 36,
     tail_end = 37,
     tail_close = 38,
+    progress = 39,  // only for a client that has set Hello.accepts_progress
     request = 40,   // protobuf Request
     response = 41,  // protobuf Response
 };

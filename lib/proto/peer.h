@@ -24,7 +24,7 @@ struct Trailer {
     uint64_t kept_digest = 0;       // digest of its kept files at the end of that round
 };
 inline constexpr uint32_t kTrailerDiskFull = 1;     // free space is below disk_free_min
-inline constexpr uint32_t kTrailerDiskStalled = 2;  // oldest unsynced write is older than disk_stall_max
+inline constexpr uint32_t kTrailerDiskStalled = 2;  // the unsynced writes have made no progress for disk_stall_max
 inline constexpr uint32_t kTrailerCorrupt = 4;
 inline constexpr uint32_t kTrailerStopping = 8;  // the sender is shutting down and will not become leader
 /// Trailer flag: the entries received in this term do not continue the sender's chain or fail their
@@ -46,6 +46,7 @@ inline constexpr uint32_t kTrailerCleaningBlocked = 1024;
 inline constexpr uint32_t kTrailerDiskFailed = 2048;
 inline constexpr uint32_t kTrailerInReserve = 4096;   // free space is below disk_free_reserve
 inline constexpr uint32_t kTrailerReserveLow = 8192;  // free space is below half of disk_free_reserve
+inline constexpr uint32_t kTrailerAdvancing = 16384;  // carries raft::msg::AppendAck::is_advancing
 /// The flags that make the sender ineligible for leadership.
 inline constexpr uint32_t kTrailerCannotLead = kTrailerDiskFull | kTrailerDiskFailed | kTrailerDiskStalled |
                                                kTrailerCorrupt | kTrailerStopping | kTrailerDirRemoved;

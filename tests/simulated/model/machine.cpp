@@ -278,6 +278,7 @@ void Machine::normalize() {
     s.now = kNow;
     s.random = Random(1);
     s.fetch_counter = s.read_counter = 0;
+    s.term_leader = NodeId{};  // only ev::Receiving reads it, which acts like a heartbeat and is not explored
     const Duration timeout = s.election_timeout_min();
     if (auto* follower = s.as<Follower>())
         follower->last_contact = kNow, follower->timeout = timeout, follower->election_at = kNow + timeout;
@@ -291,7 +292,7 @@ void Machine::normalize() {
     const uint64_t before = raw(s.durable_write);
     auto rebase = [&](WriteId& id) { id = WriteId{raw(id) > before ? raw(id) - before : 0}; };
     for (size_t at = 0; at < s.pending_writes.size(); ++at)
-        rebase(s.pending_writes[at].id), s.pending_writes[at].started_at = kNow;
+        rebase(s.pending_writes[at].id), s.pending_writes[at].progress_at = kNow;
     rebase(s.hard_write), rebase(s.last_write), rebase(s.durable_write);
     for (Write& write : writes_) rebase(write.id);
     for (OutgoingMessage& outgoing : parked_) rebase(outgoing.after_write);

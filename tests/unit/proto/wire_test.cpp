@@ -142,6 +142,7 @@ std::map<std::string, Slice> example_frames() {
     frames["tail_credit"] = fixed_frame(FrameType::tail_credit, kStream, TailCredit{0, 0, 256u << 10});
     frames["tail_end"] = fixed_frame(FrameType::tail_end, kStream, TailEnd{0, TailCode::beyond_end, 6});
     frames["tail_close"] = fixed_frame(FrameType::tail_close, kStream, TailClose{0, 0});
+    frames["progress"] = fixed_frame(FrameType::progress, 0, Progress{0, 0});
     frames["append_entries"] = fixed_frame(FrameType::append_entries, 0, AppendEntries{0, 0, 3, 2, 9, 9, 8, 4});
     frames["vote"] = fixed_frame(FrameType::request_vote, 0, RequestVote{0, 1, 4, 3, 12});
     return frames;

@@ -107,6 +107,60 @@ TEST(RaftFollower, OnlyCurrentTermSnapshotProgressDelaysElection) {
     EXPECT_EQ(node.core.deadline(), due + milliseconds(100));
 }
 
+TEST(RaftFollower, OnlyALongMessageFromTheLeaderDelaysAnElection) {
+    SingleCore node;
+    node.receive(2, msg::AppendEntries{Term{3}, {}, {}, {}, 1});
+    node.turn_and_sync();
+    const Instant due = node.core.deadline();
+    node.now = node.now + milliseconds(100);
+    node.step(ev::Receiving{NodeId{3}});
+    EXPECT_EQ(node.core.deadline(), due);
+
+    node.step(ev::Receiving{NodeId{2}});
+    node.turn();
+    EXPECT_EQ(node.core.deadline(), due + milliseconds(100));
+    EXPECT_TRUE(node.sent_to<msg::AppendAck>(2).at(0).is_advancing);
+}
+
+// A lost packet can interrupt a message for longer than the election timeout, and the rest may take much longer still.
+TEST(RaftFollower, FollowsItsLeaderAgainWhenALongMessageResumes) {
+    SingleCore node;
+    node.receive(2, msg::AppendEntries{Term{3}, {}, {}, {}, 1});
+    node.turn_and_sync();
+    ASSERT_EQ(role_after_timeout(node), Role::pre_candidate);
+    node.step(ev::Receiving{NodeId{2}});
+    EXPECT_EQ(node.core.leader(), NodeId{2});
+
+    node.receive(3, msg::RequestVote{Term{4}, {}, false, true});
+    node.step(ev::Receiving{NodeId{2}});
+    EXPECT_EQ(node.core.leader(), NodeId{});
+}
+
+// The leader repeats a rejected entry, so its clients would be told of progress for as long as the disk is full.
+TEST(RaftFollower, EntriesThatWillBeRejectedAreNoProgress) {
+    SingleCore node({.health = {.can_ack = false}});
+    node.receive(2, msg::AppendEntries{Term{1}, {}, {}, {}, 1});
+    node.step(ev::Receiving{NodeId{2}});
+    node.turn();
+    EXPECT_FALSE(node.sent_to<msg::AppendAck>(2).at(0).is_advancing);
+}
+
+// Otherwise the leader would count a follower whose disk hangs for as long as further entries arrive.
+TEST(RaftFollower, WithAPendingWriteOnlyTheDiskShowsProgress) {
+    SingleCore node;
+    const EntryMeta entry{{Term{1}, Index{1}}, 100};
+    node.receive(2, msg::AppendEntries{Term{1}, {}, Index{1}, {}, 1}, {&entry, 1});
+    node.turn();
+    node.step(ev::Receiving{NodeId{2}});
+    node.turn();
+    EXPECT_FALSE(node.sent_to<msg::AppendAck>(2).at(0).is_advancing);
+
+    node.step(ev::Durable{WriteId{}});
+    node.turn();
+    EXPECT_TRUE(node.sent_to<msg::AppendAck>(2).at(0).is_advancing);
+    EXPECT_EQ(node.sent_to<msg::AppendAck>(2).at(0).match, Index{});
+}
+
 // Figure 8: entry 2 of term 2 was committed in term 4, but the leader of term 3 has a different entry 2.
 TEST(RaftFollower, DeposedLeaderCannotConflictWithSnapshot) {
     SingleCore node({.term = Term{3}});

@@ -24,6 +24,56 @@ TEST(RaftLeader, StalledDiskBlocksProposalsAndLeavesQuorum) {
     EXPECT_EQ(node.core.check_change(make_config({1, 2})), std::nullopt);
 }
 
+TEST(RaftLeader, StaysWhileAFollowerAndItsOwnDiskAreSlowButAdvancing) {
+    for (const bool is_advancing : {true, false}) {
+        SingleCore node;
+        node.become_leader();
+        node.ack_from(2);
+        const WriteId durable = node.written;
+        node.propose();
+        for (int heartbeat = 0; heartbeat < 30; ++heartbeat) {
+            node.turn();
+            node.receive(2, msg::AppendAck{node.core.term(), {}, 0, false, is_advancing});
+            node.step(ev::Durable{durable});
+            node.tick_after(milliseconds(100));
+        }
+        EXPECT_EQ(node.core.accepts_proposals(), is_advancing);
+    }
+}
+
+TEST(RaftLeader, SendsNoMoreThanTheWindowOfEachFollower) {
+    SingleCore node;
+    node.become_leader();
+    for (const uint64_t id : {2u, 3u}) node.ack_from(id);
+    node.step(ev::SendWindow{NodeId{2}, 250});
+    node.step(ev::SendWindow{NodeId{3}, 0});
+    for (int entry = 0; entry < 5; ++entry) node.propose();
+    node.tick_after(milliseconds(100));
+    node.turn();
+    EXPECT_EQ(node.sent_to<msg::AppendEntries>(2).at(0).last, Index{3});
+    EXPECT_EQ(node.sent_to<msg::AppendEntries>(3).at(0).last, Index{1});
+}
+
+TEST(RaftLeader, ATransferAndAWriteCheckWaitForAFollowerThatAdvances) {
+    for (const bool is_transfer : {true, false}) {
+        SingleCore node;
+        node.become_leader();
+        for (const uint64_t id : {2u, 3u}) node.ack_from(id);
+        node.propose();
+        node.turn_and_sync();
+        if (is_transfer)
+            node.step(ev::TransferLeadership{NodeId{2}});
+        else
+            node.step(ev::ProposeMembership{make_config({1, 2})});
+        for (int heartbeat = 0; heartbeat < 30; ++heartbeat) {
+            node.receive(2, msg::AppendAck{node.core.term(), {}, 0, false, true});
+            node.tick_after(milliseconds(100));
+            node.turn_and_sync();
+        }
+        EXPECT_TRUE(is_transfer ? node.core.status().transfer_to == NodeId{2} : node.core.is_checking_writes());
+    }
+}
+
 // H22: covers the two points at which no configuration is uncommitted, which are before the first and before
 // the second configuration entry.
 TEST(RaftLeader, RejectsSecondChangeUntilFirstCompletes) {

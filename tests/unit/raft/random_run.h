@@ -170,6 +170,7 @@ private:
         if (random_.chance(0.1)) cluster_.step(id, {}, {cluster_.now, ev::TransferLeadership{other}});
         if (random_.chance(0.1)) cluster_.step(id, {}, {cluster_.now, ev::LinkChanged{other, false}});
         if (random_.chance(0.2)) cluster_.step(id, {}, {cluster_.now, ev::ReadersWaiting{random_.chance(0.5)}});
+        if (random_.chance(0.1)) cluster_.step(id, {}, {cluster_.now, ev::Receiving{NodeId{random_.between(1, 5)}}});
         if (random_.chance(0.1)) cluster_.step(id, {}, {cluster_.now, ev::PeerHealth{other, random_.chance(0.7)}});
         if (knobs_.snapshots && random_.chance(0.2)) cluster_.take_snapshot(id);
         cluster_.turn(id);

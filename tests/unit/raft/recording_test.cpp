@@ -240,6 +240,8 @@ TEST(RaftRecord, RoundTripsAndFormatsEveryEventKind) {
         {ev::ReadersWaiting{true}, "readers waiting"},
         {ev::ChainMismatch{NodeId{2}, Index{9}}, "contradicted by n2 at 9"},
         {ev::Repaired{Index{3}, Index{6}, runs, configs}, "repaired 3..6"},
+        {ev::Receiving{NodeId{2}}, "receiving from n2"},
+        {ev::SendWindow{NodeId{2}, 100}, "window n2 bytes=100"},
     };
     static_assert(std::size(cases) == std::variant_size_v<decltype(Event::payload)>);
     for (size_t kind = 0; kind < std::size(cases); ++kind) {
