@@ -33,6 +33,7 @@ struct Options {
     uint64_t first_segment_bytes = 2u << 20;  // holds a batch of the default maximum size
     uint64_t segment_bytes = 64u << 20;       // later segments grow to this size; see next_segment_bytes()
     uint64_t group_bytes_max = 4u << 20;      // limit on a group's entries; one entry can exceed it
+    Duration group_time = milliseconds(250);  // a group holds about what the disk has recently written in this time
     uint64_t disk_free_reserve = 128u << 20;
     /// How long the log must be idle before it writes a closing marker: an empty group that proves that the
     /// previous group was synced.

@@ -163,11 +163,13 @@ bool Wal::build_group() {
     // Reserve a block for the closing marker, so that an idle log never has to roll.
     const uint64_t free_bytes = segment_free_bytes() < kBlockBytes ? 0 : segment_free_bytes() - kBlockBytes;
     if (free_bytes < kBlockBytes) return false;
+    // A long sync cannot be told from a stalled disk, so a slow disk gets small groups.
+    const uint64_t group_bytes_max = std::min(options_.group_bytes_max, group_window_.bytes(world_.clock.now()));
     uint64_t bytes = kGroupHeaderBytes;
     while (!pending_.empty()) {
         const uint64_t bytes_with_next = bytes + pending_.front().bytes.size();
         if (round_up_to_block(bytes_with_next) > free_bytes) break;
-        if (!group_.runs.empty() && bytes_with_next - kGroupHeaderBytes > options_.group_bytes_max) break;
+        if (!group_.runs.empty() && bytes_with_next - kGroupHeaderBytes > group_bytes_max) break;
         bytes = bytes_with_next;
         group_.runs.push_back(pending_.pop());
     }
@@ -230,6 +232,8 @@ void Wal::on_write_done(io::Completed& completion) {
     is_write_blocked_ = false;
     write_errno_ = 0;
     ++counters_.syncs;
+    synced_at_ = world_.clock.now();
+    has_unreported_sync_ |= !unsynced_.empty();
     for (const Slice& part : disk_write_.parts) counters_.bytes_written += part.size();
     disk_write_.parts.clear();
     switch (disk_write_.op) {
@@ -261,6 +265,7 @@ void Wal::on_group_done() {
     apply_truncation();  // in case one was requested while this group was in flight
     group_.runs.clear();
     has_closing_marker_ = group_.is_closing_marker;
+    if (!group_.is_closing_marker) group_window_.add(header.group_bytes, synced_at_);
     ++counters_.groups;
     counters_.group_entries += header.entry_count;
     if (group_.is_closing_marker) ++counters_.marker_groups;
@@ -294,8 +299,8 @@ void Wal::on_completion(io::Completed& completion) {
 }
 
 std::optional<WriteId> Wal::take_durable() {
-    if (durable_ == durable_reported_) return std::nullopt;
-    durable_reported_ = durable_;
+    if (!has_unreported_sync_) return std::nullopt;
+    has_unreported_sync_ = false;
     return durable_;
 }
 
@@ -333,6 +338,11 @@ void Wal::begin_close() {
 std::optional<Instant> Wal::oldest_unsynced() const {
     if (unsynced_.empty()) return std::nullopt;
     return unsynced_.front().requested_at;
+}
+
+std::optional<Instant> Wal::waiting_since() const {
+    if (unsynced_.empty()) return std::nullopt;
+    return std::max(unsynced_.front().requested_at, synced_at_);
 }
 
 uint64_t Wal::total_bytes() const {

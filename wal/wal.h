@@ -25,6 +25,7 @@
 #include <utility>
 
 #include "base/result.h"
+#include "base/transfer.h"
 #include "io/world.h"
 #include "wal/pending_entries.h"
 #include "wal/sparse_index.h"
@@ -54,12 +55,14 @@ public:
     void write(const WriteRequest& request);
     /// Handles a completed io::Disk operation. The log must be the only user of the disk.
     void on_completion(io::Completed& completion);
-    /// Returns the ID of the newest durable write, or std::nullopt if it has not changed since the last call.
-    /// Call this after on_completion().
+    /// Returns the ID of the newest durable write, or std::nullopt if the writes have made no progress since the last
+    /// call. The same ID is returned again after a sync of only a part of a write. Call this after on_completion().
     std::optional<WriteId> take_durable();
     /// Returns the time at which the oldest unsynced write was requested, or std::nullopt if all writes are
-    /// durable (H20).
+    /// durable.
     std::optional<Instant> oldest_unsynced() const;
+    /// Returns since when the unsynced writes have made no progress, or std::nullopt if all writes are durable (H20).
+    std::optional<Instant> waiting_since() const;
     /// Returns the time at which tick() must be called next, or kNever.
     Instant deadline() const;
     /// Retries failed disk operations and writes the closing marker, if they are due at `now`.
@@ -261,7 +264,10 @@ private:
     HardState hard_state_;              // most recently requested
     NumberedHardState submitted_hard_;  // most recently submitted to the disk
     WriteId newest_id_{};
-    WriteId durable_{}, durable_reported_{};
+    WriteId durable_{};
+    bool has_unreported_sync_ = false;  // see take_durable()
+    Instant synced_at_{};               // when the last sync completed
+    RateWindow group_window_{options_.group_time};
     DurableEnd durable_end_;
 
     // --- the write in flight; a retry writes the same bytes

@@ -83,7 +83,7 @@ void Script::handle(io::Event& event) {
             wal_->on_completion(*done);
     }
     if (std::holds_alternative<io::Wakeup>(event.payload)) wal_->tick(world_.clock.now());
-    while (auto id = wal_->take_durable()) {
+    if (const auto id = wal_->take_durable(); id && *id != durable_) {
         durable_ = *id;
         print_line_("durable " + std::to_string(raw(durable_)));
     }

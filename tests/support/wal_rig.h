@@ -342,8 +342,9 @@ public:
         if (wal != nullptr && wal->deadline() != kNever) world->io().clock.wake_at(wal->deadline());
     }
     void poll_durable() {
-        if (auto id = wal->take_durable()) {
-            EXPECT_GT(*id, model.acked);
+        // The first write after a restart can make progress before any ID is durable.
+        if (auto id = wal->take_durable(); id && *id != WriteId{}) {
+            EXPECT_GE(*id, model.acked);
             model.acked = *id;
         }
     }

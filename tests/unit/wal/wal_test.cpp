@@ -318,10 +318,15 @@ TEST(Wal, WritesThousandEntriesAsOneGroup) {
     rig.options.group_bytes_max = 1 << 20;
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
+    // The first groups are small, because the disk may be slow.
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 2000, {Term{1}, NodeId{1}}, 60)));
+    const Counters before = rig.wal->counters();
+    EXPECT_GT(before.groups, 1u);
+
     rig.storage.record_calls(true);
-    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 1000, {Term{1}, NodeId{1}}, 60)));
-    EXPECT_EQ(rig.wal->counters().groups, 1u);
-    EXPECT_EQ(rig.wal->counters().group_entries, 1000u);
+    ASSERT_TRUE(rig.run_until_durable(rig.write(2000, 1000, {Term{1}, NodeId{1}}, 60)));
+    EXPECT_EQ(rig.wal->counters().groups, before.groups + 1);
+    EXPECT_EQ(rig.wal->counters().group_entries, 3000u);
     uint64_t writes = 0;
     for (const auto& call : rig.storage.recorded_calls()) writes += call.op == sim::DiskOp::write;
     EXPECT_EQ(writes, 1u);
