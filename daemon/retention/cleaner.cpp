@@ -129,7 +129,9 @@ Cleaner::~Cleaner() = default;
 
 void Cleaner::end_turn() {
     if (!state_.has_plan()) return;
-    if (is_disk_tight()) files_.revoke_idle_transfer_pins();  // a pin keeps the files that a round has replaced
+    // A pin keeps the files that a round has replaced. A full disk stops appends, which is worse than a second attempt.
+    if (context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_min) files_.revoke_transfer_pins();
+    if (is_disk_tight()) files_.revoke_idle_transfer_pins();
     request_snapshot();
     // The round's view of the files is outdated after an installation, an adoption or a repair.
     if (round_ && round_->is_idle() && last_attempt_.foreign_changes != files_.foreign_change_count()) end_round();

@@ -264,7 +264,10 @@ std::optional<snapshot::StateFileInfo> SnapshotFiles::pin_transfer(Pin& pin, con
 }
 
 void SnapshotFiles::revoke_idle_transfer_pins() {
-    if (transfer_pin_.is_held(context_.now)) return;
+    if (!transfer_pin_.is_held(context_.now)) revoke_transfer_pins();
+}
+
+void SnapshotFiles::revoke_transfer_pins() {
     const size_t revoked = std::erase_if(pinned_, [](const auto& item) { return item.second.is_transfer; });
     if (revoked != 0) request_sweep();
 }

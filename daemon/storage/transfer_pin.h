@@ -10,7 +10,7 @@ namespace raftd::daemon {
 /// A lease that makes WalLimiter keep additional log segments while another member fetches a snapshot.
 ///
 /// The snapshot's files are protected by a SnapshotFiles::Pin instead, which erasure or a tight disk may revoke only
-/// while this lease is not held.
+/// while this lease is not held. A full disk always revokes it.
 class TransferPin {
 public:
     /// How long the pin lasts after a request. Longer than a reconnect or the verification of a file.
