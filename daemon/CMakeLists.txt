@@ -17,6 +17,7 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         log/log_buffer.cpp
         log/log_reader.cpp
         log/replica.cpp
+        log/send_windows.cpp
         log/topic_index.cpp
         log_clock.cpp
         node.cpp
@@ -27,6 +28,7 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         peers/peers.cpp
         pump.cpp
         requests/append_service.cpp
+        requests/append_window.cpp
         requests/backup_requests.cpp
         requests/client_dispatcher.cpp
         requests/cursor_lag.cpp
@@ -41,6 +43,7 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         requests/pending_requests.cpp
         requests/producer_service.cpp
         requests/producer_table.cpp
+        requests/progress_reporter.cpp
         requests/request_router.cpp
         requests/responses.cpp
         requests/retention_requests.cpp

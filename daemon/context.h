@@ -23,6 +23,7 @@ struct Counters {
     uint64_t tail_bytes = 0, tail_frames = 0;
     uint64_t peer_messages_in = 0, peer_messages_out = 0, peer_frames_bad = 0;
     uint64_t archived_bytes = 0, archive_yields = 0, files_sent_bytes = 0;
+    uint64_t transfer_steps = 0;      // file chunks and io::Receiving events from other members
     uint64_t kept_bytes_written = 0;  // uncompressed
     uint64_t scrub_passes = 0, scrub_percent = 0, scrub_bytes = 0, scrub_corruptions = 0;
     uint64_t repaired_holes = 0, repaired_entries = 0, repaired_files = 0;
@@ -100,6 +101,9 @@ struct Context {
     }
     /// Returns how long a file transfer or a lagging tail waits for progress before it fails.
     Duration progress_timeout() const { return std::max(options.settings.raft.election_timeout * 2, seconds(2)); }
+    /// Returns how long an entry should wait behind others, in the log or on a link. A window that holds this much time
+    /// fills any link whose round trip is short enough for an election.
+    Duration queue_delay() const { return options.settings.raft.election_timeout / 2; }
     /// Returns the name of member `id`, or the ID in decimal if it is not in the active configuration.
     std::string name_of(NodeId id) const {
         auto found = members.find(id);

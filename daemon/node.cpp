@@ -24,6 +24,7 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
                              .base = dir.base,
                              .first_segment_bytes = options.first_segment_bytes,
                              .segment_bytes = options.settings.log.segment_bytes,
+                             .group_time = options.settings.raft.election_timeout / 4,
                              .disk_free_reserve = options.settings.log.disk_free_reserve,
                              .salt_seed = random.next(),
                              .allow_holes = true,

@@ -24,8 +24,22 @@ void Node::Impl::on_bulk_frame(NodeId peer, const io::Frame& frame) {
     if (peers.faults().is_active() && peers.faults().is_partitioned(peer, context.now)) return;
     if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_request)
         return file_server.on_frame(frame.conn, frame);
+    ++context.counters.transfer_steps;
     installer.on_frame(frame.conn, frame);
     repair.on_frame(frame.conn, frame);
+}
+
+void Node::Impl::on(io::Receiving& receiving) {
+    if (ClientConn* conn = clients.find(receiving.conn)) return progress_reporter.on_receiving(*conn);
+    const std::optional<NodeId> peer = peers.sender_of(receiving.conn);
+    if (!peer) return;
+    ++context.counters.transfer_steps;
+    if (peers.bulk_peer(receiving.conn)) {
+        installer.on_receiving(receiving.conn);
+        repair.on_receiving(receiving.conn);
+    } else {
+        replica.step(context.now, raft::ev::Receiving{*peer});
+    }
 }
 
 void Node::Impl::deliver(Peers::Incoming& incoming) {
@@ -34,6 +48,8 @@ void Node::Impl::deliver(Peers::Incoming& incoming) {
         if (!logs_match) return;
         const Duration held = microseconds(incoming.message.trailer->sync_wait_us);
         follower_latencies.on_acknowledged(incoming.from, ack->match, held, context.now);
+        send_windows.on_acknowledged(incoming.from, ack->match);
+        if (ack->is_advancing) progress_reporter.on_follower_advancing(incoming.from);
     }
     if (std::holds_alternative<raft::msg::AppendEntries>(incoming.message.message))
         pump.on_append_entries(incoming.from, std::move(incoming.message));
@@ -171,8 +187,8 @@ Instant Node::Impl::deadline() {
     Instant at = std::min({wal->deadline(), replica.core().deadline(), shutdown.deadline()});
     for (const Component* component : context.components) at = std::min(at, component->deadline());
     // Schedule a turn to detect a stalled write, because no other event may arrive.
-    if (auto oldest = wal->oldest_unsynced()) {
-        Instant stall_at = *oldest + options.settings.raft.election_timeout + milliseconds(1);
+    if (auto since = wal->waiting_since()) {
+        Instant stall_at = *since + options.settings.raft.election_timeout + milliseconds(1);
         if (stall_at > context.now) at = std::min(at, stall_at);
     }
     return at;

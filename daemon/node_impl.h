@@ -9,6 +9,7 @@
 #include "daemon/pump.h"
 #include "daemon/requests/client_dispatcher.h"
 #include "daemon/requests/join_service.h"
+#include "daemon/requests/progress_reporter.h"
 #include "daemon/retention/auto_trimmer.h"
 #include "daemon/retention/cleaner.h"
 #include "daemon/retention/eraser.h"
@@ -56,7 +57,11 @@ struct Node::Impl {
     TopicIndex topic_index{context, applier.state(), reader};
     TailService tails{context, replica, reader, topic_index, clients, applier.state()};
     FollowerLatencies follower_latencies;
-    Pump pump{context, replica, *wal, reader, applier, peers, divergence, appends, tails, health, follower_latencies};
+    SendWindows send_windows{context, replica, peers};
+    ProgressReporter progress_reporter{context, replica, clients, appends, tails};
+    Pump pump{
+        context,     replica, *wal, reader, applier, peers, divergence, appends, tails, health, follower_latencies,
+        send_windows};
     MemberRequests member_requests{context, replica, applier.state(), peers, clients, disk};
     JoinService joins{context, replica, applier.state(), peers, member_requests};
     SnapshotInstaller installer{context, replica,     *wal,           reader,    peers,
@@ -140,6 +145,7 @@ struct Node::Impl {
     bool reject_unauthenticated(const io::Opened& opened);
     void on(io::Closed& closed);
     void on(io::Writable& ready) { file_server.on_writable(ready.conn); }  // tails resume in serve()
+    void on(io::Receiving& receiving);
     void on(io::Wakeup&) {}
     void on(io::Stop&);
     void on(io::Reload&) {}  // daemon/main.cpp reads the file and calls reload()

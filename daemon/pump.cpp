@@ -8,6 +8,7 @@
 //   7. After stepping down, report this member's uncommitted entries as having an unknown outcome. This
 //      must precede processing the new leader's commit index.
 //   8. Advance the commit index: acknowledge appends, expose the entries to readers, and complete reads.
+//      Propose the appends that have waited for the room that this makes, which causes another round.
 //   9. Once per turn, apply the entries that are committed and locally durable (daemon/log/applier.h).
 // When a sync completes, the core is notified first. The deferred messages are sent afterward, except for
 // those from an earlier term.
@@ -37,7 +38,7 @@ LogPoint point_of(const wal::ReadResult& result) {
 
 Pump::Pump(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier, Peers& peers,
            DivergenceDetector& divergence, AppendService& appends, TailService& tails, HealthMonitor& health,
-           FollowerLatencies& latencies)
+           FollowerLatencies& latencies, SendWindows& windows)
     : context_(context),
       replica_(replica),
       wal_(wal),
@@ -48,7 +49,8 @@ Pump::Pump(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader,
       appends_(appends),
       tails_(tails),
       health_(health),
-      latencies_(latencies) {
+      latencies_(latencies),
+      windows_(windows) {
     context.committed = wal.base();
 }
 
@@ -88,11 +90,14 @@ bool Pump::process_output() {
     if (output_.transfer) transfer_result_ = output_.transfer;
     if (output_.proposal) stepped |= propose_for_core(*output_.proposal);
     // This must precede the commit: a new leader may have replaced our entries and committed its own.
-    if (output_.in_doubt_after)
+    if (output_.in_doubt_after) {
         for (LogListener* listener : context_.listeners) listener->on_leadership_lost(*output_.in_doubt_after);
+        peers_.abort_backlogged_links();
+    }
     advance_commit(output_.commit);
     complete_reads();
     appends_.queue_ready_refusals();
+    stepped |= appends_.admit_waiting(std::min(output_.commit, output_.durable));
     return stepped;
 }
 
@@ -165,7 +170,6 @@ void Pump::send_append(NodeId to, const msg::AppendEntries& append) {
     if (append.last <= append.prev.index) return peers_.send(to, encode_peer_message(append, 0, 0, {}));
     latencies_.on_sent(to, append.last, context_.now);
     Index first = append.prev.index + 1;
-    auto count = static_cast<uint32_t>(append.last - append.prev.index);
     slices_.clear();
     const LogBuffer& buffer = replica_.buffer();
     auto fetched = std::find_if(fetched_.begin(), fetched_.end(), [&](const FetchedRun& run) {
@@ -179,10 +183,16 @@ void Pump::send_append(NodeId to, const msg::AppendEntries& append) {
         return defer_until_read(to, append);
     }
     if (fetched != fetched_.end()) fetched_.erase(fetched);
-    uint64_t bytes = 0;
-    for (const Slice& slice : slices_) bytes += slice.size();
-    peers_.send(to, encode_peer_message(append, count, bytes, {}), slices_);
+    send_entries(to, append, slices_);
     slices_.clear();
+}
+
+void Pump::send_entries(NodeId to, const msg::AppendEntries& append, std::span<const Slice> entries) {
+    const auto count = static_cast<uint32_t>(append.last - append.prev.index);
+    uint64_t bytes = 0;
+    for (const Slice& slice : entries) bytes += slice.size();
+    windows_.on_sent(to, append.last, bytes);
+    peers_.send(to, encode_peer_message(append, count, bytes, {}), entries);
 }
 
 /// Sends a message whose entries were evicted from memory after reading the entries from disk.
@@ -240,8 +250,7 @@ void Pump::send_from_disk(NodeId to, msg::AppendEntries append, const wal::ReadR
         return;
     }
     append.last = result.last;
-    const auto count = static_cast<uint32_t>(append.last - append.prev.index);
-    peers_.send(to, encode_peer_message(append, count, result.entries.size(), {}), {&result.entries, 1});
+    send_entries(to, append, {&result.entries, 1});
     msg::AppendEntries& unsent = unsent_.at(to);
     if (unsent.prev == append.prev) unsent.prev = result.after.id();
     if (unsent.prev.index < unsent.last) return read_unsent(to, unsent);

@@ -9,6 +9,7 @@
 #include "daemon/health.h"
 #include "daemon/log/applier.h"
 #include "daemon/log/log_reader.h"
+#include "daemon/log/send_windows.h"
 #include "daemon/peers/follower_latencies.h"
 #include "daemon/peers/peers.h"
 #include "daemon/requests/append_service.h"
@@ -28,7 +29,7 @@ class Pump {
 public:
     Pump(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier, Peers& peers,
          DivergenceDetector& divergence, AppendService& appends, TailService& tails, HealthMonitor& health,
-         FollowerLatencies& latencies);
+         FollowerLatencies& latencies, SendWindows& windows);
 
     /// Collects and executes the core's output. Call this once per turn, after all ready events were handled.
     void turn();
@@ -76,6 +77,7 @@ private:
     void defer_until_durable(const raft::OutgoingMessage& send);
     void send_now(NodeId to, const raft::msg::Any& message, Duration held = {});
     void send_append(NodeId to, const raft::msg::AppendEntries& append);
+    void send_entries(NodeId to, const raft::msg::AppendEntries& append, std::span<const Slice> entries);
     void defer_until_read(NodeId to, raft::msg::AppendEntries append);
     void read_unsent(NodeId to, const raft::msg::AppendEntries& append);
     bool fetch(const raft::Output::FetchRequest& fetch);
@@ -99,6 +101,7 @@ private:
     TailService& tails_;
     HealthMonitor& health_;
     FollowerLatencies& latencies_;
+    SendWindows& windows_;
 
     raft::Output output_;
     std::optional<raft::Output::TransferResult> transfer_result_;

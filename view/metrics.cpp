@@ -99,6 +99,8 @@ constexpr CounterInfo kCounters[] = {
      "Bytes that the member wrote to kept files, uncompressed."},
     {"archive_yields", "raftd_archive_yields_total", "Number of times archiving paused to give priority to appends."},
     {"files_sent_bytes", "raftd_files_sent_bytes_total", "Bytes of snapshot files sent to other members."},
+    {"transfer_steps", "raftd_transfer_steps_total",
+     "File chunks, and parts of long messages, received from other members."},
     {"scrub_passes", "raftd_scrub_passes_total", "Completed scrub passes over all of the member's files."},
     {"scrub_bytes", "raftd_scrub_bytes_total", "Bytes read by the scrubber to check for corruption."},
     {"scrub_damages", "raftd_scrub_corruptions_total", "Corruptions found by the scrubber."},

@@ -34,6 +34,7 @@ Permission required_permission(proto::FrameType type) {
         case FrameType::file_chunk:
         case FrameType::append_response:
         case FrameType::tail_data:
+        case FrameType::progress:
         case FrameType::tail_end:
         case FrameType::response: break;
     }

@@ -13,9 +13,6 @@ constexpr Duration kEvictIdleMin = seconds(10), kEvictBeforeHelloMin = seconds(1
 constexpr Duration kCertificateMemory = seconds(2 * 86'400);
 constexpr uint32_t kOpenRequestsMax = 64;  // concurrent control requests per connection
 constexpr uint64_t kConnAppendBytesMax = 16u << 20;
-constexpr Duration kSmallWriterActiveTime = seconds(2);
-/// While a small writer is active, the append queue has room for this many times the bytes of a small writer.
-constexpr uint64_t kShortQueueFactor = 32;
 constexpr uint64_t kUrgentRequestsMax = 1024;  // in addition to kRequestsMax
 
 /// Returns the client to which a new connection belongs: its certificate, or without one, the connection itself.
@@ -62,7 +59,8 @@ ClientConn* Clients::find(io::ConnId conn) {
 bool Clients::evict_idle_conn() {
     ClientConn* oldest = nullptr;
     for (const auto& [id, conn] : conns_) {
-        const bool busy = conn->tails + conn->backups + conn->open_requests + conn->in_flight_bytes != 0;
+        const bool busy =
+            conn->tails + conn->backups + conn->open_requests + conn->in_flight_bytes + conn->waiting_appends != 0;
         const Duration idle_min = conn->handshake_done ? kEvictIdleMin : kEvictBeforeHelloMin;
         if (conn->is_admin_socket || busy || context_.now < conn->last_active_at + idle_min) continue;
         if (oldest == nullptr || std::pair(conn->handshake_done, conn->last_active_at) <
@@ -145,29 +143,19 @@ bool Clients::is_small_writer(const ClientConn& conn, uint64_t more_bytes) const
 }
 
 Shares::Claim Clients::admit_append(ClientConn& conn, uint64_t bytes) {
-    if (is_small_writer(conn, bytes)) small_writer_ = {conn.id, context_.now + kSmallWriterActiveTime};
     Shares::Claim claim = conn.appends.add_claim(bytes);
     conn.in_flight_bytes += bytes;
     update_backpressure(conn);
     return claim;
 }
 
-/// Returns the bytes in flight above which `conn` pauses. A small writer waits for everything that was admitted before
-/// its batch, so the other connections then share a short queue. Each of them can always have one batch in flight.
-uint64_t Clients::append_window(const ClientConn& conn) const {
-    if (context_.now >= small_writer_.active_until || conn.id == small_writer_.conn) return kConnAppendBytesMax;
-    const uint64_t small_bytes = proto::small_writer_bytes(context_.options.settings.raft.batch_bytes_max);
-    const uint64_t queue_bytes = small_bytes * kShortQueueFactor;
-    const uint64_t bytes_of_others = admitted_bytes() - conn.in_flight_bytes;
-    return std::max(small_bytes, queue_bytes - std::min(queue_bytes, bytes_of_others));
-}
-
 void Clients::update_backpressure(ClientConn& conn) {
     // A connection pauses once it has more in the append queue than its client could still add, which is normally
     // before an append is refused.
-    const uint64_t bytes_max = std::min(conn.appends.room(), append_window(conn));
+    const uint64_t bytes_max = std::min(conn.appends.room(), kConnAppendBytesMax);
     const uint32_t divisor = conn.paused ? 2 : 1;  // hysteresis: resume at half the limit
-    const bool pause = conn.open_requests >= kOpenRequestsMax / divisor || conn.in_flight_bytes > bytes_max / divisor;
+    const bool has_many_requests = conn.open_requests >= kOpenRequestsMax / divisor;
+    const bool pause = has_many_requests || conn.in_flight_bytes > bytes_max / divisor || conn.waiting_appends != 0;
     if (pause == conn.paused) return;
     conn.paused = pause;
     context_.world.network.pause_reading(conn.id, pause);

@@ -37,6 +37,8 @@ struct ClientConn {
     bool is_admin_socket = false;  // connected through admin.sock
     bool was_denied = false;       // only the first denial is logged
     bool handshake_done = false;
+    bool accepts_progress = false;  // see ProgressReporter
+    Instant progress_sent_at = kDistantPast;
     Instant last_active_at{};    // when the last frame arrived
     uint32_t open_requests = 0;  // control requests awaiting a response
     bool paused = false;         // reading is paused for backpressure
@@ -45,6 +47,8 @@ struct ClientConn {
     std::vector<Position> append_positions;  // one per queued response, up to the last nonzero position
     Duration first_commit_latency{};         // commit latency of the first queued response
     uint64_t in_flight_bytes = 0;            // admitted and awaiting a response
+    uint32_t waiting_appends = 0;            // received but not admitted yet; see AppendWindow
+    uint8_t waiting_lane = 0;                // where they wait
     /// If true, appends are refused until one carries kAppendResume. Keeps pipelined batches from overtaking
     /// a refused batch.
     bool pipeline_broken = true;
@@ -110,9 +114,14 @@ public:
     /// Sends the current membership and `leader`, as another hello_accept frame, to every client that has completed its
     /// handshake.
     void broadcast_cluster_info(NodeId leader);
+    /// Calls `visit` with each ClientConn. `visit` must not open or close connections.
+    template <class Visit>
+    void for_each(Visit visit) {
+        for (const auto& [id, conn] : conns_) visit(*conn);
+    }
     size_t count() const { return conns_.size(); }
     size_t tail_count() const;
-    /// Returns the total size of all clients' in-flight appends.
+    /// Returns the total size of all clients' appends that are in flight or wait to be admitted.
     uint64_t admitted_bytes() const { return append_bytes_.used(); }
 
     // The shares that several components use. All other shares belong to the component that they limit.
@@ -134,7 +143,6 @@ public:
 private:
     std::optional<Shares::Claim> claim_connection(const ClientId& client);
     bool evict_idle_conn();
-    uint64_t append_window(const ClientConn& conn) const;
 
     Shares connections_, requests_, append_bytes_, tails_;
     std::map<io::ConnId, std::unique_ptr<ClientConn>> conns_;
@@ -149,11 +157,6 @@ private:
     bool is_remembered(const SeenCertificate& certificate) const;
     std::map<std::string, SeenCertificate> certificates_;
     uint64_t response_bytes_ = 0;
-    /// The small writer that appended last.
-    struct SmallWriter {
-        io::ConnId conn = io::kNoConn;
-        Instant active_until = kDistantPast;
-    } small_writer_;
     std::deque<std::pair<Instant, io::ConnId>> handshake_deadlines_;  // earliest first
 };
 

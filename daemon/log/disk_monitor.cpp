@@ -91,8 +91,8 @@ void DiskMonitor::on_durable(WriteId upto) {
 }
 
 void DiskMonitor::check_stall() {
-    const bool stalled =
-        wal_.is_write_blocked() || oldest_unsynced_age() > context_.options.settings.raft.election_timeout;
+    const Duration waited = context_.now - wal_.waiting_since().value_or(context_.now);
+    const bool stalled = wal_.is_write_blocked() || waited > context_.options.settings.raft.election_timeout;
     if (stalled == stalled_) return;
     stalled_ = stalled;
     if (stalled) {

@@ -26,14 +26,14 @@ public:
     void on_write_submitted(WriteId id);
     /// Records that all writes up to and including `upto` have been synced.
     void on_durable(WriteId upto);
-    /// Updates is_stalled() and logs any change. Call this once per turn, and schedule a turn for when the
-    /// oldest unsynced write reaches the election timeout.
+    /// Updates is_stalled() and logs any change. Call this once per turn, and schedule a turn for one
+    /// election timeout after wal::Wal::waiting_since().
     void check_stall();
     /// Updates has_stalled_read(), and tests the disk in the background once per NodeOptions::disk_check_interval.
     void end_turn() override;
 
-    /// Returns true if, at the last check_stall(), a write had been pending for longer than the election
-    /// timeout or was failing.
+    /// Returns true if, at the last check_stall(), the pending writes had made no progress for longer than the
+    /// election timeout or were failing.
     bool is_stalled() const { return stalled_; }
     /// Returns true if one job on io::WorkQueue::read has run for longer than both a second and the election timeout.
     bool has_stalled_read() const { return has_stalled_read_; }

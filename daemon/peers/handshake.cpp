@@ -81,6 +81,7 @@ std::optional<HelloInfo> decode_hello(ByteView payload) {
     remote.expected_id = NodeId{hello.expect_node_id()};
     remote.probe = hello.probe();
     remote.bulk = hello.bulk();
+    remote.accepts_progress = hello.accepts_progress();
     remote.address = hello.peer();
     return remote;
 }

@@ -54,6 +54,7 @@ struct HelloInfo {
     NodeId expected_id{};                  // the member that the sender wants to reach; 0 for any
     bool probe = false;                    // the sender only wants to identify this member
     bool bulk = false;                     // the connection is for file transfers
+    bool accepts_progress = false;         // the client understands proto::FrameType::progress
     std::string address;                   // the sender's advertised peer address; may be empty
 };
 /// The purpose of an outgoing peer connection: Raft messages, an identity probe, or file transfers.

@@ -65,7 +65,8 @@ std::optional<PeerMessage> decode_peer_message(const io::Frame& frame) {
         case FrameType::append_entries: valid = decode_append(frame, result); break;
         case FrameType::append_ack:
             valid = decode_fixed<proto::AppendAck>(frame, result, [](const proto::AppendAck& m) {
-                return msg::AppendAck{Term{m.term}, Index{m.match}, m.round, m.readers_waiting != 0};
+                const bool is_advancing = (m.trailer.flags & proto::kTrailerAdvancing) != 0;
+                return msg::AppendAck{Term{m.term}, Index{m.match}, m.round, m.readers_waiting != 0, is_advancing};
             });
             break;
         case FrameType::append_reject:
@@ -125,6 +126,7 @@ struct Encoder {
     }
     Slice operator()(const msg::AppendAck& m) const {
         proto::AppendAck fixed{0, m.readers_waiting ? 1u : 0u, raw(m.term), raw(m.match), m.round, trailer};
+        if (m.is_advancing) fixed.trailer.flags |= proto::kTrailerAdvancing;
         return make_fixed_frame(FrameType::append_ack, fixed);
     }
     Slice operator()(const msg::AppendReject& m) const {

@@ -289,6 +289,21 @@ bool Peers::is_connected(NodeId id) const {
     return peer != nullptr && peer->connected;
 }
 
+uint64_t Peers::queued_bytes(NodeId id) const {
+    const Peer* peer = find(id);
+    return peer != nullptr ? context_.world.network.queued_bytes(peer->conn) : 0;
+}
+
+void Peers::abort_backlogged_links() {
+    constexpr uint64_t kBacklogBytesMin = 32u << 10;  // takes a quarter of a second at 1 Mbit/s
+    for (const Peer& peer : peers_) {
+        const io::ConnId conn = peer.conn;
+        if (!peer.connected || context_.world.network.unacknowledged_bytes(conn) < kBacklogBytesMin) continue;
+        context_.world.network.abort(conn);
+        remove_conn(conn);
+    }
+}
+
 const std::optional<proto::Trailer>& Peers::trailer(NodeId id) const {
     static const std::optional<proto::Trailer> kNone;
     const Peer* peer = find(id);
@@ -460,6 +475,13 @@ std::optional<NodeId> Peers::bulk_peer(io::ConnId id) const {
     auto found = conns_.find(id);
     const bool up = found != conns_.end() && found->second.bulk && found->second.ready;
     return up ? std::optional(found->second.peer) : std::nullopt;
+}
+
+std::optional<NodeId> Peers::sender_of(io::ConnId id) const {
+    const auto found = conns_.find(id);
+    if (found == conns_.end() || !found->second.ready) return std::nullopt;
+    const NodeId peer = found->second.peer;
+    return faults_.is_active() && faults_.is_partitioned(peer, context_.now) ? std::nullopt : std::optional(peer);
 }
 
 void Peers::on_validated(Conn& conn, const HelloInfo& remote) {

@@ -101,6 +101,9 @@ public:
     /// Returns the peer at the other end of `conn`, or std::nullopt if `conn` is not an established bulk
     /// connection.
     std::optional<NodeId> bulk_peer(io::ConnId conn) const;
+    /// Returns the peer whose frames arrive on `conn`. Returns std::nullopt if `conn` is not established or if an
+    /// injected fault has partitioned that peer.
+    std::optional<NodeId> sender_of(io::ConnId conn) const;
     /// Requests up to `bytes_max` bytes at `offset` of the file `name` over the bulk connection `conn`. A
     /// nonzero `tag` identifies the expected content.
     void request_file(io::ConnId conn, uint64_t request_id, std::string_view name, uint32_t bytes_max,
@@ -111,6 +114,11 @@ public:
     /// connected, because Raft retransmits.
     void send(NodeId to, const Slice& head, std::span<const Slice> entries = {});
     bool is_connected(NodeId peer) const;
+    /// Returns the number of bytes that wait for the socket of the link to `peer`.
+    uint64_t queued_bytes(NodeId peer) const;
+    /// Resets the links on which much data has not arrived yet. Call this after stepping down, because a follower takes
+    /// the bytes of old entries for heartbeats, and votes would wait behind them.
+    void abort_backlogged_links();
     /// Returns the connected peers whose address is known, including peers outside the active configuration.
     std::vector<NodeId> reachable_peers() const;
     /// Returns the last trailer (health and clock report) received from `peer`, or std::nullopt if there is

@@ -15,6 +15,15 @@ using proto::AppendCode;
 // Bodies of at least this size stay in their receive buffer instead of being copied.
 constexpr uint32_t kInPlaceBytesMin = 64u << 10;
 
+ByteView body_of(const io::Frame& frame) { return frame.bytes.view().subspan(proto::fixed_size(frame.bytes.view())); }
+
+/// Returns the fixed part of a frame that on_frame() has accepted.
+proto::AppendRequest request_of(const io::Frame& frame) {
+    proto::AppendRequest append;
+    CHECK(proto::read_fixed(frame.bytes.view(), append));
+    return append;
+}
+
 }  // namespace
 
 AppendService::AppendService(Context& context, Replica& replica, const DiskMonitor& disk,
@@ -30,26 +39,51 @@ AppendService::AppendService(Context& context, Replica& replica, const DiskMonit
       producers_(producers),
       topics_(topics),
       refusals_(context, replica),
+      window_(context, clients),
       exempt_bytes_({.name = "exempt_appends"}, context.delays()) {}
 
 bool AppendService::on_frame(ClientConn& conn, const io::Frame& frame) {
     proto::AppendRequest append;
     if (!proto::read_fixed(frame.bytes.view(), append)) return false;
-    ByteView body = frame.bytes.view().subspan(proto::fixed_size(frame.bytes.view()));
-    if (body.size() != append.draft.body_bytes) return false;
+    if (body_of(frame).size() != append.draft.body_bytes) return false;
+    // A batch that will be refused does not wait. Neither do the connection's earlier batches, which it must not
+    // overtake.
+    const uint64_t bytes = frame.bytes.size();
+    if (window_.must_wait(conn, bytes) && !is_queue_full(conn, bytes) && refusal_reason().empty()) {
+        window_.add_waiting(conn, frame);
+        return true;
+    }
+    for (const io::Frame& earlier : window_.pop_waiting(conn)) process(conn, earlier, request_of(earlier));
+    process(conn, frame, append);
+    return true;
+}
+
+bool AppendService::admit_waiting(Index settled) {
+    window_.on_settled(settled);
+    bool has_admitted = false;
+    while (window_.waiting_bytes() != 0) {
+        const std::optional<io::Frame> frame = refusal_reason().empty() ? window_.pop_admitted() : window_.pop_any();
+        if (!frame) break;
+        ClientConn& conn = *clients_.find(frame->conn);
+        process(conn, *frame, request_of(*frame));
+        clients_.update_backpressure(conn);
+        has_admitted = true;
+    }
+    return has_admitted;
+}
+
+/// Proposes or refuses a batch whose turn has come.
+void AppendService::process(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append) {
+    const ByteView body = body_of(frame);
     bool sequenced = append.draft.producer != 0;
     auto code = check_format(append, body.size());
     if (!code) code = check_leadership(conn, append);
     if (!code && !sequenced) code = check_capacity(conn, body.size());
-    if (code) {
-        refuse(conn, frame.stream, unknown_if_pending(*code, append.draft), sequenced);
-        return true;
-    }
+    if (code) return refuse(conn, frame.stream, unknown_if_pending(*code, append.draft), sequenced);
     if (check_body(append.draft, body) != EntryError::none)
         refuse(conn, frame.stream, AppendCode::bad_batch, sequenced);
     else
         admit(conn, frame, append, body);
-    return true;
 }
 
 std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest& append, uint64_t body_bytes) const {
@@ -103,12 +137,12 @@ bool AppendService::is_queue_full(const ClientConn& conn, uint64_t more_bytes) c
 bool AppendService::is_out_of_capacity() const {
     // Admitted but uncommitted bytes may not be on disk yet, so they count against the free space. A full
     // disk could not even persist a vote.
-    return std::min(disk_.capacity(), quorum_capacity_) <= clients_.admitted_bytes();
+    return std::min(disk_.capacity(), quorum_capacity_) <= pending_bytes();
 }
 
 /// Returns true if failed disks, and not full ones, are why there is no capacity.
 bool AppendService::has_failed_disk() const {
-    if (disk_.capacity() <= clients_.admitted_bytes()) return disk_.failure() != 0;
+    if (disk_.capacity() <= pending_bytes()) return disk_.failure() != 0;
     const auto is_working = [this](NodeId id) -> uint64_t {
         const auto& trailer = peers_.trailer(id);
         return !trailer || (trailer->flags & proto::kTrailerDiskFailed) == 0;
@@ -126,7 +160,7 @@ std::optional<AppendCode> AppendService::check_capacity(const ClientConn& conn, 
 /// bytes.
 bool AppendService::pass_throttle(const ClientConn& conn, uint64_t entry_bytes) {
     const uint64_t write_budget = std::min(snapshotter_.write_budget(), quorum_write_budget_);
-    if (write_budget > clients_.admitted_bytes()) {
+    if (write_budget > pending_bytes()) {
         exempted_.clear();
         return true;
     }
@@ -294,6 +328,7 @@ void AppendService::propose(ClientConn& conn, const io::Frame& frame, const prot
     if (!first_proposed_at_) first_proposed_at_ = context_.now;
     ++context_.counters.appends;
     context_.counters.append_bytes += encoded_bytes(header);
+    window_.on_proposed(conn, Index{header.index}, encoded_bytes(header));
     add_pending(conn, {Index{header.index}, conn.id, frame.stream, static_cast<uint32_t>(encoded_bytes(header)),
                        header.lsn_first, header.position, header.term, header.timestamp_ms, false});
 }
@@ -370,6 +405,7 @@ void AppendService::on_leadership_lost(Index index) {
     }
     pending_.erase(first, pending_.end());
     refusals_.on_leadership_lost();
+    window_.on_leadership_lost();
 }
 
 void AppendService::flush(NodeId leader) {
@@ -401,7 +437,7 @@ void AppendService::send_responses(ClientConn& conn, NodeId leader) {
 }
 
 bool AppendService::check_invariants() const {
-    CHECK(pending_.empty() == (clients_.admitted_bytes() == 0));
+    CHECK(pending_.empty() == (pending_bytes() == 0));
     if (!pending_.empty()) {
         CHECK_GT(pending_.front().index, context_.committed.index);
         CHECK_LE(pending_.front().index, pending_.back().index);

@@ -10,7 +10,8 @@
 // While archiving is behind, batches beyond the write budget are refused as `busy`. Small writers are exempt up to a
 // limit, which is renewed once archiving has made up for their bytes.
 //
-// Loop thread only. See also daemon/requests/producer_service.h and daemon/requests/deferred_refusals.h.
+// Loop thread only. See also daemon/requests/append_window.h, daemon/requests/producer_service.h and
+// daemon/requests/deferred_refusals.h.
 #pragma once
 
 #include <deque>
@@ -21,6 +22,7 @@
 #include "daemon/log/disk_monitor.h"
 #include "daemon/log/replica.h"
 #include "daemon/peers/peers.h"
+#include "daemon/requests/append_window.h"
 #include "daemon/requests/deferred_refusals.h"
 #include "daemon/requests/producer_service.h"
 #include "daemon/requests/topic_service.h"
@@ -31,7 +33,7 @@ namespace raftd::daemon {
 /// Proposes clients' batches on the leader and reports the outcome of each batch.
 ///
 /// Invariants, which check_invariants() verifies after each turn:
-/// - Bytes count as admitted exactly while batches are pending.
+/// - Apart from those of the waiting batches, bytes count as admitted exactly while batches are pending.
 /// - The pending batches are in log order, and none of them is committed.
 /// - All responses have been sent.
 class AppendService final : public LogListener {
@@ -44,6 +46,10 @@ public:
     bool on_frame(ClientConn& conn, const io::Frame& frame);
     /// Refuses the append on `stream` because the client lacks the append permission.
     void deny(ClientConn& conn, uint32_t stream) { refuse(conn, stream, proto::AppendCode::denied, false); }
+    /// Handles the waiting appends for which there is room, now that the entries up to `settled` are committed and
+    /// locally durable. Returns true if there were any.
+    bool admit_waiting(Index settled);
+    const AppendWindow& window() const { return window_; }
     /// Queues the responses for all pending batches up to and including the committed index `upto`.
     void on_committed(Index upto);
     void on_leadership_lost(Index index) override;
@@ -87,6 +93,9 @@ private:
         std::optional<Shares::Claim> claim{};  // for `bytes`; set by add_pending()
     };
 
+    void process(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append);
+    /// Returns the size of the batches that are in the log and await a response.
+    uint64_t pending_bytes() const { return clients_.admitted_bytes() - window_.waiting_bytes(); }
     std::optional<proto::AppendCode> check_format(const proto::AppendRequest& append, uint64_t body_bytes) const;
     std::optional<proto::AppendCode> check_leadership(const ClientConn& conn, const proto::AppendRequest& append);
     proto::AppendCode unknown_if_pending(proto::AppendCode code, const EntryHeader& draft);
@@ -119,6 +128,7 @@ private:
     ProducerService& producers_;
     TopicService& topics_;
     DeferredRefusals refusals_;
+    AppendWindow window_;
     std::deque<PendingAppend> pending_;  // sorted by index
     Latencies latencies_;
     std::optional<Instant> first_proposed_at_;                    // in this turn

@@ -7,6 +7,7 @@
 #include "base/checksum.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "base/transfer.h"
 #include "base/uuid.h"
 #include "daemon/requests/responses.h"
 #include "proto/control.pb.h"
@@ -16,7 +17,7 @@ namespace raftd::daemon {
 namespace {
 
 Error backup_ended_error() {
-    return error(Errc::not_found, "the backup is no longer active: it was idle for too long or exceeded its time limit",
+    return error(Errc::not_found, "the backup is no longer active: its download stopped or was too slow",
                  "run raftctl snapshot save again");
 }
 
@@ -256,7 +257,7 @@ void BackupRequests::on_manifest_encoded(Backup& backup, Job& job) {
     uint64_t bytes = backup.snapshot->archive_bytes + backup.snapshot->kept_file_bytes;
     for (uint32_t file = 0; file < kMetadataFiles; ++file) bytes += file_of(backup, file).bytes;
     backup.idle_deadline = context_.now + kIdleTimeout;
-    backup.deadline = context_.now + kBaseTimeout + seconds(static_cast<int64_t>(bytes >> 20));
+    backup.deadline = context_.now + kLagMax;
     const LogPoint& at = backup.snapshot->at;
     pb::Response response;
     pb::BackupStarted& begun = *response.mutable_backup_started();
@@ -384,7 +385,9 @@ void BackupRequests::send_file_list(const Backup& backup, const FileRead& read) 
     send_response(clients_, {backup.conn, read.stream}, response);
 }
 
-void BackupRequests::send_chunk(const Backup& backup, uint32_t stream, ByteView bytes) {
+void BackupRequests::send_chunk(Backup& backup, uint32_t stream, ByteView bytes) {
+    backup.idle_deadline = context_.now + kIdleTimeout;
+    backup.deadline = std::min(backup.deadline + slowest_transfer_time(bytes.size()), context_.now + kLagMax);
     pb::Response response;
     response.mutable_backup_chunk()->set_data(bytes.data(), bytes.size());
     send_response(clients_, {backup.conn, stream}, response);

@@ -37,8 +37,8 @@ public:
     static constexpr size_t kQueuedReadsMax = 16;        // per backup; exceeding this aborts the backup
     static constexpr uint32_t kFilesPerResponse = 1024;  // page size of the file list; about 2 ms of work
     static constexpr Duration kIdleTimeout = seconds(60);
-    /// A backup is aborted after this time plus one second per MiB of its size.
-    static constexpr Duration kBaseTimeout = seconds(600);
+    /// A backup is aborted once it has fallen this far behind a transfer at kTransferRateMin.
+    static constexpr Duration kLagMax = seconds(600);
 
     static constexpr Duration kGapAlarmTime = seconds(600);  // after the last report of a gap
     /// A saver's point is withdrawn when its evidence has this age, and its problem when its report has.
@@ -133,7 +133,7 @@ private:
     }
     File file_of(const Backup& backup, uint32_t number) const;
     void send_file_list(const Backup& backup, const FileRead& read);
-    void send_chunk(const Backup& backup, uint32_t stream, ByteView bytes);
+    void send_chunk(Backup& backup, uint32_t stream, ByteView bytes);
     void end(uint64_t id, std::string_view reason);
     Backup* find(uint64_t id, io::ConnId conn);
 

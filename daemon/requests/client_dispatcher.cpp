@@ -21,6 +21,7 @@ void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {
         return clients_.close(conn.id);
     }
     conn.handshake_done = true;
+    conn.accepts_progress = remote->accepts_progress;
     clients_.send(conn.id, encode_hello_accept(context_, replica_.core().leader(), false));
 }
 

@@ -67,6 +67,7 @@ void SnapshotRequests::propose_boundary() {
 void SnapshotRequests::fill(pb::Snapshots& snapshots, const pb::SnapshotsRequest& request) const {
     snapshots.set_name(context_.dir.identity.name);
     snapshots.set_last_error(snapshotter_.last_error());
+    snapshots.set_written_bytes(context_.counters.archived_bytes + context_.counters.kept_bytes_written);
     const LogPoint begin = reader_.base();
     snapshots.set_first_lsn(raw(begin.lsn_next));
     const auto& newest = files_.current();

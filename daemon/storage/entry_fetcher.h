@@ -61,6 +61,10 @@ public:
 
     void on_bulk_event(const Peers::BulkEvent& change);
     void on_frame(io::ConnId conn, const io::Frame& frame);
+    /// Restarts the timeout if entries are arriving on `conn`.
+    void on_receiving(io::ConnId conn) {
+        if (conn == conn_) last_progress_at_ = context_.now;
+    }
     Instant deadline() const;
     /// Fails the current fetch if the source has not responded in time.
     void tick(Instant now);

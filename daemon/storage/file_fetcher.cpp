@@ -80,7 +80,7 @@ void FileFetcher::on_bulk_event(const Peers::BulkEvent& change) {
     connected_ = change.up;
     if (change.up) return;
     conn_ = io::kNoConn;
-    finish(Outcome::Kind::disconnected);
+    finish(Outcome::Kind::disconnected, "the connection was closed");
 }
 
 void FileFetcher::request_manifest() {
@@ -218,7 +218,7 @@ Instant FileFetcher::deadline() const {
 void FileFetcher::tick(Instant now) {
     const bool is_waiting = conn_ != io::kNoConn && (!connected_ || !requests_.empty());
     if (is_waiting && now >= last_progress_at_ + context_.progress_timeout())
-        return finish(Outcome::Kind::disconnected);
+        return finish(Outcome::Kind::disconnected, "the transfer made no progress");
     if (is_rate_limited()) fill_window();
 }
 

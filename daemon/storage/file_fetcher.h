@@ -38,7 +38,7 @@ public:
             manifest,      // `chunks` contains the manifest
             file,          // the download is complete; `path` is the .part file
             gone,          // the source deleted or replaced the file; restart with the manifest
-            disconnected,  // the connection was closed or timed out
+            disconnected,  // the connection was closed or timed out, as `text` says
             failed,        // local disk error or bad response, described by `text`
         };
         Kind kind;
@@ -66,6 +66,10 @@ public:
 
     void on_bulk_event(const Peers::BulkEvent& change);
     void on_frame(io::ConnId conn, const io::Frame& frame);
+    /// Restarts the timeout if a chunk is arriving on `conn`.
+    void on_receiving(io::ConnId conn) {
+        if (conn == conn_) last_progress_at_ = context_.now;
+    }
     Instant deadline() const;
     /// Times out an unresponsive source and sends the requests that the rate limit delayed.
     void tick(Instant now);

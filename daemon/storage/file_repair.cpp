@@ -133,7 +133,7 @@ void FileRepair::on_fetch_done(FileFetcher::Outcome&& outcome) {
         case Kind::file: return verify(std::move(outcome.path));
         case Kind::gone: return on_source_failed("the source does not have the file");
         case Kind::manifest:
-        case Kind::disconnected: return on_source_failed("the connection was closed");
+        case Kind::disconnected:
         case Kind::failed: return on_source_failed(outcome.text);
     }
 }

@@ -32,6 +32,7 @@ public:
     /// Advances the current repair or starts the next. Call once per turn.
     void turn();
     void on_bulk_event(const Peers::BulkEvent& change) { fetcher_.on_bulk_event(change); }
+    void on_receiving(io::ConnId conn) { fetcher_.on_receiving(conn); }
     void on_frame(io::ConnId conn, const io::Frame& frame) { fetcher_.on_frame(conn, frame); }
     Instant deadline() const;
     bool is_busy() const { return stage_ != Stage::idle; }

@@ -98,7 +98,8 @@ void FileServer::on_frame(io::ConnId conn, const io::Frame& frame) {
         return peers_.close_bulk(conn);
     }
     transfer.requests.push_back(request);
-    if (!parse_range_name(requested_name(request))) pin_.extend(context_.now);
+    transfer.has_files = !parse_range_name(requested_name(request));
+    if (transfer.has_files) pin_.extend(context_.now);
     read_next(conn, transfer);
 }
 
@@ -213,6 +214,14 @@ void FileServer::on_entries_read(io::ConnId conn, uint64_t request_id, const wal
     if (ok) chunk.checksum = checksum(result.entries.view());
     send_chunk(conn, chunk, ok ? result.entries : Slice());
     read_next(conn, found->second);
+}
+
+void FileServer::end_turn() {
+    for (auto& [conn, transfer] : transfers_) {
+        const uint64_t queued_bytes = context_.world.network.queued_bytes(conn);
+        if (transfer.has_files && queued_bytes < transfer.queued_bytes) pin_.extend(context_.now);
+        transfer.queued_bytes = queued_bytes;
+    }
 }
 
 void FileServer::on_writable(io::ConnId conn) {

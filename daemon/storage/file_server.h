@@ -21,14 +21,14 @@
 namespace raftd::daemon {
 
 /// Serves snapshot files and ranges of log entries to other members.
-class FileServer {
+class FileServer final : public Component {
 public:
     static constexpr uint32_t kChunkBytesMax = 1u << 20;
     static constexpr size_t kQueuedRequestsMax = 16;  // per connection; exceeding this closes it
 
     FileServer(Context& context, const Replica& replica, Peers& peers, TransferPin& pin, LogReader& reader,
                SnapshotFiles& files, const Repair& repair)
-        : context_(context),
+        : Component(context),
           replica_(replica),
           peers_(peers),
           pin_(pin),
@@ -43,6 +43,8 @@ public:
     void on_closed(io::ConnId conn) { transfers_.erase(conn); }
     /// Resumes the transfer on `conn` after its send buffer has drained.
     void on_writable(io::ConnId conn);
+    /// Extends the TransferPin while chunks leave, because a slow link can delay the next request for longer.
+    void end_turn() override;
 
 private:
     struct Job;
@@ -51,6 +53,8 @@ private:
         bool reading = false;
         std::unique_ptr<snapshot::ChunkVerifier> checker;  // for the most recently requested file
         SnapshotFiles::Pin pin;
+        bool has_files = false;     // the last request was for a file, and not for log entries
+        uint64_t queued_bytes = 0;  // in the connection at the end of the last turn
     };
     void read_next(io::ConnId conn, Transfer& transfer);
     bool refuse_if_corrupt(io::ConnId conn, const proto::FileRequest& request);
@@ -63,7 +67,6 @@ private:
     void on_entries_read(io::ConnId conn, uint64_t request_id, const wal::ReadResult& result);
     void send_chunk(io::ConnId conn, const proto::FileChunk& chunk, const Slice& bytes);
 
-    Context& context_;
     const Replica& replica_;
     Peers& peers_;
     TransferPin& pin_;

@@ -44,6 +44,10 @@ public:
         fetcher_.on_bulk_event(change);
         file_repair_.on_bulk_event(change);
     }
+    void on_receiving(io::ConnId conn) {
+        fetcher_.on_receiving(conn);
+        file_repair_.on_receiving(conn);
+    }
     void on_frame(io::ConnId conn, const io::Frame& frame) {
         fetcher_.on_frame(conn, frame);
         file_repair_.on_frame(conn, frame);

@@ -292,7 +292,7 @@ void SnapshotInstaller::on_fetch_done(FileFetcher::Outcome&& outcome) {
                                    ? "the source has a newer snapshot"
                                    : "the source keeps trimming files before they are fetched; the transfer "
                                      "rate ([snapshot] transfer_rate) must exceed the append rate");
-        case Kind::disconnected: return retry_later("the connection was closed");
+        case Kind::disconnected:
         case Kind::failed: return retry_later(outcome.text);
     }
 }

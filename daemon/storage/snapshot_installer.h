@@ -51,6 +51,7 @@ public:
     /// the hole. An idle cluster takes no later snapshot unless the caller requests one.
     std::optional<Index> too_early_snapshot() const { return rescue_ ? rescue_->too_early : std::nullopt; }
     void on_bulk_event(const Peers::BulkEvent& change) { fetcher_.on_bulk_event(change); }
+    void on_receiving(io::ConnId conn) { fetcher_.on_receiving(conn); }
     void on_frame(io::ConnId conn, const io::Frame& frame) { fetcher_.on_frame(conn, frame); }
     Instant deadline() const override;
     /// Processes finished downloads and advances the installation.

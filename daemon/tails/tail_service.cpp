@@ -109,6 +109,7 @@ void TailService::on_read_confirmed(ReadId read, Index index) {
     if (slot == nullptr) return;
     slot->tail->on_read_index_confirmed();
     slot->round.index = index;
+    slot->confirmed_at = context_.now;
     if (!last_confirmed_ || last_confirmed_->started < slot->round.started) last_confirmed_ = slot->round;
 }
 
@@ -129,7 +130,13 @@ bool TailService::exceeds_max_lag(const Slot& slot) const {
 }
 
 Instant TailService::catch_up_deadline(const Slot& slot) const {
-    return slot.round.started + context_.progress_timeout();
+    return std::max(slot.round.started, slot.confirmed_at) + context_.progress_timeout();
+}
+
+std::vector<io::ConnId> TailService::conns_awaiting_read_index() const {
+    std::vector<io::ConnId> conns;
+    for (const auto& [read, waiting] : pending_rounds_) conns.push_back(waiting.key.first);
+    return conns;
 }
 
 void TailService::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {

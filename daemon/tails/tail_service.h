@@ -56,6 +56,8 @@ public:
     /// Returns the earliest time at which a waiting tail times out, exceeds its maximum lag, stops
     /// lingering or reports its progress.
     Instant deadline() const override;
+    /// Returns the connection of each tail that waits for a round of ReadIndex.
+    std::vector<io::ConnId> conns_awaiting_read_index() const;
     /// Returns true if a tail is waiting for the commit index to advance.
     bool has_waiters() const { return has_waiters_ || !parked_.empty(); }
     /// Returns how often serve() has visited a tail since startup.
@@ -76,13 +78,14 @@ private:
     /// A tail and the state for scheduling it.
     struct Slot {
         std::shared_ptr<Tail> tail;
-        ReadId read_id;              // identifies the round that may be started for this tail
-        Duration max_lag;            // the maximum staleness, or 0 for no limit
-        ReadRound round{};           // the tail seeks once this member has reached the round's index
-        bool owns_round = false;     // the round was started for this tail
-        TailWait wait{};             // valid only while the tail is parked
-        bool awaits_budget = false;  // the tail is in the queue of its TurnBudget
-        bool awaits_read = false;    // the tail is in `awaiting_reads_`
+        ReadId read_id;                       // identifies the round that may be started for this tail
+        Duration max_lag;                     // the maximum staleness, or 0 for no limit
+        ReadRound round{};                    // the tail seeks once this member has reached the round's index
+        bool owns_round = false;              // the round was started for this tail
+        Instant confirmed_at = kDistantPast;  // of its own round, which can take long on a slow link
+        TailWait wait{};                      // valid only while the tail is parked
+        bool awaits_budget = false;           // the tail is in the queue of its TurnBudget
+        bool awaits_read = false;             // the tail is in `awaiting_reads_`
     };
     using Slots = std::map<TailKey, Slot>;
     /// The values apart from new batches on which a tail at the end of its topic or pattern depends.

@@ -164,18 +164,26 @@ TEST_F(ClientLimitsTest, ShortensTheAppendQueueOnlyWhileASmallWriterIsActive) {
     start();
     const io::ConnId bulk = harness.client(), other = harness.connect_client();
     const AppendDraft large = AppendDraft::of({std::string(900'000, 'x')}), small = AppendDraft::of({"y"});
-    // Returns how many of four large batches the leader reads while nothing is committed.
+    // Returns how many of four large batches enter the log while nothing is committed.
     const auto count_admitted = [&] {
-        for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = harness.node().log_end().index;
-        uint32_t count = 0, stream = 0;
-        for (; count < 4 && !harness.paused.contains(bulk); ++count) {
+        const Index before = harness.node().log_end().index;
+        for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = before;
+        uint32_t stream = 0;
+        for (int sent = 0; sent < 4; ++sent) {
             stream = harness.send_append(large);
             harness.run_for(milliseconds(1));
         }
+        const uint64_t count = harness.node().log_end().index - before;
+        EXPECT_EQ(harness.paused.contains(bulk), count < 4);
         for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = Index{~0ull};
         EXPECT_TRUE(harness.run_until([&] { return harness.responses.appends.contains(stream); }));
         return count;
     };
+    const auto open_window = [&] {
+        for (int round = 0; round < 4; ++round) count_admitted();
+    };
+    EXPECT_EQ(count_admitted(), 1u) << "the rate is not known yet";
+    open_window();
     harness.send_append(small);
     harness.run_for(milliseconds(5));
     EXPECT_EQ(count_admitted(), 4u) << "a connection is not slowed down by its own small batch";
@@ -183,6 +191,7 @@ TEST_F(ClientLimitsTest, ShortensTheAppendQueueOnlyWhileASmallWriterIsActive) {
     harness.run_for(milliseconds(5));
     EXPECT_EQ(count_admitted(), 3u);
     harness.run_for(seconds(2));
+    open_window();
     EXPECT_EQ(count_admitted(), 4u);
 }
 

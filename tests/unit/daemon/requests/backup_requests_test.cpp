@@ -135,14 +135,14 @@ TEST_F(BackupRequestsTest, TooManyQueuedReadsEndBackupAndFailEachRead) {
 }
 
 // A backup pins files that a trim would otherwise delete.
-TEST_F(BackupRequestsTest, ActiveBackupExpiresAtMaximumDuration) {
+TEST_F(BackupRequestsTest, ATrickleOfRequestsDoesNotKeepABackup) {
     take_snapshot();
     begin_backup();
     for (int i = 0; i < 11; ++i) {
         advance_clock(seconds(50));
         ASSERT_TRUE(rpc(read_request(0)).has_backup_chunk()) << i;
     }
-    advance_clock(seconds(51));
+    advance_clock(seconds(59));
     EXPECT_TRUE(has_ended());
 }
 
