@@ -64,25 +64,27 @@ std::vector<Reply> Admin::call_each(const pb::Request& request) {
     struct PendingCall {
         MemberCall* call;
         Reply* reply;
-        Instant deadline;
+        Instant started_at;
     };
     Session& session = impl_->session;
     const SessionOptions& options = session.options();
     std::vector<Reply> replies(options.endpoints.size());
     std::vector<PendingCall> pending;
+    const auto deadline_of = [&](const PendingCall& entry) {
+        return std::max(entry.started_at, entry.call->progress_at()) + options.timeout;
+    };
     for (size_t next = 0; next < replies.size() || !pending.empty();) {
         for (; next < replies.size() && pending.size() < kConcurrentCallsMax; ++next) {
-            pending.push_back(
-                {&session.open_member_call(options.endpoints[next]), &replies[next], now() + options.timeout});
+            pending.push_back({&session.open_member_call(options.endpoints[next]), &replies[next], now()});
             pending.back().call->send(request);
         }
         const bool is_canceled = impl_->is_canceled();
-        const Duration remaining = is_canceled ? Duration{} : pending.front().deadline - now();
+        const Duration remaining = is_canceled ? Duration{} : deadline_of(pending.front()) - now();
         impl_->pump_until(std::min(remaining, kCancelPollInterval), [&] {
             return std::ranges::any_of(pending, [](const PendingCall& entry) { return entry.call->has_reply(); });
         });
         std::erase_if(pending, [&](const PendingCall& entry) {
-            if (!is_canceled && !entry.call->has_reply() && now() < entry.deadline) return false;
+            if (!is_canceled && !entry.call->has_reply() && now() < deadline_of(entry)) return false;
             *entry.reply = entry.call->take_reply();
             session.close(*entry.call);
             return true;
@@ -96,9 +98,10 @@ MemberCall& Admin::open_call(const std::string& endpoint) {
     return impl_->session.open_member_call(endpoint);
 }
 
-Reply Admin::wait(MemberCall& call) {
+Reply Admin::wait(MemberCall& call, Duration timeout) {
     const auto scope = impl_->use_check.enter();
-    impl_->pump_until_canceled(impl_->timeout(), [&] { return call.has_reply(); });
+    impl_->pump_until_stalled(
+        timeout, [&] { return call.progress_at(); }, [&] { return call.has_reply(); });
     return call.take_reply();
 }
 

@@ -101,8 +101,8 @@ public:
     /// The result is valid until the client is destroyed.
     MemberCall& open_call(const std::string& endpoint);
     /// Blocks until the next response arrives on `call` and returns it. The reply reports a failure if the
-    /// connection closes, SessionOptions::timeout expires or the call is canceled.
-    Reply wait(MemberCall& call);
+    /// connection closes, nothing arrives for `timeout` or the call is canceled.
+    Reply wait(MemberCall& call, Duration timeout);
 
     // Appends.
 

@@ -259,7 +259,7 @@ Result<ProducerInfo> Client::open_producer() {
     session.require_producer();
     using State = client::Producer::State;
     auto is_settled = [&] { return producer.state() != State::unopened && producer.state() != State::opening; };
-    impl_->pump_until_canceled(impl_->timeout(), [&] { return is_settled() || session.pool().fatal_error(); });
+    impl_->wait_for_leader(is_settled);
     if (producer.is_open()) return producer.info();
     if (is_settled()) return *producer.terminal_error();
     if (auto fatal = session.pool().fatal_error()) return *fatal;

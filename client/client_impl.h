@@ -76,12 +76,21 @@ struct Client::Impl {
         Instant deadline = now() + wait;
         while (!done() && now() < deadline) runner->turn(session, deadline);
     }
-    /// Runs the event loop until `done` returns true, `wait` has elapsed or is_canceled() returns true.
+    /// Runs the event loop until `done` or is_canceled() returns true, or until there has been no progress for `wait`.
+    /// `progress_at` returns the time of the latest progress.
+    template <class ProgressAt, class Done>
+    void pump_until_stalled(Duration wait, ProgressAt progress_at, Done done) {
+        const Instant started_at = now();
+        const auto remaining = [&] { return std::max(started_at, progress_at()) + wait - now(); };
+        while (!done() && remaining() > Duration{} && !is_canceled())
+            pump_until(std::min(client::kCancelPollInterval, remaining()), done);
+    }
+    /// Calls pump_until_stalled() with timeout() for a response from the leader. Also returns if retrying cannot help.
     template <class Done>
-    void pump_until_canceled(Duration wait, Done done) {
-        const Instant deadline = now() + wait;
-        while (!done() && now() < deadline && !is_canceled())
-            pump_until(std::min(client::kCancelPollInterval, deadline - now()), done);
+    void wait_for_leader(Done done) {
+        const client::ConnectionPool& pool = session.pool();
+        pump_until_stalled(
+            timeout(), [&] { return pool.leader_progress_at(); }, [&] { return done() || pool.fatal_error(); });
     }
 
     // The following functions enter `use_check`.
@@ -92,7 +101,7 @@ struct Client::Impl {
     Result<void> connect(Duration wait);
     /// Implements client::Admin::resolve().
     Result<client::SequenceStatus> resolve_by_sequence(std::string_view producer, uint64_t sequence);
-    /// Sends a serialized request to the leader and waits for the response, for at most timeout(). See
+    /// Sends a serialized request to the leader and waits for the response with wait_for_leader(). See
     /// LeaderCall::start() for `accept_any`.
     Result<client::LeaderResponse> call_leader(std::string request, bool accept_any = false);
     /// Sends a retention or cursor request with call_leader(). Fails with `failed` if the response has another type.

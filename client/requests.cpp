@@ -154,7 +154,7 @@ Result<LeaderResponse> Client::Impl::call_leader(std::string request, bool accep
     client::LeaderCall& call = session.leader_call();
     call.take_lost_attempts();
     call.start(std::move(request), accept_any);
-    pump_until_canceled(timeout(), [&] { return call.has_response() || session.pool().fatal_error(); });
+    wait_for_leader([&] { return call.has_response(); });
     std::optional<LeaderResponse> response = call.take_response();
     const bool has_cursor_moved = response && response->error && response->error->reason == Reason::cursor_moved;
     if (has_cursor_moved && call.is_in_doubt())

@@ -86,7 +86,8 @@ Tail Client::tail(Location from, const TailOptions& options) {
     {
         const auto scope = impl_->use_check.enter();
         // The stream gets one second more than its own timeout, because its error names the cause.
-        impl_->pump_until_canceled(impl_->timeout() + seconds(1), has_start);
+        impl_->pump_until_stalled(
+            impl_->timeout() + seconds(1), [&stream] { return stream.transfer_at(); }, has_start);
     }
     if (has_start()) return tail;
     tail.impl_->close();

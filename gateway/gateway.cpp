@@ -105,8 +105,7 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
           options.has_background_polls),
       fanout_(session_, MemoryBudget(settings_).broadcast_bytes),
       probe_(session_),
-      context_{http_,   clock,  session_, append_queue_, poller_,
-               fanout_, probe_, quotas_,  rejections_,   options.session.timeout} {
+      context_{http_, clock, session_, append_queue_, poller_, fanout_, probe_, quotas_, rejections_} {
     if (options.principal) auth_ = AuthConfig{*options.principal};
     // Only the leader's size limits are in effect. Without a registration, the session is not told who that is.
     session_.require_connection(true, options.self.has_value());

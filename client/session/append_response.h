@@ -89,4 +89,19 @@ inline std::string describe_disk_failure(const proto::AppendResponseItem& item) 
     return "the leader cannot write to its disk: " + std::generic_category().message(static_cast<int>(item.lsn_first));
 }
 
+/// Describes why a member has rejected an append for now. `leader` is the member's hint, or 0.
+inline std::string describe_deferral(const proto::AppendResponseItem& item, NodeId leader) {
+    using proto::AppendCode;
+    switch (item.code) {
+        case AppendCode::not_leader:
+            return leader != NodeId{} ? "is not the leader" : "is not the leader and does not know which member is";
+        case AppendCode::busy: return "is busy: too much data is waiting to be committed or archived";
+        case AppendCode::disk_full:
+            return "is rejecting appends: disk space is low on the leader or on a majority of the members";
+        case AppendCode::disk_failed: return "is rejecting appends: " + describe_disk_failure(item);
+        case AppendCode::unknown: return "stepped down before the append was committed";
+        default: return "is temporarily rejecting appends";
+    }
+}
+
 }  // namespace raftd::client

@@ -14,19 +14,6 @@ using proto::AppendCode;
 /// The maximum body size of a combined batch. A larger batch would save little more.
 constexpr uint64_t kCombinedBytesMax = 64u << 10;
 
-std::string describe_deferral(const proto::AppendResponseItem& item, NodeId leader) {
-    switch (item.code) {
-        case AppendCode::not_leader:
-            return leader != NodeId{} ? "is not the leader" : "is not the leader and does not know which member is";
-        case AppendCode::busy: return "is busy: too much data is waiting to be committed or archived";
-        case AppendCode::disk_full:
-            return "is rejecting appends: disk space is low on the leader or on a majority of the members";
-        case AppendCode::disk_failed: return "is rejecting appends: " + describe_disk_failure(item);
-        case AppendCode::unknown: return "stepped down before the append was committed";
-        default: return "is temporarily rejecting appends";
-    }
-}
-
 std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem& item, const EncodedBatch& batch) {
     const Errc errc = classify_append_code(item.code).errc;
     switch (item.code) {
@@ -193,7 +180,10 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     bytes_ -= pending.batch.frame.size();
     pending.batch.frame = {};
     // Outcomes are reported in order, so only that of the oldest unfinished batch restarts the timeout.
-    for (; reportable_ < window_.size() && window_[reportable_].state == State::done; ++reportable_) progress_at_ = now;
+    for (; reportable_ < window_.size() && window_[reportable_].state == State::done; ++reportable_) {
+        progress_at_ = now;
+        slow_runs_ = 0;
+    }
     if (outcome != Outcome::committed && pending.batch.series) pending.batch.series->has_failed = true;
     if (outcome == Outcome::unknown) {
         had_unknown_ = true;
@@ -550,6 +540,13 @@ bool Appender::ensure_producer(Instant now) {
     return false;
 }
 
+void Appender::record_slow_progress() {
+    if (pool_.leader_progress_at() <= progress_at_) return;
+    if (!run_.is_slow) ++slow_runs_;
+    run_.is_slow = true;
+    if (slow_runs_ <= kSlowAttemptsMax) progress_at_ = pool_.leader_progress_at();
+}
+
 void Appender::on_timeout(Instant now) {
     std::shared_ptr<const Error> cause;
     if (!pool_.has_ready())
@@ -747,7 +744,8 @@ void Appender::follow_leader(Instant now) {
 void Appender::run(Instant now) {
     follow_leader(now);
     if (connection_.id != io::kNoConn && pool_.find_ready(connection_.id) == nullptr) {
-        on_connection_lost(make_shared_error(Errc::unknown, "the connection closed before the response arrived"), now);
+        on_connection_lost(
+            make_shared_error(Errc::unknown, "the connection closed or timed out before the response arrived"), now);
         connection_.is_confirmed = false;
         drain();
     }
@@ -762,6 +760,7 @@ void Appender::run(Instant now) {
     }
     if (auto cause = pool_.fatal_error(); cause && run_.in_flight == 0)
         refuse_unsent(std::make_shared<const Error>(*cause), now);
+    record_slow_progress();
     if ((has_unsent() || run_.in_flight > 0) && now >= progress_at_ + options_.timeout) return on_timeout(now);
     if (halt_error_) refuse_unsent(halt_error_, now);
     if (now >= retry_.until) retry_.until = kDistantPast;

@@ -153,6 +153,7 @@ private:
         uint64_t stream_offset = 0;
         bool has_begun = false;  // the first attempt, which carries kAppendResume, was sent
         uint32_t in_flight = 0;  // the number of batches in the state `sent`
+        bool is_slow = false;    // the run is counted in `slow_runs_`
         /// The first ticket whose rejection ended the run. The member has accepted no later batch.
         uint64_t first_refused_ticket = UINT64_MAX;
         std::optional<Drain> drain = {};  // set while the run drains
@@ -197,6 +198,7 @@ private:
     void resolve_fenced(Instant now);
     void on_resolution(Pending& pending, const LeaderResponse& response, Instant now);
 
+    void record_slow_progress();
     void on_timeout(Instant now);
     bool select_connection();
     void follow_leader(Instant now);
@@ -226,7 +228,8 @@ private:
     uint64_t first_ticket_ = 1;
     size_t reportable_ = 0, next_unsent_ = 0;  // indexes in window_
     uint64_t bytes_ = 0;
-    Instant progress_at_{};  // the start of the current timeout period
+    Instant progress_at_{};   // the start of the current timeout period
+    uint32_t slow_runs_ = 0;  // the runs since the last outcome in which a slow transfer has made progress
 
     Connection connection_;
     Run run_;

@@ -162,6 +162,7 @@ void ConnectionPool::send_hello(Link& link) {
         hello.mutable_cluster_id()->set_low(cluster_->low);
     }
     hello.set_expect_node_id(raw(link.id));
+    hello.set_accepts_progress(true);
     Slice frame = proto::make_message_frame(proto::FrameType::hello, 0, as_bytes(hello.SerializeAsString()));
     network_.send(link.conn, {&frame, 1});
     link.state = State::handshaking;
@@ -324,6 +325,11 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
     fail(link, now, Errc::unavailable, reject.message().empty() ? "refused the handshake" : reject.message());
 }
 
+void ConnectionPool::on_progress(Link& link, Instant now) {
+    link.last_active_at = link.progress_at = now;
+    if (link.state == State::ready && link.id == leader_) leader_progress_at_ = now;
+}
+
 void ConnectionPool::on_frame(Link& link, io::Frame& frame, Instant now, bool& should_forward) {
     link.last_active_at = now;
     link.pinged = false;
@@ -335,6 +341,7 @@ void ConnectionPool::on_frame(Link& link, io::Frame& frame, Instant now, bool& s
     }
     if (type == proto::FrameType::hello_accept)
         return on_hello_accept(link, now, frame.bytes.view());  // membership update
+    if (type == proto::FrameType::progress) return on_progress(link, now);
     bool pong = type == proto::FrameType::response && frame.stream == kPingStream;
     if (pong) on_pong(link, now, frame.bytes.view());
     should_forward = !pong;
@@ -344,6 +351,8 @@ bool ConnectionPool::handle(io::Event& event) {
     bool should_forward = false;
     if (auto* frame = std::get_if<io::Frame>(&event.payload)) {
         if (Link* link = find(frame->conn)) on_frame(*link, *frame, event.now, should_forward);
+    } else if (auto* receiving = std::get_if<io::Receiving>(&event.payload)) {
+        if (Link* link = find(receiving->conn)) on_progress(*link, event.now);
     } else if (auto* opened = std::get_if<io::Opened>(&event.payload)) {
         if (Link* link = find(opened->conn)) send_hello(*link);
     } else if (auto* closed = std::get_if<io::Closed>(&event.payload)) {
@@ -387,9 +396,6 @@ void ConnectionPool::expire(Instant now) {
         bool is_connecting = link.state == State::dialing || link.state == State::handshaking;
         if (is_connecting && now >= link.deadline) fail(link, now, Errc::unreachable, "timed out");
         if (link.state != State::ready || !link.watched) continue;
-        const uint64_t partial_bytes = network_.partial_frame_bytes(link.conn);
-        if (partial_bytes != link.partial_bytes && partial_bytes != 0) link.last_active_at = now;
-        link.partial_bytes = partial_bytes;
         const bool was_silent = is_silent(link, now);
         if (link.unacked_bytes != 0) record_transfer_progress(link, now);
         if (!was_silent) continue;

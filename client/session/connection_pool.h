@@ -6,6 +6,7 @@
 // connection attempt ends within SessionOptions::dial_timeout.
 #pragma once
 
+#include <algorithm>
 #include <functional>
 #include <string>
 #include <string_view>
@@ -63,10 +64,11 @@ public:
         State state = State::idle;
         io::ConnId conn = io::kNoConn;
         Instant deadline = kDistantPast;
-        Instant last_active_at{};       // when the member last sent or acknowledged bytes
+        Instant last_active_at{};  // when the member last sent or acknowledged bytes
+        /// When a long frame was last seen arriving, or the member last reported that a slow operation advances.
+        Instant progress_at = kDistantPast;
         uint64_t unacked_bytes = 0;     // while silent, the unacknowledged bytes after the last turn
         uint64_t bytes_until_ping = 0;  // while `pinged`, the unacknowledged bytes that precede the ping
-        uint64_t partial_bytes = 0;     // Network::partial_frame_bytes() at the last check
         bool watch_requested = false;   // watch() was called in this turn
         bool watched = false;           // watch() was called in the previous turn
         bool pinged = false;            // no frame has arrived since the last ping
@@ -137,6 +139,9 @@ public:
     bool has_member(std::string_view name) const;
 
     NodeId leader() const { return leader_; }
+    /// Returns the latest Link::progress_at of a member that was the presumed leader at that time.
+    Instant leader_progress_at() const { return leader_progress_at_; }
+    Duration timeout() const { return options_.timeout; }
     /// Returns the latest term for which a member has reported a leader, or 0 if there is none.
     uint64_t leader_term() const { return leader_term_; }
     /// Returns true if the leader is known and its link is not ready yet but may become ready.
@@ -182,6 +187,7 @@ private:
     void on_hello_reject(Link& link, Instant now, ByteView payload);
     void mark_rejected(Link& link, Errc code, std::string description);
     void send_ping(Link& link, Instant now);
+    void on_progress(Link& link, Instant now);
     void record_transfer_progress(Link& link, Instant now);
     void on_frame(Link& link, io::Frame& frame, Instant now, bool& should_forward);
     void forget_old_addresses(const pb::HelloAccept& accept);
@@ -209,12 +215,32 @@ private:
     uint64_t commit_lsn_ = 0;    // the highest LSN that is known to be committed
     NodeId leader_{};
     uint64_t leader_term_ = 0;
+    Instant leader_progress_at_ = kDistantPast;
     Duration election_timeout_{};  // from the handshake; 0 if not reported
     bool has_connected_ = false;
     size_t next_ready_index_ = 0, next_idle_index_ = 0;
     Instant next_dial_at_ = kDistantPast;
     Instant next_search_at_ = kDistantPast;
     Instant deadline_ = kNever;
+};
+
+/// The number of attempts of a batch whose slow transfers restart its timeout. A batch that is always rejected must
+/// time out even if each of its uploads makes progress.
+inline constexpr uint32_t kSlowAttemptsMax = 3;
+
+/// Expires once a wait for the leader has made no progress for SessionOptions::timeout. The pool must outlive it.
+class LeaderTimeout {
+public:
+    LeaderTimeout(const ConnectionPool& pool, Instant now) : pool_(&pool), progress_at_(now) {}
+
+    /// Records other progress, which was made at `at`.
+    void restart(Instant at) { progress_at_ = std::max(progress_at_, at); }
+    Instant deadline() const { return std::max(progress_at_, pool_->leader_progress_at()) + pool_->timeout(); }
+    bool has_expired(Instant now) const { return now >= deadline(); }
+
+private:
+    const ConnectionPool* pool_;
+    Instant progress_at_;
 };
 
 /// Returns the name or else the address of the link's member, for messages. `link` may be null.

@@ -220,9 +220,9 @@ void LeaderCall::run(Instant now) {
         conn_ = io::kNoConn;
         record_lost_attempt();
         last_error_ = std::make_shared<const Error>(
-            error(Errc::unavailable, "the connection closed before the response arrived"));
+            error(Errc::unavailable, "the connection closed or timed out before the response arrived"));
     }
-    if (conn_ != io::kNoConn && now >= sent_at_ + options_.timeout / 2) {
+    if (conn_ != io::kNoConn && now >= deadline()) {
         last_error_ = std::make_shared<const Error>(error(Errc::unavailable, "the member did not respond"));
         pool_.fail(*pool_.find_ready(conn_), now, Errc::unavailable, "did not respond");
         conn_ = io::kNoConn;
@@ -246,7 +246,7 @@ void LeaderCall::run(Instant now) {
 
 Instant LeaderCall::deadline() const {
     if (!is_active() || response_) return kNever;
-    if (conn_ != io::kNoConn) return sent_at_ + options_.timeout / 2;
+    if (conn_ != io::kNoConn) return std::max(sent_at_, pool_.leader_progress_at()) + options_.timeout / 2;
     return retry_at_ == kDistantPast ? kNever : retry_at_;
 }
 

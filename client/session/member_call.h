@@ -28,7 +28,9 @@ public:
     /// Returns true if the connection failed or was rejected, so that no more responses will arrive.
     bool has_ended() const;
     const std::string& endpoint() const { return options_.endpoints.front(); }
-    Duration timeout() const { return options_.timeout; }
+    /// Returns when the member last sent a frame or a part of one. A wait for a response measures its timeout from
+    /// then.
+    Instant progress_at() const { return link().last_active_at; }
 
     void handle(io::Event& event);
     /// Connects and sends queued requests. Call once per turn. Returns the time at which the next turn is

@@ -84,6 +84,7 @@ void SequencedAppender::refuse(PendingIterator it, Refusal refusal, Errc code, s
 
 void SequencedAppender::defer(Pending& pending, std::string message, Instant now) {
     pending.sent = false;
+    ++pending.deferrals;
     pending.retry_at = now + options_.backoff_max / 4;
     pending.last_error = make_shared_error(Errc::unavailable, std::move(message));
 }
@@ -165,7 +166,7 @@ void SequencedAppender::on_connection_lost(Channel& channel, Instant now) {
     for (auto& [ticket, pending] : pending_) {
         if (pending.channel != &channel || !pending.sent) continue;
         pending.is_in_doubt = true;
-        defer(pending, "the connection closed before the response arrived", now);
+        defer(pending, "the connection closed or timed out before the response arrived", now);
         pending.retry_at = now;
     }
 }
@@ -178,7 +179,10 @@ void SequencedAppender::expire(Channel& channel, Instant now) {
     for (auto it = pending_.begin(); it != pending_.end();) {
         const PendingIterator current = it++;
         Pending& pending = current->second;
-        if (pending.channel != &channel || now < pending.deadline) continue;
+        if (pending.channel != &channel) continue;
+        if (pending.deferrals < kSlowAttemptsMax)
+            pending.deadline = std::max(pending.deadline, channel.pool.leader_progress_at() + options_.timeout);
+        if (now < pending.deadline) continue;
         pending.is_in_doubt |= pending.sent;
         if (!pending.last_error || !channel.pool.has_ready())
             pending.last_error =

@@ -71,6 +71,7 @@ private:
         bool sent = false;                // in flight on its channel
         bool had_no_predecessor = false;  // no lower sequence was pending at the last out_of_order
         bool is_in_doubt = false;         // an attempt may be in a log or may still reach one
+        uint32_t deferrals = 0;           // the attempts that were rejected or lost
         Instant retry_at = kDistantPast;
         std::shared_ptr<const Error> last_error;
     };

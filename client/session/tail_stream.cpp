@@ -500,6 +500,10 @@ void TailStream::run(Instant now) {
         progress_.at = now;
     }
     if (is_streaming() && pool_.find_ready(stream_.conn) == nullptr) on_link_lost(now);
+    if (const ConnectionPool::Link* link = is_streaming() ? pool_.find_ready(stream_.conn) : nullptr)
+        progress_.transfer_at = std::max(progress_.transfer_at, link->progress_at);
+    if (state_ == State::resolving) progress_.transfer_at = std::max(progress_.transfer_at, pool_.leader_progress_at());
+    progress_.at = std::max(progress_.at, progress_.transfer_at);
     if (check_timeout(now)) return;
     if (now >= failover_.retry_at) failover_.retry_at = kDistantPast;
     if (now >= failover_.avoid_until) failover_.avoid_until = kDistantPast;

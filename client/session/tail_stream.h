@@ -78,6 +78,8 @@ public:
     /// Returns the position of the next record to return, or 0 if it is unknown. For a pattern, that record may belong
     /// to another topic, and a tail that resumes there needs accepted_loss().
     Position next_position() const { return next_; }
+    /// Returns when a slow transfer that the tail waits for, or waits behind, last made progress.
+    Instant transfer_at() const { return progress_.transfer_at; }
     Lsn accepted_loss() const { return tail_options_.accepted_loss; }
     /// For a pattern, returns the TailRequest::as_of for a tail that resumes this one, or 0 before the first frame.
     Index as_of() const { return tail_options_.as_of; }
@@ -170,6 +172,7 @@ private:
     /// Decides when the tail gives up.
     struct Progress {
         Instant at = kDistantPast;             // the start of the current timeout period
+        Instant transfer_at = kDistantPast;    // see transfer_at()
         bool has_delivered = false;            // next() returned records since the last turn
         bool has_reached_member = false;       // a stream was opened, or a lookup that may wait was sent
         uint32_t invalid_frames = 0;           // since the last valid entries

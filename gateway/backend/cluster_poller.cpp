@@ -56,12 +56,16 @@ Instant ClusterPoller::next_poll_at(Instant now) const {
     return has_background_polls_ ? history_.due_at() : kNever;
 }
 
+Instant ClusterPoller::timeout_at(const Member& member) {
+    return std::max(member.sent_at, member.call->progress_at()) + kResponseTimeout;
+}
+
 Instant ClusterPoller::deadline() const {
     if (!is_polling_) return next_poll_at(clock_.now());
     if (clock_.now() < poll_started_at_ + kStragglerTimeout) return poll_started_at_ + kStragglerTimeout;
     Instant earliest = kNever;
     for (const auto& [endpoint, member] : members_)
-        if (member.responses_due > 0) earliest = std::min(earliest, member.sent_at + kResponseTimeout);
+        if (member.responses_due > 0) earliest = std::min(earliest, timeout_at(member));
     return earliest;
 }
 
@@ -81,7 +85,7 @@ void ClusterPoller::send_requests(const std::string& endpoint, Member& member, I
 }
 
 void ClusterPoller::receive_responses(const std::string& endpoint, Member& member, Instant now) {
-    while (member.responses_due > 0 && (member.call->has_reply() || now >= member.sent_at + kResponseTimeout)) {
+    while (member.responses_due > 0 && (member.call->has_reply() || now >= timeout_at(member))) {
         client::Reply reply = member.call->take_reply();
         if (reply.response && reply.response->has_events()) {
             merge_events(member, reply.response->events());

@@ -55,6 +55,7 @@ private:
         std::optional<view::MemberResponse> latest;
         uint64_t boot = 0, last_event = 0;  // identify the last event received
     };
+    static Instant timeout_at(const Member& member);
     void send_requests(const std::string& endpoint, Member& member, Instant now);
     void receive_responses(const std::string& endpoint, Member& member, Instant now);
     void merge_events(Member& member, const pb::Events& events);

@@ -16,6 +16,7 @@
 
 #include "base/alarm.h"
 #include "base/shares.h"
+#include "base/transfer.h"
 #include "conf/gateway.h"
 #include "io/clock.h"
 
@@ -197,8 +198,8 @@ private:
 };
 
 /// While memory is scarce, a transfer that holds memory must advance by kTransferStepBytes within kContendedStepTime.
-inline constexpr uint64_t kTransferStepBytes = 128u << 10;
 inline constexpr Duration kContendedStepTime = seconds(5);
+inline constexpr uint64_t kTransferStepBytes = slowest_transfer_bytes(kContendedStepTime);
 
 /// Charges the complete responses that one connection has not sent yet to its caller, as Resource::download_bytes.
 class UnreadOutput {

@@ -117,14 +117,14 @@ public:
           is_tombstone_(parsed.flag("tombstone")),
           metadata_(parse_metadata(parsed)),
           body_bytes_(request.body_bytes),
-          topic_(context.session.topics(), parsed, caller_, context.timeout),
+          topic_(context.session, parsed, caller_),
           expected_lsn_{parsed.number("expect_lsn")},
           expected_position_{parsed.number("expect_position")},
           key_(parsed.text("key")),
           is_atomic_(parsed.flag("atomic") || parsed.has("producer")),
           router_(
               {parsed.text("topic"), parsed.flag("ignore_topics"), is_atomic_ || is_conditional_, "`ignore_topics`"}),
-          start_deadline_(context.clock.now() + context.timeout),
+          start_deadline_(context.clock.now() + context.session.options().timeout),
           progress_at_(context.clock.now()) {
         const int producer_params =
             parsed.has("producer") + parsed.has("epoch") + parsed.has("sequence") + parsed.has("key");

@@ -81,7 +81,7 @@ public:
           operation_(parsed.route->operation),
           usage_(context.quotas, caller),
           leader_call_(context.session, usage_),
-          deadline_(context.clock.now() + context.timeout) {
+          timeout_(context.session.pool(), context.clock.now()) {
         if (operation_ != Operation::list_checkpoints) error_ = parse_upto(parsed.path_param);
         if (is_upload() && !error_) error_ = start_body(request);
     }
@@ -111,7 +111,7 @@ public:
         }
         if (step_ == Step::queued) {
             if (!usage_.acquire(Resource::queries, 1))
-                return now >= deadline_ &&
+                return timeout_.has_expired(now) &&
                        fail(error(Errc::unavailable, "the request timed out in the gateway's queue"));
             request_list();
         }
@@ -120,7 +120,7 @@ public:
     }
 
     /// The server times out a request body, and a tail has its own timeout.
-    Instant deadline() const override { return step_ == Step::receiving || tail_ ? kNever : deadline_; }
+    Instant deadline() const override { return step_ == Step::receiving || tail_ ? kNever : timeout_.deadline(); }
     uint64_t buffered_bytes() const override { return reserved_bytes_; }
     /// Keeps a query running, so that it counts against the caller's quota until the leader has responded.
     bool detach() override {
@@ -144,7 +144,7 @@ private:
     bool is_upload() const { return operation_ == Operation::put_checkpoint; }
     void enter(Step step) {
         step_ = step;
-        deadline_ = context_.clock.now() + context_.timeout;
+        timeout_.restart(context_.clock.now());
     }
 
     std::optional<HttpError> parse_upto(std::string_view text) {
@@ -195,7 +195,7 @@ private:
     /// Handles the leader's response, if there is one. Returns true if the request is finished.
     bool poll_leader(Instant now) {
         const auto response = leader_call_.take_response();
-        if (!response && now < deadline_) return false;
+        if (!response && !timeout_.has_expired(now)) return false;
         if (is_detached_) return true;
         if (!response) {
             const auto cause = leader_call_.last_error();
@@ -288,7 +288,7 @@ private:
     bool read_parts(Instant now) {
         if (checkpoint_.size == 0) return finish({});
         if (!tail_ && !open_tail())
-            return now >= deadline_ &&
+            return timeout_.has_expired(now) &&
                    fail(quota_error("timed out waiting for enough free memory to read the checkpoint",
                                     "caller_buffer_bytes_max and memory_bytes_max"));
         client::TailStream& tail = context_.session.tail(*tail_);
@@ -360,7 +360,7 @@ private:
     Quotas::Usage usage_;
     CallerCall leader_call_;
     Step step_ = Step::queued;
-    Instant deadline_;  // for the current step
+    client::LeaderTimeout timeout_;  // for the current step
     std::optional<HttpError> error_;
     Checkpoint checkpoint_;  // until the leader has responded, only what the request says; `upto` is 0 for `latest`
     Sha256Hasher hasher_;

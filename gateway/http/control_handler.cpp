@@ -557,11 +557,11 @@ HttpError unknown_outcome_error(const Error& cause) {
 }
 
 bool ControlHandler::run(Instant now) {
-    if (is_detached_) return !leader_call_.is_in_flight() || now >= deadline_;
+    if (is_detached_) return !leader_call_.is_in_flight() || timeout_.has_expired(now);
     if (signer_ == nullptr && prepare(now)) return true;
     if (signer_ == nullptr) return false;
     std::optional<LeaderResponse> response = leader_call_.take_response();
-    if (!response && now < deadline_) return false;
+    if (!response && !timeout_.has_expired(now)) return false;
     return handle_response(std::move(response), now);
 }
 
@@ -637,10 +637,11 @@ bool ControlHandler::handle_deleted_topic(Instant now) {
 
 bool ControlHandler::prepare(Instant now) {
     if (context_.append_queue.signer() == nullptr)
-        return now >= deadline_ && respond_error(error(Errc::unreachable, context_.append_queue.connection_summary()));
+        return timeout_.has_expired(now) &&
+               respond_error(error(Errc::unreachable, context_.append_queue.connection_summary()));
     if (const auto http_error = topic_.resolve(now)) return respond_error(*http_error);
     if (!topic_.is_resolved()) return false;
-    if (now >= deadline_)
+    if (timeout_.has_expired(now))
         return respond_error(error(Errc::unavailable, lookup_ ? "timed out looking up the location"
                                                               : "the request timed out in the gateway's queue"));
     if (!acquire_quota(usage_, request_.route->operation)) return false;

@@ -33,13 +33,13 @@ public:
     ControlHandler(Context& context, io::HttpId id, const ParsedRequest& parsed, const std::string& caller)
         : RequestHandler(context, id),
           request_(parsed),
-          topic_(context.session.topics(), parsed, caller, context.timeout),
+          topic_(context.session, parsed, caller),
           usage_(context.quotas, caller),
           leader_call_(context.session, usage_),
-          deadline_(context.clock.now() + context.timeout) {}
+          timeout_(context.session.pool(), context.clock.now()) {}
 
     bool run(Instant now) final;
-    Instant deadline() const override { return topic_.deadline() != kNever ? topic_.deadline() : deadline_; }
+    Instant deadline() const override { return topic_.deadline() != kNever ? topic_.deadline() : timeout_.deadline(); }
     /// Keeps the caller's quota in use until the leader has responded to the attempt in flight. No attempt follows,
     /// because a repeated change could overwrite the client's next change.
     bool detach() override;
@@ -94,7 +94,7 @@ private:
 
     bool handle_error(const LeaderResponse& response);
 
-    const Instant deadline_;
+    const client::LeaderTimeout timeout_;
     bool is_detached_ = false;
 };
 

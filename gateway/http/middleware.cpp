@@ -17,8 +17,8 @@ constexpr uint64_t kSmallUploadBytes = 128u << 10;
 constexpr uint64_t kFullReadBytes = 128u << 10;
 constexpr uint64_t kTypicalBatchBytes = 1u << 20;
 constexpr Duration kUploadCheckInterval = seconds(1), kUnreadCheckInterval = milliseconds(20);
-/// Unless its memory is needed, a response may take any time. The server closes a connection that accepts no data.
-constexpr Duration kUnreadTimeout = seconds(86'400);
+/// The time for each kTransferStepBytes of a response, unless its memory is needed. A reader may pause for this long.
+constexpr Duration kUnreadTimeout = seconds(60);
 
 /// Returns true if executing a request of `route` late could undo what its client has done since it gave up. A late
 /// append or checkpoint replaces nothing, and its client is better served by a response.

@@ -63,9 +63,9 @@ public:
         : RequestHandler(context, id),
           query_(parsed, request, unix_ms(context.clock.wall())),
           last_event_id_(request.header("last-event-id")),
-          topic_(context.session.topics(), parsed, caller, context.timeout),
+          topic_(context.session, parsed, caller),
           usage_(context.quotas, caller),
-          headers_deadline_(context.clock.now() + context.timeout),
+          headers_timeout_(context.session.pool(), context.clock.now()),
           is_complete_read_(query_.tail.linearizable && !is_bounded()) {}
     ~ReadHandler() override { close_tail(); }
 
@@ -74,7 +74,7 @@ public:
         if (is_event_stream() && cluster_.empty()) {
             const client::ConnectionPool& links = context_.session.pool();
             if (!links.has_connected() || !links.cluster())
-                return now >= headers_deadline_ && respond_error(error(Errc::unreachable, links.summary()));
+                return headers_timeout_.has_expired(now) && respond_error(error(Errc::unreachable, links.summary()));
             cluster_ = short_cluster_id(*links.cluster());
             if (!last_event_id_.empty() && !query_.resume(last_event_id_, cluster_))
                 return respond_error(*query_.parse_error);
@@ -92,7 +92,7 @@ public:
         }
         if (channel_) read_channel(now);
         if (!channel_ && read_tail(now)) return true;
-        if (!has_begun_) return now >= headers_deadline_ && respond_error(timeout_error());
+        if (!has_begun_) return headers_timeout_.has_expired(now) && respond_error(timeout_error());
         if (is_blocked()) {
             progress_at_ = now;  // the stream waits for its client, not for the cluster
             usage_.stop_waiting(kDownload);
@@ -120,7 +120,7 @@ public:
     }
     Instant deadline() const override {
         if (is_awaiting_topic_) return topic_.deadline();
-        if (!has_begun_) return topic_.deadline() != kNever ? topic_.deadline() : headers_deadline_;
+        if (!has_begun_) return topic_.deadline() != kNever ? topic_.deadline() : headers_timeout_.deadline();
         return std::min(ran_at_ + LeaderProbe::kInterval / 2, tail_ ? release_at() : kNever);
     }
 
@@ -179,6 +179,7 @@ private:
             if (query_.count == 0) return needs_end_check() ? check_end(now) : finish(now);
             if (!tail_ && !open_tail(now)) return false;
             client::TailStream& tail = context_.session.tail(*tail_);
+            headers_timeout_.restart(tail.transfer_at());
             client::StreamRecord buffer[kRecordsPerRead];
             const size_t count = tail.next({buffer, std::min<uint64_t>(kRecordsPerRead, query_.count)});
             const std::span<const client::StreamRecord> records(buffer, count);
@@ -263,7 +264,7 @@ private:
         // earlier, because its client resumes where the search has stopped.
         const bool is_searching =
             is_empty && !tail.has_ended() && tail.last_position() != Position{} && tail.next_position() != Position{};
-        const Instant begin_at = is_event_stream() ? opened_at_ + kProgressInterval : headers_deadline_;
+        const Instant begin_at = is_event_stream() ? opened_at_ + kProgressInterval : headers_timeout_.deadline();
         if (!has_begun_ && is_searching && now >= begin_at) {
             if (!query_.tail.follow) last_ = std::min(last_, tail.last_position());
             set_start_without_records(tail, now);
@@ -699,9 +700,9 @@ private:
     std::string cluster_;  // starts the IDs of an event stream; empty until known
     TopicSelector topic_;
     Quotas::Usage usage_;
-    const Instant headers_deadline_;       // for the response headers
-    const bool is_complete_read_;          // the read is linearizable, and only the end of its scope bounds it
-    std::optional<CallerCall> end_query_;  // for check_end()
+    client::LeaderTimeout headers_timeout_;  // for the response headers
+    const bool is_complete_read_;            // the read is linearizable, and only the end of its scope bounds it
+    std::optional<CallerCall> end_query_;    // for check_end()
 
     Position next_{};            // the first record that has not been sent completely; 0 until known
     uint64_t unsent_bytes_ = 0;  // remaining bytes of a partly sent record at next_; otherwise 0

@@ -30,7 +30,6 @@ struct Context {
     LeaderProbe& probe;
     Quotas& quotas;
     const RejectionLog& rejections;
-    Duration timeout;                                                     // how long a request waits for the cluster
     std::map<const Route*, uint64_t> request_counts = {};                 // since the gateway started
     size_t open_requests = 0;                                             // requests whose response is not complete
     std::function<std::vector<view::MetricFamily>()> kafka_metrics = {};  // set if there is a Kafka listener

@@ -78,7 +78,9 @@ std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
 class StatusHandler final : public RequestHandler {
 public:
     StatusHandler(Context& context, io::HttpId id, const ParsedRequest& parsed)
-        : RequestHandler(context, id), request_(parsed), deadline_(context.clock.now() + context.timeout) {}
+        : RequestHandler(context, id),
+          request_(parsed),
+          deadline_(context.clock.now() + context.session.options().timeout) {}
 
     bool run(Instant now) override {
         const ClusterPoller& poller = context_.poller;

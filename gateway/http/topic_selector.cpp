@@ -15,12 +15,11 @@ std::string selected_name(const ParsedRequest& parsed) {
 
 }  // namespace
 
-TopicSelector::TopicSelector(client::TopicResolver& resolver, const ParsedRequest& parsed, std::string charged_to,
-                             Duration timeout)
-    : resolver_(resolver),
+TopicSelector::TopicSelector(client::Session& session, const ParsedRequest& parsed, std::string charged_to)
+    : resolver_(session.topics()),
       charged_to_(std::move(charged_to)),
       name_(selected_name(parsed)),
-      timeout_(timeout),
+      timeout_(session.pool(), kDistantPast),
       is_append_(parsed.route->operation == Operation::append),
       can_read_(has_permission(parsed.permissions(), Permission::read) || parsed.permissions().is_limited()),
       caller_(parsed.caller),
@@ -48,9 +47,9 @@ std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
         const bool is_restricted = caller_->permissions.is_limited() || (creates && !caller_->permissions.admin);
         lookup_ =
             resolver_.look_up(charged_to_, name_, creates, is_restricted ? std::optional(*caller_) : std::nullopt);
-        timeout_at_ = now + timeout_;
+        timeout_.restart(now);
     }
-    if (!lookup_->is_done() && now < timeout_at_) return std::nullopt;
+    if (!lookup_->is_done() && !timeout_.has_expired(now)) return std::nullopt;
     const auto lookup = std::exchange(lookup_, nullptr);
     if (!lookup->is_done()) {
         const auto cause = resolver_.last_error();

@@ -6,7 +6,7 @@
 // depend on which gateway the caller has chosen. Single-threaded.
 #pragma once
 
-#include "client/session/topic_resolver.h"
+#include "client/session/session.h"
 #include "gateway/api/routes.h"
 
 namespace raftd::gateway {
@@ -15,9 +15,8 @@ namespace raftd::gateway {
 /// A pattern has no ID either.
 class TopicSelector {
 public:
-    /// A lookup that takes longer than `timeout` fails. `charged_to` is the name whose quotas the request uses.
-    TopicSelector(client::TopicResolver& resolver, const ParsedRequest& parsed, std::string charged_to,
-                  Duration timeout);
+    /// A lookup fails after the session's timeout. `charged_to` is the name whose quotas the request uses.
+    TopicSelector(client::Session& session, const ParsedRequest& parsed, std::string charged_to);
 
     const std::string& name() const { return name_; }
     /// Returns the topic's ID, or kNoTopic until resolve() has succeeded.
@@ -49,19 +48,18 @@ public:
     /// Returns the error for a request whose topic was deleted.
     HttpError deleted_error() const;
     /// Returns the time at which resolve() must be called even if no event arrives, or kNever.
-    Instant deadline() const { return lookup_ ? timeout_at_ : kNever; }
+    Instant deadline() const { return lookup_ ? timeout_.deadline() : kNever; }
 
 private:
     client::TopicResolver& resolver_;
     const std::string charged_to_;
     std::string name_;
-    const Duration timeout_;
+    client::LeaderTimeout timeout_;  // of `lookup_`
     const bool is_append_, can_read_;
     const std::shared_ptr<const Principal> caller_;  // the leader applies its permissions to a lookup
     TopicId required_id_, id_ = kNoTopic;
     bool is_unconfirmed_ = false, may_use_cache_, trusts_required_id_ = false, is_unauthorized_ = false;
     std::shared_ptr<const client::TopicLookup> lookup_;
-    Instant timeout_at_{};
 };
 
 }  // namespace raftd::gateway

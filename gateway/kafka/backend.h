@@ -39,7 +39,7 @@ public:
           usage_(backend.quotas, caller),
           call_(backend.session, usage_, resource),
           request_(request.SerializeAsString()),
-          deadline_(backend.clock.now() + backend.session.options().timeout) {}
+          timeout_(backend.session.pool(), backend.clock.now()) {}
 
     /// Sends the request as soon as the caller's quota allows it. The first poll() also does this.
     void try_send() {
@@ -54,21 +54,21 @@ public:
         const std::shared_ptr<const Error> cause = call_.last_error();
         // A full or failed disk lasts long, and retries would occupy the quota that the caller's consumers need.
         if (cause && is_disk_refusal(cause->reason)) return *cause;
-        if (now < deadline_) return std::nullopt;
+        if (!timeout_.has_expired(now)) return std::nullopt;
         return error(Errc::unavailable, cause ? cause->message : "no leader responded in time");
     }
     /// Returns true if the leader may have executed an attempt whose response was lost. Call this once, after poll().
     bool take_lost_attempt() { return call_.take_lost_attempts() != 0; }
     /// Makes the first poll() send the request without waiting for the caller's other queries.
     void skip_queue() { usage_.set(resource_, 1); }
-    Instant deadline() const { return deadline_; }
+    Instant deadline() const { return timeout_.deadline(); }
 
 private:
     const Resource resource_;
     Quotas::Usage usage_;
     CallerCall call_;
     std::optional<std::string> request_;  // until try_send() passes it to `call_`
-    const Instant deadline_;
+    const client::LeaderTimeout timeout_;
 };
 
 }  // namespace raftd::gateway::kafka

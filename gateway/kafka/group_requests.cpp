@@ -151,15 +151,15 @@ ErrorCode commit_error(Exchange& exchange, const Error& cause) {
 /// Calls `proceed` once the group's earlier commits have finished. Calls `fail` instead if that takes too long.
 void await_turn(Exchange& exchange, const std::string& group, const Coordinator::CommitTicket& ticket,
                 std::function<void(ErrorCode)> fail, std::function<void()> proceed) {
-    const Instant deadline = exchange.backend.clock.now() + exchange.backend.session.options().timeout;
+    const client::LeaderTimeout timeout(exchange.backend.session.pool(), exchange.backend.clock.now());
     exchange.await([=, &exchange, proceed = std::move(proceed)](Instant now) {
         const bool is_next = exchange.services.coordinator.is_next(group, ticket);
-        exchange.wake_at(deadline);
+        exchange.wake_at(timeout.deadline());
         if (is_next)
             proceed();
-        else if (now >= deadline)
+        else if (timeout.has_expired(now))
             fail(ErrorCode::coordinator_not_available);
-        return is_next || now >= deadline;
+        return is_next || timeout.has_expired(now);
     });
 }
 

@@ -148,7 +148,7 @@ private:
         TopicConfig config = {};
         BatchSummary summary = {};                               // This is set once the batch is decoded.
         std::shared_ptr<const client::TopicLookup> lookup = {};  // The lookup confirms `topic`.
-        Instant lookup_deadline{};
+        Instant lookup_started_at{};
         /// One of these keeps the batch while it may have to be submitted again. An idempotent batch uses `decoded`.
         client::EncodedBatch batch = {};
         std::unique_ptr<const DecodedBatch> decoded = {};
@@ -256,15 +256,16 @@ private:
     /// Starts to replace the item's topic ID with the current one.
     void start_lookup(Item& item, Instant now) {
         item.lookup = exchange_.backend.session.topics().look_up(exchange_.caller(), item.partition(), false);
-        item.lookup_deadline = now + exchange_.backend.session.options().timeout;
+        item.lookup_started_at = now;
         exchange_.wake_at(now);
     }
 
     /// Returns false while the item's lookup is in flight. Otherwise confirms the item's topic ID or fails the item.
     bool complete_lookup(Item& item, Instant now) {
         if (!item.lookup) return true;
-        if (!item.lookup->is_done() && now < item.lookup_deadline) {
-            exchange_.wake_at(item.lookup_deadline);
+        const client::LeaderTimeout timeout(exchange_.backend.session.pool(), item.lookup_started_at);
+        if (!item.lookup->is_done() && !timeout.has_expired(now)) {
+            exchange_.wake_at(timeout.deadline());
             return false;
         }
         const auto lookup = std::exchange(item.lookup, nullptr);

@@ -26,6 +26,13 @@ std::vector<std::string> FakeCluster::addresses() const {
     return all;
 }
 
+void FakeCluster::report_progress(uint64_t id) {
+    const proto::Progress fixed{sizeof fixed, 0};
+    for (const auto& [conn, member_id] : conns_)
+        if (member_id == id)
+            respond(member(id), conn, proto::make_frame(FrameType::progress, 0, proto::fixed_bytes(fixed)));
+}
+
 size_t FakeCluster::connections(uint64_t id) const {
     return static_cast<size_t>(
         std::count_if(conns_.begin(), conns_.end(), [&](const auto& conn) { return conn.second == id; }));
@@ -166,8 +173,12 @@ void FakeCluster::respond(FakeMember& member, io::ConnId conn, const Slice& fram
     proto::FrameHeader sent_header;
     std::memcpy(&sent_header, frame.data(), sizeof sent_header);
     Instant& delayed_until = delayed_until_[conn];
-    if (static_cast<FrameType>(sent_header.type) == FrameType::tail_data)
-        delayed_until = std::max(delayed_until, now_) + tail_data_delay;
+    if (static_cast<FrameType>(sent_header.type) == FrameType::tail_data) {
+        const Instant begins_at = std::max(delayed_until, now_);
+        delayed_until = begins_at + tail_data_delay;
+        for (Instant at = begins_at; is_receiving && at < delayed_until; at = at + milliseconds(100))
+            queue_.emplace(at + latency, [this, conn] { deliver_to_client({now_, io::Receiving{conn}}, conn); });
+    }
     queue_.emplace(std::max(delayed_until, now_) + latency, [this, conn, frame, sent_header] {
         if (!conns_.contains(conn)) return;
         proto::FrameHeader header = sent_header;

@@ -107,10 +107,12 @@ public:
     }
     /// Resends the member list to all clients that are connected to the member.
     void announce_members(uint64_t id);
+    /// Sends a `progress` frame to all clients that are connected to the member.
+    void report_progress(uint64_t id);
     size_t connections(uint64_t id) const;
     Duration latency = microseconds(100);
     Duration tail_data_delay{};     // extra time for a TailData frame, which later frames of its connection wait for
-    bool is_receiving = false;      // every connection has an incomplete frame that keeps growing
+    bool is_receiving = false;      // a delayed TailData frame is reported as arriving
     uint64_t bytes_per_second = 0;  // client upload rate per connection; 0 is unlimited
     uint64_t leader_term = 0, election_timeout_ms = 0;  // sent in the handshake; 0 means not sent
     /// If set, modifies each frame that a member sends.
@@ -122,7 +124,6 @@ public:
     void send(io::ConnId conn, std::span<const Slice> parts) override;
     uint64_t queued_bytes(io::ConnId) override { return 0; }
     uint64_t unacknowledged_bytes(io::ConnId conn) override;
-    uint64_t partial_frame_bytes(io::ConnId) override { return is_receiving ? static_cast<uint64_t>(now_.ns) : 0; }
     void pause_reading(io::ConnId, bool) override {}
     void close(io::ConnId conn) override;
     Instant now() override { return now_; }

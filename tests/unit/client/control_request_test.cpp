@@ -94,15 +94,15 @@ TEST_F(ClientControlRequest, PipelinedResponsesArriveInOrder) {
     Admin client(open(cluster, options));
     MemberCall& call = client.open_call(cluster.addresses()[1]);
     for (const pb::Request* request : {&status, &list, &status}) call.send(*request);
-    EXPECT_TRUE(client.wait(call).response->has_status());
-    EXPECT_TRUE(client.wait(call).response->has_member_list());
+    EXPECT_TRUE(client.wait(call, options.timeout).response->has_status());
+    EXPECT_TRUE(client.wait(call, options.timeout).response->has_member_list());
     cluster.run_for(seconds(30));  // a slow caller
-    EXPECT_TRUE(client.wait(call).response->has_status());
+    EXPECT_TRUE(client.wait(call, options.timeout).response->has_status());
     EXPECT_EQ(cluster.member(2).hellos, 1u);
     call.send(status);
     cluster.disconnect(2);
-    EXPECT_EQ(client.wait(call).failure, "connection reset");
-    EXPECT_FALSE(client.wait(call).response);
+    EXPECT_EQ(client.wait(call, options.timeout).failure, "connection reset");
+    EXPECT_FALSE(client.wait(call, options.timeout).response);
 }
 
 // Any member can list the members that it knows, but only the current leader's list is up to date.

@@ -211,6 +211,26 @@ TEST_F(ClientSlowLink, StalledTransferTimesOut) {
     EXPECT_LT(cluster.now() - disconnected_at, seconds(1));
 }
 
+// The batch may wait for a large batch of another client, whose replication only the leader can see.
+TEST_F(ClientSlowLink, ReportsOfProgressRestartTheTimeoutUntilTheyEnd) {
+    cluster.member(1).holds_responses = true;
+    writer->submit("second");
+    for (int second = 0; second < 30; ++second) {
+        cluster.report_progress(1);
+        ASSERT_FALSE(writer->wait_for(2, seconds(1)));
+    }
+    ASSERT_TRUE(writer->wait_for(2, seconds(10)));
+    EXPECT_EQ(writer->count(Outcome::unknown), 1u);
+}
+
+// Each upload of the batch makes progress, but the append does not.
+TEST_F(ClientSlowLink, ABatchThatIsAlwaysRejectedTimesOut) {
+    cluster.member(1).scripted_codes.assign(1000, AppendCode::disk_full);
+    writer->submit(std::string(1u << 20, 'x'));
+    for (int second = 0; second < 30 && !writer->wait_for(2, seconds(1)); ++second) cluster.report_progress(1);
+    EXPECT_EQ(writer->count(Outcome::refused) + writer->count(Outcome::unknown), 1u);
+}
+
 // H10: if the repeated rejection counted for the second attempt, the client would send a third attempt, mistake the
 // duplicate for another sender's batch, and report a committed batch as refused.
 TEST(ClientProducerFaults, ResponseToAnEarlierAttemptIsIgnored) {

@@ -705,10 +705,10 @@ TEST_F(ClientTail, WaitsLongerForAFrameAfterAnAttemptWithoutProgress) {
     expect_records(1, 9);
 }
 
-// Starting again would discard the part of the frame that has arrived, and the read could exceed its timeout.
+// Starting again would discard the part of the frame that has arrived, and the frame may take longer than the timeout.
 TEST_F(ClientTail, KeepsAConnectionWhileALargeFrameArrives) {
     cluster.election_timeout_ms = 1000;
-    cluster.tail_data_delay = seconds(3);
+    cluster.tail_data_delay = options.timeout * 2;
     cluster.is_receiving = true;
     fill(3);
     start({});
