@@ -21,17 +21,27 @@ Result<std::vector<std::string>> backup_endpoints(const Context& context, const 
     return std::vector{address};
 }
 
-/// Waits up to `timeout` for the member to have the requested snapshot, and pins that snapshot for download.
+/// Returns a number that grows while the member writes a snapshot, or 0 if the member does not respond.
+uint64_t query_written_bytes(MemberConnection& connection) {
+    pb::Request request;
+    request.mutable_snapshots()->set_from(UINT64_MAX);  // lists no archives
+    const auto response = query_member(connection, request);
+    return response ? response->snapshots().written_bytes() : 0;
+}
+
+/// Waits for the member to have the requested snapshot, and pins that snapshot for download. Gives up once the member
+/// has written nothing for `timeout`.
 Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConnection& connection,
                                        const pb::BeginBackup& params, const std::string& node, Duration timeout) {
     pb::Request request;
     *request.mutable_begin_backup() = params;
-    const Deadline deadline(timeout);
+    Deadline deadline(timeout);
     for (;;) {
         notify_watchdog();
         TRY(response, query_member(connection, request));
         if (response.has_backup_started()) return std::move(*response.mutable_backup_started());
         const bool is_retryable = static_cast<Errc>(response.error().code()) == Errc::unavailable;
+        if (is_retryable) deadline.restart_on_progress(query_written_bytes(connection));
         if (!is_retryable || deadline.has_expired()) return decode_error(response.error());
         const auto unwritable = node.empty() ? std::map<std::string, std::string>() : find_unwritable_members(cluster);
         if (const auto match = unwritable.find(node); match != unwritable.end())
@@ -53,7 +63,10 @@ Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedC
             auto connection = connect_to_member(endpoint, cluster_id, timeout);
             auto info = connection ? begin_backup(cluster, *connection, params, node, std::min(timeout, retry_time))
                                    : connection.error();
-            if (info) return BackupSession{std::move(*connection), std::move(*info)};
+            if (info) {
+                connection->timeout = context.timeout;  // the short timeout is only for choosing a member
+                return BackupSession{std::move(*connection), std::move(*info)};
+            }
             last_error = info.error();
             const bool is_retryable = last_error.code == Errc::unavailable || last_error.code == Errc::unreachable;
             if (!is_retryable || is_interrupted()) return last_error;

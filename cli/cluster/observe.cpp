@@ -194,6 +194,24 @@ std::string describe_impairment(const ClusterView& view, const MemberView& membe
     return {};
 }
 
+uint64_t CatchUpMeter::measure(const ClusterView& view) {
+    if (view.leader == nullptr) return steps_;
+    if (!target_index_) target_index_ = view.leader->status->last_index();
+    const std::map<uint64_t, uint64_t> before = std::exchange(behind_, {});
+    for (const pb::FollowerStatus& follower : view.leader->status->followers()) {
+        const auto member = std::ranges::find(view.members, follower.id(), &MemberView::id);
+        const bool has_status = member != view.members.end() && member->status;
+        uint64_t position = follower.match_index();
+        if (has_status && member->status->counters().contains("transfer_steps"))
+            position += member->status->counters().at("transfer_steps");
+
+        const auto previous = before.find(follower.id());
+        if (previous != before.end() && position > previous->second) ++steps_;
+        if (!follower.caught_up() || follower.match_index() < *target_index_) behind_[follower.id()] = position;
+    }
+    return steps_;
+}
+
 std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_pause) {
     constexpr size_t kSurvivesOne = 3;
     if (view.leader == nullptr) return "the cluster has no leader";

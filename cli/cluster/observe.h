@@ -25,6 +25,19 @@ ClusterView observe(const LocatedCluster& cluster, Duration timeout);
 /// Returns the current state of the cluster to a loop that waits for members until `deadline`. The time that a member
 /// has to respond grows from 500 ms to 3 s as the wait goes on, so a hung member costs little and a slow one is heard.
 ClusterView observe_while_waiting(const LocatedCluster& cluster, const Deadline& deadline);
+/// Recognizes progress in a series of views while a command waits for followers to catch up.
+class CatchUpMeter {
+public:
+    /// Returns a number for Deadline::restart_on_progress(). It changes if a follower was behind in the previous view
+    /// and has since acknowledged entries, or has received a part of an entry or of a snapshot. Followers that keep up
+    /// do not count, or a busy cluster would hide a member that is stuck.
+    uint64_t measure(const ClusterView& view);
+
+private:
+    std::optional<uint64_t> target_index_;  // the end of the leader's log in the first view
+    std::map<uint64_t, uint64_t> behind_;   // the positions of the followers that were behind, by ID
+    uint64_t steps_ = 0;
+};
 /// Sets `view.diverged_members` by comparing the hash chain of each disconnected member with the leader's.
 void find_other_histories(ClusterView& view, Duration timeout);
 

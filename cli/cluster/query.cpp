@@ -132,7 +132,7 @@ Result<pb::Response> send_to_leader(const std::vector<std::string>& endpoints, c
 
 Result<MemberConnection> connect_to_member(const std::string& endpoint, std::optional<ClusterId> cluster_id,
                                            Duration timeout) {
-    MemberConnection connection{open_admin({endpoint}, cluster_id, timeout), nullptr};
+    MemberConnection connection{open_admin({endpoint}, cluster_id, timeout), nullptr, timeout};
     connection.call = &connection.admin.open_call(endpoint);
     pb::Request request;
     request.mutable_status();
@@ -148,9 +148,9 @@ Result<pb::Response> query_member(MemberConnection& connection, const pb::Reques
 }
 
 Result<pb::Response> receive_response(MemberConnection& connection) {
-    client::Reply reply = connection.admin.wait(*connection.call);
+    client::Reply reply = connection.admin.wait(*connection.call, connection.timeout);
     const Errc code = reply.timed_out && is_interrupted() ? Errc::failed : reply.code;
-    MemberResponse result = record_reply(connection.call->endpoint(), std::move(reply), connection.call->timeout());
+    MemberResponse result = record_reply(connection.call->endpoint(), std::move(reply), connection.timeout);
     if (result.response) return std::move(*result.response);
     if (code == Errc::denied) return *last_denial;
     return error(code, result.reason,

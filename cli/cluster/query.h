@@ -66,6 +66,7 @@ Error change_interrupted_error();
 struct MemberConnection {
     client::Admin admin;
     client::MemberCall* call;
+    Duration timeout;  // how long a wait for a response may make no progress
 };
 /// Connects to one member and waits until it responds. `timeout` limits each later wait without progress as
 /// well. Errors: unreachable, conflict (a member of another cluster), denied, failed (interrupted).

@@ -80,10 +80,12 @@ Result<std::vector<LocalMember>> check_restartable(const Context& context, const
 /// Waits until the other voters can commit appends without `member`. A healthy cluster is not enough, because
 /// the member that was restarted before may still be catching up.
 Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
-    for (const Deadline deadline(context.timeout);;) {
-        const std::string obstacle =
-            restart_obstacle(observe_while_waiting(cluster, deadline), raw(member.spec.id), true);
+    CatchUpMeter meter;
+    for (Deadline deadline(context.timeout);;) {
+        const ClusterView view = observe_while_waiting(cluster, deadline);
+        const std::string obstacle = restart_obstacle(view, raw(member.spec.id), true);
         if (obstacle.empty()) return {};
+        deadline.restart_on_progress(meter.measure(view));
         if (!deadline.wait_to_poll(kRestartPollInterval))
             return error(Errc::degraded,
                          fmt::format("not restarting {} because appends would stop: {}", member.spec.name, obstacle),
@@ -117,9 +119,11 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
     }
     write_stdout(error_output);
     if (exit != ExitCode::success) return exit;
-    const Deadline deadline(context.timeout);
+    Deadline deadline(context.timeout);
+    CatchUpMeter meter;
     while (true) {
         ClusterView after = observe_while_waiting(cluster, deadline);
+        deadline.restart_on_progress(meter.measure(after));
         // A gateway that does not come back must stop the restart before all gateways are down.
         const bool is_intact = after.is_intact;  // the other gateways do not count
         if (had_gateway) check_gateways(cluster, after, kGatewayCheckTimeout);

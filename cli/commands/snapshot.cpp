@@ -76,10 +76,12 @@ bool poll_snapshots(const LocatedCluster& cluster, std::vector<MemberSnapshots>&
     return all_reached;
 }
 
-uint64_t snapshot_progress(const std::vector<MemberSnapshots>& members) {
+/// Returns a number that changes while a member works toward the snapshot at `index`.
+uint64_t snapshot_progress(const std::vector<MemberSnapshots>& members, uint64_t index) {
     uint64_t sum = 0;
     for (const MemberSnapshots& member : members)
-        if (member.snapshots) sum += member.snapshots->index();
+        if (member.snapshots && member.snapshots->index() < index)
+            sum += member.snapshots->index() + member.snapshots->written_bytes();
     return sum;
 }
 
@@ -204,7 +206,7 @@ Result<ExitCode> snapshot_take(const Context& context, const SnapshotTakeOptions
     };
     Deadline deadline(context.timeout);
     while (!poll_snapshots(cluster, members, index, index, query_timeout)) {
-        deadline.restart_on_progress(snapshot_progress(members));
+        deadline.restart_on_progress(snapshot_progress(members, index));
         const bool is_blocked = std::ranges::all_of(members, [&](const MemberSnapshots& member) {
             return !is_pending(member) || unwritable.contains(member.name);
         });

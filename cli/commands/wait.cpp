@@ -30,6 +30,12 @@ bool is_condition_met(const ClusterView& view, const WaitOptions& options) {
     return false;
 }
 
+/// Returns a number that changes while the cluster moves toward the condition.
+uint64_t measure_progress(const ClusterView& view, const WaitOptions& options, CatchUpMeter& meter) {
+    if (options.condition != WaitCondition::lsn) return meter.measure(view);
+    return view.leader != nullptr ? view.leader->status->commit_lsn() : 0;
+}
+
 /// Waits until a member responds, and makes later requests refuse any other cluster. Does nothing if the ID is known.
 Result<void> pin_cluster_id(const Context& context, LocatedCluster& cluster, const Deadline& deadline) {
     while (!known_cluster_id(cluster)) {
@@ -64,7 +70,7 @@ Result<void> wait_for_members(const Context& context, LocatedCluster& cluster, c
 }
 
 Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
-    const Deadline deadline(context.timeout);
+    Deadline deadline(context.timeout);
     auto located = find_cluster(context);
     // The cluster is `unavailable` while `raftctl run` is still forming or joining it.
     while (!located && located.error().code == Errc::unavailable && deadline.wait_to_poll(kWaitPollInterval))
@@ -78,6 +84,7 @@ Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
         return finish_output(ExitCode::success);
     }
     std::optional<ClusterId> first_id;  // without cluster.toml, any cluster can respond at the endpoints
+    CatchUpMeter meter;
     while (true) {
         ClusterView view = observe(cluster, std::min(context.timeout, kWaitQueryTimeout));
         TRY_VOID(check_status_allowed());
@@ -93,6 +100,7 @@ Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
             print_result(context, to_json(view), [&] { print_note(context, format_summary(view)); });
             return finish_output(ExitCode::success);
         }
+        deadline.restart_on_progress(measure_progress(view, options, meter));
         if (deadline.has_expired()) {
             const Errc cluster_code = cluster_error_code(view);
             const Errc code = view.leader != nullptr && options.condition != WaitCondition::healthy ? Errc::unavailable

@@ -13,12 +13,10 @@ namespace {
 
 constexpr Duration kChangePollInterval = milliseconds(50);
 
-/// Returns a value that changes whenever the configuration, the term or a follower's match index advances.
-uint64_t change_progress(const ClusterView& view) {
+/// Returns a value that changes whenever the configuration, the term or a follower that is behind advances.
+uint64_t change_progress(const ClusterView& view, CatchUpMeter& meter) {
     if (view.leader == nullptr) return 0;
-    uint64_t sum = view.leader->status->config_index() * 1'000'003 + view.leader->status->term();
-    for (const auto& follower : view.leader->status->followers()) sum += follower.match_index();
-    return sum;
+    return view.leader->status->config_index() * 1'000'003 + view.leader->status->term() + meter.measure(view);
 }
 
 /// Returns the error for a change that has timed out, and names any learner that cannot be promoted.
@@ -72,10 +70,11 @@ Result<pb::MemberList> query_member_list(const ClusterAccess& access) {
 
 Result<pb::MemberList> poll_until_stable(const Context& context, const ClusterAccess& access) {
     Deadline stall(context.timeout);
+    CatchUpMeter meter;
     for (;;) {
         TRY(list, query_member_list(access));
         if (list.settled()) return list;
-        stall.restart_on_progress(change_progress(access.observe()));
+        stall.restart_on_progress(change_progress(access.observe(), meter));
         if (stall.wait_to_poll(kChangePollInterval)) continue;
         if (is_interrupted()) return change_interrupted_error();
         return error(Errc::unavailable, "a membership change is in progress but has stalled",
@@ -106,6 +105,7 @@ Result<pb::MemberList> change_members(const Context& context, const LocatedClust
 Result<pb::MemberList> change_members(const Context& context, const ClusterAccess& access,
                                       const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target) {
     Deadline stall(context.timeout);
+    CatchUpMeter meter;
     std::string last_line;
     std::optional<std::pair<uint64_t, Error>> conflict;  // the configuration index and the error
     for (;;) {
@@ -127,7 +127,7 @@ Result<pb::MemberList> change_members(const Context& context, const ClusterAcces
             }
         }
         ClusterView view = access.observe();
-        stall.restart_on_progress(change_progress(view));
+        stall.restart_on_progress(change_progress(view, meter));
         print_catch_up_progress(context, view, target, last_line);
         if (stall.has_expired() && !conflict) return change_timeout_error(view, target);
         if (!sleep_interruptibly(kChangePollInterval)) return change_interrupted_error();
@@ -137,6 +137,7 @@ Result<pb::MemberList> change_members(const Context& context, const ClusterAcces
 Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluster, uint64_t id,
                             const std::string& name) {
     Deadline stall(context.timeout);
+    CatchUpMeter meter;
     // The log keeps growing, so the target is the commit index at the first observation.
     std::optional<uint64_t> target_index;
     for (;;) {
@@ -151,7 +152,7 @@ Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluste
                 if (follower.caught_up() && follower.match_index() >= *target_index) return {};
             }
         }
-        stall.restart_on_progress(change_progress(view));
+        stall.restart_on_progress(change_progress(view, meter));
         if (stall.wait_to_poll(kChangePollInterval)) continue;
         if (is_interrupted()) return change_interrupted_error();
         return error(Errc::unavailable, name + " is not catching up", "raftctl status; raftctl logs " + name);

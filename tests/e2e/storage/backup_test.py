@@ -1,6 +1,7 @@
 """Tests backups of a running cluster and restores: with a different number of members, on several machines, up to a
 record or a time, and from invalid files. Also tests incremental backups."""
 
+import contextlib
 import fcntl
 import hashlib
 import io
@@ -9,11 +10,13 @@ import os
 import pathlib
 import re
 import shutil
+import signal
 import stat
 import subprocess
 import tarfile
 import unittest
 import unittest.mock
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, main, raftctl, run_foreground, until
 from tests.harness.tiers import fast_tier
@@ -68,6 +71,21 @@ class Backup(unittest.TestCase):
             self.assertEqual(list(other_dir.iterdir()), [])
 
     @fast_tier
+    def test_save_outlasts_a_pause_of_the_member_that_is_shorter_than_the_timeout(self):
+        with Cluster(1) as cluster:
+            # The backup must be larger than the chunks that are requested ahead.
+            cluster.run("append", "-q", stdin="".join(os.urandom(500_000).hex() + "\n" for _ in range(20)))
+            with subprocess.Popen(["raftctl", "snapshot", "save", "-", "--timeout", "5m"], cwd=cluster.dir,
+                                  env=ENVIRONMENT, stdout=subprocess.PIPE) as save, ThreadPoolExecutor(1) as pool:
+                save.stdout.read(1)
+                cluster.signal("n1", signal.SIGSTOP)
+                rest = pool.submit(save.stdout.read)
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    save.wait(3)  # longer than the timeout with which the command chooses a member
+                cluster.signal("n1", signal.SIGCONT)
+                self.assertGreater(len(rest.result()), 10_000_000)
+            self.assertEqual(save.returncode, 0)
+
     def test_backup_includes_checkpoint_and_cursor_after_the_last_record(self):
         with Cluster(1) as cluster:
             for begin in (0, 100, 200):
