@@ -10,6 +10,7 @@ import threading
 import time
 
 from ._arguments import condition_query
+from ._deadline import Deadline
 from ._http import TEMPORARY_CODES
 from ._producer import encode_records, select_records, to_bytes
 from ._types import Committed, NewRecord, Record, Refused, Unknown
@@ -22,7 +23,7 @@ _PRODUCER_CODES = ("expired", "not_found", "out_of_order", "sequence_reused")
 class Append:
     """One call of Log.append(), whose arguments the constructor checks."""
 
-    end = None  # the deadline; if None, the timeout starts when the append is first sent
+    deadline = None  # If None, the timeout starts when the append is first sent
     waiter = None  # what the caller waits for: a lock or a future
     is_canceled = False
     offset = 0  # the number of records that precede this append in its batch
@@ -71,6 +72,10 @@ class AppendQueue:
         self._producer, self._timeout, self._start, self._wake = producer, timeout, start, wake
         self._waiting = collections.deque()
         self._is_scheduled = False  # A worker has yet to collect `_waiting`.
+        self._deadline_min = self._create_deadline()  # restarted by each commit, which is progress for all appends
+
+    def _create_deadline(self):
+        return Deadline(self._timeout, self._producer.clock)
 
     def add(self, append):
         """Queues `append` and returns immediately."""
@@ -100,16 +105,17 @@ class AppendQueue:
 
     def _pop_batch(self, pending, count_max):
         """Removes and returns the first appends that can share a batch, and fails those that must not be sent."""
-        batch, size, offset, now = [], 0, 0, time.monotonic()
+        batch, size, offset, fresh = [], 0, 0, self._create_deadline()
         while pending and len(batch) < count_max:
             append = pending[0]
             if batch and (size + len(append.body) > _COMBINED_BYTES_MAX or not append.can_share_batch(batch[0])):
                 break
             pending.popleft()
-            append.end, append.offset = append.end or now + self._timeout, offset
+            append.deadline, append.offset = append.deadline or fresh, offset
+            append.deadline.end = max(append.deadline.end, self._deadline_min.end)
             if self._producer.gateways.is_closed:
                 self._finish([append], ValueError("the Log is closed"))
-            elif now > append.end:
+            elif append.deadline.get_left() < 0:
                 self._finish([append], Refused("busy", "timed out waiting for other appends"))
             elif not append.is_canceled:
                 batch.append(append)
@@ -121,26 +127,28 @@ class AppendQueue:
 
         Each step ends at the first deadline. If the step fails, the appends that have more time continue."""
         body = batch[0].format, b"".join([append.body for append in batch])
-        outcome = _attempt(self._producer.append, body, batch[0].options, batch[0].end)
+        outcome = _attempt(self._producer.append, body, batch[0].options, batch[0].deadline)
         if isinstance(outcome, Refused) and len(batch) > 1 and outcome.code not in TEMPORARY_CODES + _PRODUCER_CODES:
             self._restart_timeouts(batch)
             return batch
         while isinstance(outcome, Refused | Unknown) and not self._producer.gateways.is_closed:
-            end = max(batch[0].end, time.monotonic())
-            self._finish([append for append in batch if append.end <= end], outcome)
-            batch = [append for append in batch if append.end > end]
+            end = max(batch[0].deadline.end, self._producer.clock.get_time())
+            self._finish([append for append in batch if append.deadline.end <= end], outcome)
+            batch = [append for append in batch if append.deadline.end > end]
             if not batch or isinstance(outcome, Refused):
                 return batch
-            outcome = _attempt(self._producer.resolve, outcome, batch[0].end)
+            outcome = _attempt(self._producer.resolve, outcome, batch[0].deadline)
             if isinstance(outcome, Refused):
                 return batch
+        if isinstance(outcome, Committed):
+            self._deadline_min.restart()
         self._finish(batch, outcome)
         return []
 
     def _restart_timeouts(self, appends):
         """Keeps the requests for other parts of a refused batch from using up the timeouts of `appends`."""
         for append in appends:
-            append.end = None
+            append.deadline = None
 
     def _finish(self, appends, outcome):
         for append in appends:
@@ -168,7 +176,7 @@ class BlockingAppendQueue(AppendQueue):
 
     def run(self, append):
         """Returns the result of `append` or raises its error."""
-        append.end, append.waiter = time.monotonic() + self._timeout, threading.Lock()
+        append.deadline, append.waiter = self._create_deadline(), threading.Lock()
         append.waiter.acquire()
         try:
             self._callers.add(threading.get_ident())

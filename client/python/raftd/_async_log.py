@@ -104,7 +104,7 @@ class AsyncLog:
     """A client for asyncio. It takes the arguments of Log, and runs a Log in worker threads.
 
     Canceling tail() or consume() closes its connection. Canceling any other call returns immediately, but a request
-    that has started continues for up to `timeout` seconds. A canceled append is therefore committed before the next
+    that has started continues until it ends or times out. A canceled append is therefore committed before the next
     append or not at all. Use an AsyncLog in one event loop, and do not use it in a forked child.
 
     Each active tail or consumer uses one thread, and receives its records in batches. Within a batch, other tasks run

@@ -1,11 +1,11 @@
 """The methods of Log that store and read checkpoints."""
 
 import hashlib
-import time
 from collections.abc import Callable
 from typing import Any
 
 from ._arguments import check_number
+from ._deadline import Deadline
 from ._http import change_error, read_bytes
 from ._producer import to_bytes
 from ._types import Checkpoint, CheckpointData, Data, Error, Refused
@@ -47,7 +47,7 @@ class CheckpointMethods:
         check_number("upto", upto)
         data = to_bytes(data)
         status, document, lost = self._get_producer().gateways.call(
-            "PUT", f"/v1/checkpoints/{upto}", None, time.monotonic() + self._timeout, data)
+            "PUT", f"/v1/checkpoints/{upto}", None, Deadline(self._timeout), data)
         if status >= 300:
             raise change_error(document, lost)
         _verify_checkpoint(upto, data, document["sha256"])
@@ -82,7 +82,7 @@ class CheckpointMethods:
         """
         check_number("upto", upto)
         status, document, lost = self._get_producer().gateways.call(
-            "DELETE", f"/v1/checkpoints/{upto}", None, time.monotonic() + self._timeout)
+            "DELETE", f"/v1/checkpoints/{upto}", None, Deadline(self._timeout))
         if status >= 300 and not (lost and document["error"]["code"] == "not_found"):
             raise change_error(document, lost)
 

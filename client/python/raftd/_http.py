@@ -20,17 +20,23 @@ import traceback
 import types
 import urllib.parse
 
+from ._deadline import Attempt, Deadline
 from ._types import Error, Record, Refused
 
-_ATTEMPT_S = 12  # After this time without a response, the next gateway is tried. A gateway gives up after 10 s.
+_ATTEMPT_S = 12  # The next gateway is tried after this time. A gateway gives up after 10 s without progress.
+_SLOW_FAILURES_MAX = 3  # Repeating a transfer is not progress, so only this many failed ones prolong a call.
 _STREAM_IDLE_S = 40  # A stream has a heartbeat every 15 s.
 _SILENCE_S = 1.0  # After this time without a byte, a gateway has as long again to respond to a health check.
 _MONITORED_BYTES_MAX = 64 << 10  # On a slow link, a larger body looks like silence and also delays the health check.
-_BLOCK_BYTES = 64 << 10  # A stream is read and parsed in blocks of at most this size, plus one incomplete event.
+_UNSENT_BYTES_MAX = 16 << 10  # The kernel would accept megabytes, whose transfer would then look like silence.
+_BLOCK_BYTES = 64 << 10  # A body is sent, and a stream is read and parsed, in blocks of at most this size.
 _RECORD_EVENT = re.compile(rb"id: (?!any-).*\ndata: ")  # the start of a record's event, as a gateway writes it
 PAUSE_MIN_S, PAUSE_MAX_S = 0.05, 1.0
 TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "disk_failed", "unknown_outcome")
 _LOOKUP_S, _FRESH_LOOKUP_S = 2.0, 0.1  # wait for a name without, and with, a last known address
+_NEXT_ADDRESS_S = 0.25  # the Connection Attempt Delay of RFC 8305
+_TLS_EVENTS = {ssl.SSLWantReadError: selectors.EVENT_READ, ssl.SSLWantWriteError: selectors.EVENT_WRITE}
+_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)  # needs fewer system calls than the default
 
 
 class _NoResponse(Exception):
@@ -63,7 +69,8 @@ def _is_from_signal_handler(error):
 
 
 _lookups = {}  # (process ID, host) -> the thread of the latest lookup; a forked child inherits no threads
-_addresses = {}  # host -> the IP addresses from the last successful lookup
+_addresses = {}  # host -> pairs of family and socket address from the last successful lookup
+_active_at = {}  # a gateway's host and port -> when a transfer of any Log last advanced after it had to wait
 
 
 def _open_socket(address, timeout, *_):
@@ -72,7 +79,10 @@ def _open_socket(address, timeout, *_):
 
     def look_up():
         with contextlib.suppress(OSError, UnicodeError):
-            _addresses[host] = [found[4][0] for found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
+            families = {}
+            for family, *_, found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+                families.setdefault(family, []).append((family, found))
+            _addresses[host] = [pair for pairs in itertools.zip_longest(*families.values()) for pair in pairs if pair]
 
     lookup = _lookups.get((os.getpid(), host))
     if lookup is None or not lookup.is_alive():
@@ -80,14 +90,42 @@ def _open_socket(address, timeout, *_):
         lookup.start()
         _lookups[os.getpid(), host] = lookup
     lookup.join(min(timeout, _FRESH_LOOKUP_S if host in _addresses else _LOOKUP_S))
-    failure = OSError(f"cannot resolve {host}" + (": no response from the name server" if lookup.is_alive() else ""))
-    for ip in _addresses.get(host, []):
-        try:
-            return socket.create_connection((ip, port), timeout)
-        except OSError as reason:
-            if _is_from_signal_handler(reason):
-                raise
-            failure = reason
+    if host not in _addresses:
+        raise OSError(f"cannot resolve {host}" + (": no response from the name server" if lookup.is_alive() else ""))
+    sock = _connect_to_any([(family, (ip, port, *rest)) for family, (ip, _, *rest) in _addresses[host]], timeout)
+    sock.settimeout(timeout)
+    with contextlib.suppress(AttributeError, OSError):  # Not every system has this option.
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES_MAX)
+    return sock
+
+
+def _connect_to_any(addresses, timeout):
+    """Returns the first socket that connects. Earlier attempts stay open while the next address is tried (RFC 8305)."""
+    failure = None
+    with _Selector() as selector, contextlib.ExitStack() as sockets:
+        while addresses or selector.get_map():
+            try:
+                if addresses:
+                    family, address = addresses.pop(0)
+                    sock = sockets.enter_context(socket.socket(family))
+                    sock.setblocking(False)
+                    with contextlib.suppress(BlockingIOError, InterruptedError):
+                        sock.connect(address)
+                    selector.register(sock, selectors.EVENT_WRITE)
+                    end = time.monotonic() + timeout
+                ready = selector.select(min(timeout, _NEXT_ADDRESS_S) if addresses else end - time.monotonic())
+                if ready:
+                    sock = selector.unregister(ready[0][0].fileobj).fileobj
+                    if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                        raise OSError(code, os.strerror(code))
+                    return socket.socket(fileno=sock.detach())  # `sockets` closes the others.
+            except OSError as reason:
+                if _is_from_signal_handler(reason):
+                    raise
+                failure = reason
+            else:
+                if not addresses:
+                    raise TimeoutError("timed out")
     raise failure
 
 
@@ -150,18 +188,60 @@ def change_error(document, lost):
     return Error("unknown_outcome", f"the change may have taken effect: {refusal}") if lost else refusal
 
 
-def _is_readable(sock, wait=0):
-    with selectors.DefaultSelector() as selector:
-        selector.register(sock, selectors.EVENT_READ)
+def _is_ready(sock, event=selectors.EVENT_READ, wait=0):
+    with _Selector() as selector:
+        selector.register(sock, event)
         return bool(selector.select(wait))
 
 
-class _MonitoredReader(io.RawIOBase):
-    """Reads a response from `sock`. While no bytes arrive, calls check(seconds of silence) before each wait of at most
-    _SILENCE_S. check() raises OSError to give up. The socket's own timeout still applies."""
+class _Transfer:
+    """Sends a request to the gateway at `address` and receives its response. The bytes extend `attempt`, and
+    TimeoutError is raised when it expires. While no bytes arrive, check(seconds of silence) is called every _SILENCE_S,
+    and raises OSError to give up."""
 
-    def __init__(self, sock, check):
-        self._sock, self._check = sock, check
+    def __init__(self, sock, address, attempt, check=None):
+        self._sock, self._address, self._attempt, self._check = sock, address, attempt, check
+
+    def attach(self, connection):
+        """Makes `connection` use this object for its next request."""
+        self._sock.settimeout(0)
+        connection.send, connection.response_class = self._send, self._make_response
+
+    def _send(self, data):
+        rest = memoryview(data)
+        while rest:
+            rest = rest[self._run(self._sock.send, rest[:_BLOCK_BYTES], selectors.EVENT_WRITE, None):]
+
+    def _make_response(self, sock, **options):
+        raw = _Reader(sock, lambda buffer: self._run(sock.recv_into, buffer, selectors.EVENT_READ, self._check))
+        reader = io.BufferedReader(raw)
+        return http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda _: reader), **options)
+
+    def _run(self, operation, buffer, event, check):
+        """Returns operation(buffer), which is a number of bytes, as soon as the operation does not block."""
+        start, has_waited = time.monotonic(), False
+        while True:
+            try:
+                count = operation(buffer)
+                break
+            except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as reason:
+                awaited = _TLS_EVENTS.get(type(reason), event)
+            now, left = time.monotonic(), self._attempt.get_left()
+            if left <= 0:
+                raise TimeoutError("timed out")
+            if check and left > _SILENCE_S:
+                check(now - start)
+            _is_ready(self._sock, awaited, now + min(left, _SILENCE_S) - time.monotonic())
+            has_waited = True
+        self._attempt.extend(count)
+        if has_waited and count:  # Otherwise the bytes may only have entered or left a buffer.
+            _active_at[self._address] = time.monotonic()
+        return count
+
+
+class _Reader(io.RawIOBase):
+    def __init__(self, sock, readinto):
+        self.readinto = readinto
         self._file = sock.makefile("rb", buffering=0)  # keeps the socket open if http.client closes the connection
 
     def readable(self):
@@ -170,21 +250,6 @@ class _MonitoredReader(io.RawIOBase):
     def close(self):
         self._file.close()
         super().close()
-
-    def readinto(self, buffer):
-        timeout, start = self._sock.gettimeout(), time.monotonic()
-        try:
-            self._sock.setblocking(False)
-            while True:
-                with contextlib.suppress(BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
-                    return self._sock.recv_into(buffer)
-                if start + timeout - time.monotonic() <= _SILENCE_S:
-                    self._sock.settimeout(max(start + timeout - time.monotonic(), 0.001))
-                    return self._sock.recv_into(buffer)
-                self._check(time.monotonic() - start)
-                _is_readable(self._sock, _SILENCE_S)
-        finally:
-            self._sock.settimeout(timeout)
 
 
 class TlsContext:
@@ -258,10 +323,10 @@ class Gateways:
         with contextlib.suppress(IndexError):
             while True:
                 idle_index, connection = self._idle.pop()
-                if idle_index == index and not _is_readable(connection.sock):
+                if idle_index == index and not _is_ready(connection.sock):
                     return connection
                 connection.close()
-        url = self._targets[index][0]
+        url, timeout = self._targets[index][0], max(timeout, 0.001)
         if url.scheme == "https":
             # A certificate has no trailing dot, but the lookup below needs it.
             connection = http.client.HTTPSConnection(url.hostname.removesuffix("."), url.port or 443,
@@ -279,6 +344,29 @@ class Gateways:
             return _ATTEMPT_S
         return min(max(_SILENCE_S, 2 * self._response_s), _ATTEMPT_S)
 
+    def get_share(self, timeout):
+        """Returns the part of `timeout` that one attempt may use. A gateway that hangs must leave time for others."""
+        return timeout / min(len(self._targets), 3)
+
+    def _is_isolated(self, index, get_timeout):
+        """Makes a health check, and returns True if the gateway is cut off from the cluster."""
+        url, headers = self._targets[index]
+        start = time.monotonic()
+        connection = self._connect(index, get_timeout())
+        try:
+            _Transfer(connection.sock, url.netloc, Attempt(get_timeout())).attach(connection)
+            connection.request("GET", url.path.rstrip("/") + "/healthz", headers=headers)
+            with connection.getresponse() as response:  # Any status will do, because a proxy may deny the path.
+                response.read()
+            self._response_s = time.monotonic() - start
+            if not response.will_close and not self.is_closed:
+                self._idle.append((index, connection))
+                connection = None
+        finally:
+            if connection:
+                connection.close()
+        return "Raftd-Isolated" in response.headers
+
     def _check_alive(self, index, sock, silence_s, is_stream):
         """Raises OSError if the gateway hangs while `sock` is silent. Only a second connection can tell that from a
         slow request or an idle stream, because the kernel keeps the connections of a paused process open.
@@ -289,56 +377,52 @@ class Gateways:
             raise ConnectionError("the gateway stopped responding")
         if silence_s < _SILENCE_S:
             return
-        url, headers = self._targets[index]
-        connection, start = None, time.monotonic()
+        start = time.monotonic()
         try:
-            connection = self._connect(index, self._get_patience())
-            connection.sock.settimeout(self._get_patience())
-            connection.response_class = http.client.HTTPResponse
-            connection.request("GET", url.path.rstrip("/") + "/healthz", headers=headers)
-            with connection.getresponse() as response:  # Any status will do, because a proxy may deny the path.
-                response.read()
-            self._response_s = time.monotonic() - start
-            if not response.will_close and not self.is_closed:
-                self._idle.append((index, connection))
-                connection = None
+            is_isolated = self._is_isolated(index, self._get_patience)
         except (OSError, http.client.HTTPException) as reason:
             if _is_from_signal_handler(reason):
                 raise
-            if _is_readable(sock):  # The response has arrived during the check.
+            # The response may have arrived during the check, or another transfer may be saturating the link.
+            if _is_ready(sock) or _active_at.get(self._targets[index][0].netloc, start) > start:
                 return
             self._hung.add(index)
             raise
-        finally:
-            if connection:
-                connection.close()
-        if is_stream and "Raftd-Isolated" in response.headers:
+        if is_stream and is_isolated:
             raise ConnectionError("the gateway is cut off from the cluster")
 
-    def _monitor(self, connection, index, is_stream):
-        """Makes the next response on `connection` fail if the gateway hangs."""
-        def make_response(sock, **options):
-            raw = _MonitoredReader(sock, lambda silence_s: self._check_alive(index, sock, silence_s, is_stream))
-            reader = io.BufferedReader(raw)
-            return http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda _: reader), **options)
+    def _restart_if_alive(self, index, attempt, silence_s):
+        """Keeps waiting for a working gateway, which is silent while the cluster replicates a large body. A failed
+        check only lets `attempt` expire, because the end of the body may still be ahead of the check on the link."""
+        try:
+            if silence_s >= _SILENCE_S and not self._is_isolated(index, attempt.get_left):
+                attempt.restart()
+        except (OSError, http.client.HTTPException) as reason:
+            if _is_from_signal_handler(reason):
+                raise
 
+    def _choose_check(self, index, sock, attempt, body, is_stream):
+        """Returns the `check` for a _Transfer."""
+        if len(body or b"") > _MONITORED_BYTES_MAX:
+            return lambda silence_s: self._restart_if_alive(index, attempt, silence_s)
+        if len(self._targets) == 1:
+            return None
         self._hung.discard(index)
-        connection.response_class = make_response
+        return lambda silence_s: self._check_alive(index, sock, silence_s, is_stream)
 
     @contextlib.contextmanager
-    def request(self, method, path, body, timeout, headers=None):
+    def request(self, method, path, body, attempt, headers=None):
         """Makes one attempt and yields its response. Raises _NoResponse if the connection fails."""
         index = self._current
         url, common_headers = self._targets[index]
         connection = sock = response = None
         is_reusable, start = False, time.monotonic()
         try:
-            connection = self._connect(index, min(timeout, self._get_patience()))
-            connection.response_class = http.client.HTTPResponse
-            if len(self._targets) > 1 and len(body or b"") <= _MONITORED_BYTES_MAX:
-                self._monitor(connection, index, is_stream=bool(headers))
+            connection = self._connect(index, min(attempt.get_left(), self._get_patience()))
             sock = connection.sock
-            sock.settimeout(timeout)
+            attempt.restart()
+            check = self._choose_check(index, sock, attempt, body, is_stream=bool(headers))
+            _Transfer(sock, url.netloc, attempt, check).attach(connection)
             if method == "GET":
                 self._reading.add(sock)
                 if self.is_closed:
@@ -348,7 +432,6 @@ class Gateways:
             self._response_s = time.monotonic() - start
             if response.status < 500:
                 self._shared["target"] = index  # A new reader must not wait for a gateway that is known to hang.
-            response.sock = sock  # lets stream() change the timeout
             if cluster := response.headers.get("Raftd-Cluster"):  # Only responses to reads have this header.
                 self.check_cluster(cluster)
             yield response
@@ -370,17 +453,18 @@ class Gateways:
                 for resource in filter(None, (response, connection)):
                     resource.close()
 
-    def call(self, method, path, query, end, body=None, read=_read_document):
-        """Repeats a request until it gets a final response, or until the time `end`. Returns the last status, the last
+    def call(self, method, path, query, deadline, body=None, read=_read_document):
+        """Repeats a request until it gets a final response, or until `deadline`. Returns the last status, the last
         document, and the number of attempts that may have had an effect without reporting it."""
         path += "?" + urllib.parse.urlencode(query, quote_via=urllib.parse.quote) if query else ""
-        lost, pause = 0, PAUSE_MIN_S
-        # A gateway that hangs must leave time to try the others.
-        attempt_s = min((end - time.monotonic()) / min(len(self._targets), 3), _ATTEMPT_S)
+        lost, slow_failures, pause = 0, 0, PAUSE_MIN_S
+        share_s, attempt_s = self.get_share(deadline.get_left()), _ATTEMPT_S
+        unextended = Deadline(deadline.get_left())
         while True:
-            wait = pause
+            wait, transfer_s = pause, deadline.clock.transfer_s
+            attempt = Attempt(min(share_s, attempt_s), deadline, duration_min=0.1)
             try:
-                with self.request(method, path, body, max(min(end - time.monotonic(), attempt_s), 0.1)) as response:
+                with self.request(method, path, body, attempt) as response:
                     status, document = response.status, read(response)
                 if not is_temporary(status):
                     return status, document, lost
@@ -392,50 +476,53 @@ class Gateways:
                 lost += reason.was_sent
                 if not lost:
                     reason.raise_if_permanent()
+                if reason.was_sent and attempt.get_left() <= 0:  # The request may be waiting behind large batches.
+                    attempt_s *= 2
                 cause = " (the gateway may be down, or the cluster may have no quorum)" if reason.was_sent else ""
                 status, document = 503, _error_document("unavailable", f"no response from {reason}{cause}")
-            if time.monotonic() + wait >= end:
+            slow_failures += deadline.clock.transfer_s - transfer_s > PAUSE_MAX_S
+            if (deadline if slow_failures < _SLOW_FAILURES_MAX else unextended).get_left() <= wait:
                 return status, document, lost
             self.sleep(wait)
             if self.is_closed:
                 return status, document, lost
             pause = min(pause * 2, PAUSE_MAX_S)
 
-    def get(self, path, query, end, read=_read_document):
-        status, document, _ = self.call("GET", path, query, end, read=read)
+    def get(self, path, query, deadline, read=_read_document):
+        status, document, _ = self.call("GET", path, query, deadline, read=read)
         if status >= 300:
             raise refusal_from(document)
         return document
 
-    def change(self, method, path, query, end, is_overwrite):
+    def change(self, method, path, query, deadline, is_overwrite):
         """Like call(), but with a precondition, so that a delayed attempt cannot overwrite a newer change. With
         `is_overwrite`, gives up if another client has made a change after a lost attempt."""
         precondition, lost = "new", 0
         while True:
-            status, document, lost_now = self.call(method, path, {**query, "precondition": precondition}, end)
+            status, document, lost_now = self.call(method, path, {**query, "precondition": precondition}, deadline)
             lost += lost_now if precondition != "new" else 0
             if status != 412 or not document["error"].get("precondition"):
                 return status, document, lost
             if lost and is_overwrite and document["error"]["code"] == "superseded":
                 return status, _error_document("superseded", "another client has made a newer change"), lost
-            if time.monotonic() >= end:
+            if deadline.get_left() <= 0:
                 return 503, _error_document("unavailable", "the cluster did not accept the change in time"), lost
             precondition = document["error"]["precondition"]
             self.check_cluster(precondition)
 
 
-def stream(gateways, start, last_event_id, get_wait=lambda: math.inf, query=None):
+def stream(gateways, start, last_event_id, deadline=None, query=None):
     """Yields pairs of event ID and batch from one connection. A batch is a nonempty list of records that arrived
     together, and has the ID of its last record. An event that only has an ID yields None as its batch, and a gap or a
     report of progress yields the next number. Both are None if the stream has reached a bound in `query`. Returns when
-    the caller should reconnect, or when no record has arrived within get_wait() seconds."""
-    def get_timeout():
-        return max(min(get_wait(), _STREAM_IDLE_S), 0.001)
-
+    the caller should reconnect, or at `deadline`, which only the bytes of an incomplete event extend."""
+    deadline = deadline or Deadline(math.inf)
+    attempt = Attempt(min(gateways.get_share(deadline.timeout), _STREAM_IDLE_S), deadline)
+    transfer_s = deadline.clock.transfer_s
     headers = {"Accept": "text/event-stream", **({"Last-Event-ID": last_event_id} if last_event_id else {})}
     path = "/v1/records?" + urllib.parse.urlencode({"from": start, **(query or {})}, quote_via=urllib.parse.quote)
     try:
-        with gateways.request("GET", path, None, get_timeout(), headers) as response:
+        with gateways.request("GET", path, None, attempt, headers) as response:
             if response.status != 200:
                 document = _read_document(response)
                 if not is_temporary(response.status):
@@ -444,11 +531,12 @@ def stream(gateways, start, last_event_id, get_wait=lambda: math.inf, query=None
             if response.headers.get_content_type() != "text/event-stream":
                 raise Refused("proxy", "the response is from a server that is not a raftd gateway")
             for events in _split_events(response):
+                deadline.clock.transfer_s = transfer_s  # A heartbeat must not extend the wait for a record.
                 for event_id, item in _parse_events(events):
                     if event_id:
                         gateways.check_cluster(event_id)
                     yield event_id, item
-                response.sock.settimeout(get_timeout())  # A heartbeat must not extend the wait.
+                attempt.restart()
             raise http.client.HTTPException("the gateway ended the stream")
     except _NoResponse as reason:
         reason.raise_if_permanent()

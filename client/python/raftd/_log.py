@@ -21,6 +21,7 @@ from ._arguments import (check_location, check_number, check_seconds, check_text
                          condition_query, gap_query)
 from ._checkpoints import CheckpointMethods
 from ._consumer import Consumer
+from ._deadline import Deadline
 from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, TEMPORARY_CODES, Gateways, TlsContext, change_error, parse_record,
                     parse_url, read_bytes, refusal_from, stream)
 from ._producer import Producer, encode_records
@@ -72,7 +73,9 @@ class Log(CheckpointMethods, RetentionMethods):
             two seconds. `user:password@` in a URL is sent as Basic auth, for a proxy.
         producer: A name under which a program can resume after a crash. The Log that opened the name last owns it,
             and an older Log gets Refused with the code `fenced`.
-        timeout: The limit for each call in seconds, including retries.
+        timeout: How many seconds a call may spend without progress, including retries. The time does not count while
+            the call, or an append ahead of it, transfers at least 8 KiB/s. It does count while the cluster replicates
+            an upload, so large batches need a larger value if the links between the members are slow.
         headers: Extra headers for every request.
         token: An access token from `raftctl token create`.
         ca: The path of the certificate authority file that is used to verify the gateways.
@@ -173,14 +176,14 @@ class Log(CheckpointMethods, RetentionMethods):
 
     def _with_producer(self, action):
         """Returns action(producer, deadline), which runs under the producer's lock."""
-        end = time.monotonic() + self._timeout
         producer = self._get_own_producer()
+        deadline = Deadline(self._timeout, producer.clock)
         with producer.lock:
             if producer.gateways.is_closed:
                 raise ValueError("the Log is closed")
-            if time.monotonic() > end:
+            if deadline.get_left() < 0:
                 raise Refused("busy", "timed out waiting for the appends of other threads")
-            return action(producer, end)
+            return action(producer, deadline)
 
     # Appending
 
@@ -224,7 +227,7 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         if not isinstance(unknown, Unknown):
             raise TypeError(f"expected the Unknown that append() raised, got {type(unknown).__name__}")
-        return self._with_producer(lambda producer, end: producer.resolve(unknown, end))
+        return self._with_producer(lambda producer, deadline: producer.resolve(unknown, deadline))
 
     def take_over(self) -> int:
         """Fences all other writers that use the producer's name, and returns the number of records committed under it.
@@ -252,9 +255,9 @@ class Log(CheckpointMethods, RetentionMethods):
             Refused: With the code `different_input` if `records` is too short or differs from the latest committed
                 batches, or `uncertain` if the cluster no longer knows how many records were committed.
         """
-        def take_over(producer, end):
-            state = producer.take_over(end)
-            found = producer.gateways.get(f"/v1/producers/{state['id']}", {"batches": _COMPARED_BATCHES}, end)
+        def take_over(producer, deadline):
+            state = producer.take_over(deadline)
+            found = producer.gateways.get(f"/v1/producers/{state['id']}", {"batches": _COMPARED_BATCHES}, deadline)
             return producer, state, [batch for batch in found["batches"] if batch["sequence"] <= state["last_sequence"]]
 
         self._check_named()
@@ -273,7 +276,7 @@ class Log(CheckpointMethods, RetentionMethods):
             if len(part) < batch["count"]:
                 break
             status, document = producer.compare(state, batch["sequence"], encode_records(part), options,
-                                                time.monotonic() + self._timeout)
+                                                Deadline(self._timeout))
             if status == 200 and topic_id not in (None, document.get("topic_id")):
                 raise Refused("no_topic", f"topic {options['topic']} was deleted and its name was reused")
             if status == 200:
@@ -347,8 +350,8 @@ class Log(CheckpointMethods, RetentionMethods):
                 fewer. Cannot be combined with `start` or a pattern. In a compacted topic, it counts positions.
             to: If set, the tail ends after the record with this number at the latest, or before the first record that
                 is newer than this time. `end` is the default, and cannot be combined with `follow`.
-            timeout: The longest wait for each record in seconds. The default is the Log's timeout, or no limit if
-                `follow` is True.
+            timeout: The longest wait for each record in seconds, not counting the time in which the record arrives at
+                8 KiB/s or more. The default is the Log's timeout, or no limit if `follow` is True.
             topic: If set, the tail returns only this topic's records, and `start` and `to` are positions. The tail
                 never continues in a newer topic with the same name, and skips what compaction has removed.
             allow_gaps: Without `topic`, whether to skip the LSNs whose records were deleted from their topics.
@@ -496,7 +499,7 @@ class Log(CheckpointMethods, RetentionMethods):
             if time.monotonic() >= end:
                 raise TimeoutError(f"topic {name} was not created in time")
             # The stream's first event reports the creation. If the stream is refused, poll instead.
-            events = stream(gateways, "end", None, lambda: end - time.monotonic(), {"topic": name})
+            events = stream(gateways, "end", None, Deadline(end - time.monotonic()), {"topic": name})
             with contextlib.suppress(Refused), contextlib.closing(events):
                 if next(events, None):
                     continue
@@ -518,21 +521,15 @@ class Log(CheckpointMethods, RetentionMethods):
     def _read(self, start, number, to, follow, timeout, topic, query):
         """Yields batches of the records from `number` through `to`, or until the gateway reaches a bound in `query`.
         Without a `number`, starts at the time `start`. Also yields the next number after a gap or unmatched records."""
-        event_id, pause, end = None, PAUSE_MIN_S, time.monotonic() + timeout
+        event_id, pause, deadline = None, PAUSE_MIN_S, Deadline(timeout)
         has_gaps = is_pattern(topic) and to < math.inf  # The record `to` may not match.
         query = {**({"to": to} if has_gaps else {}), **query, **topic_query(topic)}
-        # A gateway that hangs must leave time to try the others.
-        attempt_s = timeout / min(len(self._targets), 3)
-
-        def get_wait():
-            return min(end - time.monotonic(), attempt_s)
-
         while number is None or number <= to:
             gateways, pid = self._get_producer().gateways, os.getpid()
-            if get_wait() <= 0:
+            if deadline.get_left() <= 0:
                 message = f"no record arrived within {timeout} s"
                 raise TimeoutError(message) if follow else ReadTimeout(message)
-            with contextlib.closing(stream(gateways, number or start, event_id, get_wait, query)) as events:
+            with contextlib.closing(stream(gateways, number or start, event_id, deadline, query)) as events:
                 for event_id, item in events:
                     if event_id is None:
                         yield from [to + 1] if has_gaps else []
@@ -548,12 +545,12 @@ class Log(CheckpointMethods, RetentionMethods):
                     elif wanted := [record for record in item if position_of(record, topic) <= to]:
                         yield wanted
                     if not is_progress or to < math.inf:  # Only a tail with an end gets closer to it without a record.
-                        end = time.monotonic() + timeout
+                        deadline.restart()
                     # A forked child must not read from its parent's connection.
                     if gateways.is_closed or pid != os.getpid() or number > to:
                         break
                 else:
-                    gateways.sleep(min(pause, get_wait()))
+                    gateways.sleep(min(pause, deadline.get_left()))
                     pause = min(pause * 2, PAUSE_MAX_S)
 
     def _find_last(self, topic):
@@ -584,7 +581,7 @@ class Log(CheckpointMethods, RetentionMethods):
         return found.get(key_of(topic), None if start.startswith("@") else newest + 1)
 
     def _get(self, path, query=None, **options):
-        return self._get_producer().gateways.get(path, query, time.monotonic() + self._timeout, **options)
+        return self._get_producer().gateways.get(path, query, Deadline(self._timeout), **options)
 
     # Topics
 
@@ -628,7 +625,7 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         check_topic_name(name)
         status, document, lost = self._get_producer().gateways.call(
-            "PUT", topic_path(name), None, time.monotonic() + self._timeout)
+            "PUT", topic_path(name), None, Deadline(self._timeout))
         if status >= 300:
             raise change_error(document, lost)
         return self._topic_ids.parse(document)
@@ -646,7 +643,7 @@ class Log(CheckpointMethods, RetentionMethods):
             check_topic_name(topic)
             topic = self._find_last(topic)[0]
         status, document, lost = self._get_producer().gateways.call(
-            "DELETE", topic_path(topic.name), {"topic_id": topic.id}, time.monotonic() + self._timeout)
+            "DELETE", topic_path(topic.name), {"topic_id": topic.id}, Deadline(self._timeout))
         if status >= 300 and not (lost and document["error"]["code"] == "no_topic"):
             raise change_error(document, lost)
 
@@ -794,6 +791,6 @@ class Log(CheckpointMethods, RetentionMethods):
     def _change_cursor(self, gateways, method, name, query):
         check_text("the cursor name", name)
         status, document, lost = gateways.change(
-            method, _cursor_path(name), query, time.monotonic() + self._timeout, is_overwrite="advance" not in query)
+            method, _cursor_path(name), query, Deadline(self._timeout), is_overwrite="advance" not in query)
         if status >= 300 and not (lost and method == "DELETE" and document["error"]["code"] == "not_found"):
             raise change_error(document, lost)

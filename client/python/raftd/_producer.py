@@ -4,9 +4,9 @@ import base64
 import contextlib
 import json
 import threading
-import time
 from collections.abc import Mapping
 
+from ._deadline import Clock, Deadline
 from ._http import is_temporary, refusal_from
 from ._types import Committed, NewRecord, Record, Refused, Unknown
 
@@ -81,6 +81,7 @@ class Producer:
 
     def __init__(self, gateways, name, topic_ids):
         self.lock = threading.RLock()
+        self.clock = Clock()  # for the deadlines of the calls that hold `lock` or wait for it
         self.gateways = gateways
         self._name = name
         self._topic_ids = topic_ids
@@ -91,41 +92,41 @@ class Producer:
         self._unresolved = None  # the Unknown for the last batch
         self._body, self._options = None, {}  # the last batch
 
-    def send(self, state, sequence, body, options, end):
+    def send(self, state, sequence, body, options, deadline):
         """Sends a `body` from encode_records(). `options` are the query parameters for its topic and condition."""
         query = {"format": body[0], "producer": state["id"], "key": state["key"], "epoch": state["epoch"],
                  "sequence": sequence, **options}
-        return self.gateways.call("POST", "/v1/records", query, end, body[1])
+        return self.gateways.call("POST", "/v1/records", query, deadline, body[1])
 
-    def compare(self, state, sequence, body, options, end):
+    def compare(self, state, sequence, body, options, deadline):
         """Sends a committed sequence number again, which only compares the bytes. Returns the status and document."""
         while True:
-            status, document, _ = self.send(state, sequence, body, options, end)
+            status, document, _ = self.send(state, sequence, body, options, deadline)
             # A gateway that has lost an attempt takes the batch for its own, and does not check its cached topic ID.
             if status != 200 or document.get("repeated"):
                 return status, document
-            if time.monotonic() >= end:
+            if deadline.get_left() <= 0:
                 raise Refused("unavailable", "the input could not be compared with the committed batches", "try again")
 
-    def append(self, body, options, end):
+    def append(self, body, options, deadline):
         # Sending the ID also keeps the retry of a committed batch from recreating a topic that was deleted meanwhile.
         pinned = self._topic_ids.pin(options)
         try:
-            return self._append(body, pinned, end)
+            return self._append(body, pinned, deadline)
         except Refused as refusal:
             if refusal.code != "no_topic" or pinned == options or options.get("expect_position", 1) > 1:
                 raise
-        return self._append(body, options, end)
+        return self._append(body, options, deadline)
 
-    def _append(self, body, options, end):
+    def _append(self, body, options, deadline):
         while True:
             if not self._is_open:
-                self._open(end)
+                self._open(deadline)
             state = self._state
             sequence = state["last_sequence"] + 1
             self._is_open, self._body, self._options = False, body, options
             self._unresolved = Unknown("the call was interrupted", state["id"], sequence)
-            status, document, lost = self.send(state, sequence, body, options, end)
+            status, document, lost = self.send(state, sequence, body, options, deadline)
             if status == 200 and document.get("repeated") and not lost:
                 self._unresolved = None
                 raise Unknown("a proxy repeated the request, or another process uses this producer", state["id"],
@@ -143,7 +144,7 @@ class Producer:
                 if is_temporary(status):
                     raise unknown
                 with contextlib.suppress(Refused):  # The lost attempts failed too, so the refusal stands.
-                    return self.resolve(unknown, end)
+                    return self.resolve(unknown, deadline)
             else:
                 self._unresolved = None
                 self._is_open = status != 409  # A conflict means that `_state` is out of date.
@@ -154,13 +155,13 @@ class Producer:
             if not can_retry:
                 raise refusal
 
-    def resolve(self, unknown, end):
+    def resolve(self, unknown, deadline):
         reason = None
         try:
             if unknown.is_committed is None and self._unresolved and unknown._batch is self._unresolved._batch:
-                self._open(end)
+                self._open(deadline)
             found = unknown.is_committed and self.gateways.get(f"/v1/producers/{unknown.details['producer']}",
-                                                         {"sequence": unknown.details["sequence"]}, end)
+                                                         {"sequence": unknown.details["sequence"]}, deadline)
         except Refused as refusal:  # This refusal says nothing about the append.
             reason = refusal
         if unknown.is_committed is False:
@@ -169,15 +170,15 @@ class Producer:
             raise unknown from reason
         return select_records(_committed(found), *unknown._records) if unknown._records else _committed(found)
 
-    def take_over(self, end):
+    def take_over(self, deadline):
         """Opens the producer, even if another Log has its name, and returns its state."""
         try:
-            state = self._open(end)
+            state = self._open(deadline)
         except Refused as reason:
             if reason.code not in ("fenced", "not_found"):
                 raise
             self._state = self._unresolved = self._fenced = None
-            state = self._open(end)
+            state = self._open(deadline)
         if state["uncertain"]:
             raise Refused("uncertain", f"the cluster no longer knows how many records {self._name} has appended: it "
                           "dropped the producer, or was restored with --to", "read the log to find where to continue")
@@ -190,9 +191,9 @@ class Producer:
             self._state = None
             with contextlib.suppress(Refused):
                 self.gateways.call("DELETE", f"/v1/producers/{state['id']}",
-                                   {"epoch": state["epoch"], "key": state["key"]}, time.monotonic() + _CLOSE_S)
+                                   {"epoch": state["epoch"], "key": state["key"]}, Deadline(_CLOSE_S))
 
-    def _open(self, end):
+    def _open(self, deadline):
         """Opens or reopens the producer, after which no earlier batch can be committed. Raises Refused with the code
         `fenced` if another Log has taken the name."""
         self._is_open = False
@@ -202,11 +203,11 @@ class Producer:
         self._lost_openings += 1  # stays counted if the call is interrupted
         if self._state:
             query = {name: self._state[name] for name in ("id", "key", "epoch")}
-            status, document, lost = self.gateways.call("POST", "/v1/producers", query, end)
+            status, document, lost = self.gateways.call("POST", "/v1/producers", query, deadline)
         elif self._name:
-            status, document, _ = self.gateways.change("POST", "/v1/producers", {"name": self._name}, end, False)
+            status, document, _ = self.gateways.change("POST", "/v1/producers", {"name": self._name}, deadline, False)
         else:
-            status, document, _ = self.gateways.call("POST", "/v1/producers", {}, end)
+            status, document, _ = self.gateways.call("POST", "/v1/producers", {}, deadline)
         if status == 200:
             self.gateways.check_cluster(document["key"])
             if self._unresolved and self._state:
@@ -217,9 +218,9 @@ class Producer:
         refusal = refusal_from(document)
         if refusal.code == "fenced":
             current = refusal.details
-            if self._has_fenced_itself(current, end):
+            if self._has_fenced_itself(current, deadline):
                 self._state = {**self._state, "epoch": current["epoch"]}
-                return self._open(end)
+                return self._open(deadline)
             # Otherwise the batch with that sequence number may be the other Log's.
             if self._unresolved and current["last_sequence"] < self._unresolved.details["sequence"]:
                 self._unresolved.is_committed = False
@@ -227,10 +228,10 @@ class Producer:
         elif refusal.code == "not_found" and self._state:  # The cluster has dropped the producer.
             self._state = self._unresolved = None
             if not self._name:
-                return self._open(end)
+                return self._open(deadline)
         raise refusal
 
-    def _has_fenced_itself(self, current, end):
+    def _has_fenced_itself(self, current, deadline):
         """Returns True if this producer's own lost openings explain the `current` epoch and last sequence."""
         if not self._name:
             return True
@@ -240,7 +241,7 @@ class Producer:
             return False
         if new_batches:  # Sending a committed sequence number again only compares the bytes.
             state = {**self._state, "epoch": current["epoch"]}
-            status, document, _ = self.send(state, current["last_sequence"], self._body, self._options, end)
+            status, document, _ = self.send(state, current["last_sequence"], self._body, self._options, deadline)
             if is_temporary(status):
                 raise refusal_from(document)
             if status != 200:

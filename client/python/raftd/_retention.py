@@ -1,11 +1,11 @@
 """The methods of Log that decide which records the cluster keeps."""
 
 import datetime
-import time
 from collections.abc import Callable
 from typing import Any
 
 from ._arguments import check_location, check_number, check_text
+from ._deadline import Deadline
 from ._http import change_error
 from ._topics import is_pattern, parse_rule, topic_query
 from ._types import Retention, Topic, Trimmed
@@ -121,11 +121,11 @@ class RetentionMethods:
         self._change_retention("POST", "/v1/erase", {}, has_precondition=False)
 
     def _change_retention(self, method, path, query, has_precondition=True):
-        gateways, end = self._get_producer().gateways, time.monotonic() + self._timeout
+        gateways, deadline = self._get_producer().gateways, Deadline(self._timeout)
         if has_precondition:
-            status, document, lost = gateways.change(method, path, query, end, is_overwrite="before" not in query)
+            status, document, lost = gateways.change(method, path, query, deadline, is_overwrite="before" not in query)
         else:
-            status, document, lost = gateways.call(method, path, query, end)
+            status, document, lost = gateways.call(method, path, query, deadline)
         if status >= 300:
             raise change_error(document, lost)
         return document

@@ -87,7 +87,7 @@ class Combining(OneMember):
                 log = self.log(lossy.url, timeout=TIMEOUT)
                 with self.queued(log, *(partial(log.append, f"{loses} {each}") for each in ("early", "late"))) as calls:
                     self.send.side_effect = send_until_timeout
-                    deadline = log._queues[os.getpid()]._waiting[0].end
+                    deadline = log._queues[os.getpid()]._waiting[0].deadline
                 self.assertEqual(self.send.call_args_list[0].args[-1], deadline)
                 self.assertIsInstance(calls[0].exception(), error)
                 self.assertEqual(self.read(calls[1].result()), [f"{loses} late"])
@@ -96,7 +96,8 @@ class Combining(OneMember):
     def test_an_append_that_times_out_while_it_waits_is_not_sent(self):
         log = self.log()
         with self.queued(log, partial(log.append, "expired"), partial(log.append, "in time")) as futures:
-            log._queues[os.getpid()]._waiting[0].end = time.monotonic() - 1
+            queue = log._queues[os.getpid()]
+            queue._waiting[0].deadline.end = queue._deadline_min.end = log._get_producer().clock.get_time() - 1
         self.assertEqual(futures[0].exception().code, "busy")
         self.assertEqual((self.texts("expired"), self.read(futures[1].result())), ([], ["in time"]))
 
@@ -145,7 +146,7 @@ class Combining(OneMember):
                 is_queued.set()
                 return await asyncio.gather(*tasks, return_exceptions=True)
 
-        clock = self.enterContext(unittest.mock.patch.object(raftd._appends, "time"))
+        clock = self.enterContext(unittest.mock.patch.object(raftd._deadline, "time"))
         clock.monotonic.return_value = time.monotonic()
         self.assertEqual([error.code for error in asyncio.run(run())], ["bad_input"] * 8)
 

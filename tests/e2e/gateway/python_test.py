@@ -75,7 +75,7 @@ class SlowLinks(unittest.TestCase):
 
     def test_a_response_that_arrives_during_a_failed_check_is_used(self):
         def send():
-            with self.gateways.request("GET", "/", None, TIMEOUT) as response:
+            with self.gateways.request("GET", "/", None, raftd._deadline.Attempt(TIMEOUT)) as response:
                 return response.status
 
         with concurrent.futures.ThreadPoolExecutor() as threads, \
@@ -83,15 +83,15 @@ class SlowLinks(unittest.TestCase):
             status = threads.submit(send)
             request, check = (self.enterContext(self.listener.accept()[0]) for _ in range(2))
             request.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
-            until(lambda: all(map(raftd._http._is_readable, self.gateways._reading.copy())), "the response has arrived")
+            until(lambda: all(map(raftd._http._is_ready, self.gateways._reading.copy())), "the response has arrived")
             check.close()
             self.assertEqual(status.result(), 204)
 
-    def test_a_large_upload_is_not_monitored(self):
-        with unittest.mock.patch.object(self.gateways, "_monitor") as monitor, \
-             self.assertRaises(raftd._http._NoResponse), self.gateways.request("POST", "/", bytes(100_000), 0.01):
-            pass
-        monitor.assert_not_called()
+    def test_a_failed_check_does_not_end_a_large_upload(self):
+        attempt = raftd._deadline.Attempt(TIMEOUT)
+        self.listener.close()
+        self.gateways._choose_check(0, None, attempt, bytes(100_000), is_stream=False)(TIMEOUT)
+        self.assertFalse(self.gateways._hung)
 
 
 class Failover(unittest.TestCase):

@@ -348,7 +348,7 @@ class Topics(OneMember):
             raise TimeoutError("from the handler")
 
         def interrupt_read(main=threading.get_ident()):
-            until(lambda: sys._current_frames()[main].f_code.co_name == "readinto", "the tail reads its socket")
+            until(lambda: sys._current_frames()[main].f_code.co_name == "select", "the tail waits for its socket")
             signal.pthread_kill(main, signal.SIGUSR1)
 
         self.addCleanup(signal.signal, signal.SIGUSR1, signal.SIG_IGN)  # a late signal must not kill the process

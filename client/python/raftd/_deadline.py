@@ -1,0 +1,54 @@
+"""Timeouts that measure the time without progress instead of the duration of a transfer.
+
+A call has a Deadline, and each of its requests has an Attempt. Transferred bytes extend the Attempt, and the Deadline
+by the same amount. Only the thread that makes the request changes them. _http.py reports the bytes."""
+
+import time
+
+_BYTES_PER_S_MIN = 8 << 10  # A slower transfer counts as stopped, so that a trickle cannot defeat a timeout.
+
+
+class Clock:
+    """A monotonic clock that omits the time during which a transfer was advancing."""
+
+    transfer_s = 0.0
+
+    def get_time(self):
+        return time.monotonic() - self.transfer_s
+
+
+class Deadline:
+    """The time `end` on `clock` at which a call gives up. Calls that wait for each other's transfers share a clock."""
+
+    def __init__(self, timeout, clock=None):
+        self.timeout, self.clock = timeout, clock or Clock()
+        self.restart()
+
+    def restart(self):
+        self.end = self.clock.get_time() + self.timeout
+
+    def get_left(self):
+        return self.end - self.clock.get_time()
+
+
+class Attempt:
+    """Expires after `timeout` seconds without progress or with `deadline`, but lasts for at least `duration_min`."""
+
+    def __init__(self, timeout, deadline=None, duration_min=0.001):
+        self._timeout, self._deadline, self._duration_min = timeout, deadline or Deadline(timeout), duration_min
+        self.restart()
+
+    def restart(self):
+        """Starts the timeout again after a sign of life that is not progress, and so does not extend the deadline."""
+        self._left_max = max(min(self._timeout, self._deadline.get_left()), self._duration_min)
+        self._end = time.monotonic() + self._left_max
+
+    def get_left(self):
+        return self._end - time.monotonic()
+
+    def extend(self, byte_count):
+        """Adds the time that `byte_count` bytes take at the minimum rate, but no more than has been used. A burst, such
+        as the one that fills the buffers of a paused gateway, therefore does not delay the timeout."""
+        seconds = min(byte_count / _BYTES_PER_S_MIN, self._left_max - self.get_left())
+        self._end += seconds
+        self._deadline.clock.transfer_s += seconds
