@@ -54,6 +54,7 @@ private:
     void set_retention();
     void restore_from_source();
     void run_fault_phase();
+    void run_slow_phase();
     void converge(const std::set<uint32_t>& healed, const char* description);
     bool have_converged(const std::set<uint32_t>& healed) const;
     std::set<uint32_t> members_in(const std::set<uint32_t>& healed) const;
@@ -234,7 +235,8 @@ void Simulation::restore_from_source() {
 
 void Simulation::run_fault_phase() {
     faults_->start();
-    progress_->start(!knobs_.network);  // with lost and delayed frames, progress has no time bound
+    progress_->start(!knobs_.network && profile_ != Profile::slow);  // otherwise progress has no time bound
+    if (profile_ == Profile::slow) return run_slow_phase();
     started_at_ = kernel_.now();
     for (Schedule::Event& event : schedule_.events) {
         event.description.clear();
@@ -262,6 +264,23 @@ void Simulation::run_fault_phase() {
     if (oracle_->records_acked() == 0) fail_liveness("no append was acknowledged in a run without faults");
     if (coverage_[CoveragePoint::append_unknown] != 0)
         fail_run("an append has an unknown outcome in a run without faults");
+}
+
+/// Requires that the first leader stays, and that every append is committed although the clients offer too many.
+void Simulation::run_slow_phase() {
+    wait_for(recovery_timeout(), "no leader was elected", [&] { return cluster_->checker().committed() != 0; });
+    const uint64_t elections = cluster_->checker().elections();
+    kernel_.run_until(kernel_.now() + schedule_.end);
+    for (auto& client : clients_) client->set_appending(false);
+    // The bound only ends a run that hangs. A client that sees no progress reports an unknown outcome much sooner.
+    wait_for(seconds(3600), "appends still have no outcome", [&] {
+        return std::ranges::all_of(clients_, [](const auto& client) { return client->outstanding() == 0; });
+    });
+    progress_->stop();
+
+    if (cluster_->checker().elections() != elections) fail_liveness("a slow link or disk caused an election");
+    if (coverage_[CoveragePoint::append_unknown] + coverage_[CoveragePoint::append_refused_client] != 0)
+        fail_liveness("a slow link or disk made an append fail");
 }
 
 /// Returns the machines in `healed` that are in the committed configuration. A membership change that was in

@@ -45,6 +45,7 @@ raftd_add_sim_test(kept FAST 6 LONG 200)
 raftd_add_sim_test(bootstrap FAST 20 LONG 500)
 raftd_add_sim_test(gateways FAST 2 LONG 50 START_EARLY)
 raftd_add_sim_test(quiet FAST 5)
+raftd_add_sim_test(slow FAST 1 LONG 30)
 
 # These scripts build what they need, and use the dev preset. They run alone, because ninja does not lock its directory.
 if(PROJECT_BINARY_DIR STREQUAL ${PROJECT_SOURCE_DIR}/build-dev)

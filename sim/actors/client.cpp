@@ -86,7 +86,7 @@ void SimClient::set_paused(bool paused) {
 // The session's timeout restarts at each outcome and when the producer is reopened, hence the factor of two.
 void SimClient::check_deadline(Instant now) const {
     if (machine_ == nullptr || machine_->is_paused() || window_.empty()) return;
-    Duration waited = now - last_outcome_at_;
+    Duration waited = now - std::max(last_outcome_at_, session_->pool().leader_progress_at());
     if (waited > load_.timeout * 2 + seconds(2))
         throw Violation(FailureKind::liveness,
                         fmt::format("client {} has an append with no outcome after {} ms, more than twice its timeout",

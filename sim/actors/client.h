@@ -65,7 +65,7 @@ public:
     bool is_idempotent() const { return is_running() && session_->appender().producer().id() != 0; }
     /// Returns the number of acknowledged appends (batches, not records) over all restarts.
     uint64_t acked() const { return acked_; }
-    /// Throws Violation if pending appends have had no outcome for more than twice the client's timeout. Does
+    /// Throws Violation if pending appends have made no progress for more than twice the client's timeout. Does
     /// nothing while the client is paused.
     void check_deadline(Instant now) const;
     /// Throws Violation if a tail of a topic has stalled. Requires that the cluster has been idle for a while.

@@ -60,7 +60,7 @@ snapshot::Genesis restored_genesis(const ClusterOptions& options, const std::str
     return restored->genesis;
 }
 
-constexpr uint64_t kRecordBytesMax = 32u << 10;  // no simulated client sends larger records
+constexpr uint64_t kRecordBytesMax = 64u << 10;  // no simulated client sends larger records
 
 }  // namespace
 
@@ -138,6 +138,7 @@ void Cluster::reset_disk(uint32_t member) {
     storage(member).set_capacity(options_.disk_bytes);
     disk(member) = DiskModel{};
     disk(member).read_bytes_per_second = options_.read_bytes_per_second;
+    disk(member).write_bytes_per_second = options_.write_bytes_per_second;
 }
 
 void Cluster::set_clean_delay(uint32_t member, Duration delay) {

@@ -31,6 +31,7 @@ struct ClusterOptions {
     Duration wal_idle_time{};                           // see daemon::NodeOptions
     uint64_t disk_bytes = UINT64_MAX;                   // if set, free space must never fall below disk_free_reserve
     uint64_t read_bytes_per_second = 0;                 // see DiskModel
+    uint64_t write_bytes_per_second = 0;                // likewise
     uint32_t disk_free_min = 2, disk_free_reserve = 1;  // in segments
     uint64_t scrub_rate = 0;
     Duration clean_delay = conf::SnapshotSettings{}.clean_delay;
@@ -48,6 +49,17 @@ struct ClusterOptions {
                              .results_total_max = 1024,
                              .producer_idle_ms = 5000,
                              .archive = {.bytes = 64u << 10, .entries = 256}};
+
+    /// Gives batches, windows, chunks and archives the sizes that they have in production.
+    void use_default_sizes() {
+        const daemon::NodeOptions defaults;
+        batch_bytes_max = defaults.settings.raft.batch_bytes_max;
+        in_flight_bytes_max = defaults.settings.raft.in_flight_bytes_max;
+        buffer_bytes = defaults.settings.log.buffer_bytes;
+        transfer_part_bytes = defaults.transfer_chunk_bytes;
+        state = defaults.state_limits;
+        segment_bytes = 2 * batch_bytes_max;  // larger segments would only cost memory
+    }
 };
 
 /// Starts, stops, kills and pauses the members of a simulated cluster, and checks them with an

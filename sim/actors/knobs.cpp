@@ -3,8 +3,9 @@
 namespace raftd::sim {
 namespace {
 
-constexpr std::string_view kProfiles[] = {"swarm", "quiet",   "crash",    "disk",    "network",  "speed",     "damage",
-                                          "churn", "install", "restored", "bounded", "gateways", "bootstrap", "kept"};
+constexpr std::string_view kProfiles[] = {"swarm",   "quiet",    "crash",     "disk",    "network",
+                                          "speed",   "damage",   "churn",     "install", "restored",
+                                          "bounded", "gateways", "bootstrap", "kept",    "slow"};
 
 Duration random_time(Random& random, Duration low, Duration high) {
     return {static_cast<int64_t>(random.between(static_cast<uint64_t>(low.ns), static_cast<uint64_t>(high.ns)))};
@@ -79,6 +80,7 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
             break;
         case Profile::bootstrap:
         case Profile::quiet:
+        case Profile::slow:
         case Profile::speed: break;
     }
 }
@@ -243,6 +245,8 @@ void randomize_cleaning(Knobs& knobs, Profile profile, uint64_t seed) {
     if (!knobs.rules && random.chance(0.3)) return;
     knobs.cluster.clean_delay = knobs.random_clean_delay(random);
     knobs.has_mixed_clean_delays = random.chance(0.3);
+    // The documented size of a disk grows by two archives with cleaning.
+    if (profile == Profile::bounded) knobs.cluster.disk_bytes += 2 * knobs.cluster.state.archive.bytes;
     if (!knobs.rules) return;
     randomize_default(random, knobs);
     knobs.load.has_slow_tails = random.chance(0.5);
@@ -344,6 +348,22 @@ void randomize_gateways(Knobs& knobs, uint64_t seed) {
     knobs.cluster.state.producer_idle_ms = knobs.cluster.state.proxied_idle_ms = random.between(1000, 4000);
 }
 
+/// Overloads slow links, slow disks or both. Each batch still takes less than half an election timeout to sync (P8).
+void randomize_slow_run(Random& random, Knobs& knobs) {
+    knobs.cluster.use_default_sizes();
+    knobs.length = random_time(random, seconds(20), seconds(40));
+    const bool has_slow_disks = random.chance(0.4);
+    if (has_slow_disks) knobs.cluster.write_bytes_per_second = random.between(2'000'000, 3'000'000);
+    if (!has_slow_disks || random.chance(0.3)) knobs.net.bytes_per_second = uint64_t{62'500} << random.below(5);
+    knobs.net.delay_min = random_time(random, microseconds(50), milliseconds(40));
+    knobs.clients = static_cast<uint32_t>(random.between(1, 4));
+    knobs.load.appends_per_second = 40;
+    knobs.load.window = static_cast<uint32_t>(random.between(1, 16));
+    knobs.load.batch_max = has_slow_disks ? 12 : 1u << (3 * random.below(3));
+    knobs.load.bytes_max = 65'000;
+    knobs.load.producer_chance = 1;
+}
+
 /// Calls `number` with the name and the value of each limit on archives and turns.
 void describe_state_limits(const ClusterOptions& cluster, const auto& number) {
     number("archive_bytes", static_cast<double>(cluster.state.archive.bytes));
@@ -427,6 +447,11 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
         knobs.length = length.value_or(seconds(600));
         return knobs;
     }
+    if (profile == Profile::slow) {
+        randomize_slow_run(random, knobs);
+        knobs.length = length.value_or(knobs.length);
+        return knobs;
+    }
     randomize_fault_groups(random, profile, knobs);
     if (knobs.network) randomize_network(random, knobs.net);
     knobs.net.user_timeout = random_time(random, seconds(1), seconds(6));
@@ -490,6 +515,9 @@ std::string Knobs::text() const {
     number("segment_bytes", static_cast<double>(cluster.segment_bytes));
     if (cluster.first_segment_bytes) number("first_segment_bytes", static_cast<double>(*cluster.first_segment_bytes));
     number("read_bytes_per_s", static_cast<double>(cluster.read_bytes_per_second));
+    number("write_bytes_per_s", static_cast<double>(cluster.write_bytes_per_second));
+    if (net.bytes_per_second != NetModel{}.bytes_per_second)
+        number("link_bytes_per_s", static_cast<double>(net.bytes_per_second));
     number("retention_bytes", static_cast<double>(retention_bytes));
     if (retention_bytes != 0) number("disk_bytes", static_cast<double>(cluster.disk_bytes));
     flag("[network]", network);

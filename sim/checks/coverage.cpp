@@ -108,7 +108,7 @@ constexpr PointInfo kPoints[] = {
     {"transfer_refused", kChurn},
     {"transfer_ended", kChurn},
     {"core_extended", kNoProfiles},
-    {"archives_compared", kAllProfiles},
+    {"archives_compared", kAllProfiles & ~profile_set({Profile::slow})},
     {"snapshot_installed", kInstall},
     {"trimmed", kSwarm},
     {"trim_held", kSwarm},

@@ -26,7 +26,8 @@ enum class Profile : uint8_t {
     bounded,    // crashes and partitions with a retention policy and small disks
     gateways,   // like swarm, with gateways and their HTTP and Kafka clients
     bootstrap,  // containers that start from blank volumes (sim/containers.h)
-    kept        // like swarm, but always with topics and retention rules
+    kept,       // like swarm, but always with topics and retention rules
+    slow        // no faults, but slow links or disks, and batches and chunks of the default sizes
 };
 /// Returns the profile named `text`, or std::nullopt if there is none.
 std::optional<Profile> parse_profile(std::string_view text);

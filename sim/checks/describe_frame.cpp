@@ -110,6 +110,7 @@ std::string describe_frame(const proto::FrameHeader& header, ByteView payload) {
                 return fmt::format("tail-end code={} lsn={}", static_cast<uint32_t>(m.code), m.lsn);
             });
         case FrameType::tail_close: return "tail-close";
+        case FrameType::progress: return "progress";
         case FrameType::request: return "request";
         case FrameType::response: return "answer";
     }

@@ -115,8 +115,10 @@ void SimDisk::start(Op& op) {
             uint64_t bytes = 0;
             op.error = storage_.write(*op.file, op.offset, scratch_, bytes);
             if (op.error == 0 && bytes != op.bytes) op.error = ENOSPC;
-            kernel_.schedule_in(random_latency(model_.write_latency + model_.sync_latency, op.bytes), actor_,
-                                write_done, 0);
+            Duration latency = random_latency(model_.write_latency + model_.sync_latency, op.bytes);
+            if (const uint64_t rate = model_.write_bytes_per_second; rate != 0)
+                latency = latency + Duration{static_cast<int64_t>(op.bytes * 1'000'000'000 / rate)};
+            kernel_.schedule_in(latency, actor_, write_done, 0);
             break;
         }
         case Op::create:

@@ -19,9 +19,10 @@ struct DiskModel {
     double tail_chance = 0.01;            // probability that an operation is slow
     Duration tail_max = milliseconds(5);  // maximum extra latency of a slow operation
     uint64_t bytes_per_second = 400u << 20;
-    uint64_t read_bytes_per_second = 0;  // read speed of background jobs; 0 means unlimited
-    Duration archive_delay{};            // added to each job on WorkQueue::snapshot
-    Instant hung_until{};                // no operation completes before this time
+    uint64_t read_bytes_per_second = 0;   // read speed of background jobs; 0 means unlimited
+    uint64_t write_bytes_per_second = 0;  // limits the writes to the log further; 0 means no limit
+    Duration archive_delay{};             // added to each job on WorkQueue::snapshot
+    Instant hung_until{};                 // no operation completes before this time
     /// Returns the time at which an operation on a hung disk should check again, since the hang may end
     /// early.
     Instant next_poll(Instant now) const { return std::min(hung_until, now + milliseconds(100)); }

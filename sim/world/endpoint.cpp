@@ -92,6 +92,17 @@ void SimNetwork::Endpoint::close(ConnId id) {
     network_.release_end(*conn, end);
 }
 
+void SimNetwork::Endpoint::abort(ConnId id) {
+    size_t end = 0;
+    Conn* conn = find_conn(id, end);
+    if (conn == nullptr) return;
+    conn->ends[end].drop_in_flight();
+    conn->ends[end].last_arrival = network_.kernel_.now();  // the reset does not wait for the discarded frames
+    conn->ends[end].arrival_scheduled = false;
+    network_.enqueue_close(*conn, end, CloseReason::reset);
+    network_.release_end(*conn, end);
+}
+
 void SimNetwork::Endpoint::flush_conn(Conn& conn, size_t end) {
     CHECK(conn.ends[end].partial_frame.empty());  // a turn must not end in the middle of a frame
     std::vector<Slice> frames;

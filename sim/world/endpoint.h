@@ -18,6 +18,7 @@ public:
     uint64_t unacknowledged_bytes(io::ConnId conn) override;
     void pause_reading(io::ConnId conn, bool paused) override;
     void close(io::ConnId conn) override;
+    void abort(io::ConnId conn) override;
     void flush() override;
     void on_resumed() override;
 

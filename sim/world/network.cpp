@@ -285,6 +285,7 @@ void SimNetwork::heal_all() {
     auto links = blocked_links_;
     for (auto [from, to] : links) block_link(from, to, false);
     slow_links_.clear();
+    uplink_rates_.clear();
 }
 
 void SimNetwork::stop_faults(const NetModel& healthy) {
@@ -300,7 +301,7 @@ void SimNetwork::stop_faults(const NetModel& healthy) {
             for (Packet& parcel : local.in_flight) parcel.at = std::min(parcel.at, at);
             local.last_arrival = local.in_flight.back().at;
             local.arrival_scheduled = false;  // a duplicate arrival event is harmless
-            schedule_arrival(conn, end, local.in_flight.front().at);
+            schedule_arrival(conn, end);
         }
     }
 }
@@ -332,6 +333,8 @@ void SimNetwork::reset_between(uint32_t a, uint32_t b) {
 
 namespace {
 
+constexpr Duration kPartInterval = milliseconds(40);  // between the parts in which a slow frame arrives
+
 Duration random_up_to(Random& random, Duration max) {
     return {static_cast<int64_t>(random.below(static_cast<uint64_t>(max.ns) + 1))};
 }
@@ -359,7 +362,9 @@ void SimNetwork::enqueue(Conn& conn, size_t end, std::span<const Slice> frames) 
     for (const Slice& frame : frames) bytes += frame.size();
     stats.frames += frames.size();
     stats.bytes += bytes;
-    Duration transmit_time{static_cast<int64_t>(bytes * 1'000'000'000 / model.bytes_per_second)};
+    const auto uplink = uplink_rates_.find(local.host);
+    const uint64_t rate = uplink != uplink_rates_.end() ? uplink->second : model.bytes_per_second;
+    Duration transmit_time{static_cast<int64_t>(bytes * 1'000'000'000 / rate)};
     Instant at =
         std::max(local.last_arrival, kernel_.now() + random_delay(local.host, conn.ends[1 - end].host)) + transmit_time;
     local.last_arrival = at;
@@ -372,13 +377,13 @@ void SimNetwork::enqueue(Conn& conn, size_t end, std::span<const Slice> frames) 
         }
         if (inject_datagram_fault(conn, end, frame)) continue;
         for (int copies = model.append_duplicate > 0 && should_duplicate_append(frame) ? 2 : 1; copies > 0; --copies) {
-            local.in_flight.push_back({at, frame, {}});
+            local.in_flight.push_back({at, frame, {}, at - transmit_time, rate});
             local.in_flight_bytes += frame.size();
         }
     }
     if (local.unacked_since == kNever) local.unacked_since = kernel_.now();
     if (local.in_flight_bytes > model.kernel_bytes + io::Network::kHighWaterBytes) local.above_high_water = true;
-    if (!local.in_flight.empty()) schedule_arrival(conn, end, local.in_flight.front().at);
+    if (!local.in_flight.empty()) schedule_arrival(conn, end);
     if (model.reset > 0 && random_.chance(model.reset)) abort_end(conn, end, CloseReason::reset);
 }
 
@@ -434,19 +439,40 @@ void SimNetwork::enqueue_close(Conn& conn, size_t end, CloseReason reason) {
     Instant at = std::max(local.last_arrival, kernel_.now() + random_delay(local.host, conn.ends[1 - end].host));
     local.last_arrival = at;
     local.in_flight.push_back({at, {}, reason});
-    schedule_arrival(conn, end, local.in_flight.front().at);
+    schedule_arrival(conn, end);
 }
 
-void SimNetwork::schedule_arrival(Conn& conn, size_t end, Instant at) {
-    if (conn.ends[end].arrival_scheduled) return;
-    conn.ends[end].arrival_scheduled = true;
-    kernel_.schedule(at, actor_, arrive, id_of(conn, end));
+/// Schedules a delivery for when the first frame in flight has arrived, or a further part of it, but no sooner than
+/// `wait` from now.
+void SimNetwork::schedule_arrival(Conn& conn, size_t end, Duration wait) {
+    Socket& local = conn.ends[end];
+    if (local.arrival_scheduled) return;
+    local.arrival_scheduled = true;
+    const Packet& first = local.in_flight.front();
+    const bool is_slow = first.first_byte_at < first.at - kPartInterval;
+    const Instant at =
+        is_slow ? std::min(first.at, std::max(first.first_byte_at, kernel_.now()) + kPartInterval) : first.at;
+    kernel_.schedule(std::max(at, kernel_.now() + wait), actor_, arrive, id_of(conn, end));
 }
 
 /// Schedules the delivery of stalled frames, no sooner than `wait` from now.
 void SimNetwork::resume_delivery(Conn& conn, size_t end, Duration wait) {
-    if (!conn.in_use || conn.ends[end].in_flight.empty() || conn.ends[end].arrival_scheduled) return;
-    schedule_arrival(conn, end, std::max(conn.ends[end].in_flight.front().at, kernel_.now() + wait));
+    if (conn.in_use && !conn.ends[end].in_flight.empty()) schedule_arrival(conn, end, wait);
+}
+
+/// Posts io::Receiving if enough of the first frame in flight has arrived since the last call.
+void SimNetwork::meter_arrival(Conn& conn, size_t end) {
+    Socket &local = conn.ends[end], &remote = conn.ends[1 - end];
+    const Packet& first = local.in_flight.front();
+    const Instant since = std::max(first.first_byte_at, std::exchange(local.metered_at, kernel_.now()));
+    const bool is_reading = remote.endpoint != nullptr && remote.is_open && !remote.reading_paused;
+    if (!is_reading || remote.endpoint->machine().is_paused()) return;
+    if (since >= kernel_.now() || is_blocked(local.host, remote.host) || !is_host_up(remote.host)) return;
+
+    const uint64_t bytes =
+        static_cast<uint64_t>((kernel_.now() - since).ns) / 1000 * first.bytes_per_second / 1'000'000;
+    if (local.arrival.add(bytes, kernel_.now()))
+        remote.endpoint->post({kernel_.now(), io::Receiving{ConnId{id_of(conn, 1 - end)}}}, remote.kind);
 }
 
 /// Delivers the frames from `end` that have arrived. If a condition stalls delivery, the code that clears the
@@ -471,6 +497,7 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
         }
         Packet parcel = std::move(local.in_flight.front());
         local.in_flight.pop_front();
+        local.arrival.reset();
         if (parcel.frame.empty()) return close_end(conn, 1 - end, parcel.close_reason);
         local.in_flight_bytes -= parcel.frame.size();
         deliver(conn, 1 - end, parcel.frame);
@@ -486,7 +513,9 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
         if (local.endpoint != nullptr)
             local.endpoint->post({kernel_.now(), io::Writable{ConnId{id_of(conn, end)}}}, local.kind);
     }
-    if (!local.in_flight.empty()) schedule_arrival(conn, end, local.in_flight.front().at);
+    if (local.in_flight.empty()) return;
+    meter_arrival(conn, end);
+    schedule_arrival(conn, end);
 }
 
 /// Flips a bit in `frame`. If the receiver would detect the corruption, closes the connection as the real

@@ -18,6 +18,7 @@
 #include <string>
 #include <vector>
 
+#include "base/transfer.h"
 #include "io/lookups.h"
 #include "proto/frame.h"
 #include "sim/world/machine.h"
@@ -37,8 +38,8 @@ struct NetModel {
     double append_duplicate = 0;              // probability of duplicating an idempotent append
     Duration reorder_delay_max = seconds(2);  // maximum delay of a duplicated or reordered frame
     Duration user_timeout = seconds(3);       // like TCP_USER_TIMEOUT
-    uint64_t bytes_per_second = 100u << 20;
-    uint64_t kernel_bytes = 256u << 10;  // send and receive buffers combined, per direction
+    uint64_t bytes_per_second = 100u << 20;   // of each direction of each connection
+    uint64_t kernel_bytes = 256u << 10;       // send and receive buffers combined, per direction
 };
 
 /// Counters of the traffic and the injected faults in a SimNetwork.
@@ -93,12 +94,14 @@ public:
     io::HostRecord look_up(Machine& machine, const std::string& name, uint32_t host);
     bool has_slow_name(uint32_t host) const { return slow_names_.contains(host); }
     bool has_slow_names() const { return !slow_names_.empty(); }
-    /// Unblocks all links and ends all link delays and lookup faults. Does not change `model`.
+    /// Unblocks all links and ends all link delays, limits and lookup faults. Does not change `model`.
     void heal_all();
     /// Calls heal_all(), replaces `model` with `healthy`, and makes the frames in flight arrive promptly.
     void stop_faults(const NetModel& healthy);
     /// Adds a random delay with a mean of `extra` to the traffic from `from` to `to`, until heal_all().
     void slow_link(uint32_t from, uint32_t to, Duration extra);
+    /// Replaces NetModel::bytes_per_second for the frames that `host` sends from now on, until heal_all().
+    void limit_uplink(uint32_t host, uint64_t bytes_per_second) { uplink_rates_[host] = bytes_per_second; }
     /// Sets whether a host has power. A host without power neither responds nor resets connections.
     void set_host_up(uint32_t host, bool up);
     /// Resets the established connections between hosts `a` and `b`. If `a` equals `b`, resets all
@@ -113,6 +116,8 @@ private:
         Instant at;
         Slice frame;  // includes the header; empty if the packet closes the connection
         io::CloseReason close_reason{};
+        Instant first_byte_at = kNever;  // the frame arrives between this time and `at`
+        uint64_t bytes_per_second = 0;
     };
     struct Socket {
         Endpoint* endpoint = nullptr;  // null if this end is closed or its process has exited
@@ -125,6 +130,8 @@ private:
         std::deque<Packet> in_flight;          // sent by this end and not yet delivered
         uint64_t in_flight_bytes = 0;
         Instant last_arrival{};
+        ArrivalMeter arrival;  // of the first frame in flight
+        Instant metered_at{};
         Instant unacked_since = kNever;  // when this end began to wait for an acknowledgment
 
         void drop_in_flight() {
@@ -191,9 +198,10 @@ private:
     void abort_end(Conn& conn, size_t end, io::CloseReason reason);
     bool inject_datagram_fault(Conn& conn, size_t end, const Slice& frame);
     bool should_duplicate_append(const Slice& frame);
-    void schedule_arrival(Conn& conn, size_t end, Instant at);
+    void schedule_arrival(Conn& conn, size_t end, Duration wait = {});
     void resume_delivery(Conn& conn, size_t end, Duration wait);
     void deliver_arrived(Conn& conn, size_t end);
+    void meter_arrival(Conn& conn, size_t end);
     void deliver(Conn& conn, size_t to_end, const Slice& sent);
     bool corrupt_frame(Conn& conn, size_t to_end, Slice& frame);
 
@@ -207,6 +215,7 @@ private:
     std::map<std::string, uint32_t, std::less<>> address_hosts_;  // the last host that listened there
     std::set<std::pair<uint32_t, uint32_t>> blocked_links_;
     std::map<std::pair<uint32_t, uint32_t>, Duration> slow_links_;
+    std::map<uint32_t, uint64_t> uplink_rates_;
     std::map<uint32_t, LookupFault> slow_names_, failed_name_servers_;
     std::map<uint64_t, DnsQuery> queries_;
     uint64_t query_serial_ = 0;

@@ -135,6 +135,11 @@ class Hosts:
                 ip("route", "del", *line.split(), namespace=self.namespace(name))
             self.plug(name)
 
+    def limit_uplink(self, name, bits_per_second):
+        """Limits the rate at which the host sends. Packets that would wait for more than 100 ms are dropped."""
+        subprocess.run(["tc", "-n", self.namespace(name), "qdisc", "replace", "dev", "net", "root", "tbf", "rate",
+                        f"{bits_per_second}bit", "burst", "16kb", "latency", "100ms"], check=True)
+
     def unplug(self, name):
         ip("link", "set", f"to-{name}", "down", namespace=self.switch)
 

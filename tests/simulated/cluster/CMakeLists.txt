@@ -21,6 +21,7 @@ raftd_add_unit_tests(cluster ci START_EARLY BUSY
         rescue_test.cpp
         retention_test.cpp
         shares_test.cpp
+        slow_test.cpp
         snapshot_repair_test.cpp
         snapshot_test.cpp
         state_store_test.cpp

@@ -66,7 +66,7 @@ TEST(SimRepair, AcceptsDifferentlyCompressedArchive) {
     ASSERT_NE(manifest_bytes(), peer_bytes);
     world.start_verify(member);
     world.run_until([&] { return world.cluster.node(member)->repair_counts().files == 1; });
-    EXPECT_EQ(manifest_bytes(), peer_bytes);  // a backup announces this size in advance
+    world.run_until([&] { return manifest_bytes() == peer_bytes; });  // a backup announces this size in advance
     world.expect_all_intact();
     EXPECT_EQ(manifest_bytes(), peer_bytes);
     // An offline reader must accept the file too, although the manifest on disk still has the old size.

@@ -1,0 +1,51 @@
+"""Tests members whose uplinks are limited with `tc tbf`: an import, small appends next to it, a backup and the snapshot
+of a member that has fallen behind all finish with the default sizes and timeouts, and the leader stays."""
+
+import base64
+import os
+import subprocess
+import unittest
+
+from tests.e2e.faults.net_test import REQUIRED, SKIP_REASON, NetCluster
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, main, until
+from tests.harness.tiers import long_tier
+
+RECORDS = 3000  # of 1,000 incompressible bytes
+
+
+@long_tier
+@unittest.skipIf(SKIP_REASON and not REQUIRED, f"NOT TESTED: slow links ({SKIP_REASON})")
+class SlowLink(unittest.TestCase):
+    def test_everything_finishes_without_an_election(self):
+        with NetCluster(3) as cluster:
+            for name in cluster.names:
+                # Without a log to catch up from, a member needs a snapshot.
+                cluster.configure(name, "snapshot", wal_keep_bytes="0B")
+                cluster.configure(name, "log", segment_bytes="1MiB")
+                cluster.run("stop", name)
+            for name in ("n1", "n2"):
+                cluster.start(name)
+            leader, term = cluster.wait_leader(), cluster.term()
+            for name in cluster.names:
+                cluster.hosts.limit_uplink(name, 2_000_000)
+
+            file = cluster.work / "records"
+            file.write_bytes(b"".join(base64.b64encode(os.urandom(750)) + b"\n" for _ in range(RECORDS)))
+            # With --linger, the records form one batch, which takes longer to replicate than any timeout.
+            with subprocess.Popen(["raftctl", "append", "-q", "--file", file, "--linger", "5s"], cwd=cluster.dir,
+                                  env=ENVIRONMENT) as bulk:
+                while bulk.poll() is None:
+                    cluster.run("append", "small")
+            self.assertEqual(bulk.returncode, 0)
+
+            cluster.run("snapshot", "save", cluster.work / "backup.tar", "--member", leader, timeout=2 * TIMEOUT)
+            until(lambda: not list((cluster.dir / leader).glob("data/wal/*1.wal")), "the log is shortened")
+            cluster.start("n3")
+            cluster.run("wait", "caught-up", "n3", timeout=2 * TIMEOUT)
+            self.assertRegex((cluster.dir / "n3/raftd.log").read_text(), "snapshot_installed")
+            self.assertGreater(len(cluster.records("n3")), RECORDS)
+            self.assertEqual(cluster.term(), term)
+
+
+if __name__ == "__main__":
+    main()
