@@ -179,12 +179,22 @@ int verify_callback(int preverify_ok, X509_STORE_CTX* chain) {
     return 0;
 }
 
+/// Allows OpenSSL's default key exchanges except for finite-field Diffie-Hellman, with which one hello from a stranger
+/// takes up to 200 ms. Returns false if none of them is available.
+bool set_key_exchanges(SSL_CTX* context) {
+    // OpenSSL 3.5 has added the hybrid exchange, and a syntax that skips unavailable exchanges.
+    if (OpenSSL_version_num() >= 0x3050'0000)
+        return SSL_CTX_set1_groups_list(context, "?*X25519MLKEM768 / ?*X25519:?P-256 / ?X448:?P-384:?P-521") == 1;
+    return SSL_CTX_set1_groups_list(context, "X25519:P-256:X448:P-521:P-384") == 1 ||
+           SSL_CTX_set1_groups_list(context, "P-256:P-521:P-384") == 1;  // in FIPS mode
+}
+
 /// Creates a context for both incoming and outgoing connections. Session resumption is disabled so that every
 /// connection presents its current certificates.
 Result<SslContext> make_ssl_context(const TlsFiles& files, const std::vector<Certificate>& authorities) {
     SslContext context(SSL_CTX_new(TLS_method()));
     SSL_CTX* raw = context.get();
-    if (raw == nullptr) return error(Errc::failed, "TLS: " + last_ssl_error());
+    if (raw == nullptr || !set_key_exchanges(raw)) return error(Errc::failed, "TLS: " + last_ssl_error());
     SSL_CTX_set_min_proto_version(raw, TLS1_3_VERSION);
     SSL_CTX_set_options(raw, SSL_OP_NO_TICKET);
     SSL_CTX_set_num_tickets(raw, 0);
