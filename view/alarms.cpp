@@ -105,7 +105,8 @@ constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::limit_near, "is near a limit", "raftctl why"},
     {AlarmKind::limit_reached, "has reached a limit", "raftctl why"},
     {AlarmKind::client_delays_others, "has a client that has kept other clients waiting for a minute",
-     "slow that client down or stop it; to lock it out, see raftctl token revoke --help and raftctl tls revoke --help"},
+     "slow that client down or stop it; to lock it out, see raftctl token revoke --help and raftctl tls revoke --help; "
+     "for handshakes, block the address in the log line handshake_flood"},
     {AlarmKind::certificate_expiring, "has a certificate that expires soon",
      "raftctl tls show names the certificate and explains how to renew it"},
     {AlarmKind::certificate_expired, "has an expired certificate, so new connections fail",

@@ -13,6 +13,7 @@
 //   RAFTD_SHIM_HOSTS    a directory that acts as the name server for *.test. The file NAME holds an IP
 //                       address, or `hang` to block lookups until it changes. Without a file, lookups fail.
 //                       Each lookup appends a line `PID NAME` to the file `lookups`.
+//   RAFTD_SHIM_SOCKETS  a file with a SocketFault, which makes one kind of socket call fail; may change at any time
 //   RAFTD_SHIM_OPENSSL  if set, the shim makes OpenSSL allocate memory before main() runs
 //
 // The shim makes raw system calls, so it never intercepts its own calls.
@@ -25,6 +26,7 @@
 #include <pthread.h>
 #include <signal.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
@@ -119,18 +121,39 @@ void init_locked() {
     if (const char* fault = std::getenv("RAFTD_SHIM_FAULT")) parse_fault(fault);
 }
 
-/// Returns the wall clock's offset. The file is memory-mapped, so changes take effect immediately.
+/// Maps the file that the environment variable names, so that changes take effect immediately. Returns null if the
+/// variable is not set.
+template <class Content>
+Content* map_shared(const char* variable, bool is_writable) {
+    const char* path = std::getenv(variable);
+    if (path == nullptr) return nullptr;
+    const long file = syscall(SYS_openat, AT_FDCWD, path, (is_writable ? O_RDWR : O_RDONLY) | O_CLOEXEC, 0);
+    const int protection = PROT_READ | (is_writable ? PROT_WRITE : 0);
+    void* mapped = mmap(nullptr, sizeof(Content), protection, MAP_SHARED, static_cast<int>(file), 0);
+    if (mapped == MAP_FAILED) std::abort();
+    syscall(SYS_close, file);
+    return static_cast<Content*>(mapped);
+}
+
 int64_t clock_offset_ns() {
-    static const int64_t* const offset = [] {
-        const char* path = std::getenv("RAFTD_SHIM_CLOCK");
-        if (path == nullptr) return static_cast<int64_t*>(nullptr);
-        const long file = syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC, 0);
-        void* mapped = mmap(nullptr, sizeof(int64_t), PROT_READ, MAP_SHARED, static_cast<int>(file), 0);
-        if (mapped == MAP_FAILED) std::abort();
-        syscall(SYS_close, file);
-        return static_cast<int64_t*>(mapped);
-    }();
-    return offset == nullptr ? 0 : *static_cast<const volatile int64_t*>(offset);
+    static const volatile int64_t* const offset = map_shared<int64_t>("RAFTD_SHIM_CLOCK", false);
+    return offset == nullptr ? 0 : *offset;
+}
+
+struct SocketFault {
+    char call[16];
+    int32_t error, count;  // the errno value, and the number of calls that have failed
+};
+
+/// Fails if RAFTD_SHIM_SOCKETS asks for that, and otherwise makes the system call `number`.
+template <class... Arguments>
+long socket_call(const char* call, long number, Arguments... arguments) {
+    static SocketFault* const fault = map_shared<SocketFault>("RAFTD_SHIM_SOCKETS", true);
+    const int error = fault != nullptr && std::strcmp(fault->call, call) == 0 ? fault->error : 0;
+    if (error == 0) return syscall(number, arguments...);
+    __atomic_fetch_add(&fault->count, 1, __ATOMIC_RELAXED);
+    errno = error;
+    return -1;
 }
 
 bool is_watched_path(const char* path) {
@@ -322,6 +345,34 @@ int getaddrinfo(const char* name, const char* service, const addrinfo* hints, ad
     if (hosts == nullptr || is_numeric || !is_test_name) return real(name, service, hints, results);
     char address[64];
     return find_test_host(hosts, name, address) ? real(address, service, hints, results) : EAI_AGAIN;
+}
+
+ssize_t recv(int socket, void* buffer, size_t bytes, int flags) {
+    return socket_call("recv", SYS_recvfrom, socket, buffer, bytes, flags, nullptr, nullptr);
+}
+ssize_t send(int socket, const void* buffer, size_t bytes, int flags) {
+    return socket_call("send", SYS_sendto, socket, buffer, bytes, flags, nullptr, 0);
+}
+ssize_t sendmsg(int socket, const msghdr* message, int flags) {
+    return socket_call("send", SYS_sendmsg, socket, message, flags);
+}
+int accept4(int socket, sockaddr* address, socklen_t* bytes, int flags) {
+    return static_cast<int>(socket_call("accept", SYS_accept4, socket, address, bytes, flags));
+}
+int socket(int family, int type, int protocol) noexcept {
+    return static_cast<int>(socket_call("socket", SYS_socket, family, type, protocol));
+}
+int connect(int socket, const sockaddr* address, socklen_t bytes) {
+    return static_cast<int>(socket_call("connect", SYS_connect, socket, address, bytes));
+}
+int getsockopt(int socket, int level, int name, void* value, socklen_t* bytes) noexcept {
+    return static_cast<int>(socket_call("getsockopt", SYS_getsockopt, socket, level, name, value, bytes));
+}
+int setsockopt(int socket, int level, int name, const void* value, socklen_t bytes) noexcept {
+    return static_cast<int>(socket_call("setsockopt", SYS_setsockopt, socket, level, name, value, bytes));
+}
+int shutdown(int socket, int how) noexcept {
+    return static_cast<int>(socket_call("shutdown", SYS_shutdown, socket, how));
 }
 
 int clock_gettime(clockid_t clock, timespec* now) noexcept {

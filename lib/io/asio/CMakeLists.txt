@@ -26,8 +26,10 @@ raftd_add_library(raftd_asio
         resources.cpp
         send_queue.cpp
         server_connection.cpp
+        server_limits.cpp
         sockets.cpp
         stream_server.cpp
+        stream_socket.cpp
         threads.cpp
         tls.cpp
         tls_keys.cpp

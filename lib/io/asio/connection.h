@@ -11,7 +11,7 @@
 #include "base/transfer.h"
 #include "io/asio/frame_reader.h"
 #include "io/asio/send_queue.h"
-#include "io/asio/sockets.h"
+#include "io/asio/stream_socket.h"
 #include "io/asio/tls.h"
 
 namespace raftd::io::asio {
@@ -54,6 +54,8 @@ struct Connection {
     bool is_unidentified() const {
         return accepted && (state == State::handshaking || (state == State::open && !reader.has_first_frame()));
     }
+    /// Returns true if the memory that all clients share is charged for this connection.
+    bool is_quota_limited() const { return accepted && kind == ConnClass::client; }
     /// Returns true if reading is suspended because the client is not reading its responses.
     bool is_backpressured() const { return above_high_water && is_client(); }
     bool can_read() const { return !paused && !is_waiting_for_quota && !is_backpressured(); }
@@ -62,9 +64,10 @@ struct Connection {
     const ConnClass kind;
     bool accepted = false;
     std::string address;  // remote address, once connected
+    std::string source;   // of an accepted TCP connection; see peer_name()
     std::string host;     // of an outgoing connection, as it was dialed
     State state = State::connecting;
-    boost::asio::posix::stream_descriptor socket;
+    StreamSocket socket;
     boost::asio::steady_timer timer;  // for connecting, draining and check_held_input()
     std::unique_ptr<TlsSession> tls;  // null without TLS
     bool is_socket_drained = false;   // with TLS, the last recv() emptied the socket

@@ -132,7 +132,7 @@ HttpServer::HttpServer(Loop& loop, HttpOptions options)
       options_(std::move(options)),
       streams_(loop,
                {options_.connections_max, options_.header_timeout, options_.idle_timeout, options_.write_timeout,
-                options_.linger},
+                options_.linger, options_.send_buffer_bytes_max},
                [this](HttpDropped dropped) { events_.emplace_back(std::move(dropped)); }) {}
 
 Result<void> HttpServer::listen(const std::string& address) {
@@ -191,7 +191,7 @@ void HttpServer::begin_response(HttpId id, const HttpResponse& response) {
     const bool is_sized = std::ranges::count(response.headers, "Content-Length", &HttpHeaders::value_type::first) != 0;
     conn->is_chunked = !is_sized && !conn->parser.is_http10();
     // An HTTP/1.0 response ends with its connection, so only a reset distinguishes an abort from the end.
-    conn->set_abortive(!is_sized && !conn->is_chunked);
+    conn->socket.set_abortive(!is_sized && !conn->is_chunked);
     HttpHeaders headers = conn->default_headers();
     if (conn->is_chunked) headers.emplace_back("Transfer-Encoding", "chunked");
     conn->output += format_response_head(response, headers);

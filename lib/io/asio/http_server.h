@@ -20,6 +20,7 @@ struct HttpOptions {
     Duration idle_timeout = seconds(75);    // between requests
     Duration write_timeout = seconds(60);   // while the client reads nothing
     Duration linger = seconds(2);           // time for the client to read the last response before closing
+    uint64_t send_buffer_bytes_max = kSendBufferBytesMax;
     /// The JSON body of the 400 response to a plain HTTP request on a TLS port.
     std::string tls_required_body = {};
 };

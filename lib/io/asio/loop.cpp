@@ -21,6 +21,9 @@ namespace {
 
 using Steady = std::chrono::steady_clock;
 
+/// A turn must end even if a handler keeps making itself ready. This is enough for a read and a write per connection.
+constexpr int kHandlersPerTurnMax = 16'384;
+
 int64_t ns_of(Steady::time_point at) {
     return std::chrono::duration_cast<std::chrono::nanoseconds>(at.time_since_epoch()).count();
 }
@@ -170,7 +173,8 @@ bool Loop::turn(Handler& handler, Instant until) {
         else
             context.run_one_until(time_of(until));
     }
-    context.poll();
+    for (int handlers = 0; handlers < kHandlersPerTurnMax; ++handlers)
+        if (context.poll_one() == 0) break;
 
     TurnBudget budget;
     uint64_t events_before = impl.counters.events;

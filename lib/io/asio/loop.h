@@ -18,6 +18,10 @@ namespace raftd::io::asio {
 class Directory;
 class TlsKeys;
 
+/// The default limit on what the kernel holds for all clients of one server to read. It fills 1 GB/s at a round trip
+/// of 50 ms.
+inline constexpr uint64_t kSendBufferBytesMax = 64u << 20;
+
 /// The resource limits, timeouts and TLS settings of a Loop.
 struct LoopOptions {
     uint64_t seed = 0;  // 0 selects a random seed
@@ -27,11 +31,12 @@ struct LoopOptions {
     uint32_t frame_bytes_max = 17u << 20;        // a longer frame closes its connection
     uint32_t first_frame_bytes_max = 64u << 10;  // the limit for a connection's first frame
     uint32_t connections_max = 4096;             // limit for clients; admins have a few extra slots
-    uint32_t peer_connections_max = 256;         // limit for incoming peer connections
+    uint32_t peer_connections_max = 512;         // limit for incoming peer connections
     uint32_t reserved_descriptors = 64;          // withheld from clients, for files, peers and admins
     /// The limit on the data queued for all clients. The same limit applies separately to the blocks that hold their
     /// incomplete frames.
     uint64_t client_bytes_max = 48u << 20;
+    uint64_t send_buffer_bytes_max = kSendBufferBytesMax;
     /// The limit on all clients' incomplete frames that are larger than a block. With four times frame_bytes_max, a
     /// frame of any size is admitted at once, whatever one other client does.
     uint64_t large_frames_bytes_max = 68u << 20;

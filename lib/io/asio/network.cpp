@@ -1,5 +1,6 @@
 #include "io/asio/network.h"
 
+#include <linux/sock_diag.h>
 #include <linux/sockios.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
@@ -15,7 +16,16 @@ namespace {
 constexpr size_t kIovecsMax = 128;  // per sendmsg()
 constexpr Duration kSocketCheckInterval = milliseconds(80);
 constexpr uint64_t kHandshakesPerTurn = 16;
-constexpr Duration kClientsTurnMax = milliseconds(10);  // bounds the delay of heartbeats and acknowledgments
+constexpr Duration kClientsTurnMax = milliseconds(10);   // bounds the delay of heartbeats and acknowledgments
+constexpr Duration kStrangersTurnMin = milliseconds(1);  // about one step of a handshake
+
+/// Returns the line in which a connection waits before it has authenticated. The lines take turns, so a flood delays
+/// only its own address on its own port. A handshake that is half done does not wait behind the new ones again.
+ClientId stranger_line(const Connection& conn) {
+    const uint64_t port = conn.is_client() ? 0 : 1;
+    const uint64_t stage = conn.sent_at == Instant{} ? 0 : 1;
+    return {.connection = std::hash<std::string>()(conn.source) * 4 + port * 2 + stage};
+}
 
 size_t gather(const Connection& conn, std::span<iovec> into) {
     if (conn.tls == nullptr) return conn.queue.gather(into);
@@ -57,7 +67,7 @@ void RealNetwork::send(ConnId id, std::span<const Slice> parts) {
     }
     schedule_flush(*conn);
     update_queued_total(*conn);
-    if (responses_.used() > options_.client_bytes_max) drop_slowest_reader();
+    limit_queued_responses();
 }
 
 uint64_t RealNetwork::queued_bytes(ConnId id) {
@@ -106,6 +116,8 @@ void RealNetwork::schedule_flush(Connection& conn) {
 void RealNetwork::mark_ready(Connection& conn) {
     if (conn.ready) return;
     conn.ready = true;
+    if (conn.accepted && conn.state != Connection::State::open)
+        return ready_strangers_.push(stranger_line(conn), conn.id);
     switch (conn.kind) {
         case ConnClass::peer_control: return ready_control_peers_.push_back(conn.id);
         case ConnClass::peer_bulk: return ready_bulk_peers_.push_back(conn.id);
@@ -116,10 +128,12 @@ void RealNetwork::mark_ready(Connection& conn) {
 
 bool RealNetwork::has_events() const {
     const bool has_ready_peers = !ready_control_peers_.empty() || !ready_bulk_peers_.empty();
-    return !notices_.empty() || has_ready_peers || !ready_clients_.empty();
+    const bool has_ready_clients = !ready_clients_.empty() || !ready_strangers_.empty();
+    return !notices_.empty() || has_ready_peers || has_ready_clients;
 }
 
 void RealNetwork::deliver(Handler& handler, TurnBudget& total) {
+    const Instant started_at = now();
     deliver_notices(handler, total);
     // Reserve a quarter of the turn for clients, so that continuous peer traffic cannot starve them.
     TurnBudget peers{total.bytes / 4 * 3, total.events / 4 * 3};
@@ -129,6 +143,18 @@ void RealNetwork::deliver(Handler& handler, TurnBudget& total) {
     clients.deadline = now() + kClientsTurnMax;
     while (!ready_clients_.empty() && !clients.is_exhausted())
         deliver_frames(*ready_clients_.take(), handler, clients, total);
+
+    // A busy loop has long turns, in which new connections must still get a part of the time.
+    if (!ready_strangers_.empty()) serve_strangers(handler, std::max(kStrangersTurnMin, (now() - started_at) / 2));
+}
+
+/// Continues handshakes, and discards the input of closed connections, until `time_max` has passed.
+void RealNetwork::serve_strangers(Handler& handler, Duration time_max) {
+    const Instant deadline = now() + time_max;
+    while (!ready_strangers_.empty() && now() < deadline) {
+        TurnBudget budget, total;  // only time limits this work
+        deliver_frames(*ready_strangers_.take(), handler, budget, total);
+    }
 }
 
 void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
@@ -185,8 +211,7 @@ bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget
         return false;
     }
     if (conn.state == Connection::State::handshaking) {
-        // Handshakes are expensive. Charge them to the budget so that a burst of connections cannot delay
-        // heartbeats.
+        // Outgoing handshakes share the budget of frames, in which they count for their CPU time.
         budget.consume(kTurnBytesMax / kHandshakesPerTurn);
         continue_handshake(conn);
         return false;
@@ -198,7 +223,7 @@ bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget
     const ssize_t received =
         conn.tls == nullptr ? receive_raw(conn, buffer, has_more) : receive_decrypted(conn, buffer, has_more);
     if (conn.state != Connection::State::open) return false;
-    if (received < 0 && errno != EAGAIN && errno != EWOULDBLOCK) {
+    if (received < 0 && errno != EAGAIN) {
         disconnect(conn, reason_of(conn.send_error != 0 ? conn.send_error : errno));
         return false;
     }
@@ -224,11 +249,8 @@ bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget
 
 /// Like recv(). Sets `has_more` if the socket may have more data.
 ssize_t RealNetwork::receive_raw(Connection& conn, MutableBytes into, bool& has_more) {
-    ssize_t received = 0;
-    do {
-        received = ::recv(conn.socket.native_handle(), into.data(), into.size(), MSG_DONTWAIT);
-        ++counters_.recv_calls;
-    } while (received < 0 && errno == EINTR);
+    const ssize_t received = conn.socket.receive(into);
+    ++counters_.recv_calls;
     has_more = received == static_cast<ssize_t>(into.size());
     // Count the bytes here, because TLS yields no plaintext until a record of up to 16 KiB is complete.
     if (received > 0 && conn.state == Connection::State::open) record_arrival(conn, static_cast<uint64_t>(received));
@@ -248,7 +270,8 @@ void RealNetwork::record_arrival(Connection& conn, uint64_t bytes) {
 /// longer than a member waits for its leader, although the leader's packets keep arriving.
 void RealNetwork::check_held_input(Connection& conn) {
     if (conn.reader.pending_bytes() == 0) return conn.held_bytes.reset();
-    const uint32_t before = std::exchange(*conn.held_bytes, received_memory_bytes(conn.socket.native_handle()));
+    const uint32_t before =
+        std::exchange(*conn.held_bytes, socket_memory_bytes(conn.socket.native_handle(), SK_MEMINFO_RMEM_ALLOC));
     if (*conn.held_bytes > before) record_arrival(conn, *conn.held_bytes - before);
     set_timer(conn, kSocketCheckInterval);
 }
@@ -295,9 +318,9 @@ bool RealNetwork::dispatch_frames(Connection& conn, Handler& handler, TurnBudget
 void RealNetwork::discard_input(Connection& conn) {
     std::byte scratch[4096];
     for (int calls = 0; calls < 16; ++calls) {
-        ssize_t received = ::recv(conn.socket.native_handle(), scratch, sizeof scratch, MSG_DONTWAIT);
-        if (received > 0 || (received < 0 && errno == EINTR)) continue;
-        if (received < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) break;
+        const ssize_t received = conn.socket.receive(scratch);
+        if (received > 0) continue;
+        if (received < 0 && errno == EAGAIN) break;
         destroy(conn);
         return;
     }
@@ -307,26 +330,23 @@ void RealNetwork::discard_input(Connection& conn) {
 void RealNetwork::wait_readable(Connection& conn) {
     if (conn.is_waiting_readable) return;
     conn.is_waiting_readable = true;
-    conn.socket.async_wait(boost::asio::posix::stream_descriptor::wait_read,
-                           [this, id = conn.id](boost::system::error_code error) {
-                               Connection* connection = error ? nullptr : find(id);
-                               if (connection == nullptr) return;
-                               connection->is_waiting_readable = false;
-                               if (connection->can_read() || connection->state != Connection::State::open)
-                                   mark_ready(*connection);
-                           });
+    conn.socket.wait(StreamSocket::wait_read, [this, id = conn.id](boost::system::error_code error) {
+        Connection* connection = error ? nullptr : find(id);
+        if (connection == nullptr) return;
+        connection->is_waiting_readable = false;
+        if (connection->can_read() || connection->state != Connection::State::open) mark_ready(*connection);
+    });
 }
 
 void RealNetwork::wait_writable(Connection& conn) {
     if (conn.is_waiting_writable) return;
     conn.is_waiting_writable = true;
-    conn.socket.async_wait(boost::asio::posix::stream_descriptor::wait_write,
-                           [this, id = conn.id](boost::system::error_code error) {
-                               Connection* connection = error ? nullptr : find(id);
-                               if (connection == nullptr) return;
-                               connection->is_waiting_writable = false;
-                               if (clear_write_interest(*connection)) schedule_flush(*connection);
-                           });
+    conn.socket.wait(StreamSocket::wait_write, [this, id = conn.id](boost::system::error_code error) {
+        Connection* connection = error ? nullptr : find(id);
+        if (connection == nullptr) return;
+        connection->is_waiting_writable = false;
+        if (clear_write_interest(*connection)) schedule_flush(*connection);
+    });
 }
 
 /// Re-registers the socket with Asio. After one wait for writability, Asio includes EPOLLOUT in every later
@@ -355,6 +375,7 @@ void RealNetwork::flush() {
         if (conn->can_send() || conn->state == Connection::State::handshaking) flush_connection(*conn);
     }
     flush_list_.clear();
+    limit_send_buffers();
     for (auto& listener : listeners_)
         if (!listener->waiting) wait_for_connections(*listener);
     destroyed_.clear();
@@ -368,16 +389,12 @@ void RealNetwork::flush_connection(Connection& conn) {
     if (conn.is_waiting_writable) return;
     std::array<iovec, kIovecsMax> impl;
     while (conn.tls == nullptr ? !conn.queue.empty() : encrypt_queued(conn)) {
-        msghdr message{};
-        message.msg_iov = impl.data();
-        message.msg_iovlen = gather(conn, impl);
+        const std::span parts(impl.data(), gather(conn, impl));
         uint64_t requested = 0;
-        for (size_t i = 0; i < message.msg_iovlen; ++i) requested += impl[i].iov_len;
-        ssize_t sent = ::sendmsg(conn.socket.native_handle(), &message, MSG_DONTWAIT | MSG_NOSIGNAL);
+        for (const iovec& part : parts) requested += part.iov_len;
+        const ssize_t sent = conn.socket.send(parts);
         ++counters_.send_calls;
-        if (sent < 0 && errno == EINTR) continue;
-        const bool has_failed = sent < 0 && errno != EAGAIN && errno != EWOULDBLOCK && errno != ENOBUFS;
-        if (has_failed) {
+        if (sent < 0 && errno != EAGAIN) {
             conn.send_error = errno;
             conn.queue.clear();
             if (conn.state == Connection::State::draining)

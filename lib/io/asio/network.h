@@ -13,6 +13,7 @@
 #include "io/asio/connection.h"
 #include "io/asio/loop.h"
 #include "io/asio/resolver.h"
+#include "io/asio/server_limits.h"
 #include "io/asio/wait_set.h"
 
 namespace raftd::io::asio {
@@ -50,6 +51,7 @@ public:
     bool has_events() const;
     /// Passes ready events to `handler` until `budget` is exhausted: first connection events, then frames,
     /// starting with peer control traffic. Clients take turns, however many connections each of them has.
+    /// Connections that have not authenticated come last, and have a time limit of their own.
     void deliver(Handler& handler, TurnBudget& budget);
     /// Sends queued data and re-arms the socket waits. Call at the end of each turn.
     void flush();
@@ -67,7 +69,7 @@ private:
         explicit Listener(boost::asio::io_context& context) : socket(context), timer(context) {}
         ConnClass kind{};
         std::string address, unix_path;
-        boost::asio::posix::stream_descriptor socket;
+        StreamSocket socket;
         boost::asio::steady_timer timer;
         bool waiting = false;  // for a connection, or for the timer
         Backoff backoff{};
@@ -111,7 +113,7 @@ private:
     bool evict_connection(ConnClass kind);
     void drop_unidentified(Connection& conn);
     bool should_throttle_accept(const Listener& listener);
-    void adopt(int socket, const Listener& listener);
+    void adopt(int socket, const SocketAddress& remote, const Listener& listener);
     void disconnect(Connection& conn, CloseReason reason, const std::string& detail = {});
     void on_drained(Connection& conn);
     void destroy(Connection& conn);
@@ -133,6 +135,7 @@ private:
     void mark_ready(Connection& conn);
     void deliver_notices(Handler& handler, TurnBudget& budget);
     void deliver_peer_frames(std::deque<ConnId>& ready, Handler& handler, TurnBudget& budget, TurnBudget& total);
+    void serve_strangers(Handler& handler, Duration time_max);
     void deliver_frames(ConnId id, Handler& handler, TurnBudget& budget, TurnBudget& total);
     bool receive(Connection& conn, Handler& handler, TurnBudget& budget);
     bool dispatch_frames(Connection& conn, Handler& handler, TurnBudget& budget);
@@ -145,7 +148,9 @@ private:
     ConnectionClaims make_claims(const ClientId& client);
     uint64_t high_water(const Connection& conn) const;
     void update_queued_total(Connection& conn);
-    void drop_slowest_reader();
+    void limit_queued_responses();
+    void limit_send_buffers();
+    void drop_slow_reader(Connection& conn, uint64_t bytes);
     bool try_reserve_quota(Connection& conn);
     void release_quota(Connection& conn);
     void admit_waiting_frames();
@@ -176,6 +181,9 @@ private:
     std::deque<Notice> notices_;
     std::deque<ConnId> ready_control_peers_, ready_bulk_peers_;
     FairQueue<ConnId> ready_clients_{"turns", delays()};
+    FairQueue<ConnId> ready_strangers_{"strangers", delays()};  // accepted, but not yet or no longer open
+    HandshakeMonitor handshakes_{delays(), log_};
+    SendBufferLimit send_buffers_{options_.send_buffer_bytes_max};
     std::vector<ConnId> flush_list_;
     uint32_t accepted_clients_ = 0, accepted_admins_ = 0, accepted_peers_ = 0, clients_max_ = 0;
     FairQueue<ConnId> quota_waiters_{"large_frames", delays()};  // Invariant: the connections with is_waiting_for_quota

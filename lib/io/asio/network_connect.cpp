@@ -8,6 +8,7 @@
 #include <cerrno>
 #include <cstring>
 #include <system_error>
+#include <tuple>
 
 #include "io/asio/directory.h"
 #include "io/asio/network.h"
@@ -114,6 +115,7 @@ void RealNetwork::close_descriptor(boost::asio::posix::stream_descriptor& socket
 
 /// Closes the connection's socket, or all its attempts to connect.
 void RealNetwork::close_socket(Connection& conn) {
+    if (conn.is_quota_limited() && conn.socket.has_backlog()) conn.socket.set_abortive(true);
     close_descriptor(conn.socket);
     for (auto& attempt : conn.attempts) close_descriptor(attempt);
     conn.attempts.clear();
@@ -259,12 +261,11 @@ std::vector<std::string> RealNetwork::listen_addresses() const {
 
 void RealNetwork::wait_for_connections(Listener& listener) {
     listener.waiting = true;
-    listener.socket.async_wait(boost::asio::posix::stream_descriptor::wait_read,
-                               [this, &listener](boost::system::error_code error) {
-                                   if (error) return;
-                                   listener.waiting = false;  // re-armed at the end of the turn
-                                   accept_connections(listener);
-                               });
+    listener.socket.wait(StreamSocket::wait_read, [this, &listener](boost::system::error_code error) {
+        if (error) return;
+        listener.waiting = false;  // re-armed at the end of the turn
+        accept_connections(listener);
+    });
 }
 
 uint32_t& RealNetwork::accepted_count(ConnClass kind) {
@@ -278,29 +279,37 @@ bool RealNetwork::has_capacity(ConnClass kind) const {
            (kind == ConnClass::admin && accepted_admins_ < kReservedAdminConnections);
 }
 
-/// Evicts the oldest closing connection or else the oldest unidentified one, to free a slot for a new
-/// connection of class `kind`. A connection that only lacks its first frame is spared for kFirstFrameGrace.
-/// Returns false if no connection can be evicted. Without eviction, unauthenticated connections could block
-/// the members from connecting to each other.
+/// Frees a slot for a new connection of class `kind`, and returns false if that is impossible. Without eviction,
+/// unauthenticated connections could block the members from connecting to each other.
+///
+/// The victim is a closing connection, or else an unidentified one: the oldest of the address that has the most. A
+/// connection that only lacks its first frame is spared for kFirstFrameGrace.
 bool RealNetwork::evict_connection(ConnClass kind) {
     using State = Connection::State;
     const Instant cutoff = now() - kFirstFrameGrace;
-    Connection* oldest = nullptr;
-    const auto consider = [&](Connection& conn) {
-        if (is_peer(conn.kind) != is_peer(kind)) return;
-        if (oldest == nullptr || conn.id < oldest->id) oldest = &conn;
+    const auto is_closing = [](const Connection* conn) {
+        return conn->state == State::draining || conn->state == State::half_closed;
     };
-    for (const auto& [id, conn] : connections_)
-        if (conn->accepted && (conn->state == State::draining || conn->state == State::half_closed)) consider(*conn);
-    if (oldest != nullptr) {
-        destroy(*oldest);
-        return true;
+
+    std::vector<Connection*> candidates;
+    std::map<std::string_view, int64_t> count_of_source;
+    for (const auto& [id, conn] : connections_) {
+        if (!conn->accepted || is_peer(conn->kind) != is_peer(kind)) continue;
+        const bool is_spared = conn->state == State::open && conn->started_at > cutoff;
+        if (!is_closing(conn.get()) && (!conn->is_unidentified() || is_spared)) continue;
+        candidates.push_back(conn.get());
+        ++count_of_source[conn->source];
     }
-    for (const auto& [id, conn] : connections_)
-        if (conn->is_unidentified() && (conn->state == State::handshaking || conn->started_at <= cutoff))
-            consider(*conn);
-    if (oldest != nullptr) drop_unidentified(*oldest);
-    return oldest != nullptr;
+    if (candidates.empty()) return false;
+
+    Connection* victim = std::ranges::min(candidates, {}, [&](const Connection* conn) {
+        return std::tuple(!is_closing(conn), -count_of_source[conn->source], conn->id);
+    });
+    if (is_closing(victim))
+        destroy(*victim);
+    else
+        drop_unidentified(*victim);
+    return true;
 }
 
 void RealNetwork::drop_unidentified(Connection& conn) {
@@ -337,15 +346,15 @@ void RealNetwork::accept_connections(Listener& listener) {
             pause_accepting(listener, kPauseAtLimit, "too many clients have not completed the handshake");
             return;
         }
-        int socket = ::accept4(listener.socket.native_handle(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        SocketAddress remote;
+        const int socket = listener.socket.accept(remote);
         if (socket < 0) {
-            if (errno == EAGAIN || errno == EWOULDBLOCK) break;
-            if (errno == EINTR || errno == ECONNABORTED || errno == EPROTO) continue;
+            if (errno == EAGAIN) break;
             pause_accepting(listener, kPauseAfterError, std::generic_category().message(errno));
             return;
         }
         if (has_capacity(listener.kind) || evict_connection(listener.kind)) {
-            adopt(socket, listener);
+            adopt(socket, remote, listener);
             continue;
         }
         ::close(socket);
@@ -369,13 +378,15 @@ void RealNetwork::pause_accepting(Listener& listener, Backoff::Limits pause, con
     });
 }
 
-void RealNetwork::adopt(int socket, const Listener& listener) {
+void RealNetwork::adopt(int socket, const SocketAddress& remote, const Listener& listener) {
     Connection& conn = add(listener.kind, true);
     if (!attach(conn, socket)) {
         destroy(conn);
         return;
     }
-    conn.address = listener.unix_path.empty() ? text_of(remote_address(socket)) : listener.address;
+    conn.address = listener.unix_path.empty() ? text_of(remote) : listener.address;
+    if (conn.is_quota_limited()) conn.socket.charge_to(send_buffers_);
+    if (listener.unix_path.empty()) conn.source = peer_name(remote);
     conn.started_at = now();
     start_session(conn);
 }
@@ -433,8 +444,7 @@ void RealNetwork::close(ConnId id) {
 void RealNetwork::abort(ConnId id) {
     Connection* conn = find(id);
     if (conn == nullptr) return;
-    const ::linger option{1, 0};
-    ::setsockopt(conn->socket.native_handle(), SOL_SOCKET, SO_LINGER, &option, sizeof option);
+    conn->socket.set_abortive(true);
     destroy(*conn);
 }
 

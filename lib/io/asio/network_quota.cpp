@@ -16,7 +16,10 @@ constexpr uint64_t kQueuedBytesMin = 16u << 10;  // guaranteed to each client
 // clients for a pause of this process.
 constexpr uint32_t kPartialFrameChecks = 8;
 
-bool is_quota_limited(const Connection& conn) { return conn.accepted && conn.kind == ConnClass::client; }
+Backlog backlog_of(const Connection& conn, uint64_t bytes, Instant now) {
+    const uint64_t client = std::hash<std::string>()(conn.client().name) + conn.client().connection;
+    return {client, bytes, now - conn.sent_at};
+}
 
 }  // namespace
 
@@ -37,39 +40,54 @@ void RealNetwork::assign(ConnId id, const ClientId& client) {
 /// Returns the connection's high-water mark. For a client, the mark is the unused part of its share, but at least
 /// kQueuedBytesMin and at most kHighWaterBytes.
 uint64_t RealNetwork::high_water(const Connection& conn) const {
-    if (!is_quota_limited(conn)) return kHighWaterBytes;
+    if (!conn.is_quota_limited()) return kHighWaterBytes;
     return std::clamp(conn.claims.responses.room(), kQueuedBytesMin, kHighWaterBytes);
 }
 
 /// Updates the total of the bytes queued for clients.
 void RealNetwork::update_queued_total(Connection& conn) {
-    if (!is_quota_limited(conn)) return;
+    if (!conn.is_quota_limited()) return;
     const bool is_closed = conn.state == Connection::State::disconnected || conn.state == Connection::State::destroyed;
     const uint64_t ciphertext = conn.tls == nullptr ? 0 : conn.tls->pending_output().size();
     conn.claims.responses.set(is_closed ? 0 : conn.queue.bytes() + ciphertext);
 }
 
-/// Drops the connection with the largest product of queued bytes and time since its queue last made progress, which
-/// favors those that keep reading. If one client has most of the queued bytes, only its connections are considered.
-/// Called when the queued responses exceed the budget.
-void RealNetwork::drop_slowest_reader() {
-    const auto rank = [this, at = now()](const Connection& conn) {
-        const Shares::Claim& queued = conn.claims.responses;
-        const bool has_majority = queued.held_by_client() > responses_.used() / 2;
-        const auto stalled_ns = static_cast<double>((at - conn.sent_at).ns + 1);
-        return std::pair(has_majority, static_cast<double>(queued.amount()) * stalled_ns);
-    };
-    Connection* slowest = nullptr;
-    for (const auto& [id, conn] : connections_)
-        if (conn->claims.responses.amount() > 0 && (slowest == nullptr || rank(*conn) > rank(*slowest)))
-            slowest = conn.get();
-    if (slowest == nullptr) return;
+/// Drops connections until the queued responses fit into LoopOptions::client_bytes_max.
+void RealNetwork::limit_queued_responses() {
+    if (responses_.used() <= options_.client_bytes_max) return;
+    std::vector<Connection*> readers;
+    std::vector<Backlog> backlogs;
+    for (const auto& [id, conn] : connections_) {
+        if (conn->claims.responses.amount() == 0) continue;
+        readers.push_back(conn.get());
+        backlogs.push_back(backlog_of(*conn, conn->claims.responses.amount(), now()));
+    }
+    for (const size_t victim : choose_slow_readers(backlogs, options_.client_bytes_max))
+        drop_slow_reader(*readers[victim], backlogs[victim].bytes);
+}
+
+/// Drops connections until the kernel's send buffers fit into LoopOptions::send_buffer_bytes_max.
+void RealNetwork::limit_send_buffers() {
+    if (!send_buffers_.is_due()) return;
+    std::vector<Connection*> readers;
+    std::vector<Backlog> backlogs;
+    for (const auto& [id, conn] : connections_) {
+        if (!conn->is_quota_limited()) continue;
+        readers.push_back(conn.get());
+        backlogs.push_back(backlog_of(*conn, conn->socket.send_buffer_bytes(), now()));
+    }
+    for (const size_t victim : send_buffers_.enforce(backlogs))
+        drop_slow_reader(*readers[victim], backlogs[victim].bytes);
+}
+
+void RealNetwork::drop_slow_reader(Connection& conn, uint64_t bytes) {
     LogLine(log_, LogLevel::warn, "connection_dropped")("message", "the client is not reading its responses")(
-        "client", slowest->address)("bytes", slowest->claims.responses.amount());
-    if (slowest->state == Connection::State::open)
-        disconnect(*slowest, CloseReason::timed_out);
+        "client", conn.address)("bytes", bytes);
+    conn.socket.set_abortive(true);
+    if (conn.state == Connection::State::open)
+        disconnect(conn, CloseReason::timed_out);
     else
-        destroy(*slowest);
+        destroy(conn);
 }
 
 /// Reserves quota for the current frame. Returns false if the connection must wait for quota before reading
@@ -77,7 +95,7 @@ void RealNetwork::drop_slowest_reader() {
 bool RealNetwork::try_reserve_quota(Connection& conn) {
     const uint32_t bytes = conn.reader.frame_bytes();
     Shares::Claim& reserved = conn.claims.large_frame;
-    if (bytes <= BlockPool::kBlockBytes || reserved.amount() != 0 || !is_quota_limited(conn)) return true;
+    if (bytes <= BlockPool::kBlockBytes || reserved.amount() != 0 || !conn.is_quota_limited()) return true;
     // A frame does not overtake those of its own client, or a stream of smaller frames could keep them waiting forever.
     const bool is_first =
         !quota_waiters_.any_of([&](const ClientId& client, ConnId) { return client == conn.client(); });

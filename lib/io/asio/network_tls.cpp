@@ -71,7 +71,15 @@ void RealNetwork::continue_handshake(Connection& conn) {
     const ssize_t received = receive_raw(conn, ciphertext_, has_more);
     if (received < 0 && errno == EAGAIN) return wait_readable(conn);
     if (received <= 0) return conn.accepted ? destroy(conn) : disconnect(conn, CloseReason::remote);
-    conn.tls->feed(ByteView(ciphertext_).first(static_cast<size_t>(received)));
+    const ByteView input = ByteView(ciphertext_).first(static_cast<size_t>(received));
+
+    // If the work for callers that have given up were done, a long queue would never reach one that still waits.
+    const bool is_hello = conn.accepted && conn.sent_at == Instant{} && is_tls_record_start(input);
+    if (is_hello && conn.socket.has_peer_closed(true)) return destroy(conn);
+
+    const Instant started_at = now();
+    conn.tls->feed(input);
+    if (conn.accepted) handshakes_.add(conn.source, now() - started_at, now());
     schedule_flush(conn);
     if (conn.tls->failure() != TlsSession::Failure::none) return fail_handshake(conn);
     if (!conn.tls->is_established()) return wait_readable(conn);

@@ -1,8 +1,5 @@
 #include "io/asio/server_connection.h"
 
-#include <poll.h>
-#include <sys/socket.h>
-
 #include <algorithm>
 #include <array>
 #include <utility>
@@ -14,26 +11,22 @@ constexpr size_t kKeptOutputBytes = 4u << 10;  // buffer capacity kept after a l
 constexpr size_t kTlsRecordBytes = 16u << 10;  // maximum payload of a TLS record
 
 /// Sends `parts` without copying or blocking, and returns the number of bytes that the socket accepted.
-size_t send_parts(int socket, std::initializer_list<std::string_view> parts) {
+size_t send_parts(StreamSocket& socket, std::initializer_list<std::string_view> parts) {
     std::array<iovec, 3> iovecs{};
     size_t count = 0;
     for (const std::string_view part : parts) iovecs.at(count++) = {const_cast<char*>(part.data()), part.size()};
-    msghdr message{};
-    message.msg_iov = iovecs.data();
-    message.msg_iovlen = count;
-    return static_cast<size_t>(std::max<ssize_t>(::sendmsg(socket, &message, MSG_DONTWAIT | MSG_NOSIGNAL), 0));
+    return static_cast<size_t>(std::max<ssize_t>(socket.send({iovecs.data(), count}), 0));
 }
 
 }  // namespace
 
 bool ServerConnection::has_peer_closed(bool includes_half_close) {
     if (includes_half_close && tls && tls->failure() == TlsSession::Failure::peer_closed) return true;
-    pollfd poll_entry{socket.native_handle(), includes_half_close ? short{POLLRDHUP} : short{0}, 0};
-    return ::poll(&poll_entry, 1, 0) == 1;
+    return socket.has_peer_closed(includes_half_close);
 }
 
 void ServerConnection::write_parts(std::initializer_list<std::string_view> parts) {
-    size_t sent_bytes = is_flushed() && !tls ? send_parts(socket.native_handle(), parts) : 0;
+    size_t sent_bytes = is_flushed() && !tls ? send_parts(socket, parts) : 0;
     for (const std::string_view part : parts) {
         const size_t skipped = std::min(sent_bytes, part.size());
         output += part.substr(skipped);
@@ -46,13 +39,6 @@ void ServerConnection::decrypt(std::string_view ciphertext) {
     std::array<std::byte, kTlsRecordBytes> plaintext;
     while (const size_t count = tls->read(plaintext)) feed(as_text(ByteView(plaintext).first(count)));
     tls->release_empty_buffers();
-}
-
-void ServerConnection::set_abortive(bool is_on) {
-    if (is_abortive == is_on) return;
-    is_abortive = is_on;
-    const ::linger option{is_on, 0};
-    ::setsockopt(socket.native_handle(), SOL_SOCKET, SO_LINGER, &option, sizeof option);
 }
 
 std::string_view ServerConnection::pending_output() {

@@ -4,10 +4,10 @@
 #pragma once
 
 #include <boost/asio/io_context.hpp>
-#include <boost/asio/posix/stream_descriptor.hpp>
 #include <initializer_list>
 
 #include "io/asio/stream_server.h"
+#include "io/asio/stream_socket.h"
 #include "io/asio/tls.h"
 
 namespace raftd::io::asio {
@@ -38,10 +38,10 @@ struct ServerConnection : std::enable_shared_from_this<ServerConnection> {
         idle,       // waiting for a request, or for the first bytes of a stream
         active,     // the application knows the connection by `id`
         flushing,   // the application has finished, and its output is being sent
-        lingering,  // sending is shut down; waiting for the client to close
+        lingering,  // sending is shut down; waiting for the client to read and to close
         closed,
     };
-    boost::asio::posix::stream_descriptor socket;
+    StreamSocket socket;
     std::unique_ptr<TlsSession> tls;  // null without TLS
     uint64_t tls_bytes = 0;           // what counts toward the server's limit for TLS state
     Phase phase = Phase::idle;
@@ -58,7 +58,6 @@ struct ServerConnection : std::enable_shared_from_this<ServerConnection> {
     Instant deferred_at{};     // if `is_deferred`; the timeouts of Phase::idle are paused from then on
     bool is_deferred = false;  // the server resumes this connection in the next turn
     bool is_read_due = false;  // the socket was readable when the connection was deferred
-    bool is_abortive = false;  // closing the socket resets the connection
     std::string peer;          // see HttpRequest::peer
     StreamServer::Owners::iterator owner;
 
@@ -67,12 +66,9 @@ struct ServerConnection : std::enable_shared_from_this<ServerConnection> {
     std::optional<Principal> principal() const {
         return tls && !tls->peer().name.empty() ? std::optional(tls->peer()) : std::nullopt;
     }
-    /// Returns true if the peer has disconnected, even if unread input remains. `includes_half_close` also counts
-    /// a FIN, which is the only sign of a normal close but may come from a client that still awaits its response.
+    /// Like StreamSocket::has_peer_closed(). The end of a TLS session counts as a half-close.
     bool has_peer_closed(bool includes_half_close);
     size_t queued_bytes() const { return output.size() - output_offset + (tls ? tls->pending_output().size() : 0); }
-    /// Sets whether closing the socket resets the connection. This also applies if the process is killed.
-    void set_abortive(bool is_on);
     /// Decrypts `ciphertext` and passes the result to feed(). Requires `tls`; check tls->failure()
     /// afterwards.
     void decrypt(std::string_view ciphertext);

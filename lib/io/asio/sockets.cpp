@@ -1,11 +1,14 @@
 #include "io/asio/sockets.h"
 
+#include <arpa/inet.h>
 #include <fcntl.h>
+#include <linux/sock_diag.h>
 #include <netdb.h>
 #include <netinet/tcp.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <array>
 #include <cerrno>
 #include <cstring>
@@ -206,6 +209,17 @@ std::string host_of(const SocketAddress& address) {
     return text.substr(0, text.rfind(':'));
 }
 
+std::string peer_name(const SocketAddress& address) {
+    char text[INET6_ADDRSTRLEN];
+    if (address.storage.ss_family == AF_INET)
+        return ::inet_ntop(AF_INET, &reinterpret_cast<const sockaddr_in*>(address.get())->sin_addr, text, sizeof text);
+    in6_addr host = reinterpret_cast<const sockaddr_in6*>(address.get())->sin6_addr;
+    if (IN6_IS_ADDR_V4MAPPED(&host)) return ::inet_ntop(AF_INET, host.s6_addr + 12, text, sizeof text);
+    if (IN6_IS_ADDR_LOOPBACK(&host)) return "::1";
+    std::fill_n(host.s6_addr + 8, 8, uint8_t{0});
+    return std::string(::inet_ntop(AF_INET6, &host, text, sizeof text)) + "/64";
+}
+
 std::string text_of(const SocketAddress& original) {
     const SocketAddress address = unmap(original);
     if (address.bytes == 0) return "?";
@@ -337,10 +351,10 @@ bool replace_bbr_if_overrunning(int socket) {
     return false;
 }
 
-uint32_t received_memory_bytes(int socket) {
-    uint32_t bytes = 0;  // the first field, SK_MEMINFO_RMEM_ALLOC
-    socklen_t size = sizeof bytes;
-    return ::getsockopt(socket, SOL_SOCKET, SO_MEMINFO, &bytes, &size) == 0 ? bytes : 0;
+uint32_t socket_memory_bytes(int socket, size_t counter) {
+    std::array<uint32_t, SK_MEMINFO_VARS> counters{};
+    socklen_t size = sizeof counters;
+    return ::getsockopt(socket, SOL_SOCKET, SO_MEMINFO, counters.data(), &size) == 0 ? counters.at(counter) : 0;
 }
 
 }  // namespace raftd::io::asio

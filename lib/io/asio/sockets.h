@@ -42,6 +42,8 @@ bool is_loopback_alias(const Address& address, const SocketAddress& resolved);
 bool is_own_address(SocketAddress address);
 /// Formats an IP address without its port.
 std::string host_of(const SocketAddress& address);
+/// Formats an IPv4 address, or the /64 network of an IPv6 address, because one host can use that whole network.
+std::string peer_name(const SocketAddress& address);
 /// Formats an address. An IPv4-mapped address is formatted as IPv4.
 std::string text_of(const SocketAddress& address);
 
@@ -76,7 +78,7 @@ void set_socket_options(int socket, ConnClass kind, Duration peer_user_timeout);
 /// Replaces the congestion control BBR on a socket that is overrunning a slow link. Returns false if the socket does
 /// not use BBR afterward, so that further calls are pointless.
 bool replace_bbr_if_overrunning(int socket);
-/// Returns the memory that the kernel holds for received data, including data behind a lost packet, or 0 on an error.
-uint32_t received_memory_bytes(int socket);
+/// Returns one of the kernel's SK_MEMINFO_* counters for `socket`, or 0 on an error.
+uint32_t socket_memory_bytes(int socket, size_t counter);
 
 }  // namespace raftd::io::asio

@@ -1,6 +1,5 @@
 #include "io/asio/stream_server.h"
 
-#include <arpa/inet.h>
 #include <poll.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -20,7 +19,6 @@ namespace raftd::io::asio {
 namespace {
 
 using Phase = ServerConnection::Phase;
-using SocketWait = boost::asio::posix::stream_descriptor::wait_type;
 
 /// The loop runs socket handlers until none is ready, so a flood would keep it from ever ending its turn. After this
 /// many reads or accepts, the server waits for sockets again only in start_turn().
@@ -46,19 +44,6 @@ bool has_pending_connection(int listener) {
     return ::poll(&poll_entry, 1, 0) == 1;
 }
 
-/// Returns an IPv4 address, or the /64 network of an IPv6 address, because one host can use that whole
-/// network.
-std::string peer_name(const SocketAddress& address) {
-    char text[INET6_ADDRSTRLEN];
-    if (address.storage.ss_family == AF_INET)
-        return ::inet_ntop(AF_INET, &reinterpret_cast<const sockaddr_in*>(address.get())->sin_addr, text, sizeof text);
-    in6_addr host = reinterpret_cast<const sockaddr_in6*>(address.get())->sin6_addr;
-    if (IN6_IS_ADDR_V4MAPPED(&host)) return ::inet_ntop(AF_INET, host.s6_addr + 12, text, sizeof text);
-    if (IN6_IS_ADDR_LOOPBACK(&host)) return "::1";
-    std::fill_n(host.s6_addr + 8, 8, uint8_t{0});
-    return std::string(::inet_ntop(AF_INET6, &host, text, sizeof text)) + "/64";
-}
-
 /// The classes of connections in the order in which they are evicted at the connection limit.
 enum class EvictionRank : uint8_t { unauthenticated, idle, in_reserve, responding, stalled_upload, never };
 
@@ -76,7 +61,7 @@ EvictionRank eviction_rank(const ServerConnection& conn, Instant now, bool is_re
 // destroyed, and does not touch the server.
 
 struct StreamServer::Acceptor {
-    boost::asio::posix::stream_descriptor socket;
+    StreamSocket socket;
     Factory factory;
     bool is_accepting = false, is_waiting = false;
     bool is_for_streams = false;
@@ -123,12 +108,13 @@ StreamServer::StreamServer(Loop& loop, StreamOptions options, std::function<void
     : loop_(loop),
       options_(options),
       on_drop_(std::move(on_drop)),
-      timer_(std::make_shared<Timer>(Timer{boost::asio::steady_timer(loop.context())})) {}
+      timer_(std::make_shared<Timer>(Timer{boost::asio::steady_timer(loop.context())})),
+      handshakes_(loop.world().network.delays(), loop.world().log) {}
 
 StreamServer::~StreamServer() {
     boost::system::error_code ignored;
     for (const auto& acceptor : std::exchange(acceptors_, {})) acceptor->socket.close(ignored);
-    for (const Ptr& conn : std::vector<Ptr>(connections_)) close_connection(conn);
+    for (const Ptr& conn : std::vector<Ptr>(connections_)) release(conn);
 }
 
 Instant StreamServer::now() const { return loop_.world().clock.now(); }
@@ -287,7 +273,7 @@ void StreamServer::close(StreamId id) {
 void StreamServer::wait_to_accept(const std::shared_ptr<Acceptor>& acceptor) {
     if (!acceptor->is_accepting || acceptor->is_waiting) return;
     acceptor->is_waiting = true;
-    acceptor->socket.async_wait(SocketWait::wait_read, [this, acceptor](const boost::system::error_code& error) {
+    acceptor->socket.wait(StreamSocket::wait_read, [this, acceptor](const boost::system::error_code& error) {
         acceptor->is_waiting = false;
         if (!error && acceptor->socket.is_open()) accept(acceptor);
     });
@@ -295,9 +281,8 @@ void StreamServer::wait_to_accept(const std::shared_ptr<Acceptor>& acceptor) {
 
 void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
     for (; accepts_this_turn_ < kAcceptsPerTurn; ++accepts_this_turn_) {
-        SocketAddress address{.bytes = sizeof(sockaddr_storage)};
-        const int fd = ::accept4(acceptor->socket.native_handle(), reinterpret_cast<sockaddr*>(&address.storage),
-                                 &address.bytes, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        SocketAddress address;
+        const int fd = acceptor->socket.accept(address);
         if (fd < 0) {
             // accept() fails with EMFILE even if no connection is pending.
             if (errno == EMFILE && !has_pending_connection(acceptor->socket.native_handle())) break;
@@ -305,8 +290,7 @@ void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
             // Without free descriptors the listener stays readable, so leave the retry to the next sweep.
             const bool lacks_resources = errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM;
             if (lacks_resources) return schedule_sweep();
-            if (errno == EAGAIN || errno == EWOULDBLOCK) break;
-            continue;
+            break;
         }
         if (connections_.size() >= options_.connections_max && !evict_connection()) {
             ::close(fd);
@@ -315,6 +299,7 @@ void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
         }
         set_socket_options(fd, ConnClass::client, Duration{});
         const Ptr conn = acceptor->factory(fd);
+        conn->socket.charge_to(send_buffers_);
         if (tls_) conn->tls = std::make_unique<TlsSession>(tls_, TlsSession::Role::accepts_http_clients);
         if (tls_ && certificate_) conn->tls->set_certificate(*certificate_);
         if (tls_ && acceptor->is_for_streams) conn->tls->set_revocation_check(is_revoked_);
@@ -400,8 +385,23 @@ StreamServer::Ptr StreamServer::choose_tls_victim(uint64_t reserve_bytes) const 
     });
 }
 
+void StreamServer::limit_send_buffers() {
+    if (!send_buffers_.is_due()) return;
+    const std::vector<Ptr> readers = connections_;
+    std::vector<Backlog> backlogs;
+    for (const Ptr& conn : readers) {
+        const uint64_t client = std::hash<std::string>()(conn->owner->first.second);
+        backlogs.push_back({client, conn->socket.send_buffer_bytes(), now() - conn->last_write_at});
+    }
+    for (const size_t victim : send_buffers_.enforce(backlogs)) {
+        readers[victim]->socket.set_abortive(true);
+        drop(readers[victim], "not_reading");
+    }
+}
+
 void StreamServer::drop(Ptr conn, std::string_view reason) {
-    close_connection(conn);
+    if (conn->socket.has_backlog()) conn->socket.set_abortive(true);
+    release(conn);
     on_drop_({reason, conn->peer});
 }
 
@@ -428,6 +428,19 @@ StreamServer::Ptr StreamServer::find_active(StreamId id) const {
 }
 
 void StreamServer::close_connection(const Ptr& conn) {
+    if (!conn->socket.has_backlog()) return release(conn);
+
+    // A closed socket would keep its backlog in the kernel, where limit_send_buffers() cannot count it.
+    if (conn->phase == Phase::idle || conn->phase == Phase::lingering) {
+        conn->phase = Phase::lingering;
+        ::shutdown(conn->socket.native_handle(), SHUT_WR);
+        return;
+    }
+    conn->socket.set_abortive(true);
+    release(conn);
+}
+
+void StreamServer::release(const Ptr& conn) {
     if (conn->phase == Phase::closed) return;
     remove_owner(*conn);
     tls_bytes_ -= conn->tls_bytes;
@@ -449,7 +462,7 @@ void StreamServer::wait_to_read(const Ptr& conn) {
     if (reads_this_turn_ >= kReadsPerTurn) return defer(conn);
     if (conn->is_waiting_readable) return;
     conn->is_waiting_readable = true;
-    conn->socket.async_wait(SocketWait::wait_read, [this, conn](const boost::system::error_code& error) {
+    conn->socket.wait(StreamSocket::wait_read, [this, conn](const boost::system::error_code& error) {
         conn->is_waiting_readable = false;
         if (error || conn->phase == Phase::closed || conn->is_deferred) return;
         ++reads_this_turn_;  // reads in start_turn() do not count, so that it resumes every deferred wait
@@ -466,6 +479,7 @@ void StreamServer::defer(const Ptr& conn) {
 }
 
 void StreamServer::start_turn() {
+    limit_send_buffers();
     ++turn_;
     unauthenticated_busy_ = {};
     reads_this_turn_ = 0;
@@ -498,6 +512,7 @@ void StreamServer::serve(const Ptr& conn) {
     if (owner.busy >= kOwnerTimePerTurn) return defer(conn);
     const Instant started_at = now();
     const bool is_shared = owner.connections > 1;  // otherwise, closing the connection destroys `owner`
+    const bool is_handshake = conn->tls && !conn->tls->is_established();
     const bool is_read_due = std::exchange(conn->is_read_due, false);
     if (is_read_due)
         receive(conn);
@@ -508,6 +523,7 @@ void StreamServer::serve(const Ptr& conn) {
     const Duration spent = std::max(now() - started_at, kReadTimeMin);
     if (is_shared || conn->phase != Phase::closed) owner.busy = owner.busy + spent;
     if (!is_authenticated) unauthenticated_busy_ = unauthenticated_busy_ + spent;
+    if (is_handshake) handshakes_.add(conn->peer, spent, now());
     limit_tls_memory(*conn);
 }
 
@@ -515,11 +531,10 @@ void StreamServer::receive(const Ptr& conn) {
     // While a response is in progress, only watch for the connection to close.
     const bool is_peeking =
         (conn->phase == Phase::active && !conn->is_input_requested) || conn->phase == Phase::flushing;
-    char bytes[64 << 10];
+    std::byte bytes[64 << 10];
     const size_t bytes_max = conn->phase == Phase::idle ? kSmallReadBytes : std::min(conn->read_bytes, sizeof bytes);
-    const ssize_t count = ::recv(conn->socket.native_handle(), bytes, is_peeking ? 1 : bytes_max,
-                                 MSG_DONTWAIT | (is_peeking ? MSG_PEEK : 0));
-    if (count < 0 && (errno == EAGAIN || errno == EINTR)) return wait_to_read(conn);
+    const ssize_t count = conn->socket.receive({bytes, is_peeking ? 1 : bytes_max}, is_peeking ? MSG_PEEK : 0);
+    if (count < 0 && errno == EAGAIN) return wait_to_read(conn);
     if (count <= 0) {
         // A client that half-closes may still want a complete response. A stream would never end, so close
         // it.
@@ -528,7 +543,7 @@ void StreamServer::receive(const Ptr& conn) {
     }
     if (is_peeking) return;  // a pipelined request has to wait
     if (conn->phase == Phase::lingering) return wait_to_read(conn);
-    const std::string_view received(bytes, static_cast<size_t>(count));
+    const std::string_view received = as_text(ByteView(bytes, static_cast<size_t>(count)));
     if (!conn->tls)
         conn->feed(received);
     else if (!decrypt(conn, received))
@@ -566,10 +581,9 @@ bool StreamServer::decrypt(const Ptr& conn, std::string_view ciphertext) {
 
 void StreamServer::flush(const Ptr& conn) {
     for (std::string_view next = conn->pending_output(); !next.empty(); next = conn->pending_output()) {
-        const ssize_t count =
-            ::send(conn->socket.native_handle(), next.data(), next.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
-        if (count < 0 && errno == EINTR) continue;
-        if (count < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) {
+        iovec part{const_cast<char*>(next.data()), next.size()};
+        const ssize_t count = conn->socket.send({&part, 1});
+        if (count < 0 && errno == EAGAIN) {
             conn->compact_output();
             return wait_to_write(conn);
         }
@@ -584,7 +598,7 @@ void StreamServer::flush(const Ptr& conn) {
 void StreamServer::wait_to_write(const Ptr& conn) {
     if (conn->is_waiting_writable) return;
     conn->is_waiting_writable = true;
-    conn->socket.async_wait(SocketWait::wait_write, [this, conn](const boost::system::error_code& error) {
+    conn->socket.wait(StreamSocket::wait_write, [this, conn](const boost::system::error_code& error) {
         conn->is_waiting_writable = false;
         if (!error && conn->phase != Phase::closed) flush(conn);
     });
@@ -600,7 +614,7 @@ void StreamServer::on_output_drained(const Ptr& conn) {
     if (conn->phase != Phase::flushing) return;
     by_id_.erase(conn->id);
     conn->wait_started_at = now();
-    conn->set_abortive(false);
+    conn->socket.set_abortive(false);
     if (conn->keep_alive && is_listening()) {
         conn->phase = Phase::idle;
         return conn->on_drained();
@@ -631,8 +645,12 @@ void StreamServer::schedule_sweep() {
 }
 
 void StreamServer::check_timeouts(const Ptr& conn, Instant at) {
+    if (at > conn->last_write_at + options_.write_timeout) {
+        const bool has_unread_output =
+            !conn->is_flushed() || (conn->phase == Phase::lingering && conn->socket.has_backlog());
+        if (has_unread_output) return drop(conn, "not_reading");
+    }
     if (conn->tls && conn->tls->is_peer_expired()) return close_connection(conn);
-    if (!conn->is_flushed() && at > conn->last_write_at + options_.write_timeout) return drop(conn, "not_reading");
     if (conn->phase == Phase::idle && conn->is_deferred) at = conn->deferred_at;  // the client waits for the server
     const Duration waited = at - conn->wait_started_at;
     if (conn->phase == Phase::idle && conn->tls && !conn->tls->is_established()) {

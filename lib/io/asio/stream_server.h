@@ -12,6 +12,8 @@
 #include <vector>
 
 #include "base/result.h"
+#include "io/asio/loop.h"
+#include "io/asio/server_limits.h"
 #include "io/asio/tls.h"
 #include "io/http.h"
 #include "io/stream.h"
@@ -19,7 +21,6 @@
 
 namespace raftd::io::asio {
 
-class Loop;
 struct ServerConnection;
 
 /// The limits and timeouts of a StreamServer.
@@ -29,6 +30,7 @@ struct StreamOptions {
     Duration idle_timeout = seconds(75);       // before the first byte, and between requests
     Duration write_timeout = seconds(60);      // while the client reads nothing
     Duration linger = seconds(2);              // time for the client to read the last output before closing
+    uint64_t send_buffer_bytes_max = kSendBufferBytesMax;
 };
 
 /// Serves the connections to any number of addresses, which share the TLS keys and the connection limit. After
@@ -101,7 +103,8 @@ public:
     void flush(const Ptr& conn);
     /// Sends the queued output, and then closes the connection or, with `keep_alive`, makes it idle.
     void finish(const Ptr& conn);
-    /// Closes the connection immediately.
+    /// Closes the connection. A response in progress is aborted at once. If the kernel still holds much of a finished
+    /// response, the connection lingers until the client has read it.
     void close_connection(const Ptr& conn);
     Instant now() const;
 
@@ -119,7 +122,9 @@ private:
     bool evict_connection();
     void limit_tls_memory(ServerConnection& changed);
     Ptr choose_tls_victim(uint64_t reserve_bytes) const;
+    void limit_send_buffers();
     void drop(Ptr conn, std::string_view reason);
+    void release(const Ptr& conn);
     void serve(const Ptr& conn);
     void receive(const Ptr& conn);
     bool decrypt(const Ptr& conn, std::string_view ciphertext);
@@ -142,6 +147,8 @@ private:
     Owners owners_;
     std::vector<Ptr> deferred_;
     std::deque<StreamEvent> events_;
+    SendBufferLimit send_buffers_{options_.send_buffer_bytes_max};
+    HandshakeMonitor handshakes_;
     uint64_t tls_bytes_ = 0;           // the sum of ServerConnection::tls_bytes in `connections_`
     Duration unauthenticated_busy_{};  // in this turn
     uint64_t last_id_ = 0, turn_ = 0;

@@ -259,6 +259,17 @@ def message_text(tree):
                 yield path, number, found.group(0)
 
 
+@rule("sockets", "a server's socket calls go through StreamSocket, which keeps a failing call from spinning",
+      {"lib/io/asio/a.cpp": "// A.\nint f(int socket) { return ::accept4(socket, nullptr, nullptr, 0); }\n"})
+def sockets(tree):
+    # The log, the service manager's socket and raftctl's health probe never repeat a call that has failed.
+    allowed = ("stream_socket.cpp", "log_file.cpp", "process.cpp", "health_probe.cpp")
+    for path, text in tree.matching("lib/*.cpp", "daemon/*.cpp", "gateway/*.cpp", "client/*.cpp"):
+        for number, line in enumerate([] if path.endswith(allowed) else text.splitlines(), 1):
+            if found := re.search(r"(?<![\w>])::(?:recv|send|accept)\w*\(", line):
+                yield path, number, found.group(0)
+
+
 @rule("file-length", f"a file of more than {FILE_LINES_MAX} lines should be split by topic",
       {"conf/a.cpp": "// A.\n" * (FILE_LINES_MAX + 1)})
 def file_length(tree):

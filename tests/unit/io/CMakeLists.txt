@@ -11,5 +11,6 @@ raftd_add_unit_tests(io ci
         network_test.cpp
         process_test.cpp
         remover_test.cpp
+        server_limits_test.cpp
         tls_test.cpp
     LINK raftd_asio OpenSSL::SSL)

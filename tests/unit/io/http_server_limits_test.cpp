@@ -50,6 +50,20 @@ TEST_F(HttpLimits, PipelinedRequestsDoNotMonopolizeATurn) {
     EXPECT_TRUE(run([&] { return requests.size() == 2; }));
 }
 
+// A client that half-closes must not leave its response in the kernel, beyond the reach of the limit.
+TEST_F(HttpLimits, TheKernelsSendBuffersAreLimitedEvenAfterAResponseHasEnded) {
+    open({.send_buffer_bytes_max = 1 << 20});
+    for (int i = 0; i < 80; ++i) {
+        const RawSocket& client = connect();
+        server->respond(requests.back().id, {200}, std::string(size_t{100'000} + 3000 * static_cast<size_t>(i), 'x'));
+        ::shutdown(client.descriptor, SHUT_WR);
+        int turns = 0;
+        run([&] { return ++turns > 3; });
+        ASSERT_LE(kernel_send_bytes(server->address()), 1u << 20);
+    }
+    EXPECT_GT(std::ranges::count(dropped, "not_reading"), 0);
+}
+
 // The gateway charges a response to its caller for as long as the server holds it.
 TEST_F(HttpLimits, AnUnreadResponseCanBeMeasuredAndAborted) {
     connect();

@@ -365,6 +365,19 @@ TEST(NetworkQuota, UnreadResponsesHarmOnlyTheirOwnClient) {
     for (const Closed& closed : rig.server.closed) EXPECT_NE(closed.conn, to_modest);
 }
 
+TEST(NetworkQuota, TheKernelsSendBuffersCountAsUnreadResponses) {
+    QuotaServer rig({.send_buffer_bytes_max = kOneMiB});
+    std::vector<std::unique_ptr<RawSocket>> readers;
+    for (int i = 0; i < 60; ++i) {
+        readers.push_back(rig.connect_raw_client("greedy"));
+        send_frame(rig.server, rig.server.frames.back().conn, 1, std::string(kOneMiB / 2, 'x'));
+        rig.run_turns(2);
+        ASSERT_LE(kernel_send_bytes(rig.server.loop.listen_addresses()[0]), kOneMiB);
+    }
+    EXPECT_GT(rig.server.closed.size(), 0u);
+    EXPECT_LT(rig.server.closed.size(), 58u);
+}
+
 TEST(NetworkQuota, ClientsTakeTurnsHoweverManyConnectionsTheyHave) {
     QuotaServer rig({});
     std::vector<std::unique_ptr<RawSocket>> greedy;

@@ -9,6 +9,7 @@
 
 #include <cstdlib>
 #include <filesystem>
+#include <fstream>
 #include <functional>
 #include <map>
 #include <string>
@@ -109,6 +110,20 @@ struct RawSocket {
     int descriptor;
     bool connected = false;
 };
+
+/// Returns the bytes that the kernel has not delivered on the connections that were accepted at `address`, including
+/// closed ones.
+inline uint64_t kernel_send_bytes(const std::string& address) {
+    const auto port = static_cast<unsigned>(std::stoi(address.substr(address.rfind(':') + 1)));
+    std::ifstream table("/proc/net/tcp");
+    uint64_t total = 0;
+    for (std::string line; std::getline(table, line);) {
+        unsigned local_port = 0, state = 0, bytes = 0;
+        const int fields = std::sscanf(line.c_str(), "%*u: %*x:%x %*x:%*x %x %x", &local_port, &state, &bytes);
+        if (fields == 3 && local_port == port) total += bytes;
+    }
+    return total;
+}
 
 /// Runs turns of all `worlds` until `done` returns true. Returns false after 60 seconds, which no passing
 /// test needs.

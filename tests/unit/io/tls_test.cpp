@@ -225,6 +225,53 @@ TEST_F(Tls, SilentConnectionsDoNotLockOutMembers) {
     EXPECT_EQ(member_world.opened.size(), 1u);
 }
 
+/// Returns a ClientHello that offers only the key exchange `group`.
+std::string make_hello(const char* group) {
+    const std::unique_ptr<SSL_CTX, void (*)(SSL_CTX*)> context(SSL_CTX_new(TLS_client_method()), SSL_CTX_free);
+    const std::unique_ptr<SSL, void (*)(SSL*)> ssl(SSL_new(context.get()), SSL_free);
+    EXPECT_EQ(SSL_set1_groups_list(ssl.get(), group), 1);
+    SSL_set_bio(ssl.get(), BIO_new(BIO_s_mem()), BIO_new(BIO_s_mem()));
+    SSL_connect(ssl.get());
+    std::string hello(BIO_ctrl_pending(SSL_get_wbio(ssl.get())), 0);
+    BIO_read(SSL_get_wbio(ssl.get()), hello.data(), static_cast<int>(hello.size()));
+    return hello;
+}
+
+TEST_F(Tls, AcceptsTheUsualKeyExchangesButNoExpensiveOne) {
+    std::vector<std::string> groups{"X25519", "X448", "P-256", "P-384", "P-521", "ffdhe2048"};
+    if (OpenSSL_version_num() >= 0x3050'0000) groups.push_back("X25519MLKEM768");
+    const auto keys = member_keys(kMember1Uri);
+    for (const std::string& group : groups) {
+        TlsSession server(keys, TlsSession::Role::accepts_http_clients);
+        server.feed(as_bytes(make_hello(group.c_str())));
+        EXPECT_EQ(server.failure() == TlsSession::Failure::none, group != "ffdhe2048") << group;
+    }
+}
+
+TEST_F(Tls, AFloodOfHandshakesDelaysOnlyItsOwnAddress) {
+    LoopOptions options = options_with_tls(member_keys(kMember1Uri));
+    options.peer_connections_max = 100;
+    TestWorld server(options), member(options_with_tls(member_keys(kMember2Uri)));
+    ASSERT_EQ(server.world.network.listen(ConnClass::peer_control, "127.0.0.1:0"), 0);
+    const std::string address = server.loop.listen_addresses().at(0), hello = make_hello("P-384");
+
+    // The member is in the middle of the flood, which is long enough to evict every older connection.
+    std::deque<RawSocket> strangers;
+    for (int i = 0; i < 400; ++i) {
+        if (i == 100) member.world.network.connect(ConnClass::peer_control, address);
+        strangers.emplace_back(address, 1).write(hello);
+    }
+    for (int turn = 0; turn < 14; ++turn) server.loop.turn(server, Instant{});
+    ASSERT_TRUE(run_until({&server, &member}, [&] { return !server.opened.empty() || !member.closed.empty(); }));
+
+    EXPECT_EQ(server.opened.size(), 1u);
+    const auto has_response = [](const RawSocket& stranger) {
+        char byte = 0;
+        return ::recv(stranger.descriptor, &byte, 1, MSG_DONTWAIT) == 1;
+    };
+    EXPECT_LT(std::ranges::count_if(strangers, has_response), 100);
+}
+
 /// Delivers the pending output of each session to the other session once.
 void exchange_bytes(TlsSession& a, TlsSession& b) {
     for (auto [from, to] : {std::pair{&a, &b}, std::pair{&b, &a}}) {
