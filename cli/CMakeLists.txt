@@ -82,6 +82,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         framework/command.cpp
         framework/deadline.cpp
         framework/flags.cpp
+        framework/report.cpp
         framework/terminal.cpp
         fsck/check.cpp
         fsck/log.cpp

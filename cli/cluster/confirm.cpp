@@ -16,8 +16,8 @@ namespace {
 /// std::nullopt if no member can be reached, in which case the command fails later anyway.
 std::optional<ClusterId> query_cluster_id(const Context& context, const LocatedCluster& cluster) {
     if (cluster.spec) return cluster.spec->id;
-    OutputCapture capture;
-    auto connection = connect(context);
+    OutputCapture capture;  // the command has already printed the warnings about its cluster
+    auto connection = open_connection(context, {}, Requirement::leader);
     return connection ? connection->admin.cluster().id : std::nullopt;
 }
 
@@ -58,26 +58,25 @@ Result<void> check_unambiguous_target(const Context& context, const LocatedClust
     return ambiguous_target_error(context, cluster.origin + " names a different cluster", *local);
 }
 
-std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cluster,
-                                const ConfirmOptions& confirm_options, const std::string& loss,
-                                const std::string& expected, Json details) {
-    if (auto checked = check_unambiguous_target(context, cluster); !checked) return fail(context, checked.error());
+std::optional<Result<Report>> confirm(const Context& context, const LocatedCluster& cluster,
+                                      const ConfirmOptions& confirm_options, const std::string& loss,
+                                      const std::string& expected, Json details) {
+    if (auto checked = check_unambiguous_target(context, cluster); !checked) return checked.error();
     if (confirm_options.dry_run) {
         const Json json = details.add("dry_run", true).add("loss", null_if_empty(loss));
-        print_result(context, json,
-                     loss.empty() ? "nothing would be lost\n" : "this would " + escape_unprintable(loss) + "\n");
-        return finish_output(ExitCode::success);
+        return Report(json).data(loss.empty() ? "nothing would be lost\n"
+                                              : "this would " + escape_unprintable(loss) + "\n");
     }
     if (loss.empty() || confirm_options.yes) return std::nullopt;
     if (::isatty(STDIN_FILENO) != 1 || ::isatty(STDERR_FILENO) != 1)
-        return fail(context, error(Errc::bad_input, fmt::format("this would {}; nothing was done", loss),
-                                   command_line_with_flag(context, "--yes")));
+        return error(Errc::bad_input, fmt::format("this would {}; nothing was done", loss),
+                     command_line_with_flag(context, "--yes"));
     // The prompt is printed even with --quiet.
     std::cerr << "This would " << escape_unprintable(loss) << ". "
               << (expected == "y" ? "Continue? [y/N] " : fmt::format("Type {} to continue: ", expected)) << std::flush;
     if (read_confirmation(expected)) return std::nullopt;
-    if (is_interrupted()) return ExitCode::interrupted;
-    return fail(context, error(Errc::failed, "canceled; nothing was done"));
+    if (is_interrupted()) return interrupted_error();
+    return error(Errc::failed, "canceled; nothing was done");
 }
 
 }  // namespace raftd::cli

@@ -28,10 +28,10 @@ Result<void> check_unambiguous_target(const Context& context, const LocatedClust
 /// `loss` completes the sentence "This would ...", as in "remove about 193 MiB, LSN 1 to 2013". If `loss` is
 /// empty, no confirmation is needed. `details` holds additional fields for the JSON output of --dry-run.
 ///
-/// Returns std::nullopt if the command may proceed. Otherwise prints the reason and returns the command's
-/// exit code.
-std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cluster,
-                                const ConfirmOptions& confirm_options, const std::string& loss,
-                                const std::string& expected = "y", Json details = Json::object());
+/// Returns std::nullopt if the command may proceed. Otherwise returns what the command must return: the
+/// report of a dry run, or an error.
+std::optional<Result<Report>> confirm(const Context& context, const LocatedCluster& cluster,
+                                      const ConfirmOptions& confirm_options, const std::string& loss,
+                                      const std::string& expected = "y", Json details = Json::object());
 
 }  // namespace raftd::cli

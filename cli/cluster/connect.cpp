@@ -36,6 +36,34 @@ std::string connect_error_hint(const LocatedCluster& cluster, const Error& failu
     return "start that member, or use the `client` address of a running member from cluster.toml";
 }
 
+/// Returns the explainer for the errors of `connection`, which it may outlive.
+FailureExplainer make_explainer(const Context& context, const ClusterConnection& connection) {
+    const bool needs_leader = connection.requirement == Requirement::leader;
+    const Duration timeout = std::min(context.timeout, kLeaderCheckTimeout);
+    return [cluster = connection.cluster, admin = connection.admin, needs_leader, timeout](Error failure) {
+        if (is_interrupted() && failure.code != Errc::unknown) return interrupted_error();
+
+        if (failure.code == Errc::unavailable && needs_leader) {
+            const ClusterView view = observe(cluster, timeout);
+            if (view.state == ClusterState::unavailable)
+                failure =
+                    error(Errc::unavailable, Reason::no_leader, format_summary(view), next_step_hint(view, cluster));
+            else if (!view.reported_leader.empty())
+                failure.message += fmt::format("; leader {} is unreachable from this machine", view.reported_leader);
+        }
+
+        if (failure.reason == Reason::disk_full)
+            if (std::string hint = find_kept_space_hint(cluster); !hint.empty()) failure.hint = std::move(hint);
+        const bool is_unavailable = failure.code == Errc::unavailable || failure.code == Errc::unreachable;
+        if (is_unavailable && failure.hint.empty()) failure.hint = "raftctl why";
+
+        std::vector<EndpointAttempt> attempts;
+        for (const auto& member : admin.cluster().members) attempts.push_back({member.address, member.last_attempt});
+        record_member_attempts(std::move(attempts));
+        return failure;
+    };
+}
+
 }  // namespace
 
 bool is_outage(const Error& failure) {
@@ -43,8 +71,8 @@ bool is_outage(const Error& failure) {
     return failure.code == Errc::unavailable || failure.code == Errc::unreachable || failure.code == Errc::unknown;
 }
 
-boost::system::result<ClusterConnection, ExitCode> connect(const Context& context, client::SessionOptions options,
-                                                           Requirement requirement) {
+Result<ClusterConnection> open_connection(const Context& context, client::SessionOptions options,
+                                          Requirement requirement) {
     bool has_noted_wait = false;
     // Pauses and returns true if the command waits for the end of `failure`.
     const auto wait_through = [&](const Error& failure) {
@@ -54,12 +82,10 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
         has_noted_wait = true;
         return sleep_while_following(kReconnectPause);
     };
-    // A wait that ends without an interrupt has found standard output closed.
-    const auto exit_after_wait = [] { return is_interrupted() ? ExitCode::interrupted : ExitCode::success; };
     auto cluster = find_cluster(context);
     while (!cluster && wait_through(cluster.error())) cluster = find_cluster(context);
-    if (!cluster && has_noted_wait && is_outage(cluster.error())) return exit_after_wait();
-    if (!cluster) return fail(context, cluster.error());
+    if (!cluster) return cluster.error();
+
     options.endpoints = cluster->endpoints;
     options.find_endpoints = [located = *cluster] { return read_new_endpoints(located); };
     options.tls_dir = cluster->tls_dir;
@@ -67,9 +93,10 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
     options.timeout = context.timeout;
     options.fail_fast = true;
     if (!options.should_cancel) options.should_cancel = is_interrupted;
-    auto client = client::open_client(std::move(options));
-    if (!client) return fail(context, client.error());
-    ClusterConnection connection{std::move(*cluster), std::move(*client), requirement};
+    TRY(client, client::open_client(std::move(options)));
+    ClusterConnection connection{std::move(*cluster), std::move(client), requirement};
+    const FailureExplainer explain = make_explainer(context, connection);
+
     // Wait in short steps so that Ctrl-C is noticed. A member that is down does not delay the others.
     Instant deadline = connection.admin.now() + context.timeout;
     for (;;) {
@@ -78,37 +105,27 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
         const bool has_time = !is_interrupted() && connection.admin.now() < deadline;
         if (has_time && !connection.admin.has_fatal_error()) continue;
         if (wait_through(result.error())) continue;
-        if (has_noted_wait && is_outage(result.error())) return exit_after_wait();
+        if (has_noted_wait && is_outage(result.error())) return result.error();
+
         Error failure = result.error();
         failure.hint = connect_error_hint(connection.cluster, failure);
-        return fail_with_cluster(context, connection, failure, "no member of the cluster responded: ");
+        return with_prefix("no member of the cluster responded: ", explain(failure));
     }
+
     if (requirement == Requirement::leader && !connection.admin.connect_leader(kLeaderCheckTimeout) &&
         is_election_impossible(connection.cluster))
-        return fail_with_cluster(context, connection, error(Errc::unavailable, "there is no leader"));
+        return explain(error(Errc::unavailable, "there is no leader"));
     return connection;
 }
 
-ExitCode fail_with_cluster(const Context& context, const ClusterConnection& connection, Error error,
-                           const std::string& prefix) {
-    if (is_interrupted() && error.code != Errc::unknown) return ExitCode::interrupted;
-    if (error.code == Errc::unavailable && connection.requirement == Requirement::leader) {
-        const ClusterView view = observe(connection.cluster, std::min(context.timeout, kLeaderCheckTimeout));
-        if (view.state == ClusterState::unavailable)
-            error = raftd::error(Errc::unavailable, Reason::no_leader, format_summary(view),
-                                 next_step_hint(view, connection.cluster));
-        else if (!view.reported_leader.empty())
-            error.message += fmt::format("; leader {} is unreachable from this machine", view.reported_leader);
-    }
-    if (error.reason == Reason::disk_full)
-        if (std::string hint = find_kept_space_hint(connection.cluster); !hint.empty()) error.hint = std::move(hint);
-    error.message = prefix + error.message;
-    std::vector<EndpointAttempt> tried;
-    for (const auto& member : connection.admin.cluster().members)
-        tried.push_back({member.address, member.last_attempt});
-    bool is_unavailable = error.code == Errc::unavailable || error.code == Errc::unreachable;
-    if (is_unavailable && error.hint.empty()) error.hint = "raftctl why";
-    return fail(context, error, tried);
+Result<ClusterConnection> connect(const Context& context, client::SessionOptions options, Requirement requirement) {
+    TRY(connection, open_connection(context, std::move(options), requirement));
+    set_failure_explainer(make_explainer(context, connection));
+    return connection;
+}
+
+ExitCode fail_with_cluster(const Context& context, const ClusterConnection&, Error error, const std::string& prefix) {
+    return fail(context, explain_failure(std::move(error), prefix));
 }
 
 Result<void> check_member_running(const ClusterConnection& connection, const std::string& node) {

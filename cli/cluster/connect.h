@@ -3,7 +3,7 @@
 
 #include <string_view>
 
-#include "cli/framework/command.h"
+#include "cli/framework/report.h"
 #include "cli/local/discover.h"
 #include "client/admin.h"
 
@@ -28,14 +28,16 @@ bool is_outage(const Error& failure);
 /// and timeout in `options` are filled in from `context`. If a leader is required but too many voters are
 /// down to elect one, fails without waiting for the timeout.
 ///
-/// On failure, prints the error and returns the exit code.
-boost::system::result<ClusterConnection, ExitCode> connect(const Context& context, client::SessionOptions options = {},
-                                                           Requirement requirement = Requirement::leader);
+/// With Requirement::eventual_member, fails with an outage only after an interrupt or once standard output is closed.
+Result<ClusterConnection> open_connection(const Context& context, client::SessionOptions options,
+                                          Requirement requirement);
+/// Like open_connection(), and makes the framework explain the command's failure with the state of this cluster. If the
+/// command needs a leader and there is none, a summary of the cluster replaces an `unavailable` error. After an
+/// interrupt, only the unknown outcome of an append is still reported.
+Result<ClusterConnection> connect(const Context& context, client::SessionOptions options = {},
+                                  Requirement requirement = Requirement::leader);
 
-/// Prints `error` after `prefix`, with a hint and the result of the last attempt on each endpoint, and
-/// returns the exit code. After an interrupt, prints nothing and returns ExitCode::interrupted, unless the
-/// error is Errc::unknown. If the command needs a leader and the cluster has none, an `unavailable` error is
-/// replaced by a summary of the cluster's state.
+/// Prints explain_failure() and returns the exit code.
 ExitCode fail_with_cluster(const Context& context, const ClusterConnection& connection, Error error,
                            const std::string& prefix = {});
 

@@ -280,7 +280,7 @@ void print_gateway_addresses(const Context& context, const LocatedCluster& clust
 void print_kafka_warnings(const Context& context, const ClusterView& view) {
     if (!view.kafka) return;
     for (const view::KafkaProblem& problem : view.kafka->problems)
-        print_note(context, "warning: " + problem.message + "; " + problem.hint);
+        print_warning(context, problem.message + "; " + problem.hint);
 }
 
 void prepare_supervised_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {

@@ -280,11 +280,11 @@ Result<client::RetentionChange> parse_retention_change(const LimitTexts& limits)
     return change;
 }
 
-void warn_of_paused_rules(const Context& context, Client& client) {
-    if (const auto log = client.retention(); log && log->is_expiry_paused)
-        print_note(context,
-                   "warning: since the restore, the rules delete nothing, so expired and superseded records stay on "
-                   "disk; resume the rules with raftctl retention set --resume");
+std::string describe_paused_rules(Client& client) {
+    const auto log = client.retention();
+    if (!log || !log->is_expiry_paused) return {};
+    return "since the restore, the rules delete nothing, so expired and superseded records stay on disk; resume the "
+           "rules with raftctl retention set --resume";
 }
 
 }  // namespace raftd::cli

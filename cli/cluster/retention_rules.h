@@ -50,8 +50,8 @@ struct RuleEffect {
 /// does not exist.
 Result<RuleEffect> predict_rule_change(Client& client, const ProposedRule& change);
 
-/// Prints a warning if a restore has paused the rules. Prints nothing if the client cannot find that out.
-void warn_of_paused_rules(const Context& context, Client& client);
+/// Returns a warning if the rules have deleted nothing since a restore, and otherwise an empty string.
+std::string describe_paused_rules(Client& client);
 
 /// Returns a hint for a full disk that names the largest topic or rules, and any hold or checkpoint that keeps deleted
 /// records. Returns an empty string if there is nothing to name, or if the leader does not respond within a second.

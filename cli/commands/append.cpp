@@ -365,8 +365,8 @@ private:
                 error(Errc::bad_input, "--timeout expired while waiting for more input after " + describe_shortfall()));
         if (admin_.now() < next_warning_at_) return;
         next_warning_at_ = admin_.now() + seconds(60);
-        print_note(context_,
-                   "warning: --resume is still skipping records: so far the input has only " + describe_shortfall());
+        print_warning(context_,
+                      "--resume is still skipping records: so far the input has only " + describe_shortfall());
     }
 
     Result<std::optional<DecodedRecord>> decode(ByteView input) {

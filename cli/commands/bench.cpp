@@ -207,9 +207,11 @@ std::optional<ExitCode> confirm_if_log_in_use(const Context& context, ClusterCon
     if (log->next_lsn == log->first_lsn || yes) return std::nullopt;
     const std::string loss = fmt::format("permanently append random records to a log that already has {}",
                                          format_count(log->next_lsn - log->first_lsn, "record"));
-    if (::isatty(STDIN_FILENO) == 1 && ::isatty(STDERR_FILENO) == 1)
-        return confirm(context, connection.cluster, {}, loss);
-    print_note(context, "warning: this will " + loss);
+    if (::isatty(STDIN_FILENO) == 1 && ::isatty(STDERR_FILENO) == 1) {
+        const auto end = confirm(context, connection.cluster, {}, loss);
+        return end ? std::optional(print_report(context, *end)) : std::nullopt;
+    }
+    print_warning(context, "this will " + loss);
     return std::nullopt;
 }
 

@@ -251,7 +251,7 @@ Result<ExitCode> checkpoint_put(const Context& context, const CheckpointOptions&
     Client& client = connection.client;
     // Get confirmation before uploading anything.
     auto loss = options.trim ? preview_trim(client, {upto + 1, {}, upto}) : std::string();
-    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
+    if (auto end = confirm(context, connection, options.confirm, loss)) return print_report(context, *end);
     uint64_t sent = 0;
     auto result = client.put_checkpoint(upto, file->size(), file->sha256(), [&](MutableBytes buffer) -> Result<void> {
         if (is_interrupted()) return interrupted_error();
@@ -343,7 +343,8 @@ Result<ExitCode> checkpoint_delete(const Context& context, const CheckpointOptio
                      "raftctl checkpoint list");
     const std::string subject = fmt::format(
         "the {} for LSN {}", newest_checkpoint(*selected) != nullptr ? "checkpoint" : "incomplete upload", upto);
-    if (auto exit = confirm(context, connection.cluster, options.confirm, "delete " + subject)) return *exit;
+    if (auto end = confirm(context, connection.cluster, options.confirm, "delete " + subject))
+        return print_report(context, *end);
     for (const Checkpoint& checkpoint : *selected) {
         const auto deleted = connection.client.delete_checkpoint(checkpoint);
         const bool is_gone = deleted || deleted.error().code == Errc::not_found;  // for example, during the prompt

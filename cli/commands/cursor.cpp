@@ -76,36 +76,33 @@ std::string format_hold(const Cursor& cursor) {
     return cursor.hold_expired ? text + ", expired" : text;
 }
 
-Result<ExitCode> cursor_list(const Context& context, const CursorFlags& options) {
-    TRY(connection, connect(context));
-    const auto scope = find_scope(context, connection.client, options.topic);
-    auto cursors = scope ? list_with_lag(connection.client, *scope) : scope.error();
-    if (!cursors) return fail_with_cluster(context, connection, cursors.error());
-    print_list(context, "cursors", *cursors, cursor_to_json, [&] {
-        const bool has_topics = std::ranges::any_of(*cursors, [](const auto& cursor) { return !cursor.topic.empty(); });
-        std::vector<std::vector<std::string>> rows{
-            {"NAME", "TOPIC", has_topics ? "NEXT" : "LSN", "LAG", "LAG TIME", "HOLD"}};
-        for (const Cursor& cursor : *cursors)
-            rows.push_back({cursor.name, cursor.topic.empty() ? "-" : cursor.topic,
-                            std::to_string(raw(cursor.position)), std::to_string(cursor.lag_records),
-                            view::format_lag_time(cursor.lag_ms, cursor.is_trimmed), format_hold(cursor)});
-        if (!has_topics)
-            for (auto& row : rows) row.erase(row.begin() + 1);
-        if (cursors->empty())
-            print_note(context, "there are no cursors");
-        else
-            write_stdout(format_table(rows, has_topics ? "llrrrl" : "lrrrl"));
-    });
-    return finish_output(ExitCode::success);
+std::string format_cursors(const std::vector<Cursor>& cursors) {
+    const bool has_topics = std::ranges::any_of(cursors, [](const auto& cursor) { return !cursor.topic.empty(); });
+    std::vector<std::vector<std::string>> rows{
+        {"NAME", "TOPIC", has_topics ? "NEXT" : "LSN", "LAG", "LAG TIME", "HOLD"}};
+    for (const Cursor& cursor : cursors)
+        rows.push_back({cursor.name, cursor.topic.empty() ? "-" : cursor.topic, std::to_string(raw(cursor.position)),
+                        std::to_string(cursor.lag_records), view::format_lag_time(cursor.lag_ms, cursor.is_trimmed),
+                        format_hold(cursor)});
+    if (!has_topics)
+        for (auto& row : rows) row.erase(row.begin() + 1);
+    return format_table(rows, has_topics ? "llrrrl" : "lrrrl");
 }
 
-Result<ExitCode> cursor_get(const Context& context, const CursorFlags& options) {
+Result<Report> cursor_list(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
-    const auto scope = find_scope(context, connection.client, options.topic);
-    auto cursor = scope ? connection.client.cursor(options.name, *scope) : scope.error();
-    if (!cursor) return fail_with_cluster(context, connection, cursor.error());
-    print_result(context, cursor_to_json(*cursor), fmt::format("{}\n", cursor->position));
-    return finish_output(ExitCode::success);
+    TRY(scope, find_scope(context, connection.client, options.topic));
+    TRY(cursors, list_with_lag(connection.client, scope));
+
+    Report report = Report::list("cursors", cursors, cursor_to_json);
+    return cursors.empty() ? report.note("there are no cursors") : report.data(format_cursors(cursors));
+}
+
+Result<Report> cursor_get(const Context& context, const CursorFlags& options) {
+    TRY(connection, connect(context));
+    TRY(scope, find_scope(context, connection.client, options.topic));
+    TRY(cursor, connection.client.cursor(options.name, scope));
+    return Report(cursor_to_json(cursor)).line("{}", cursor.position);
 }
 
 /// Describes the unread records that `cursor set` skips, if any. `previous` is the cursor before the change.
@@ -184,9 +181,9 @@ Result<Position> resolve_cursor_location(const Context& context, Client& client,
     if (!cursor.hold) return position;
     TRY(oldest, client.locate(Location::first(), scope));
     if (oldest < position)
-        print_note(context, fmt::format("warning: a hold cannot start where the log may have gaps, so the cursor skips "
-                                        "the remaining records from LSN {} to {}",
-                                        oldest, position - 1));
+        print_warning(context, fmt::format("a hold cannot start where the log may have gaps, so the cursor skips "
+                                           "the remaining records from LSN {} to {}",
+                                           oldest, position - 1));
     return position;
 }
 
@@ -206,9 +203,9 @@ Error with_nearest_hint(Client& client, const CursorFlags& options, const Scope&
 /// Warns if a topic has a cursor called `name`, which the user may have meant instead of a new cursor of the log.
 void warn_of_topic_cursor(const Context& context, Client& client, const std::string& name) {
     if (const auto topic = client::find_topic_of_cursor(client, name); topic && !topic->empty())
-        print_note(context, fmt::format("warning: created cursor {} for the entire log; the cursor with that name in "
-                                        "topic {} has not moved, because that requires --topic",
-                                        escape_unprintable(name), *topic));
+        print_warning(context, fmt::format("created cursor {} for the entire log; the cursor with that name in "
+                                           "topic {} has not moved, because that requires --topic",
+                                           escape_unprintable(name), *topic));
 }
 
 /// Warns if a time that has resolved to `position` may reach back to trimmed records, as a read from that time does.
@@ -217,7 +214,7 @@ void warn_of_trimmed_time(const Context& context, Client& client, const Scope& s
     const auto first = client::find_start(client, Location::first(), scope);
     if (!first || position > first->position) return;
     const Position before = scope.is_pattern() ? as_position(first->accepted_loss) : first->position;
-    if (before != Position{}) print_note(context, "warning: " + trimmed_before_message(scope, before));
+    if (before != Position{}) print_warning(context, trimmed_before_message(scope, before));
 }
 
 /// Returns the losses that the cursor of a pattern accepts once it is set to `location`. A move forward to an LSN keeps
@@ -233,72 +230,74 @@ Result<client::Start> find_accepted_losses(Client& client, const Scope& scope, c
 /// Warns if the consumer of a pattern would fail at the cursor `name`.
 void warn_of_loss(const Context& context, Client& client, const Scope& scope, const std::string& name) {
     if (const auto cursor = client.cursor(name, scope); cursor && cursor->is_trimmed)
-        print_note(context,
-                   "warning: matching topics may have lost records after the cursor; read with --skip-trimmed");
+        print_warning(context, "matching topics may have lost records after the cursor; read with --skip-trimmed");
 }
 
-Result<ExitCode> cursor_set(const Context& context, const CursorFlags& options) {
+/// Adds `clause` to the description of a `loss`, unless that is an error.
+void add_loss(Result<std::string>& loss, const std::string& clause) {
+    if (loss) *loss += (loss->empty() ? "" : ", and ") + clause;
+}
+
+Result<Report> cursor_set(const Context& context, const CursorFlags& options) {
     TRY(location, parse_location_argument(options.next));
     TRY(cursor, parse_cursor(options));
     TRY(connection, connect(context));
     Client& client = connection.client;
-    const auto scope = find_scope(context, client, options.topic, options.topic_id);
-    if (!scope) return fail_with_cluster(context, connection, scope.error());
-    const auto position = resolve_cursor_location(context, client, *scope, cursor, location, options.next);
-    if (!position) return fail_with_cluster(context, connection, position.error());
-    if (location.time_ms()) warn_of_trimmed_time(context, client, *scope, *position);
-    cursor.position = *position;
+
+    TRY(scope, find_scope(context, client, options.topic, options.topic_id));
+    TRY(position, resolve_cursor_location(context, client, scope, cursor, location, options.next));
+    if (location.time_ms()) warn_of_trimmed_time(context, client, scope, position);
+    cursor.position = position;
+
     auto loss = preview_cursor_change(client, cursor);
-    const auto previous = client.cursor(cursor.name, *scope);
-    if (!previous && previous.error().code == Errc::conflict)
-        return fail_with_cluster(context, connection, previous.error());
-    const auto accepted = find_accepted_losses(client, *scope, location, previous);
-    if (!accepted) return fail_with_cluster(context, connection, accepted.error());
-    cursor.accepted_loss = accepted->accepted_loss;
-    cursor.as_of = accepted->as_of;
-    const std::optional<std::string> skipped = describe_skipped(options, previous, cursor);
+    const auto previous = client.cursor(cursor.name, scope);
+    if (!previous && previous.error().code == Errc::conflict) return previous.error();
+    TRY(accepted, find_accepted_losses(client, scope, location, previous));
+    cursor.accepted_loss = accepted.accepted_loss;
+    cursor.as_of = accepted.as_of;
+
+    // Releasing a hold needs confirmation even if the policy would delete nothing now, because it will later.
     const bool moves_previous = previous && options.expected().value_or(previous->position) == previous->position;
-    // Even if the policy would delete nothing now, it will later.
     const bool releases_hold = moves_previous && previous->hold && !cursor.hold;
-    if (releases_hold && loss)
-        *loss += fmt::format("{}release the hold of cursor {} (repeat --hold or --hold-max to keep it)",
-                             loss->empty() ? "" : ", and ", cursor.name);
+    if (releases_hold)
+        add_loss(loss,
+                 fmt::format("release the hold of cursor {} (repeat --hold or --hold-max to keep it)", cursor.name));
     // A dry run reports skipped records, although they need no confirmation because they stay in the log.
-    if (options.confirm.dry_run && loss && skipped)
-        *loss += fmt::format("{}make cursor {} skip {}", loss->empty() ? "" : ", and ", cursor.name, *skipped);
-    if (auto exit = confirm(with_resolved_location(context, options.next, *position), connection, options.confirm, loss,
-                            cursor_to_brief_json(cursor)))
-        return *exit;
+    const std::optional<std::string> skipped = describe_skipped(options, previous, cursor);
+    if (options.confirm.dry_run && skipped)
+        add_loss(loss, fmt::format("make cursor {} skip {}", cursor.name, *skipped));
+    const Context resolved = with_resolved_location(context, options.next, position);
+    if (auto end = confirm(resolved, connection, options.confirm, loss, cursor_to_brief_json(cursor))) return *end;
+
     std::optional<bool> hold;  // A hold that the preview has not seen stays.
     if (cursor.hold || releases_hold) hold = cursor.hold;
-    if (const auto stored = store_cursor(client, options, *scope, cursor, hold); !stored)
-        return fail_with_cluster(context, connection,
-                                 with_nearest_hint(client, options, *scope, cursor, stored.error()));
+    if (const auto stored = store_cursor(client, options, scope, cursor, hold); !stored)
+        return with_nearest_hint(client, options, scope, cursor, stored.error());
+
     if (skipped) print_note(context, fmt::format("cursor {} skipped {}", cursor.name, *skipped));
-    if (!previous && scope->is_log()) warn_of_topic_cursor(context, client, cursor.name);
-    if (scope->is_pattern()) warn_of_loss(context, client, *scope, cursor.name);
+    if (!previous && scope.is_log()) warn_of_topic_cursor(context, client, cursor.name);
+    if (scope.is_pattern()) warn_of_loss(context, client, scope, cursor.name);
     if (releases_hold)
         print_note(context, fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
                                         cursor.name, previous->position));
-    print_result(context, cursor_to_brief_json(cursor));
-    return finish_output(ExitCode::success);
+    return Report(cursor_to_brief_json(cursor));
 }
 
-Result<ExitCode> cursor_delete(const Context& context, const CursorFlags& options) {
+Result<Report> cursor_delete(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
-    const auto scope = find_scope(context, connection.client, options.topic);
-    if (!scope) return fail_with_cluster(context, connection, scope.error());
-    auto loss = scope->is_log() ? preview_hold_release(connection.client, options.name, {}) : std::string();
-    if (auto exit = confirm(context, connection, options.confirm, loss)) return *exit;
-    auto result = connection.client.delete_cursor(options.name, *scope);
-    if (!result && result.error().code == Errc::not_found && scope->is_log())
-        result = wrap_error(result.error(), Errc::not_found, result.error().message,
-                            "raftctl cursor list; add --topic TOPIC if the cursor belongs to a topic");
-    if (!result) return fail_with_cluster(context, connection, result.error());
+    TRY(scope, find_scope(context, connection.client, options.topic));
+    const auto loss = scope.is_log() ? preview_hold_release(connection.client, options.name, {}) : std::string();
+    if (auto end = confirm(context, connection, options.confirm, loss)) return *end;
+
+    const auto deleted = connection.client.delete_cursor(options.name, scope);
+    if (!deleted && deleted.error().code == Errc::not_found && scope.is_log())
+        return wrap_error(deleted.error(), Errc::not_found, deleted.error().message,
+                          "raftctl cursor list; add --topic TOPIC if the cursor belongs to a topic");
+    TRY_VOID(deleted);
+
     Json json = Json::object().add("name", options.name);
-    if (!scope->is_log()) json.add("topic", scope->name());
-    print_result(context, json.add("deleted", true));
-    return finish_output(ExitCode::success);
+    if (!scope.is_log()) json.add("topic", scope.name());
+    return Report(json.add("deleted", true));
 }
 
 }  // namespace

@@ -234,9 +234,9 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
     TRY_VOID(check_no_other_members(cluster, members, {}));
     TRY_VOID(check_removable(cluster, members));
     TRY_VOID(check_no_hidden_members(cluster, members, {}));
-    if (auto exit = confirm(context, cluster, confirm_options, describe_destroy_loss(cluster, members, former),
-                            cluster.spec->name))
-        return *exit;
+    if (auto end = confirm(context, cluster, confirm_options, describe_destroy_loss(cluster, members, former),
+                           cluster.spec->name))
+        return print_report(context, *end);
     TRY_VOID(check_held_directories(cluster.dir));  // the prompt may have been open for a long time
     for (const LocalMember& member : members) print_disable_unit_hint(context, member);
     TRY(locks, lock_members(members));

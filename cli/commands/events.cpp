@@ -130,9 +130,9 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
     TRY_VOID(reader.check_names());
     if (!initial) return initial.error();
     for (const std::string& name : reader.silent_members())
-        print_note(context, fmt::format("warning: {0} is not responding, so its events are missing; run "
-                                        "raftctl logs {0} on its machine to see them",
-                                        name));
+        print_warning(context, fmt::format("{0} is not responding, so its events are missing; run "
+                                           "raftctl logs {0} on its machine to see them",
+                                           name));
     sort_by_time(*initial);
     size_t skip = initial->size() - std::min<size_t>(initial->size(), options.lines);
     if (context.output == Output::json) {

@@ -165,9 +165,9 @@ void warn_of_offsets_beyond_end(const Context& context, const GroupOffsets& offs
         if (at.offset > at.end)
             names.push_back(partition_name(partition.first, static_cast<uint64_t>(partition.second)));
     if (names.empty()) return;
-    print_note(context, fmt::format("warning: the offset is beyond the end of {}, so the group may skip records; stop "
-                                    "its consumers and move it with raftctl group reset",
-                                    format_short_list(names)));
+    print_warning(context, fmt::format("the offset is beyond the end of {}, so the group may skip records; stop "
+                                       "its consumers and move it with raftctl group reset",
+                                       format_short_list(names)));
 }
 
 Result<ExitCode> group_describe(const Context& context, const GroupOptions& options) {
@@ -259,7 +259,8 @@ Result<ExitCode> group_reset(const Context& context, const GroupOptions& options
     if (!plan) return fail_with_cluster(context, connection, plan.error());
     const Json json = Json::object().add("name", options.name).add("offsets", plan->offsets);
     if (context.output == Output::text) write_summary(context, plan->table);
-    if (auto exit = confirm(context, connection, options.confirm, plan->effect, json)) return *exit;
+    if (auto end = confirm(context, connection, options.confirm, plan->effect, json))
+        return print_report(context, *end);
     if (const auto changed = change_offsets(connection.client, options.name, plan->targets); !changed)
         return fail_with_cluster(context, connection, changed.error());
     print_result(context, json);
@@ -272,7 +273,8 @@ Result<ExitCode> group_delete(const Context& context, const GroupOptions& option
     if (offsets && offsets->empty()) offsets = no_group_error(options.name);
     if (!offsets) return fail_with_cluster(context, connection, offsets.error());
     const std::string subject = fmt::format("{} of group {}", format_count(offsets->size(), "offset"), options.name);
-    if (auto exit = confirm(context, connection, options.confirm, "delete " + subject)) return *exit;
+    if (auto end = confirm(context, connection, options.confirm, "delete " + subject))
+        return print_report(context, *end);
     for (auto& [partition, at] : *offsets) at.offset.reset();
     if (const auto changed = change_offsets(connection.client, options.name, *offsets); !changed)
         return fail_with_cluster(context, connection, changed.error());

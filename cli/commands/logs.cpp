@@ -135,7 +135,7 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
     }
     const bool has_failed = !failures.empty() && failures.size() == members.size();
     if (has_failed) std::erase(warnings, failures.front().message);
-    for (const std::string& warning : warnings) print_note(context, "warning: " + warning);
+    for (const std::string& warning : warnings) print_warning(context, warning);
     if (has_failed) return failures.front();
     print_log_lines(context, entries, options.lines);
     while (options.follow && write_stdout("")) {

@@ -162,10 +162,9 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
     };
     const ExitCode exit = run_change(context, make_edit, {});
     if (exit == ExitCode::success && is_remote_gateway)
-        print_note(context,
-                   fmt::format("warning: only this machine's cluster.toml was updated; the gateway of {} changes "
-                               "when you run the same command on its machine",
-                               options.name));
+        print_warning(context, fmt::format("only this machine's cluster.toml was updated; the gateway of {} changes "
+                                           "when you run the same command on its machine",
+                                           options.name));
     return exit;
 }
 

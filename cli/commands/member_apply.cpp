@@ -162,8 +162,7 @@ Result<ExitCode> member_diff(const Context& context, const MemberFileOptions& op
         plan->steps.set_refused(reason);
     }
     print_plan(context, *plan);
-    if (!plan->steps.refused().empty())
-        print_note(context, "warning: the file cannot be applied: " + plan->steps.refused());
+    if (!plan->steps.refused().empty()) print_warning(context, "the file cannot be applied: " + plan->steps.refused());
     if (auto checked = check_file_not_stale(context, *desired); !checked) print_hint(context, checked.error().hint);
     const ExitCode exit = finish_output(ExitCode::success);
     return exit == ExitCode::success && !(desired->edit.empty() && desired->edit.gateway_changes.empty())

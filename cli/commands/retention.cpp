@@ -129,9 +129,9 @@ void warn_of_unreliable_ages(const Context& context, Client& client, uint64_t ag
     if (!log) return;
     const Result<void> reliable = admin.check_time(log->time_ms - std::min(log->time_ms, age_ms));
     if (reliable || reliable.error().code != Errc::conflict) return;
-    print_note(context,
-               "warning: the members' clocks have jumped or disagreed, so a preview may name the wrong records, and "
-               "records may stay longer than the age limit; see raftctl why");
+    print_warning(context,
+                  "the members' clocks have jumped or disagreed, so a preview may name the wrong records, and "
+                  "records may stay longer than the age limit; see raftctl why");
 }
 
 std::string describe_default_topics(const std::vector<std::string>& topics) {
@@ -202,11 +202,11 @@ Result<ExitCode> retention_set_rule(const Context& context, const RetentionOptio
                              .add("overriding_topics", list(&RuleEffect::overriding));
     const bool is_overridden = effect && !effect->overriding.empty();
     if (is_overridden)
-        print_note(context, fmt::format("warning: the settings of {} override the rule: {}",
-                                        format_count(effect->overriding.size(), "topic"),
-                                        format_short_list(effect->overriding)));
+        print_warning(context, fmt::format("the settings of {} override the rule: {}",
+                                           format_count(effect->overriding.size(), "topic"),
+                                           format_short_list(effect->overriding)));
     const auto loss = effect ? Result<std::string>(effect->loss) : effect.error();
-    if (auto exit = confirm(context, connection, options.confirm, loss, details)) return *exit;
+    if (auto end = confirm(context, connection, options.confirm, loss, details)) return print_report(context, *end);
     const auto retention = apply_rule_change(connection.client, change);
     if (!retention) return fail_with_cluster(context, connection, retention.error());
     print_result(context, retention_to_json(*retention, details), [&] {
@@ -224,7 +224,7 @@ Result<ExitCode> retention_set(const Context& context, const RetentionOptions& o
     warn_of_unreliable_ages(context, connection.client, change.age_ms.value_or(0));
     const auto topics = find_default_topics(connection.client);
     const auto effect = topics ? predict_retention_change(connection.client, change, *topics) : topics.error();
-    if (auto exit = confirm_trim(context, connection, options.confirm, effect)) return *exit;
+    if (auto end = confirm_trim(context, connection, options.confirm, effect)) return print_report(context, *end);
     auto retention = connection.admin.change_retention(change);
     if (!retention) return fail_with_cluster(context, connection, retention.error());
     const Json details = Json::object().add("overtaken_cursors", overtaken_cursors_json(effect));

@@ -134,7 +134,7 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
         return finish_output(ExitCode::success);
     }
     for (const MemberSnapshots& member : members)
-        if (!member.snapshots) print_note(context, fmt::format("warning: {}: {}", member.name, member.failure));
+        if (!member.snapshots) print_warning(context, fmt::format("{}: {}", member.name, member.failure));
     if (const size_t responded = members.size() - missing; responded > 1)
         print_note(context, fmt::format("the snapshots are identical on the {} members that responded", responded));
     else

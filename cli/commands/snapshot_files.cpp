@@ -219,7 +219,7 @@ Json period_to_json(const RestorablePeriod& period) {
 
 Result<void> verify_bucket(const Context& context, BucketReader& reader) {
     TRY(warnings, reader.verify());
-    for (const std::string& warning : warnings) print_note(context, "warning: " + warning);
+    for (const std::string& warning : warnings) print_warning(context, warning);
     return {};
 }
 
@@ -230,7 +230,7 @@ Result<ExitCode> inspect_bucket(const Context& context, const std::string& locat
     Result<void> checked = verify_contents ? verify_bucket(context, *reader) : Result<void>();
     if (!checked && checked.error().code != Errc::damaged) return checked.error();
     TRY(periods, reader->periods());
-    if (const auto warning = reader->find_gap_warning()) print_note(context, "warning: " + *warning);
+    if (const auto warning = reader->find_gap_warning()) print_warning(context, *warning);
     if (checked && periods.empty()) checked = reader->select(std::nullopt).error();
     Json file = Json::object(), list = Json::array();
     for (const RestorablePeriod& period : periods) list.add(period_to_json(period));

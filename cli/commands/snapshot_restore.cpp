@@ -412,20 +412,19 @@ void warn_about_retention(const Context& context, const SuspendedRetention& rete
             fmt::format("{} (LSN {}{})", name, hold.held_from(),
                         hold.hold_bytes_max == 0 ? "" : " with --hold-max " + conf::format_bytes(hold.hold_bytes_max)));
     if (!holds.empty())
-        print_note(context,
-                   fmt::format("warning: the new cluster lacks {}: {}. Before you delete records, protect "
-                               "them again with raftctl cursor set NAME LSN --hold",
-                               format_count(holds.size(), "hold"), escape_unprintable(format_short_list(holds))));
+        print_warning(context,
+                      fmt::format("the new cluster lacks {}: {}. Before you delete records, protect "
+                                  "them again with raftctl cursor set NAME LSN --hold",
+                                  format_count(holds.size(), "hold"), escape_unprintable(format_short_list(holds))));
     if (!retention.resume_command.empty())
-        print_note(context,
-                   "warning: the retention policy is off in the new cluster, so that no restored record is deleted. To "
-                   "resume retention, run this command in the new cluster: " +
-                       retention.resume_command);
+        print_warning(context,
+                      "the retention policy is off in the new cluster, so that no restored record is deleted. To "
+                      "resume retention, run this command in the new cluster: " +
+                          retention.resume_command);
     if (retention.has_paused_rules)
-        print_note(context,
-                   fmt::format("warning: the retention rules are paused in the new cluster, so that no restored "
-                               "record expires. To resume them, run this command in the new cluster: {}",
-                               kResumeRulesCommand));
+        print_warning(context, fmt::format("the retention rules are paused in the new cluster, so that no restored "
+                                           "record expires. To resume them, run this command in the new cluster: {}",
+                                           kResumeRulesCommand));
 }
 
 /// Warns if the member's log has a trim or a topic deletion that the original cluster may never have executed. The
@@ -466,9 +465,9 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     }
     const uint64_t last = raw(source.last.lsn_next) - 1;
     if (upto && upto->by == RestoreTarget::By::lsn && last < upto->value)
-        print_note(context, fmt::format("warning: LSN {} is not the end of its batch, and batches are "
-                                        "restored atomically; the last restored record is LSN {}",
-                                        upto->value, last));
+        print_warning(context, fmt::format("LSN {} is not the end of its batch, and batches are "
+                                           "restored atomically; the last restored record is LSN {}",
+                                           upto->value, last));
     else if (upto)
         print_note(context, fmt::format("the last restored record is LSN {}", last));
     if (retention.last_deletion && source.bucket == nullptr) warn_about_deletion(source, *retention.last_deletion);
@@ -486,14 +485,13 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
 
 /// Prints the extent of the member's log and asks for confirmation, because the member may lack committed
 /// records. Returns std::nullopt to proceed, or the exit code otherwise.
-std::optional<ExitCode> confirm_recovery(const Context& context, const RestoreSource& member,
-                                         const RestoreOptions& options, const std::string& dir,
-                                         const SuspendedRetention& retention) {
+std::optional<Result<Report>> confirm_recovery(const Context& context, const RestoreSource& member,
+                                               const RestoreOptions& options, const std::string& dir,
+                                               const SuspendedRetention& retention) {
     const bool is_summary = options.yes && !options.dry_run;  // otherwise the user decides based on this line
     if (context.output == Output::text && !(is_summary && context.quiet)) write_text(format_survivor(member));
     if (options.dry_run) {
-        print_result(context, add_retention_json(survivor_to_json(member).add_null("dir"), retention));
-        return finish_output(ExitCode::success);
+        return Report(add_retention_json(survivor_to_json(member).add_null("dir"), retention));
     }
     print_hint(context,
                "compare the surviving members with raftctl recover --force-new-cluster DATA_DIR --dry-run, "
@@ -525,13 +523,13 @@ void warn_about_tls(const Context& context, const RestoreSource& source, const c
             context, "the new members use the certificate in " + tls.dir + ", which must be valid for their hosts");
     const std::optional<bool> had_tls = source_uses_tls(source);
     if (!had_tls)
-        print_note(context,
-                   "warning: cannot determine whether the original cluster used TLS. TLS is disabled in the "
-                   "new cluster; to enable it, run raftctl tls init in its directory before you start it");
+        print_warning(context,
+                      "cannot determine whether the original cluster used TLS. TLS is disabled in the "
+                      "new cluster; to enable it, run raftctl tls init in its directory before you start it");
     else if (*had_tls)
-        print_note(context,
-                   "warning: the original cluster used TLS, so the new cluster will not start until raftctl tls "
-                   "init has created its certificates. Clients need new certificates and tokens too");
+        print_warning(context,
+                      "the original cluster used TLS, so the new cluster will not start until raftctl tls "
+                      "init has created its certificates. Clients need new certificates and tokens too");
 }
 
 void warn_about_gateways(const Context& context, const SuspendedRetention& original) {
@@ -648,17 +646,20 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     TRY(retention, select_restored_log(context, files, source, upto));
     if (options.dry_run) warn_about_retention(context, retention);
     if (lock)
-        if (auto exit = confirm_recovery(context, source, options, cluster.dir, retention)) return *exit;
+        if (auto end = confirm_recovery(context, source, options, cluster.dir, retention))
+            return print_report(context, *end);
     if (options.dry_run) {
         std::string loss = upto ? "omit " + format_count(source_end - source.last.lsn_next, "record") : "";
         if (upto && (bucket == nullptr || source.truncation)) loss += " and all of the backup's producers and cursors";
-        return *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y",
-                        add_retention_json(Json::object().add("lsn", raw(source.last.lsn_next) - 1), retention));
+        return print_report(
+            context, *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y",
+                              add_retention_json(Json::object().add("lsn", raw(source.last.lsn_next) - 1), retention)));
     }
     if (bucket != nullptr && source.truncation)
-        print_note(context, "warning: this point is inside a snapshot, so the new cluster has no producers or cursors");
+        print_warning(context, "this point is inside a snapshot, so the new cluster has no producers or cursors");
     if (!lock && !retention.topic_losses.empty())
-        if (auto exit = confirm(context, LocatedCluster{}, {options.yes}, "omit the data named above")) return *exit;
+        if (auto end = confirm(context, LocatedCluster{}, {options.yes}, "omit the data named above"))
+            return print_report(context, *end);
     std::optional<Result<HeldDirectory>> staging;  // another restore may create the directory again if it is deleted
     cluster.on_staging_created = [&] { staging.emplace(hold_directory(staging_dir_path(cluster.dir))); };
     auto genesis = create_restored_cluster(files, source, cluster);

@@ -96,7 +96,7 @@ Result<StartPlan> make_start_plan(const Context& context, const StartOptions& op
     TRY(daemon, check_ready_to_start(plan.stopped, {}, AddressWait::unresolved));
     for (const AddressProblem& problem : find_address_problems(plan.cluster, plan.stopped)) {
         if (problem.is_harmless) continue;
-        print_note(context, "warning: " + problem.message);
+        print_warning(context, problem.message);
         print_hint(context, problem.hint);
     }
     plan.daemon = std::move(daemon);

@@ -96,8 +96,7 @@ ExitCode status_exit_code(const ClusterView& view, bool check) {
 void print_alarm_warnings(Context context, const ClusterView& view) {
     context.quiet = false;
     for (const Finding& finding : diagnose(view, {}, 0))
-        if (find_alarm(finding.cause) != nullptr)
-            print_note(context, "warning: " + finding.message + "; " + finding.hint);
+        if (find_alarm(finding.cause) != nullptr) print_warning(context, finding.message + "; " + finding.hint);
     print_kafka_warnings(context, view);
     // A note about a healthy cluster as a whole may describe a choice, which a cron job should not report forever.
     for (const view::Note& note : view::find_notes(view))

@@ -23,23 +23,23 @@ struct StopOptions {
 };
 
 /// Warns if some voters are still running, but too few to commit appends.
-void warn_if_quorum_lost(const Context& context, const LocatedCluster& cluster) {
+void warn_if_quorum_lost(Report& report, const LocatedCluster& cluster) {
     const ClusterView view = observe(cluster, kStopQueryTimeout);
     const VoterCount up = view.count_voters_up();
     if (up.matching == 0) return;  // the whole cluster was stopped
+
     if (up.has_quorum()) {
-        if (view.count_voters([](const MemberView& member) { return member.status && !find_write_alarm(member); })
-                .has_quorum())
-            return;
-        print_note(context,
-                   "warning: too few of the running voters can accept appends: " + describe_write_failures(view));
-        return print_hint(context, "raftctl why");
+        const auto can_write = [](const MemberView& member) { return member.status && !find_write_alarm(member); };
+        if (view.count_voters(can_write).has_quorum()) return;
+        report.warning("too few of the running voters can accept appends: " + describe_write_failures(view));
+        report.hint("raftctl why");
+        return;
     }
+
     const size_t needed = up.quorum() - up.matching;
-    print_note(context,
-               fmt::format("{} of {} voters {} running; appends will block until {} more {} started", up.matching,
-                           up.total, up.matching == 1 ? "is" : "are", needed, needed == 1 ? "is" : "are"));
-    if (const std::string step = next_step_hint(view, cluster); !step.empty()) print_hint(context, step);
+    report.note(fmt::format("{} of {} voters {} running; appends will block until {} more {} started", up.matching,
+                            up.total, up.matching == 1 ? "is" : "are", needed, needed == 1 ? "is" : "are"));
+    report.hint(next_step_hint(view, cluster));
 }
 
 bool has_process(const LocalMember& member) {
@@ -120,29 +120,28 @@ Result<conf::ClusterSpec> load_to_stop(const Context& context, const std::string
     TRY_VOID(conf::check_cluster_section(file));
     const conf::ClusterSpec on_disk = find_members_on_disk(file);
     if (on_disk.members.empty()) return spec;
-    print_note(context, "warning: " + spec.error().message + "; no member can start until this is corrected");
+    print_warning(context, spec.error().message + "; no member can start until this is corrected");
     return on_disk;
 }
 
-Result<ExitCode> run_stop(const Context& context, const StopOptions& options) {
+Result<Report> run_stop(const Context& context, const StopOptions& options) {
     TRY(cluster, find_local_cluster(context, load_to_stop));
     TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
     TRY(members, members_to_stop(cluster, options.nodes));
+
+    // The members that were found are stopped even if others cannot be.
     const Result<void> no_hidden_members = check_no_hidden_members(cluster, members, options.nodes);
     std::vector<std::string> stopped_gateways;
-    auto stopped = stop_with_gateways(context, members, stopped_gateways, options.kill);
-    if (!stopped) return fail_interruptible(context, stopped.error());
+    TRY(stopped, stop_with_gateways(context, members, stopped_gateways, options.kill));
     TRY_VOID(no_hidden_members);
     TRY_VOID(check_no_other_members(cluster, members, options.nodes));
-    print_result(context, Json::object().add("stopped", Json::string_array(*stopped)), [&] {
-        for (const auto* names : {&*stopped, &stopped_gateways})
-            for (const std::string& name : *names) print_verbose(context, name + " stopped");
-        if (stopped->empty() && stopped_gateways.empty())
-            print_note(context, "found no running members to stop");
-        else if (!stopped->empty())
-            warn_if_quorum_lost(context, cluster);
-    });
-    return finish_output(ExitCode::success);
+
+    Report report(Json::object().add("stopped", Json::string_array(stopped)));
+    for (const auto* names : {&stopped, &stopped_gateways})
+        for (const std::string& name : *names) report.detail(name + " stopped");
+    if (stopped.empty() && stopped_gateways.empty()) report.note("found no running members to stop");
+    if (!stopped.empty()) warn_if_quorum_lost(report, cluster);
+    return report;
 }
 
 }  // namespace

@@ -336,8 +336,7 @@ public:
                     continue;
                 }
                 if (!failure || is_at_end(*failure, nearest)) {
-                    if (failure && failure->reason == Reason::trimmed)
-                        print_note(context_, "warning: " + failure->message);
+                    if (failure && failure->reason == Reason::trimmed) print_warning(context_, failure->message);
                     break;
                 }
                 const bool has_skipped =
@@ -391,7 +390,7 @@ private:
         if (is_strict())
             return error(Errc::not_found, Reason::trimmed, message,
                          fmt::format("raftctl tail{} --from {}", topic_flag(range_.scope), start));
-        print_note(context_, "warning: " + message);
+        print_warning(context_, message);
         return {};
     }
 
@@ -422,7 +421,7 @@ private:
         const Pattern parsed = Pattern::parse(pattern).value();  // the tail has accepted it
         const auto topics = client_.topics(parsed.literal());
         if (topics && std::ranges::none_of(*topics, [&](const TopicInfo& topic) { return parsed.covers(topic.name); }))
-            print_note(context_, "warning: no topic matches " + pattern);
+            print_warning(context_, "no topic matches " + pattern);
     }
 
     void on_record(const Tail& tail, const Record& record) {
@@ -513,7 +512,7 @@ private:
                                            : is_trimmed && !is_strict() && printed_ == 0;
         if (!can_skip) return false;
         if (range_.to && *range_.to < first) return false;
-        print_note(context_, fmt::format("warning: {}; starting from that {}", failure.message, range_.scope.unit()));
+        print_warning(context_, fmt::format("{}; starting from that {}", failure.message, range_.scope.unit()));
         range_.from = first;
         has_skipped_ = true;
         return true;
@@ -522,7 +521,7 @@ private:
     /// With --skip-trimmed, makes the range continue where the tail of a pattern has found a loss, and returns true.
     bool accept_loss(const Error& failure, const Tail& tail) {
         if (failure.reason != Reason::trimmed || !options_.skip_trimmed) return false;
-        print_note(context_, fmt::format("warning: {}; skipping the trimmed records", failure.message));
+        print_warning(context_, fmt::format("{}; skipping the trimmed records", failure.message));
         range_.from = tail.next_position().value();  // known, because a cursor is a number
         range_.options.accepted_loss = tail.accepted_loss();
         return true;
@@ -584,7 +583,10 @@ Result<ExitCode> run_tail(const Context& context, const TailFlags& flags) {
     session.should_cancel = [&can_cancel] { return can_cancel && is_interrupted(); };
     Requirement requirement = options.stale ? Requirement::member : Requirement::leader;
     if (options.follow) requirement = Requirement::eventual_member;
-    TRY(connection, connect(context, session, requirement));
+    auto connected = connect(context, session, requirement);
+    if (!connected && options.follow && is_outage(connected.error()))  // the wait has ended
+        return is_interrupted() ? ExitCode::interrupted : ExitCode::success;
+    TRY(connection, std::move(connected));
     const auto has_range = wait_for_range(context, options, connection, range);
     if (!has_range) return fail_with_cluster(context, connection, has_range.error());
     if (!*has_range) return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);

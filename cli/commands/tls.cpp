@@ -202,8 +202,7 @@ void print_certificates(const Context& context, const LocatedCluster& cluster,
     std::vector<std::string> hints;
     for (const CertificateFile& certificate : certificates) {
         if (certificate.info && certificate.problem.empty() && !certificate.info->expires_soon()) continue;
-        print_note(context,
-                   "warning: " + relative_to_cluster(cluster, certificate.file) + describe_problem(certificate));
+        print_warning(context, relative_to_cluster(cluster, certificate.file) + describe_problem(certificate));
         std::string hint = renewal_hint(certificate, can_sign(cluster.dir, *cluster.spec));
         if (std::ranges::find(hints, hint) == hints.end()) hints.push_back(std::move(hint));
     }

@@ -127,7 +127,7 @@ std::optional<conf::Tokens> load_shown_tokens(Context context) {
     }
     const auto table = query_tokens(context, *cluster);
     if (table) return tokens_of(*table);
-    print_note(context, "warning: cannot list the cluster's tokens: " + table.error().message);
+    print_warning(context, "cannot list the cluster's tokens: " + table.error().message);
     return std::nullopt;
 }
 

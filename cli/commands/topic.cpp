@@ -207,7 +207,9 @@ Result<ExitCode> topic_describe(const Context& context, const TopicOptions& opti
             has_one_policy(*partitions) ? describe_topic_retention(partitions->front()) : kMixedRetention;
         write_stdout(format_topic_description(*extents, retention));
     });
-    if (!std::ranges::all_of(*partitions, follows_default)) warn_of_paused_rules(context, connection.client);
+    if (!std::ranges::all_of(*partitions, follows_default))
+        if (const std::string paused = describe_paused_rules(connection.client); !paused.empty())
+            print_warning(context, paused);
     return finish_output(ExitCode::success);
 }
 
@@ -335,9 +337,9 @@ Result<std::vector<TopicInfo>> select_deleted_topics(const Context& context, Cli
             if (all_partitions || partition.name == name) {
                 selected.push_back(partition.name);
             } else if (std::ranges::count(names, partition.name) == 0) {
-                print_note(context, fmt::format("warning: {} has {} partitions, and {} is not deleted; add "
-                                                "--all-partitions to delete them all",
-                                                name, partitions.size(), partition.name));
+                print_warning(context, fmt::format("{} has {} partitions, and {} is not deleted; add "
+                                                   "--all-partitions to delete them all",
+                                                   name, partitions.size(), partition.name));
                 break;
             }
         }
@@ -392,7 +394,7 @@ Result<ExitCode> topic_delete(const Context& context, const TopicOptions& option
     if (!selected) return fail_with_cluster(context, connection, selected.error());
     auto effect = preview_topic_deletion(connection.client, *selected);
     if (effect && options.erase) effect = predict_erasure(connection, *effect);
-    if (auto exit = confirm_trim(context, connection, options.confirm, effect)) return *exit;
+    if (auto end = confirm_trim(context, connection, options.confirm, effect)) return print_report(context, *end);
     const auto topics = delete_confirmed(connection.client, *selected);
     if (!topics) return fail_with_cluster(context, connection, topics.error());
     const std::string deleted = "deleted " + format_topic_subject(*topics);

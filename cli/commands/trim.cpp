@@ -39,16 +39,15 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     return effect;
 }
 
-void note_kept_topics(const Context& context, Client& client) {
-    const auto retention = client.retention();
-    if (const std::string kept = retention ? describe_keeping(*retention) : ""; !kept.empty())
-        print_note(context, kept);
-}
-
 /// Notes what an erasure can leave in the compacted topic `only_topic`, or in any topic if that is empty.
-void note_compaction_leftovers(const Context& context, Client& client, const std::string& only_topic) {
+void note_compaction_leftovers(Report& report, Client& client, const std::string& only_topic) {
+    constexpr const char* kTombstones = "compacted topics may still have tombstones, which contain their keys";
     const auto topics = client.topics(only_topic);
-    if (!topics) return print_note(context, "compacted topics may still have tombstones, which contain their keys");
+    if (!topics) {
+        report.note(kTombstones, Formats::all);
+        return;
+    }
+
     std::vector<std::string> names, lags;
     for (const TopicInfo& topic : *topics) {
         const bool is_selected = only_topic.empty() || topic.name == only_topic;
@@ -58,14 +57,16 @@ void note_compaction_leftovers(const Context& context, Client& client, const std
         if (topic.policy && topic.policy->compaction_lag)
             lags.push_back(fmt::format("{} ({})", topic.name, format_kept_age(topic.policy->compaction_lag)));
     }
+
     if (!lags.empty())
-        print_note(context, "warning: superseded records stay until their successors reach the compaction lag of " +
-                                format_short_list(lags));
-    if (names.empty()) return;
-    print_note(context,
-               fmt::format("compacted topics may still have tombstones, which contain their keys: {}; to erase "
-                           "them, run raftctl trim --erase again now, and once more after the tombstone age",
-                           format_short_list(names)));
+        report.warning(
+            "superseded records stay until their successors reach the compaction lag of " + format_short_list(lags),
+            Formats::all);
+    if (!names.empty())
+        report.note(fmt::format("{}: {}; to erase them, run raftctl trim --erase again now, and once more after the "
+                                "tombstone age",
+                                kTombstones, format_short_list(names)),
+                    Formats::all);
 }
 
 /// Explains that some trimmed records wait for a trim of the log before `lsn`.
@@ -88,29 +89,29 @@ Result<Erasure> erase_trimmed(const Context& context, ClusterConnection& connect
     return erase_and_wait(context, connection, before);
 }
 
-/// Prints `json` with the outcome of `erasure`. Succeeds only if none of the trimmed records remains. The message of
-/// a failure starts with `prefix`.
-ExitCode report_erasure(const Context& context, ClusterConnection& connection, const Result<Erasure>& erasure,
-                        const std::string& topic, Json json, const std::string& prefix) {
-    if (!erasure) return fail_with_cluster(context, connection, erasure.error(), prefix);
+/// Returns `json` with the outcome of `erasure`, which is a success only if none of the trimmed records remains. The
+/// message of a failure starts with `prefix`.
+Result<Report> report_erasure(Client& client, const Result<Erasure>& erasure, const std::string& topic, Json json,
+                              const std::string& prefix) {
+    if (!erasure) return explain_failure(erasure.error(), prefix);
     const std::optional<Lsn> erasable_before = erasure->erasable_before;
-    json.add("erasable_before_lsn", erasable_before).add("erased", !erasable_before);
-    print_summary(context, json, erasable_before ? "" : kErasedSummary);
-    note_compaction_leftovers(context, connection.client, topic);
-    warn_of_paused_rules(context, connection.client);
-    if (!erasable_before) return finish_output(ExitCode::success);
-    Context text_context = context;  // The JSON output must remain a single document.
-    text_context.output = Output::text;
-    const Error obstacle = error(
-        Errc::conflict, describe_remaining_records(*erasable_before),
-        fmt::format("raftctl trim --before {} --erase, if no record before that LSN is needed", *erasable_before));
-    return finish_output(fail_with_cluster(text_context, connection, obstacle, prefix));
+
+    Report report(json.add("erasable_before_lsn", erasable_before).add("erased", !erasable_before));
+    if (!erasable_before) report.summary(kErasedSummary);
+    note_compaction_leftovers(report, client, topic);
+    report.warning(describe_paused_rules(client), Formats::all);
+    if (!erasable_before) return report;
+
+    const std::string hint =
+        fmt::format("raftctl trim --before {} --erase, if no record before that LSN is needed", *erasable_before);
+    return report.fail(error(Errc::conflict, prefix + describe_remaining_records(*erasable_before), hint),
+                       Formats::all);
 }
 
-Result<ExitCode> run_erase(const Context& context, const TrimOptions& options) {
+Result<Report> run_erase(const Context& context, const TrimOptions& options) {
     TRY(connection, connect(context));
-    if (auto exit = confirm_trim(context, connection, options.confirm, predict_erasure(connection, {}))) return *exit;
-    return report_erasure(context, connection, erase_and_wait(context, connection, {}), {}, Json::object(), {});
+    if (auto end = confirm_trim(context, connection, options.confirm, predict_erasure(connection, {}))) return *end;
+    return report_erasure(connection.client, erase_and_wait(context, connection, {}), {}, Json::object(), {});
 }
 
 /// Returns `given`, which the user wrote as `text`. A relative time counts back from log time instead if that is
@@ -122,58 +123,66 @@ Result<ParsedLocation> limit_by_log_time(Client& client, const ParsedLocation& g
     return by_log_time.time_ms() < given.time_ms() ? by_log_time : given;
 }
 
-Result<ExitCode> run_trim(const Context& context, const TrimOptions& options) {
+/// Returns the position in `scope` that the user means by `given`, which was written as `text`.
+Result<Position> resolve_trim_point(const Context& context, Client& client, const Scope& scope,
+                                    const ParsedLocation& given, const std::string& text) {
+    TRY(location, limit_by_log_time(client, given, text));
+    TRY(position, resolve_location(context, client, scope, location, text));
+    if (location.time_ms()) TRY_VOID(client::Admin(client).check_time(*location.time_ms()));
+    return position;
+}
+
+Error held_error(const TrimResult& result) {
+    return error(
+        Errc::conflict,
+        fmt::format("cannot trim LSN {} or later records: cursor {} holds them", result.first_lsn, result.held_by),
+        fmt::format("move the cursor with {}; omit --hold to release its hold",
+                    cursor_set_command(result.held_by, "LSN")));
+}
+
+Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     if (options.before.empty()) return run_erase(context, options);
     TRY(given, parse_location_argument(options.before));
     TRY(connection, connect(context));
     Client& client = connection.client;
     if (options.erase) TRY_VOID(check_may_erase(client));
-    const auto scope = find_scope(context, client, options.topic);
-    if (!scope) return fail_with_cluster(context, connection, scope.error());
-    const auto location = limit_by_log_time(client, given, options.before);
-    if (!location) return fail_with_cluster(context, connection, location.error());
-    const auto position = resolve_location(context, client, *scope, *location, options.before);
-    if (!position) return fail_with_cluster(context, connection, position.error());
-    const Result<void> reliable =
-        location->time_ms() ? client::Admin(client).check_time(*location->time_ms()) : Result<void>();
-    if (!reliable) return fail_with_cluster(context, connection, reliable.error());
-    const Lsn before = as_lsn(*position);
-    auto effect =
-        scope->is_topic() ? predict_topic_trim(client, *scope, *position) : predict_trim_before(client, before);
+    TRY(scope, find_scope(context, client, options.topic));
+    TRY(position, resolve_trim_point(context, client, scope, given, options.before));
+
+    const Lsn before = as_lsn(position);
+    auto effect = scope.is_topic() ? predict_topic_trim(client, scope, position) : predict_trim_before(client, before);
     if (effect && options.erase) effect = predict_erasure(connection, *effect);
-    Json json = scope->is_topic() ? Json::object().add("topic", options.topic).add("before_position", *position)
-                                  : Json::object().add("before_lsn", before);
+    Json json = scope.is_topic() ? Json::object().add("topic", options.topic).add("before_position", position)
+                                 : Json::object().add("before_lsn", before);
     if (options.confirm.dry_run && effect && !effect->loss.empty()) print_note(context, kWholeFilesNote);
-    if (auto exit = confirm_trim(with_resolved_location(context, options.before, *position), connection,
-                                 options.confirm, effect, json))
-        return *exit;
-    const auto result = client.trim(client::in_scope(*position, *scope), *scope);
-    if (!result) return fail_with_cluster(context, connection, result.error());
+    const Context resolved = with_resolved_location(context, options.before, position);
+    if (auto end = confirm_trim(resolved, connection, options.confirm, effect, json)) return *end;
+
+    TRY(result, client.trim(client::in_scope(position, scope), scope));
     if (effect && !effect->overtaken.empty())
-        print_note(context, "warning: this trim overtakes " + format_overtaken_cursors(effect->overtaken));
-    if (result->held_at && *result->held_at < before)
-        return fail_with_cluster(context, connection,
-                                 error(Errc::conflict,
-                                       fmt::format("cannot trim LSN {} or later records: cursor {} holds them",
-                                                   result->first_lsn, result->held_by),
-                                       fmt::format("move the cursor with {}; omit --hold to release its hold",
-                                                   cursor_set_command(result->held_by, "LSN"))));
-    if (context.output == Output::text)
-        write_summary(context, scope->is_topic() ? fmt::format("topic {} is now trimmed before position {}\n",
-                                                               options.topic, *position)
-                                                 : fmt::format("the first record is LSN {}\n", result->first_lsn));
-    if (!scope->is_topic()) note_kept_topics(context, client);
-    if (!scope->is_topic()) json.add("first_lsn", result->first_lsn).add("rules", rules_to_json(result->rules));
+        print_warning(context, "this trim overtakes " + format_overtaken_cursors(effect->overtaken));
+    if (result.held_at && *result.held_at < before) return held_error(result);
+
+    // The trim is reported at once, because an erasure can take long, and can fail.
+    if (scope.is_topic()) {
+        print_step(context, fmt::format("topic {} is now trimmed before position {}\n", options.topic, position));
+    } else {
+        print_step(context, fmt::format("the first record is LSN {}\n", result.first_lsn));
+        const auto retention = client.retention();
+        if (const std::string kept = retention ? describe_keeping(*retention) : ""; !kept.empty())
+            print_note(context, kept);
+        json.add("first_lsn", result.first_lsn).add("rules", rules_to_json(result.rules));
+    }
     json.add("overtaken_cursors", overtaken_cursors_json(effect));
     if (options.erase)
-        return report_erasure(context, connection, erase_trimmed(context, connection, *scope, *result), options.topic,
-                              std::move(json), "the trim succeeded, but ");
+        return report_erasure(client, erase_trimmed(context, connection, scope, result), options.topic, std::move(json),
+                              "the trim succeeded, but ");
+
+    Report report(json.add("erasable_before_lsn", result.erasable_before));
     const bool is_unchanged = effect && effect->loss.empty();
-    if (result->erasable_before && !is_unchanged)
-        print_note(context, describe_remaining_records(*result->erasable_before));
-    json.add("erasable_before_lsn", result->erasable_before);
-    print_result(context, json);
-    return finish_output(ExitCode::success);
+    if (result.erasable_before && !is_unchanged)
+        report.note(describe_remaining_records(*result.erasable_before), Formats::all);
+    return report;
 }
 
 }  // namespace

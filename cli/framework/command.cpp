@@ -26,7 +26,7 @@ int interrupt_pipe[2] = {-1, -1};
 int stdout_errno = 0;  // errno of the first failed write to standard output
 bool has_written_stdout = false;
 std::string* captured_output = nullptr;  // the buffer of the active OutputCapture, if any
-std::vector<EndpointAttempt> endpoint_results;
+std::vector<EndpointAttempt> endpoint_results, member_attempts;
 
 void on_interrupt(int signal) {
     interrupt_signal = signal;
@@ -143,6 +143,15 @@ void record_endpoint_result(const std::string& endpoint, std::string result) {
         existing->result = std::move(result);
 }
 
+void record_member_attempts(std::vector<EndpointAttempt> attempts) { member_attempts = std::move(attempts); }
+
+Error interrupted_error() { return error(Errc::failed, ""); }
+
+Error with_prefix(const std::string& prefix, Error failure) {
+    if (!failure.message.empty()) failure.message = prefix + failure.message;
+    return failure;
+}
+
 /// Returns the hint for an error whose source has given none, or an empty string.
 static std::string default_hint(const Context& context, const Error& error) {
     if (error.reason == Reason::permission_denied) return denied_hint_callback();
@@ -163,7 +172,9 @@ ExitCode fail(const Context& context, const Error& original, const std::vector<E
     error.hint = add_cluster_flag(context, error.hint);
     if (error.hint.empty()) error.hint = default_hint(context, error);
     ExitCode exit = to_exit_code(error.code);
-    if (exit == ExitCode::failed && is_interrupted()) exit = ExitCode::interrupted;
+    if (exit != ExitCode::unknown && is_interrupted()) exit = ExitCode::interrupted;
+    if (exit == ExitCode::interrupted && error.message.empty()) return exit;
+
     if (context.output == Output::text) {
         bool color = is_color_enabled(context, STDERR_FILENO);
         write_stderr_line((color ? "raftctl: \x1b[31m" : "raftctl: ") + escape_message(error.message) +
@@ -172,7 +183,7 @@ ExitCode fail(const Context& context, const Error& original, const std::vector<E
         return exit;
     }
     Json endpoints = Json::array();
-    for (const EndpointAttempt& attempt : add_recorded_results(tried))
+    for (const EndpointAttempt& attempt : add_recorded_results(tried.empty() ? member_attempts : tried))
         endpoints.add(Json::object()
                           .add("endpoint", attempt.endpoint)
                           .add("result", attempt.result.empty() ? "not asked" : attempt.result));
@@ -183,6 +194,11 @@ ExitCode fail(const Context& context, const Error& original, const std::vector<E
                                                .add("exit", static_cast<int>(exit))
                                                .add("endpoints", endpoints)));
     return exit;
+}
+
+ExitCode fail_as_text(Context context, const Error& error) {
+    context.output = Output::text;
+    return fail(context, error);
 }
 
 ExitCode fail_after_result(const Context& context, const Error& error) {
@@ -197,6 +213,9 @@ ExitCode fail_interruptible(const Context& context, const Error& error) {
 
 void print_note(const Context& context, std::string_view line) {
     if (!context.quiet) write_stderr_line(escape_message(line));
+}
+void print_warning(const Context& context, std::string_view message) {
+    print_note(context, "warning: " + std::string(message));
 }
 void print_important_warning(const std::string& message) { write_stderr_line(escape_message("warning: " + message)); }
 void print_hint(const Context& context, const std::string& hint) {
@@ -269,6 +288,9 @@ void finish_interrupted(const Context& context) {
 bool write_text(std::string_view text) { return write_stdout(escape_lines(text, "\n")); }
 void write_summary(const Context& context, std::string_view text) {
     if (!context.quiet) write_text(text);
+}
+void print_step(const Context& context, std::string_view text) {
+    if (context.output == Output::text) write_summary(context, text);
 }
 
 ExitCode finish_output(ExitCode exit) {

@@ -51,10 +51,16 @@ bool is_color_enabled(const Context& context, int fd);
 
 /// Returns Errc::denied if `error` was caused by missing file permissions, and `error.code` otherwise.
 Errc effective_error_code(const Error& error);
-/// Reports `error` and returns the matching exit code. In text mode, prints `raftctl: MESSAGE` and `hint:
-/// ...` to standard error. In JSON modes, prints an error document that includes the endpoints in `tried` to
-/// standard output.
+/// Returns the error of a command that was interrupted and has nothing to add. It has no message.
+Error interrupted_error();
+/// Returns `failure` with `prefix` before its message. interrupted_error() stays without a message.
+Error with_prefix(const std::string& prefix, Error failure);
+/// Reports `error` and returns the matching exit code. In text mode, prints `raftctl: MESSAGE` and `hint: ...` to
+/// standard error. In JSON modes, prints an error document to standard output. After an interrupt, returns
+/// ExitCode::interrupted, unless the outcome of an append is unknown.
 ExitCode fail(const Context& context, const Error& error, const std::vector<EndpointAttempt>& tried = {});
+/// Like fail() in text mode, whatever the output format. For an error that follows a JSON document.
+ExitCode fail_as_text(Context context, const Error& error);
 /// Reports an `error` that the result, which is already printed, describes. Returns the matching exit code. Prints the
 /// error only in text mode, because JSON output must remain a single document.
 ExitCode fail_after_result(const Context& context, const Error& error);
@@ -64,8 +70,12 @@ ExitCode fail_interruptible(const Context& context, const Error& error);
 /// Records the latest result of contacting `endpoint`: "ok", or the reason for the failure. fail() adds the
 /// recorded results to those that its caller passes.
 void record_endpoint_result(const std::string& endpoint, std::string result);
-/// Prints `line` to standard error unless -q was given. The caller adds any `warning:` prefix.
+/// Records the client's last attempt on each member, which fail() lists before all other results.
+void record_member_attempts(std::vector<EndpointAttempt> attempts);
+/// Prints `line` to standard error unless -q was given.
 void print_note(const Context& context, std::string_view line);
+/// Prints `message` with the prefix "warning: " to standard error unless -q was given.
+void print_warning(const Context& context, std::string_view message);
 /// Prints a warning to standard error even with -q. Use this for a partial failure that the exit code does not show.
 void print_important_warning(const std::string& message);
 /// Adds the user's --cluster flag to each raftctl command in `hint` that accepts it, so that the commands work when
@@ -164,6 +174,9 @@ bool write_text(std::string_view text);
 /// Writes the summary of a completed action as write_text() does, unless -q was given. Use write_text() or
 /// write_stdout() for data that the user requested, which -q never suppresses.
 void write_summary(const Context& context, std::string_view text);
+/// Like write_summary(), for a plan or a completed step while the command continues. Prints nothing with -o json or
+/// jsonl, where the command's report must have the same facts.
+void print_step(const Context& context, std::string_view text);
 
 /// Returns `text` wrapped to 80 columns. The continuation lines of an indented entry start at `column`.
 /// Example commands are never wrapped.

@@ -393,8 +393,11 @@ Error Command::unknown_argument_error(const std::vector<std::string>& args, cons
 }
 
 ExitCode Command::run_handler(const Context& context) const {
-    const Result<ExitCode> exit = handler_(context);
-    return exit ? *exit : fail(context, exit.error());
+    // A command may run others, each of which has its own connection.
+    FailureExplainer outer = set_failure_explainer({});
+    const ExitCode exit = handler_(context);
+    set_failure_explainer(std::move(outer));
+    return exit;
 }
 
 ExitCode Command::run(const Context& context, const std::vector<std::string>& args) {

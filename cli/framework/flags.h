@@ -24,7 +24,7 @@
 #include <type_traits>
 #include <vector>
 
-#include "cli/framework/command.h"
+#include "cli/framework/report.h"
 
 namespace CLI {
 class App;
@@ -81,20 +81,23 @@ public:
     /// Adds a subcommand and returns it. Except for the root, a command that has subcommands cannot be run
     /// without one.
     Command& add_subcommand(const CommandHelp& help);
-    /// Sets the function that runs this command. If the function returns an error, run() reports it with
-    /// fail(). Returns the options object to which the command's parameters must be bound. The object is
-    /// reset to `initial` for each run.
-    template <class Options>
-    Options& set_handler(Result<ExitCode> (*handler)(const Context&, const Options&), const Options& initial = {}) {
+    /// Sets the function that runs this command. It returns a Report, or an ExitCode if it streams its own output.
+    /// Returns the options object to which the command's parameters must be bound. The object is reset to `initial`
+    /// for each run.
+    template <class Outcome, class Options>
+    Options& set_handler(Result<Outcome> (*handler)(const Context&, const Options&), const Options& initial = {}) {
         auto options = std::make_shared<Options>(initial);
         handler_ = [handler, options, initial](const Context& context) {
             const Options parsed = std::exchange(*options, initial);
-            return handler(context, parsed);
+            return conclude(context, handler(context, parsed));
         };
         return *options;
     }
     /// Sets the function that runs a command without options.
-    void set_handler(Result<ExitCode> (*handler)(const Context&)) { handler_ = handler; }
+    template <class Outcome>
+    void set_handler(Result<Outcome> (*handler)(const Context&)) {
+        handler_ = [handler](const Context& context) { return conclude(context, handler(context)); };
+    }
 
     /// Declares a boolean flag, which takes no value.
     Flag add_flag(const std::string& name, bool& target, const std::string& description);
@@ -183,7 +186,13 @@ private:
                      std::function<void(uint64_t)> store);
     Flag add_enum(const std::string& name, const std::string& description, const std::vector<std::string>& choices,
                   std::function<void(size_t)> store);
-    /// Calls the handler and returns its exit code. Reports an error with fail().
+    static ExitCode conclude(const Context& context, const Result<Report>& report) {
+        return print_report(context, report);
+    }
+    static ExitCode conclude(const Context& context, const Result<ExitCode>& exit) {
+        return exit ? *exit : print_report(context, exit.error());
+    }
+    /// Calls the handler, prints its report or its error, and returns its exit code.
     ExitCode run_handler(const Context& context) const;
     /// Returns the innermost command named by the most recently parsed command line.
     const Command& selected() const;
@@ -198,7 +207,7 @@ private:
 
     CommandHelp help_;
     std::shared_ptr<CLI::App> app_;
-    std::function<Result<ExitCode>(const Context&)> handler_;
+    std::function<ExitCode(const Context&)> handler_;
     std::vector<std::unique_ptr<Command>> subcommands_;
     std::function<void()> prepare_nested_run_;
     bool has_run_ = false;

@@ -173,7 +173,7 @@ Result<LocatedCluster> locate_cluster(const Context& context, bool local_only, S
     if (tls) cluster.tls_dir = std::move(*tls);
     if (tls || !local_only) return tls ? Result<LocatedCluster>(std::move(cluster)) : tls.error();
     // Commands that manage local processes and files work without a certificate.
-    print_note(context, fmt::format("warning: {} ({})", tls.error().message, tls.error().hint));
+    print_warning(context, fmt::format("{} ({})", tls.error().message, tls.error().hint));
     return cluster;
 }
 
@@ -185,7 +185,7 @@ Result<conf::ClusterSpec> load_with_warnings(const Context& context, const std::
     TRY(spec, conf::load_cluster_spec(file, &warnings));
     for (const conf::Problem& warning : warnings) {
         if (!reported.insert(warning.hint).second) continue;
-        print_note(context, fmt::format("warning: {}: {} ({})", warning.location, warning.message, warning.hint));
+        print_warning(context, fmt::format("{}: {} ({})", warning.location, warning.message, warning.hint));
     }
     return spec;
 }

@@ -186,15 +186,14 @@ void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster)
     for (const conf::MemberSpec& member : cluster.spec->members)
         if (!member.data.empty() && member.id != NodeId{} &&
             !fs::exists(conf::resolve_relative_to_file(cluster.file, member.data), ec))
-            print_note(context, fmt::format("warning: {}: {}", missing_dir_message(member), missing_dir_hint(member)));
+            print_warning(context, fmt::format("{}: {}", missing_dir_message(member), missing_dir_hint(member)));
 }
 
 void warn_of_unlisted_members(const Context& context, const LocatedCluster& cluster) {
     for (const LocalMember& member : scan_member_dirs_and_processes(cluster)) {
         if (conf::find_member(*cluster.spec, member.spec.name) != nullptr || running_pid(member) == 0) continue;
         const std::string name = escape_unprintable(member.spec.name);
-        print_note(context,
-                   fmt::format("warning: skipping {}, which is running but not listed in {}", name, cluster.file));
+        print_warning(context, fmt::format("skipping {}, which is running but not listed in {}", name, cluster.file));
         print_hint(context, "if it is a member, run raftctl member apply --rebase; otherwise run raftctl stop " + name);
     }
 }

@@ -60,7 +60,8 @@ public:
         if (auto failure = options_.show_plan ? std::nullopt : early_refusal())
             return fail_interruptible(context_, *failure);
         find_impairments();
-        if (auto exit = confirm(context_, cluster_, options_.confirm, describe_loss())) return *exit;
+        if (auto end = confirm(context_, cluster_, options_.confirm, describe_loss()))
+            return print_report(context_, *end);
         auto result = execute();
         if (!result) return fail_midway(result.error());
         if (!*result) return finish_output(ExitCode::success);
@@ -359,7 +360,7 @@ private:
                 if (info.id() == raw(member.id)) info.set_voter(!member.learner);
         file_update_ = update_cluster_file(cluster_, list_, for_file, edit_.upserts);
         if (!file_update_) {
-            print_note(context_, "warning: the membership changed, but " + file_update_.error().message);
+            print_warning(context_, "the membership changed, but " + file_update_.error().message);
             print_hint(context_, "to update cluster.toml to match the cluster, run raftctl member apply --rebase");
         }
         list_ = current;
@@ -446,7 +447,7 @@ private:
     /// confirmation, so this warning may be the user's only notice.
     void warn_of_few_voters() const {
         const std::string warning = tolerance_warning(base_, copy_members(list_), impaired_);
-        if (!warning.empty()) print_note(context_, "warning: with " + warning);
+        if (!warning.empty()) print_warning(context_, "with " + warning);
     }
 
     ExitCode finish(const std::optional<MemberPlan>& plan) const {

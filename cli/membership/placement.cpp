@@ -52,9 +52,9 @@ std::string choose_member_dir(const LocatedCluster& cluster, const conf::MemberS
 Result<std::string> choose_data_dir(const Context& context, const std::string& name, const fs::path& old_dir) {
     const fs::path real_dir = follow_links(old_dir), real_data = follow_links(member_data_dir(old_dir));
     if (const int err = probe_write_errno(real_data); is_disk_failure(err)) {
-        print_note(context, fmt::format("warning: cannot write to {}: {}; the new {} keeps its data in its own "
-                                        "directory, on another disk",
-                                        real_data.string(), std::strerror(err), name));
+        print_warning(context, fmt::format("cannot write to {}: {}; the new {} keeps its data in its own "
+                                           "directory, on another disk",
+                                           real_data.string(), std::strerror(err), name));
         return std::string("data");
     }
     // The new data must be outside of everything that the operator will delete along with the former member.
@@ -122,7 +122,7 @@ Result<void> inherit_settings(const Context& context, const LocatedCluster& clus
         {"", "cluster", cluster_file_setting(cluster.file, dirs.to)}, {"", "name", name}, {"", "data_dir", data_dir}};
     const Result<std::string> text = read_as_owner(old_file);
     if (!text) {
-        print_note(context, fmt::format("warning: {}; {} uses the default settings", text.error().message, name));
+        print_warning(context, fmt::format("{}; {} uses the default settings", text.error().message, name));
         conf::NodeSettings defaults;
         defaults.cluster = edits.front().value;
         defaults.name = name;

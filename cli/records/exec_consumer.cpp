@@ -28,7 +28,7 @@ public:
              .allow_gaps = options_.allow_gaps});
         if (!save_failure_) return state_ == State::reached_end ? Result<void>() : with_skip_hint(result);
         // Report both failures, because the hint of the first one assumes that the cursor is up to date.
-        if (state_ == State::command_failed) print_note(context_, "warning: " + result.error().message);
+        if (state_ == State::command_failed) print_warning(context_, result.error().message);
         return with_skip_hint(*save_failure_);
     }
 
@@ -70,8 +70,7 @@ private:
             save_failure_ = problem;
             return;
         }
-        print_note(context_,
-                   "warning: " + problem.message + (is_skip ? "; skipping the trimmed records" : "; retrying"));
+        print_warning(context_, problem.message + (is_skip ? "; skipping the trimmed records" : "; retrying"));
         if (!is_skip || scope_.is_pattern()) return;
         if (const auto first = client_.locate(Location::first(), scope_)) next_ = *first;  // may be after --to
     }

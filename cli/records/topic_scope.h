@@ -31,8 +31,8 @@ inline Result<Scope> find_scope(const Context& context, Client& client, const st
     if (!named_scope(name).is_topic()) return named_scope(name);
     TRY(topic, client::find_topic(client, {name, expected_id}));
     if (client::check_partitioned_name(name) && client.topic(partition_name(name, 1)))
-        print_note(context, "warning: --topic selects only partition 0 of " + name + "; partition 1 is " +
-                                partition_name(name, 1) + ", and tail --all-partitions reads them all");
+        print_warning(context, "--topic selects only partition 0 of " + name + "; partition 1 is " +
+                                   partition_name(name, 1) + ", and tail --all-partitions reads them all");
     return topic.scope();
 }
 

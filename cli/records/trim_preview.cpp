@@ -210,18 +210,19 @@ std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect) {
     return list;
 }
 
-std::optional<ExitCode> confirm(const Context& context, const ClusterConnection& connection,
-                                const ConfirmOptions& confirm_options, const Result<std::string>& loss, Json details) {
+std::optional<Result<Report>> confirm(const Context& context, const ClusterConnection& connection,
+                                      const ConfirmOptions& confirm_options, const Result<std::string>& loss,
+                                      Json details) {
     if (loss) return confirm(context, connection.cluster, confirm_options, *loss, "y", std::move(details));
     // A client without read permission cannot make the change either. Proceed, because the error from the
     // change itself names the required permission.
     if (loss.error().code == Errc::denied && !confirm_options.dry_run) return std::nullopt;
-    return fail_with_cluster(context, connection, loss.error());
+    return loss.error();
 }
 
-std::optional<ExitCode> confirm_trim(const Context& context, const ClusterConnection& connection,
-                                     const ConfirmOptions& confirm_options, const Result<TrimEffect>& effect,
-                                     Json details) {
+std::optional<Result<Report>> confirm_trim(const Context& context, const ClusterConnection& connection,
+                                           const ConfirmOptions& confirm_options, const Result<TrimEffect>& effect,
+                                           Json details) {
     if (!effect) return confirm(context, connection, confirm_options, effect.error());
     return confirm(context, connection.cluster, confirm_options, effect->loss, "y",
                    details.add("overtaken_cursors", overtaken_cursors_json(effect)));

@@ -58,16 +58,16 @@ Json cursor_to_brief_json(const Cursor& cursor);
 std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect);
 
 /// Asks the user to confirm `loss`, the result of preview_trim(). Returns std::nullopt if the command may
-/// proceed, and otherwise its exit code. If the preview failed, prints the error, except that a `denied`
+/// proceed, and otherwise its result. If the preview failed, returns the error, except that a `denied`
 /// error outside a dry run is left for the operation itself to report. The JSON output of --dry-run includes
 /// `details`.
-std::optional<ExitCode> confirm(const Context& context, const ClusterConnection& connection,
-                                const ConfirmOptions& confirm_options, const Result<std::string>& loss,
-                                Json details = Json::object());
+std::optional<Result<Report>> confirm(const Context& context, const ClusterConnection& connection,
+                                      const ConfirmOptions& confirm_options, const Result<std::string>& loss,
+                                      Json details = Json::object());
 /// Asks the user to confirm `effect`, the result of predict_trim(). Returns std::nullopt if the command may proceed,
-/// and otherwise its exit code. The JSON output of --dry-run includes `details` and the field `overtaken_cursors`.
-std::optional<ExitCode> confirm_trim(const Context& context, const ClusterConnection& connection,
-                                     const ConfirmOptions& confirm_options, const Result<TrimEffect>& effect,
-                                     Json details = Json::object());
+/// and otherwise its result. The JSON output of --dry-run includes `details` and the field `overtaken_cursors`.
+std::optional<Result<Report>> confirm_trim(const Context& context, const ClusterConnection& connection,
+                                           const ConfirmOptions& confirm_options, const Result<TrimEffect>& effect,
+                                           Json details = Json::object());
 
 }  // namespace raftd::cli

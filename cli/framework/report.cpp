@@ -1,0 +1,76 @@
+#include "cli/framework/report.h"
+
+#include <utility>
+
+namespace raftd::cli {
+namespace {
+
+FailureExplainer failure_explainer;
+
+}  // namespace
+
+Report& Report::set_json(const Json& json) {
+    json_ = json.to_line();
+    jsonl_ = json_;
+    return *this;
+}
+
+Report& Report::add(Kind kind, std::string text, Formats formats) {
+    if (!text.empty()) parts_.push_back({kind, std::move(text), formats});
+    return *this;
+}
+
+Report& Report::note(std::string message, Formats formats) { return add(Kind::note, std::move(message), formats); }
+Report& Report::warning(std::string message, Formats formats) {
+    return add(Kind::warning, std::move(message), formats);
+}
+Report& Report::hint(std::string message, Formats formats) { return add(Kind::hint, std::move(message), formats); }
+
+Report& Report::fail(Error failure, Formats formats) {
+    outcome_ = effective_error_code(failure);
+    failure_ = std::move(failure);
+    failure_formats_ = formats;
+    return *this;
+}
+
+Report& Report::set_outcome(Errc code) {
+    outcome_ = code;
+    return *this;
+}
+
+ExitCode Report::print(const Context& context) const {
+    const bool is_text = context.output == Output::text;
+    if (!is_text) write_stdout(context.output == Output::json ? json_ : jsonl_);
+
+    for (const Part& part : parts_) {
+        if (!is_text && part.formats == Formats::text) continue;
+        switch (part.kind) {
+            case Kind::data: write_stdout(part.text); break;
+            case Kind::text: write_text(part.text); break;
+            case Kind::summary: write_summary(context, part.text); break;
+            case Kind::note: print_note(context, part.text); break;
+            case Kind::warning: print_warning(context, part.text); break;
+            case Kind::hint: print_hint(context, part.text); break;
+            case Kind::detail: print_verbose(context, part.text); break;
+        }
+    }
+
+    const bool shows_failure = failure_ && (is_text || failure_formats_ == Formats::all);
+    return finish_output(shows_failure ? fail_as_text(context, *failure_) : to_exit_code(outcome_));
+}
+
+ExitCode print_report(const Context& context, const Result<Report>& result) {
+    return result ? result->print(context) : fail(context, explain_failure(result.error()));
+}
+
+FailureExplainer set_failure_explainer(FailureExplainer explainer) {
+    return std::exchange(failure_explainer, std::move(explainer));
+}
+
+Error explain_failure(Error failure, const std::string& prefix) {
+    // The explainer runs only once, because it may replace the message, and would then discard the prefix.
+    if (const FailureExplainer explainer = set_failure_explainer({})) failure = explainer(std::move(failure));
+    return with_prefix(prefix, std::move(failure));
+}
+
+}  // namespace raftd::cli
