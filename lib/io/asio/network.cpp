@@ -128,7 +128,7 @@ void RealNetwork::mark_ready(Connection& conn) {
 
 bool RealNetwork::has_events() const {
     const bool has_ready_peers = !ready_control_peers_.empty() || !ready_bulk_peers_.empty();
-    const bool has_ready_clients = !ready_clients_.empty() || !ready_strangers_.empty();
+    const bool has_ready_clients = !ready_clients_.empty() || has_strangers();
     return !notices_.empty() || has_ready_peers || has_ready_clients;
 }
 
@@ -145,16 +145,25 @@ void RealNetwork::deliver(Handler& handler, TurnBudget& total) {
         deliver_frames(*ready_clients_.take(), handler, clients, total);
 
     // A busy loop has long turns, in which new connections must still get a part of the time.
-    if (!ready_strangers_.empty()) serve_strangers(handler, std::max(kStrangersTurnMin, (now() - started_at) / 2));
+    if (has_strangers()) serve_strangers(handler, std::max(kStrangersTurnMin, (now() - started_at) / 2));
 }
 
 /// Continues handshakes, and discards the input of closed connections, until `time_max` has passed.
 void RealNetwork::serve_strangers(Handler& handler, Duration time_max) {
     const Instant deadline = now() + time_max;
-    while (!ready_strangers_.empty() && now() < deadline) {
+    while (has_strangers() && now() < deadline) {
+        // A flood of costly hellos would otherwise make members and clients at the same address time out.
+        std::optional<ConnId> next = ready_strangers_.take();
+        if (!next) {
+            next = costly_hellos_.front();
+            costly_hellos_.pop_front();
+        }
         TurnBudget budget, total;  // only time limits this work
-        deliver_frames(*ready_strangers_.take(), handler, budget, total);
+        deliver_frames(*next, handler, budget, total);
     }
+
+    // A flood of fast hellos can keep the costly ones waiting until they time out.
+    while (!costly_hellos_.empty() && find(costly_hellos_.front()) == nullptr) costly_hellos_.pop_front();
 }
 
 void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {

@@ -135,6 +135,7 @@ private:
     void mark_ready(Connection& conn);
     void deliver_notices(Handler& handler, TurnBudget& budget);
     void deliver_peer_frames(std::deque<ConnId>& ready, Handler& handler, TurnBudget& budget, TurnBudget& total);
+    bool has_strangers() const { return !ready_strangers_.empty() || !costly_hellos_.empty(); }
     void serve_strangers(Handler& handler, Duration time_max);
     void deliver_frames(ConnId id, Handler& handler, TurnBudget& budget, TurnBudget& total);
     bool receive(Connection& conn, Handler& handler, TurnBudget& budget);
@@ -182,6 +183,7 @@ private:
     std::deque<ConnId> ready_control_peers_, ready_bulk_peers_;
     FairQueue<ConnId> ready_clients_{"turns", delays()};
     FairQueue<ConnId> ready_strangers_{"strangers", delays()};  // accepted, but not yet or no longer open
+    std::deque<ConnId> costly_hellos_;                          // wait until ready_strangers_ is empty
     HandshakeMonitor handshakes_{delays(), log_};
     SendBufferLimit send_buffers_{options_.send_buffer_bytes_max};
     std::vector<ConnId> flush_list_;

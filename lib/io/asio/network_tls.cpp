@@ -36,6 +36,7 @@ void RealNetwork::start_handshake(Connection& conn) {
     if (conn.accepted) role = client ? Role::accepts_clients : Role::accepts_members;
     conn.tls = std::make_unique<TlsSession>(tls_, role, conn.host);
     conn.state = Connection::State::handshaking;
+    if (conn.accepted) conn.tls->pause_at_costly_hello();
     if (conn.accepted) set_timer(conn, kHandshakeTimeout);  // outgoing ones use the connect timeout
     ciphertext_.resize(kReceiveBytes);
     schedule_flush(conn);
@@ -67,19 +68,27 @@ void RealNetwork::disconnect_expired() {
 
 /// Advances the handshake with received bytes. On completion, the node gets the Opened event before any data.
 void RealNetwork::continue_handshake(Connection& conn) {
-    bool has_more = false;
-    const ssize_t received = receive_raw(conn, ciphertext_, has_more);
-    if (received < 0 && errno == EAGAIN) return wait_readable(conn);
-    if (received <= 0) return conn.accepted ? destroy(conn) : disconnect(conn, CloseReason::remote);
-    const ByteView input = ByteView(ciphertext_).first(static_cast<size_t>(received));
+    ByteView input;
+    if (!conn.tls->is_paused()) {
+        bool has_more = false;
+        const ssize_t received = receive_raw(conn, ciphertext_, has_more);
+        if (received < 0 && errno == EAGAIN) return wait_readable(conn);
+        if (received <= 0) return conn.accepted ? destroy(conn) : disconnect(conn, CloseReason::remote);
+        input = ByteView(ciphertext_).first(static_cast<size_t>(received));
+    }
 
     // If the work for callers that have given up were done, a long queue would never reach one that still waits.
-    const bool is_hello = conn.accepted && conn.sent_at == Instant{} && is_tls_record_start(input);
+    const bool is_hello = conn.accepted && conn.sent_at == Instant{} && (input.empty() || is_tls_record_start(input));
     if (is_hello && conn.socket.has_peer_closed(true)) return destroy(conn);
 
     const Instant started_at = now();
-    conn.tls->feed(input);
+    if (conn.tls->is_paused())
+        conn.tls->resume();
+    else
+        conn.tls->feed(input);
     if (conn.accepted) handshakes_.add(conn.source, now() - started_at, now());
+    if (conn.tls->is_paused()) return costly_hellos_.push_back(conn.id);
+
     schedule_flush(conn);
     if (conn.tls->failure() != TlsSession::Failure::none) return fail_handshake(conn);
     if (!conn.tls->is_established()) return wait_readable(conn);

@@ -245,6 +245,10 @@ void TlsSession::feed(ByteView ciphertext) {
     if (!impl_->is_established && impl_->failure == Failure::none) impl_->continue_handshake();
 }
 
+void TlsSession::pause_at_costly_hello() { impl_->peer.pauses_at_costly_hello = true; }
+bool TlsSession::is_paused() const { return impl_->ssl != nullptr && SSL_want_client_hello_cb(impl_->ssl.get()); }
+void TlsSession::resume() { impl_->continue_handshake(); }
+
 void TlsSession::Impl::continue_handshake() {
     const int result = call(SSL_do_handshake, ssl.get());
     if (result != 1) handle_ssl_error(result);
@@ -257,7 +261,8 @@ void TlsSession::Impl::continue_handshake() {
 /// Records the failure of an OpenSSL call, unless the call only needs more network I/O.
 void TlsSession::Impl::handle_ssl_error(int result) {
     const int error = SSL_get_error(ssl.get(), result);
-    if (error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE) return;
+    if (error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE || error == SSL_ERROR_WANT_CLIENT_HELLO_CB)
+        return;
     if (error == SSL_ERROR_ZERO_RETURN) return set_failure(Failure::peer_closed, "connection closed by peer");
     const unsigned long first = ERR_peek_error();
     const int reason = ERR_GET_REASON(first), alert = reason - SSL_AD_REASON_OFFSET;

@@ -135,6 +135,11 @@ public:
     void set_revocation_check(RevocationCheck is_revoked);
     /// Adds bytes that were received from the network.
     void feed(ByteView ciphertext);
+    /// Makes feed() stop before a key exchange that takes ten times as long as the usual ones. Call this before feed().
+    void pause_at_costly_hello();
+    /// Returns true if feed() has stopped for that reason. The handshake then continues only with resume().
+    bool is_paused() const;
+    void resume();
     /// Decrypts received data into `into`. Returns the number of bytes, or 0 if none are available.
     size_t read(MutableBytes into);
     /// Encrypts `plaintext` and appends it to pending_output(). Requires is_established().

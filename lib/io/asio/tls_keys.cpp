@@ -189,6 +189,22 @@ bool set_key_exchanges(SSL_CTX* context) {
            SSL_CTX_set1_groups_list(context, "P-256:P-521:P-384") == 1;  // in FIPS mode
 }
 
+/// Pauses the handshake once if the client's first key share is not one of the fast ones, which raftd's programs use.
+int client_hello_callback(SSL* ssl, int* /*alert*/, void* /*argument*/) {
+    auto& peer = *static_cast<TlsPeer*>(SSL_get_app_data(ssl));
+    if (!peer.pauses_at_costly_hello) return SSL_CLIENT_HELLO_SUCCESS;
+    peer.pauses_at_costly_hello = false;
+
+    // The extension starts with its length and the first group, in two bytes each (RFC 8446, section 4.2.8).
+    constexpr int kP256 = 0x0017, kX25519 = 0x001d, kX25519MlKem768 = 0x11ec;
+    const unsigned char* shares = nullptr;
+    size_t bytes = 0;
+    const bool has_share = SSL_client_hello_get0_ext(ssl, TLSEXT_TYPE_key_share, &shares, &bytes) == 1 && bytes >= 4;
+    const int group = has_share ? shares[2] << 8 | shares[3] : 0;
+    const bool is_fast = group == kP256 || group == kX25519 || group == kX25519MlKem768;
+    return is_fast ? SSL_CLIENT_HELLO_SUCCESS : SSL_CLIENT_HELLO_RETRY;
+}
+
 /// Creates a context for both incoming and outgoing connections. Session resumption is disabled so that every
 /// connection presents its current certificates.
 Result<SslContext> make_ssl_context(const TlsFiles& files, const std::vector<Certificate>& authorities) {
@@ -203,6 +219,7 @@ Result<SslContext> make_ssl_context(const TlsFiles& files, const std::vector<Cer
     SSL_CTX_clear_mode(raw, SSL_MODE_AUTO_RETRY);  // read() counts records without data
     SSL_CTX_set_max_cert_list(raw, kCertificateBytesMax);
     SSL_CTX_set_verify(raw, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, verify_callback);
+    SSL_CTX_set_client_hello_cb(raw, client_hello_callback, nullptr);
     SSL_CTX_set_default_passwd_cb(raw, [](char*, int, int, void*) { return 0; });  // never prompt
     ERR_clear_error();
     if (SSL_CTX_use_certificate_chain_file(raw, files.certificate.c_str()) != 1) return load_error(files.certificate);

@@ -27,9 +27,10 @@ struct TlsPeer {
     std::optional<std::string> host;     // the host that was dialed
     RevocationCheck is_revoked;          // may be empty
     Principal principal;
-    Validity validity;        // of the peer's chain
-    std::string rejection;    // why verification failed
-    bool is_expired = false;  // verification failed because a certificate has expired
+    Validity validity;                    // of the peer's chain
+    std::string rejection;                // why verification failed
+    bool is_expired = false;              // verification failed because a certificate has expired
+    bool pauses_at_costly_hello = false;  // see TlsSession::is_paused()
 };
 
 struct ServerCertificate::Impl {

@@ -177,12 +177,13 @@ class FailingSockets(unittest.TestCase):
                 connections = self.visit_ports()
                 until(self.failures, f"a call of {call} fails")
                 time.sleep(0.2)
-                # A loop that spins makes 100,000 calls per second. A slow machine only lowers the rate.
+                # Each socket may fail 100 times per second, and a spinning one does so 100,000 times.
+                # A slow machine only lowers the rate.
                 rate = self.failures() / (time.monotonic() - started_at)
                 self.set_fault("", 0)
                 for connection in connections:
                     connection.close()
-                self.assertLess(rate, 5000, (call, errno.errorcode[error]))
+                self.assertLess(rate, 20_000, (call, errno.errorcode[error]))
             self.cluster.run("append", "--timeout", "50s", call)
             urllib.request.urlopen(self.cluster.url() + "/healthz", timeout=TIMEOUT).close()
 

@@ -237,6 +237,11 @@ std::string make_hello(const char* group) {
     return hello;
 }
 
+bool has_response(const RawSocket& socket) {
+    char byte = 0;
+    return ::recv(socket.descriptor, &byte, 1, MSG_DONTWAIT | MSG_PEEK) == 1;
+}
+
 TEST_F(Tls, AcceptsTheUsualKeyExchangesButNoExpensiveOne) {
     std::vector<std::string> groups{"X25519", "X448", "P-256", "P-384", "P-521", "ffdhe2048"};
     if (OpenSSL_version_num() >= 0x3050'0000) groups.push_back("X25519MLKEM768");
@@ -246,6 +251,20 @@ TEST_F(Tls, AcceptsTheUsualKeyExchangesButNoExpensiveOne) {
         server.feed(as_bytes(make_hello(group.c_str())));
         EXPECT_EQ(server.failure() == TlsSession::Failure::none, group != "ffdhe2048") << group;
     }
+}
+
+TEST_F(Tls, CostlyHellosWaitForTheOthersEvenAtTheSameAddress) {
+    TestWorld server(options_with_tls(member_keys(kMember1Uri)));
+    ASSERT_EQ(server.world.network.listen(ConnClass::peer_control, "127.0.0.1:0"), 0);
+    const std::string address = server.loop.listen_addresses().at(0), costly = make_hello("P-384");
+    std::deque<RawSocket> strangers;
+    for (int i = 0; i < 100; ++i) strangers.emplace_back(address).write(costly);
+    const RawSocket ordinary(address);
+    ordinary.write(make_hello("X25519"));
+
+    ASSERT_TRUE(run_until({&server}, [&] { return has_response(ordinary); }));
+    EXPECT_LT(std::ranges::count_if(strangers, has_response), 50);
+    EXPECT_TRUE(run_until({&server}, [&] { return has_response(strangers.back()); }));
 }
 
 TEST_F(Tls, AFloodOfHandshakesDelaysOnlyItsOwnAddress) {
@@ -265,10 +284,6 @@ TEST_F(Tls, AFloodOfHandshakesDelaysOnlyItsOwnAddress) {
     ASSERT_TRUE(run_until({&server, &member}, [&] { return !server.opened.empty() || !member.closed.empty(); }));
 
     EXPECT_EQ(server.opened.size(), 1u);
-    const auto has_response = [](const RawSocket& stranger) {
-        char byte = 0;
-        return ::recv(stranger.descriptor, &byte, 1, MSG_DONTWAIT) == 1;
-    };
     EXPECT_LT(std::ranges::count_if(strangers, has_response), 100);
 }
 
