@@ -294,13 +294,15 @@ void MetricsBuilder::add_per_cursor(std::string name, std::string help,
     for (const MemberView* member : members_) {
         if (!member->status) continue;
         std::set<Labels> seen;  // if two names have the same escaped form, every family reports the same cursor
-        for (const pb::CursorInfo& cursor : member->status->slowest_cursors()) {
+        const auto add_cursor = [&](const pb::CursorInfo& cursor) {
             Labels labels = member_labels(*member);
             labels.emplace_back("cursor", escape_unprintable(cursor.name()));
             if (!cursor.topic_name().empty()) labels.emplace_back("topic", escape_unprintable(cursor.topic_name()));
             const std::optional<double> found = value(cursor);
             if (seen.insert(labels).second && found) family.samples.push_back({std::move(labels), *found});
-        }
+        };
+        std::ranges::for_each(member->status->trimmed_cursors(), add_cursor);
+        std::ranges::for_each(member->status->slowest_cursors(), add_cursor);
     }
     families_.push_back(std::move(family));
 }

@@ -45,12 +45,32 @@ std::optional<Note> find_pause_note(const ClusterView& view) {
                 "resume them with raftctl retention set --resume"};
 }
 
+std::optional<Note> find_loss_note(const ClusterView& view) {
+    if (view.leader == nullptr || view.leader->status->trimmed_cursors().empty()) return std::nullopt;
+    const pb::Status& status = *view.leader->status;
+
+    constexpr size_t kNamesMax = 5;
+    std::vector<std::string> names;
+    for (const pb::CursorInfo& cursor : status.trimmed_cursors()) {
+        const std::string topic = cursor.topic_name().empty() ? "" : " (" + cursor.topic_name() + ")";
+        if (names.size() < kNamesMax) names.push_back(escape_unprintable(cursor.name() + topic));
+    }
+
+    const uint64_t count = std::max<uint64_t>(status.trimmed_cursor_count(), names.size());
+    const std::string others = count > names.size() ? fmt::format(" and {} more", count - names.size()) : "";
+    return Note{
+        "cursor_trimmed", "",
+        fmt::format("{} lost unread records: {}{}", format_count(count, "cursor"), fmt::join(names, ", "), others),
+        "see raftctl cursor list, tell the consumer's owner, and then move or delete the cursor"};
+}
+
 }  // namespace
 
 std::vector<Note> find_notes(const ClusterView& view) {
     std::vector<Note> notes;
     if (std::optional<Note> note = find_tolerance_note(view)) notes.push_back(std::move(*note));
     if (std::optional<Note> note = find_pause_note(view)) notes.push_back(std::move(*note));
+    if (std::optional<Note> note = find_loss_note(view)) notes.push_back(std::move(*note));
     for (const MemberView& member : view.members)
         if (std::optional<Note> note = find_disk_note(member)) notes.push_back(std::move(*note));
     return notes;

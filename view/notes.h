@@ -17,8 +17,8 @@ struct Note {
     std::string text() const { return message + "; " + hint; }
 };
 
-/// Returns the notes for a cluster that can tolerate no failure, for paused retention rules, and for disks that will be
-/// full within a week.
+/// Returns the notes for a cluster that can tolerate no failure, for paused retention rules, for cursors that have
+/// lost unread records, and for disks that will be full within a week.
 std::vector<Note> find_notes(const ClusterView& view);
 /// Adds the field `notes` to the object `json`, unless `view` has no notes.
 void add_notes(const ClusterView& view, Json& json);

@@ -8,9 +8,11 @@ namespace raftd::daemon {
 namespace {
 
 constexpr size_t kSlowestCursorsMax = 100, kQueuedLagReadsMax = 256;
-constexpr Duration kLagReadInterval = seconds(1), kSlowestSearchInterval = seconds(5);
+constexpr size_t kTrimmedCursorsMax = 20, kLossLookupsPerSurvey = 100;
+constexpr Duration kLagReadInterval = seconds(1), kCursorSurveyInterval = seconds(5);
 /// How long a sample remains in use after its cursor has advanced. Longer than common scrape intervals.
 constexpr Duration kLagSampleLifetime = seconds(120);
+constexpr uint64_t kIdleMsMax = 365 * uint64_t{86'400'000};  // a wrong clock must not overflow a Duration
 constexpr uint64_t kTopicLagReadBytes = 256u << 10;
 constexpr uint64_t kTopicWorkPerLookup = 256;  // one turn visits about 30,000 topics, or those of one pattern
 
@@ -101,8 +103,9 @@ void CursorLag::refresh(const CursorId& id, const state::Cursor& cursor) {
         refresh_loss(cursor.read().pattern);
     if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax || !needs_sample(id.topic, cursor)) return;
     const state::RetentionState& retention = state_.retention();
-    if (samples_.size() > 2 * state_.limits().retention.cursors_max) samples_.clear();
-    if (samples_.size() > 2 * retention.cursor_count())
+    // The sample of an existing cursor stays, because it may be the only evidence of a loss.
+    const uint64_t obsolete_max = std::min<uint64_t>(retention.cursor_count(), state_.limits().retention.cursors_max);
+    if (samples_.size() > retention.cursor_count() + obsolete_max)
         std::erase_if(samples_,
                       [&](const auto& item) { return !retention.find_cursor(item.first.topic, item.first.name); });
     Sample& sample = samples_[id];
@@ -201,37 +204,120 @@ bool CursorLag::sample_batch(const CursorId& id, Position at, ByteView entries) 
     return false;
 }
 
-/// Examines all cursors, and returns those with the most lag in order of lag.
-std::vector<CursorId> CursorLag::find_slowest() const {
-    struct Candidate {
-        uint64_t lag;
-        TopicId topic;
-        const std::string* name;
-    };
-    std::vector<Candidate> candidates;
-    candidates.reserve(state_.retention().cursor_count());
-    for (const auto& [topic, cursors] : state_.retention().all_cursors())
-        for (const auto& [name, cursor] : cursors) candidates.push_back({lag_of(topic, cursor), topic, &name});
-    const size_t count = std::min(candidates.size(), kSlowestCursorsMax);
-    std::ranges::partial_sort(candidates, candidates.begin() + static_cast<ptrdiff_t>(count), [](auto& a, auto& b) {
-        return std::tie(b.lag, *a.name, a.topic) < std::tie(a.lag, *b.name, b.topic);
-    });
-    std::vector<CursorId> ids;
-    for (const Candidate& slow : std::span(candidates).first(count)) ids.push_back({slow.topic, *slow.name});
-    return ids;
+/// Requires that the cursor has lag, and that is_trimmed() is false. Returns std::nullopt if that result is certain.
+/// Otherwise returns the time of the latest lookup for the cursor, or kDistantPast if there was none.
+std::optional<Instant> CursorLag::find_doubt(const CursorId& id, const state::Cursor& cursor) const {
+    if (id.topic == kNoTopic) {
+        if (cursor.read().pattern.empty() || as_lsn(cursor.position) >= state_.gapless_lsn()) return std::nullopt;
+        const auto loss = losses_.find(cursor.read().pattern);
+        return loss != losses_.end() ? loss->second.found_at : kDistantPast;
+    }
+
+    const auto sample = samples_.find(id);
+    if (sample == samples_.end()) return kDistantPast;
+    if (sample->second.at == cursor.position) return std::nullopt;
+    return sample->second.requested_at;
 }
 
-void CursorLag::add_slowest(pb::Status& status) {
-    const bool is_cheap = state_.retention().cursor_count() <= state_.limits().retention.cursors_max;
-    if (is_cheap || context_.now >= slowest_found_at_ + kSlowestSearchInterval) {
-        slowest_ = find_slowest();
-        slowest_found_at_ = is_cheap ? kDistantPast : context_.now;
+/// A cursor during a survey, which must not copy the names of all cursors.
+struct CursorLag::Candidate {
+    TopicId topic;
+    const std::string* name;
+    const state::Cursor* cursor;
+    uint64_t lag;
+    bool may_have_loss;  // false if the floor of its topic proves that the cursor has lost nothing
+    int64_t rank = 0;    // see keep_first()
+
+    CursorId id() const { return {topic, *name}; }
+
+    /// Sorts `candidates` by rank and then by falling lag, and keeps at most `count_max` of them.
+    static void keep_first(std::vector<Candidate>& candidates, size_t count_max) {
+        const auto end = candidates.begin() + static_cast<ptrdiff_t>(std::min(candidates.size(), count_max));
+        std::ranges::partial_sort(candidates, end, [](const Candidate& a, const Candidate& b) {
+            return std::tie(a.rank, b.lag, *a.name, a.topic) < std::tie(b.rank, a.lag, *b.name, b.topic);
+        });
+        candidates.erase(end, candidates.end());
     }
-    for (const CursorId& id : slowest_)
-        if (const state::Cursor* cursor = state_.retention().find_cursor(id.topic, id.name)) {
+};
+
+/// Returns those of `all` that are known to have lost records, and starts lookups for some of the others.
+std::vector<CursorLag::Candidate> CursorLag::find_trimmed(const std::vector<Candidate>& all) {
+    const LogTime log_now = replica_.read_clock(context_).time();
+    std::vector<Candidate> trimmed, doubtful;
+    CursorId id;  // reused, so that a name needs no allocation
+    for (const Candidate& candidate : all) {
+        if (!candidate.may_have_loss) continue;
+        id.topic = candidate.topic;
+        id.name = *candidate.name;
+
+        if (is_trimmed(id, *candidate.cursor)) {
+            trimmed.push_back(candidate);
+        } else if (const std::optional<Instant> looked_up_at = find_doubt(id, *candidate.cursor)) {
+            // A cursor that has lost records stands still. The longest wait since a move or a lookup therefore goes
+            // first, and no client can keep its own cursors ahead.
+            const uint64_t idle_ms = raw(log_now) - std::min(raw(log_now), raw(candidate.cursor->updated_ms));
+            const Instant moved_at = context_.now - milliseconds(static_cast<int64_t>(std::min(idle_ms, kIdleMsMax)));
+            doubtful.push_back(candidate);
+            doubtful.back().rank = std::max(moved_at, *looked_up_at).ns;
+        }
+    }
+
+    Candidate::keep_first(doubtful, kLossLookupsPerSurvey);
+    for (const Candidate& candidate : doubtful) {
+        refresh(candidate.id(), *candidate.cursor);
+        if (is_trimmed(candidate.id(), *candidate.cursor)) trimmed.push_back(candidate);
+    }
+    return trimmed;
+}
+
+/// Examines all cursors.
+CursorLag::Survey CursorLag::survey_cursors() {
+    std::vector<Candidate> all;
+    all.reserve(state_.retention().cursor_count());
+    for (const auto& [topic, cursors] : state_.retention().all_cursors()) {
+        const std::optional<state::NamedTopic> named = state_.topics().describe(topic);
+        const bool is_floor_exact = named && state::is_position_floor_exact(named->details, state_.trim_point());
+        const Position intact_from = is_floor_exact ? floor_of(topic).position : Position{UINT64_MAX};
+        for (const auto& [name, cursor] : cursors) {
+            const uint64_t lag = lag_of(topic, cursor);
+            all.push_back({topic, &name, &cursor, lag, lag != 0 && cursor.position < intact_from});
+        }
+    }
+
+    Survey survey;
+    std::vector<Candidate> trimmed = find_trimmed(all);
+    survey.trimmed_count = trimmed.size();
+
+    // The owners take turns, so that the cursors of one team do not displace those of another.
+    std::map<uint64_t, int64_t> counts;
+    for (Candidate& candidate : trimmed) candidate.rank = ++counts[candidate.cursor->owner];
+    Candidate::keep_first(trimmed, kTrimmedCursorsMax);
+    for (const Candidate& candidate : trimmed) survey.trimmed.push_back(candidate.id());
+
+    Candidate::keep_first(all, kSlowestCursorsMax);
+    for (const Candidate& candidate : all) survey.slowest.push_back(candidate.id());
+    return survey;
+}
+
+void CursorLag::add_cursors(pb::Status& status) {
+    const state::RetentionState& retention = state_.retention();
+    const bool is_cheap = retention.cursor_count() <= state_.limits().retention.cursors_max;
+    if (is_cheap || context_.now >= surveyed_at_ + kCursorSurveyInterval) {
+        survey_ = survey_cursors();
+        surveyed_at_ = is_cheap ? kDistantPast : context_.now;
+    }
+
+    for (const CursorId& id : survey_.slowest)
+        if (const state::Cursor* cursor = retention.find_cursor(id.topic, id.name)) {
             refresh(id, *cursor);
             describe(id, *cursor, *status.add_slowest_cursors());
         }
+
+    for (const CursorId& id : survey_.trimmed) {
+        const state::Cursor* cursor = retention.find_cursor(id.topic, id.name);
+        if (cursor != nullptr && is_trimmed(id, *cursor)) describe(id, *cursor, *status.add_trimmed_cursors());
+    }
+    status.set_trimmed_cursor_count(survey_.trimmed_count);
 }
 
 }  // namespace raftd::daemon

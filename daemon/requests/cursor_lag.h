@@ -37,9 +37,10 @@ public:
     /// Looks up the record that describe() needs for the cursor, or schedules a read. Does nothing if the record is
     /// known, if it was requested within the last second, or if too many lookups are pending.
     void refresh(const CursorId& id, const state::Cursor& cursor);
-    /// Refreshes and describes the 100 cursors with the most lag, and adds them to `status` in order of lag. If
-    /// there are more cursors than RetentionLimits::cursors_max, the choice and the order may be five seconds old.
-    void add_slowest(pb::Status& status);
+    /// Adds the 100 cursors with the most lag to `status` in order of lag, and up to 20 cursors that have lost unread
+    /// records, whatever their lag. If there are more cursors than RetentionLimits::cursors_max, the choice and the
+    /// order may be five seconds old. A loss that only a lookup reveals can take several calls to appear.
+    void add_cursors(pb::Status& status);
 
 private:
     /// The result of the latest read for a cursor.
@@ -55,6 +56,13 @@ private:
         Lsn end{};
         Instant found_at = kDistantPast;
     };
+    /// The cursors that the status reports.
+    struct Survey {
+        std::vector<CursorId> slowest, trimmed;
+        uint64_t trimmed_count = 0;  // includes those that `trimmed` has no room for
+    };
+    struct Candidate;
+
     state::TopicFloor floor_of(TopicId topic) const;
     bool is_trimmed(const CursorId& id, const state::Cursor& cursor) const;
     bool has_lost_record(TopicId id, const Sample& sample) const;
@@ -62,7 +70,9 @@ private:
     const Sample* find_sample(const CursorId& id, Position at) const;
     bool needs_sample(TopicId topic, const state::Cursor& cursor) const;
     void refresh_loss(const std::string& pattern);
-    std::vector<CursorId> find_slowest() const;
+    std::optional<Instant> find_doubt(const CursorId& id, const state::Cursor& cursor) const;
+    std::vector<Candidate> find_trimmed(const std::vector<Candidate>& all);
+    Survey survey_cursors();
     void read_next();
     void search_topic(const CursorId& id, snapshot::TopicQuery query);
     void read_range(const CursorId& id, const snapshot::TopicQuery& query, IndexRange range);
@@ -77,8 +87,8 @@ private:
     std::map<CursorId, Sample> samples_;
     std::map<std::string, Loss> losses_;
     std::deque<CursorId> queue_;  // cursors that are waiting for a read
-    std::vector<CursorId> slowest_;
-    Instant slowest_found_at_ = kDistantPast;
+    Survey survey_;
+    Instant surveyed_at_ = kDistantPast;
     bool is_reading_ = false;
     bool is_draining_ = false;  // read_next() is running
     uint64_t lookup_turn_ = 0;  // the latest turn in which refresh() started a lookup

@@ -237,7 +237,7 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
         // Every client may request the status, but the names of cursors require the read permission.
         const bool can_read = has_permission(clients_.find(from.conn)->caller->permissions, Permission::read) &&
                               has_permission(from.permissions(), Permission::read);
-        if (can_read && status.has_committed_in_term()) cursor_lag_.add_slowest(status);
+        if (can_read && status.has_committed_in_term()) cursor_lag_.add_cursors(status);
     }
     send_response(clients_, from, response);
 }

@@ -317,5 +317,34 @@ TEST_F(TopicRequests, CursorReportsLagAndTrimInItsTopic) {
     EXPECT_TRUE(!done.is_trimmed() && done.has_lag_ms() && done.lag_records() == 0) << done.ShortDebugString();
 }
 
+// The status is the source of the page for lost records, which other cursors must not be able to displace.
+TEST_F(TopicRequests, StatusListsTrimmedCursorsBehindAnyNumberOfSlowerOnes) {
+    start_as_leader();
+    const TopicId orders = create("orders"), noise = create("noise");
+    add(orders, 2);
+    add(noise, 50);
+    ASSERT_TRUE(change_cursor(orders, "lsn: 1").has_retained());
+    ASSERT_TRUE(rpc("change_cursor { name: 'pattern' pattern: 'ord*' lsn: 1 }").has_retained());
+    for (int i = 0; i < 250; ++i)
+        ASSERT_TRUE(rpc(fmt::format("change_cursor {{ name: 'n{}' topic: {} lsn: 10 }}", i, noise)).has_retained());
+    const auto count_trimmed = [&] {
+        pb::Status status;
+        for (int poll = 0; poll < 4; ++poll) {
+            harness.run_for(seconds(2));
+            status = rpc("status { with_metrics: true }").status();
+        }
+        return std::pair(status.trimmed_cursors_size(), static_cast<int>(status.trimmed_cursor_count()));
+    };
+    EXPECT_EQ(count_trimmed(), std::pair(0, 0));
+
+    trim(2);  // only a lookup shows which positions a trim of the log has removed
+    EXPECT_EQ(count_trimmed(), std::pair(2, 2));
+    ASSERT_TRUE(change_cursor(orders, "lsn: 2").has_retained());
+    EXPECT_EQ(count_trimmed(), std::pair(1, 1));
+
+    trim(40);
+    EXPECT_EQ(count_trimmed(), std::pair(20, 252));
+}
+
 }  // namespace
 }  // namespace raftd::sim
