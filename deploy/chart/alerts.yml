@@ -145,13 +145,15 @@ groups:
           description: "Run `raftctl why` for an explanation and a suggested fix."
           runbook_url: runbook.md#a-gateway-is-down
       - alert: RaftdConsumerTrimmed
-        expr: max by (namespace, job, cluster, cursor, topic) (raftd_cursor_trimmed) == 1
+        # One trim can pass many cursors, so there is one alert for all of them. Only the leader reports cursors, and a
+        # new leader has to find some losses again, so the rule also searches the earlier samples.
+        expr: max by (namespace, job, cluster) (max_over_time(raftd_cursor_trimmed[10m])) == 1
         labels: {severity: critical}
         annotations:
-          summary: "Records of {{ $labels.cluster }} were trimmed before {{ $labels.cursor }} processed them"
+          summary: "Records of {{ $labels.cluster }} were trimmed before a consumer processed them"
           description: >-
-            Move the cursor with `raftctl cursor set{{ with $labels.topic }} --topic {{ . }}{{ end }}`. A cursor of the
-            entire log with `--hold` protects records in the future.
+            Run `raftctl why` to find the cursors, and move them with `raftctl cursor set`. A cursor of the entire log
+            with `--hold` protects records in the future.
           runbook_url: runbook.md#a-consumer-is-behind
       - alert: RaftdMemberMissing
         # At least half of the machines must agree, so that one isolated machine does not blame the others.

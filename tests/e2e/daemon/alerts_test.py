@@ -110,7 +110,7 @@ INCIDENTS = [
     ("RaftdOldMember", alarm("old_member")),
     ("RaftdBackupNotRestorable", {"raftd_backup_lsn": None, "raftd_backup_failing": 1}),
     ("RaftdKafkaUnavailable", {"raftd_kafka_coordinator_up": 0}),
-    ("RaftdConsumerTrimmed", {'raftd_cursor_trimmed{cursor="c"}': 1}),
+    ("RaftdConsumerTrimmed", {f'raftd_cursor_trimmed{{cursor="{name}"}}': 1 for name in "abc"}),
     ("RaftdMemberMissing", {'raftd_up{member="n2"}': 0, 'raftd_connected{member="n2"}': 0}),
     ("RaftdNoFailureTolerated", {"raftd_failures_tolerated": 0}),
     ("RaftdRestarts", {"raftd_starts_total": f"1+1x{FOREVER}"}),
@@ -190,6 +190,11 @@ class Rules(unittest.TestCase):
     def test_leader_that_comes_and_goes_pages(self):
         self.check({"raftd_accepts_appends": 0, 'raftd_connected{member="n1"}': "0 1 " * 20},
                    {"60s": ["RaftdAppendsRefused"], "75s": ["RaftdAppendsRefused"]}, "15s")
+
+    def test_lost_records_page_once_across_an_election(self):
+        self.check({'raftd_cursor_trimmed{cursor="c",member="n1"}': "1 1 stale",
+                    'raftd_cursor_trimmed{cursor="c",member="n2"}': "_x4 1 1 1 0x20"},
+                   {f"{minute}m": ["RaftdConsumerTrimmed"] for minute in range(8)} | {"18m": []}, "1m")
 
     def test_only_installation_that_was_never_scraped_pages(self):
         check = {"expr": 'count by (alertname) (ALERTS{alertstate="firing",severity="critical"})', "eval_time": "5m",
