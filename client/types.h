@@ -64,6 +64,9 @@ struct SessionOptions {
     /// If true, the client tries a random endpoint first, so that readers spread over the members. Otherwise it tries
     /// the endpoints in order.
     bool starts_at_random_endpoint = false;
+    /// For a gateway: if true, the members do not count the session's appends as the gateway's own, because its
+    /// heartbeats say whose they are.
+    bool reports_writers = false;
     uint64_t seed = 1;  // random seed for the first endpoint and the backoff jitter
     /// If set, a Client calls this function every 50 ms while it waits for a connection, its producer, the start of a
     /// tail or the response to a control request. Returning true makes the call fail as if it had timed out.

@@ -4,6 +4,7 @@
 #include "gateway/api/responses.h"
 #include "gateway/http/read_query.h"
 #include "gateway/page_html.h"
+#include "proto/serialize.h"
 
 namespace raftd::gateway {
 namespace {
@@ -79,6 +80,7 @@ client::SessionOptions query_options(const GatewayOptions& options) {
 client::SessionOptions append_options(const GatewayOptions& options) {
     client::SessionOptions session = options.session;
     session.window_bytes = std::min(session.window_bytes, MemoryBudget(options.settings).append_window_bytes());
+    session.reports_writers = options.self.has_value();  // Without a registration, there are no heartbeats.
     return session;
 }
 
@@ -92,7 +94,8 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
       rejections_(options.log),
       http_(http, clock, quotas_, rejections_),
       session_(network, clock, query_options(options)),
-      registration_(network, clock, session_, options.self, options.log, [this] { return alarms(); }),
+      registration_(network, clock, session_, options.self, options.log,
+                    [this](pb::GatewayHeartbeat& heartbeat) { describe(heartbeat); }),
       append_queue_(network, clock, append_options(options)),
       poller_(
           session_, clock, options.session.endpoints, options.spec,
@@ -131,6 +134,15 @@ std::vector<std::string> Gateway::alarms() const {
     delays_.add_alarms(clock_.now(), all);
     if (kafka_) kafka_->add_alarms(all);
     return all;
+}
+
+void Gateway::describe(pb::GatewayHeartbeat& heartbeat) const {
+    for (const std::string& alarm : alarms()) heartbeat.mutable_gateway()->add_alarms(alarm);
+
+    pb::GatewayReport& report = *heartbeat.mutable_report();
+    for (const ClientBytes& writer : append_queue_.largest_writers()) proto::set_writer(*report.add_writers(), writer);
+    for (const LimitUsage& limit : limits())
+        if (!limit.client.empty()) proto::set_limit(*report.add_limits(), limit);
 }
 
 // Anyone can request /healthz, so the result omits the alarms that name a client. Those reach only the leader.

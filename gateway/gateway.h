@@ -112,6 +112,7 @@ private:
     bool run_handlers(Instant now);
     std::vector<LimitUsage> limits() const;
     std::vector<std::string> alarms() const;
+    void describe(pb::GatewayHeartbeat& heartbeat) const;
     view::GatewayHealth health() const;
     bool check_invariants() const;
 

@@ -20,6 +20,7 @@ raftd_add_library(raftd_view PCH raftd_proto_pch
         text.cpp
         timeline/page.cpp
         top.cpp
+        writers.cpp
     LINK raftd_proto raftd_conf fmt::fmt)
 target_link_libraries(raftd_view PRIVATE nlohmann_json::nlohmann_json)
 target_compile_options(raftd_view PRIVATE ${RAFTD_COLD_OPTIONS})

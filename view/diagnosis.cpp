@@ -12,6 +12,7 @@
 #include "view/limits.h"
 #include "view/notes.h"
 #include "view/text.h"
+#include "view/writers.h"
 
 namespace raftd::view {
 namespace {
@@ -395,6 +396,8 @@ private:
                         format_alarm_hint(*info, subject, view_.members.size() == 1)});
         if (info->kind == AlarmKind::disk_full) detail = " (" + describe_free_space(member, *info) + ")";
         std::string hint = errno_hint(member.name, parse_errno(parts.detail));
+        const bool lacks_space = info == &describe_alarm(AlarmKind::disk_full);  // and not inodes or quota
+        if (hint.empty() && lacks_space) hint = advise_on_other_data(view_, *member.status);
         if (hint.empty()) hint = format_alarm_hint(*info, member.name, view_.members.size() == 1);
         if (info->kind == AlarmKind::disk_full && member.status->is_in_disk_reserve())
             hint += ". If a majority of the disks are this full, consumers cannot save their progress either";
@@ -593,6 +596,7 @@ Json to_json(const ClusterView& view, const std::vector<Finding>& findings) {
                      .add("hint", entry.hint));
     Json json = Json::object().add("state", to_string(view.state)).add("findings", list);
     add_notes(view, json);
+    add_writers(view, json);
     return json;
 }
 

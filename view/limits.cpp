@@ -68,10 +68,12 @@ LimitInfo describe_limit(std::string_view name) {
     return found != std::end(kLimitInfos) ? *found : LimitInfo{name, name, "see the limits in the reference"};
 }
 
-/// Returns a text such as " (8000 of 9900)", or an empty string if `status` lacks the limit.
-std::string format_limit_usage(const pb::Status& status, std::string_view name) {
-    for (const pb::LimitStatus& limit : status.limits())
-        if (limit.name() == name) return fmt::format(" ({} of {})", limit.used(), limit.max());
+/// Returns a text such as " (8000 of 9900)" or " (5 of 5, client shop)", or an empty string if `limits` lack the limit.
+std::string format_limit_usage(const LimitStatuses& limits, std::string_view name) {
+    const std::string client = find_limit_client(limits, name);
+    const std::string suffix = client.empty() ? "" : ", client " + client;
+    for (const pb::LimitStatus& limit : limits)
+        if (limit.name() == name) return fmt::format(" ({} of {}{})", limit.used(), limit.max(), suffix);
     return {};
 }
 
@@ -90,13 +92,18 @@ bool is_limit_alarm(std::string_view alarm) {
     return name == alarm_name(AlarmKind::limit_near) || name == alarm_name(AlarmKind::limit_reached);
 }
 
+std::string find_limit_client(const LimitStatuses& limits, std::string_view name) {
+    for (const pb::LimitStatus& limit : limits)
+        if (limit.name() == name) return escape_unprintable(limit.client());
+    return {};
+}
+
 std::vector<LimitProblem> find_limit_problems(const ClusterView& view) {
     std::vector<LimitProblem> problems;
     std::set<std::string_view> replicated;
     for (const bool is_reached : {true, false}) {
-        // `status` is null for the alarm of a gateway.
         const auto add = [&](std::string_view alarm, const std::string& member, const std::string& owner,
-                             const pb::Status* status) {
+                             const LimitStatuses& limits) {
             const AlarmParts parts = split_alarm(alarm);
             if (parts.name != alarm_name(is_reached ? AlarmKind::limit_reached : AlarmKind::limit_near)) return;
             const auto [limit, client] = split_alarm(parts.detail);  // see format_share()
@@ -106,15 +113,16 @@ std::vector<LimitProblem> find_limit_problems(const ClusterView& view) {
             const std::string subject = info.is_replicated ? "the cluster" : owner;
             problems.push_back({is_reached, is_reached && info.can_be_freed, info.is_replicated ? "" : member,
                                 fmt::format("{} {} its limit on {}{}", subject, is_reached ? "has reached" : "is near",
-                                            info.what, status == nullptr ? "" : format_limit_usage(*status, info.name)),
+                                            info.what, format_limit_usage(limits, info.name)),
                                 info.hint});
         };
         for (const MemberView& member : view.members)
             if (member.status)
                 for (const std::string& alarm : member.status->alarms())
-                    add(alarm, member.name, member.name, &*member.status);
+                    add(alarm, member.name, member.name, member.status->limits());
         for (const GatewayView& gateway : view.gateways)
-            for (const std::string& alarm : gateway.alarms) add(alarm, gateway.member, gateway.subject(), nullptr);
+            for (const std::string& alarm : gateway.alarms)
+                add(alarm, gateway.member, gateway.subject(), gateway.row.report().limits());
     }
     return problems;
 }

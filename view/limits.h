@@ -6,6 +6,8 @@
 #include <string_view>
 #include <vector>
 
+#include "proto/control.pb.h"
+
 namespace raftd::view {
 
 struct ClusterView;
@@ -21,6 +23,11 @@ struct LimitProblem {
 
 /// Returns true if `alarm`, in its published form, is limit_near or limit_reached.
 bool is_limit_alarm(std::string_view alarm);
+
+/// The limits that a member or a gateway reports.
+using LimitStatuses = google::protobuf::RepeatedPtrField<pb::LimitStatus>;
+/// Returns the printable name of the client that is at the limit `name`, or an empty string if `limits` name none.
+std::string find_limit_client(const LimitStatuses& limits, std::string_view name);
 
 /// Returns the problems that the members and gateways in `view` report, starting with the limits that have been
 /// reached. A limit of the cluster appears once, although every member reports it.

@@ -12,6 +12,7 @@
 #include "view/backup.h"
 #include "view/limits.h"
 #include "view/text.h"
+#include "view/writers.h"
 
 namespace raftd::view {
 namespace {
@@ -167,6 +168,7 @@ public:
     void add_backups();
     void add_build_info();
     void add_alarms();
+    void add_written_bytes();
     /// Adds a gauge with the label `limit`.
     void add_per_limit(std::string name, std::string help, uint64_t (pb::LimitStatus::*value)() const);
     /// Adds a gauge with the label `cursor`, and `topic` for the cursor of a topic. `value` returns std::nullopt if a
@@ -216,24 +218,38 @@ void MetricsBuilder::add_build_info() {
 void MetricsBuilder::add_alarms() {
     MetricFamily family{"raftd_alarm", "Number of active alarms with this name. Absent if there are none.", false, {}};
     std::map<Labels, double> counts;
-    const auto count_alarm = [&](Labels labels, const std::string& alarm) {
+    const auto count_alarm = [&](Labels labels, const std::string& alarm, const LimitStatuses& limits) {
         const AlarmParts parts = split_alarm(alarm);
         labels.emplace_back("name", std::string(parts.name));
         if (is_limit_alarm(alarm)) {
-            const auto [limit, client] = split_alarm(parts.detail);  // see format_share()
+            const auto [limit, share_owner] = split_alarm(parts.detail);  // see format_share()
+            const std::string client =
+                share_owner.empty() ? find_limit_client(limits, limit) : std::string(share_owner);
             labels.emplace_back("limit", std::string(limit));
-            if (!client.empty()) labels.emplace_back("client", std::string(client));
+            if (!client.empty()) labels.emplace_back("client", client);
         }
         ++counts[labels];
     };
     for (const MemberView* member : members_)
         if (member->status)
-            for (const std::string& alarm : member->status->alarms()) count_alarm(member_labels(*member), alarm);
+            for (const std::string& alarm : member->status->alarms())
+                count_alarm(member_labels(*member), alarm, member->status->limits());
     for (const GatewayView& gateway : view_.gateways)
         if (gateway.row.is_standalone() || std::ranges::count(members_, gateway.member, &MemberView::name) != 0)
             for (const std::string& alarm : gateway.alarms)
-                count_alarm({{"cluster", view_.name}, {"member", gateway.member}}, alarm);
+                count_alarm({{"cluster", view_.name}, {"member", gateway.member}}, alarm,
+                            gateway.row.report().limits());
     for (const auto& [labels, count] : counts) family.samples.push_back({labels, count});
+    families_.push_back(std::move(family));
+}
+
+void MetricsBuilder::add_written_bytes() {
+    MetricFamily family{"raftd_client_written_bytes",
+                        "Size of the client's appends and commands in the last hour. Only for the ten largest.",
+                        false,
+                        {}};
+    for (const ClientBytes& writer : find_largest_writers(view_))
+        family.samples.push_back({{{"cluster", view_.name}, {"client", writer.client}}, to_double(writer.bytes)});
     families_.push_back(std::move(family));
 }
 
@@ -395,6 +411,7 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
                 });
     metrics.add_per_limit("raftd_limit_used", "Current use of the limit.", &pb::LimitStatus::used);
     metrics.add_per_limit("raftd_limit_max", "Use of the limit at which requests fail.", &pb::LimitStatus::max);
+    metrics.add_written_bytes();
     metrics.add_backups();
     using CursorRef = const pb::CursorInfo&;
     metrics.add_per_cursor("raftd_cursor_lag_records", "Number of records at or after the cursor.",

@@ -19,6 +19,7 @@
 #include "conf/load.h"
 #include "view/backup.h"
 #include "view/diagnosis.h"
+#include "view/writers.h"
 
 namespace raftd::cli {
 namespace {
@@ -156,6 +157,8 @@ Result<ExitCode> run_why(const Context& context, const WhyOptions& options) {
         }
         write_stdout(format_colored_summary(view, color) + "\n");
         print_cluster_notes(context, view);
+        if (const std::string writers = view::describe_largest_writers(view); !writers.empty())
+            print_note(context, "note: " + writers);
         print_hints(context, findings);
     });
     return finish_output(diagnosis_exit_code(view, findings));

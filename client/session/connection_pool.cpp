@@ -163,6 +163,7 @@ void ConnectionPool::send_hello(Link& link) {
     }
     hello.set_expect_node_id(raw(link.id));
     hello.set_accepts_progress(true);
+    hello.set_reports_writers(options_.reports_writers);
     Slice frame = proto::make_message_frame(proto::FrameType::hello, 0, as_bytes(hello.SerializeAsString()));
     network_.send(link.conn, {&frame, 1});
     link.state = State::handshaking;

@@ -149,6 +149,13 @@ Shares::Claim Clients::admit_append(ClientConn& conn, uint64_t bytes) {
     return claim;
 }
 
+void Clients::count_written(const ClientId& client, uint64_t bytes) {
+    // Without TLS the name is an address, whose port changes with each connection.
+    const std::string_view name = client.name;
+    const size_t length = client.connection != 0 ? name.rfind(':') : name.size();
+    writers_.add(context_.now, name.substr(0, length), bytes);
+}
+
 void Clients::update_backpressure(ClientConn& conn) {
     // A connection pauses once it has more in the append queue than its client could still add, which is normally
     // before an append is refused.

@@ -8,6 +8,7 @@
 #include <memory>
 #include <vector>
 
+#include "base/recent_writers.h"
 #include "base/shares.h"
 #include "daemon/clients/authorization.h"
 #include "daemon/context.h"
@@ -38,6 +39,7 @@ struct ClientConn {
     bool was_denied = false;       // only the first denial is logged
     bool handshake_done = false;
     bool accepts_progress = false;  // see ProgressReporter
+    bool reports_writers = false;   // a gateway that counts these appends by caller, which the member cannot do
     Instant progress_sent_at = kDistantPast;
     Instant last_active_at{};    // when the last frame arrived
     uint32_t open_requests = 0;  // control requests awaiting a response
@@ -103,6 +105,10 @@ public:
     bool is_small_writer(const ClientConn& conn, uint64_t more_bytes) const;
     /// Counts `bytes` of appends as in flight on `conn`, and returns their claim on the append queue.
     Shares::Claim admit_append(ClientConn& conn, uint64_t bytes);
+    /// Records that this member has added `bytes` to the log for `client`.
+    void count_written(const ClientId& client, uint64_t bytes);
+    /// Returns the clients for which count_written() has recorded the most bytes recently.
+    std::vector<ClientBytes> largest_writers() const { return writers_.largest(context_.now); }
     /// Records that a control request on `conn` was completed with a response of `bytes` bytes.
     void on_response_sent(io::ConnId conn, uint64_t bytes);
     /// Returns the total size of all control responses since startup.
@@ -156,6 +162,7 @@ private:
     };
     bool is_remembered(const SeenCertificate& certificate) const;
     std::map<std::string, SeenCertificate> certificates_;
+    RecentWriters writers_;
     uint64_t response_bytes_ = 0;
     std::deque<std::pair<Instant, io::ConnId>> handshake_deadlines_;  // earliest first
 };

@@ -82,6 +82,7 @@ std::optional<HelloInfo> decode_hello(ByteView payload) {
     remote.probe = hello.probe();
     remote.bulk = hello.bulk();
     remote.accepts_progress = hello.accepts_progress();
+    remote.reports_writers = hello.reports_writers();
     remote.address = hello.peer();
     return remote;
 }

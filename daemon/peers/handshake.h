@@ -55,6 +55,7 @@ struct HelloInfo {
     bool probe = false;                    // the sender only wants to identify this member
     bool bulk = false;                     // the connection is for file transfers
     bool accepts_progress = false;         // the client understands proto::FrameType::progress
+    bool reports_writers = false;          // the client claims to be a gateway that says whose appends it sends
     std::string address;                   // the sender's advertised peer address; may be empty
 };
 /// The purpose of an outgoing peer connection: Raft messages, an identity probe, or file transfers.

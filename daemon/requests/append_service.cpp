@@ -328,6 +328,7 @@ void AppendService::propose(ClientConn& conn, const io::Frame& frame, const prot
     if (!first_proposed_at_) first_proposed_at_ = context_.now;
     ++context_.counters.appends;
     context_.counters.append_bytes += encoded_bytes(header);
+    if (!conn.reports_writers) clients_.count_written(conn.client, encoded_bytes(header));
     window_.on_proposed(conn, Index{header.index}, encoded_bytes(header));
     add_pending(conn, {Index{header.index}, conn.id, frame.stream, static_cast<uint32_t>(encoded_bytes(header)),
                        header.lsn_first, header.position, header.term, header.timestamp_ms, false});

@@ -22,6 +22,7 @@ void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {
     }
     conn.handshake_done = true;
     conn.accepts_progress = remote->accepts_progress;
+    conn.reports_writers = remote->reports_writers && may_act_as_gateway(conn);
     clients_.send(conn.id, encode_hello_accept(context_, replica_.core().leader(), false));
 }
 

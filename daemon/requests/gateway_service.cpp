@@ -22,7 +22,8 @@ constexpr Duration kLeasePeriodMin = seconds(2);
 constexpr Duration kReconnectTime = milliseconds(250);
 /// How long a standalone gateway that has failed is reported. It may have been shut down for good.
 constexpr Duration kFailureReportTime = seconds(600);
-constexpr size_t kGatewayInfoBytesMax = 3584;  // with alarms; leaves the request below 4 KiB
+constexpr size_t kGatewayInfoBytesMax = 3584;    // with alarms
+constexpr size_t kGatewayReportBytesMax = 4096;  // the status has the reports of all gateways
 
 uint64_t to_ms(Duration time) { return static_cast<uint64_t>(time.ns / 1'000'000); }
 
@@ -101,6 +102,7 @@ struct GatewayService::Lease {
     GatewayInfo::State state_after_expiry = GatewayInfo::SILENT;
     io::ConnId conn = io::kNoConn;  // of the latest heartbeat, while that connection is open; IDs increase over time
     std::vector<std::string> alarms = {};
+    std::optional<pb::GatewayReport> report = {};
     std::optional<Waiter> waiter = {};
     bool is_responding = false;  // the gateway cannot send a heartbeat, because the leader's read is in progress
     Index proposed{};
@@ -170,6 +172,7 @@ Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo
     if (!is_valid_description(row))
         return error(Errc::conflict, "the gateway's ID, name or addresses are invalid or too long");
     row.clear_alarms();
+    row.clear_report();
     if (row.is_standalone()) {
         if (row.id() == 0) row.set_id(row.incarnation() | uint64_t{1} << 63);
         return row;
@@ -247,6 +250,8 @@ void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& 
               .tokens_version = params.tokens_version(),
               .feature_level = level,
               .holder = holder});
+    if (params.has_report() && params.report().ByteSizeLong() <= kGatewayReportBytesMax)
+        lease->report = params.report();
     deadline_ = context_.now;
 }
 
@@ -464,9 +469,12 @@ void GatewayService::confirm_token_changes() {
 
 void GatewayService::add_gateways(pb::Status& status) const {
     *status.mutable_gateways() = contents().table();
-    for (GatewayInfo& row : *status.mutable_gateways()->mutable_gateways())
-        if (const auto lease = leases_.find(row.id()); lease != leases_.end())
-            for (const std::string& alarm : lease->second->alarms) row.add_alarms(alarm);
+    for (GatewayInfo& row : *status.mutable_gateways()->mutable_gateways()) {
+        const auto lease = leases_.find(row.id());
+        if (lease == leases_.end()) continue;
+        for (const std::string& alarm : lease->second->alarms) row.add_alarms(alarm);
+        if (lease->second->report) *row.mutable_report() = *lease->second->report;
+    }
     for (const pb::RevokedKey& key : contents().tokens().revoked_keys()) status.add_revoked_keys(key.id());
 }
 

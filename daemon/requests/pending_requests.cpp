@@ -76,8 +76,18 @@ std::optional<EntryHeader> PendingRequests::propose(
         return std::nullopt;
     }
     const EntryHeader entry = replica_.propose(context_, command);
+    count_command(from, command.request(), entry);
     changes_.push_back({Index{entry.index}, std::move(bytes), from, std::move(callback), std::move(claim)});
     return entry;
+}
+
+/// Attributes the size of `entry`, which contains `request`, to the clients that have caused it.
+void PendingRequests::count_command(const Requester& from, const pb::Request& request, const EntryHeader& entry) {
+    if (!request.has_store_groups()) return clients_.count_written(from.client(), encoded_bytes(entry));
+
+    // The coordinator stores the groups of several callers with one request of its own.
+    for (const pb::StoredGroup& group : request.store_groups().groups())
+        clients_.count_written({.name = group.caller()}, group.ByteSizeLong());
 }
 
 state::ChangeId precondition_of(const pb::Request& request) {

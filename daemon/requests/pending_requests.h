@@ -85,6 +85,7 @@ private:
         uint64_t serial = 0;           // the last precondition that had been issued at the time
         state::ChangeId precondition;  // 0 if the change presented none
     };
+    void count_command(const Requester& from, const pb::Request& request, const EntryHeader& entry);
     void add_ready(PendingQuery query);
     void refuse_unknown(const PendingChange& change);
     void refuse_unapplied();

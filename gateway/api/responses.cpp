@@ -392,10 +392,17 @@ const ObjectSchema kFindingSchema{
      {"message", kString, R"("n3 at 127.0.0.1:7203 is not responding")", "The problem, for people."},
      {"hint", kString, R"("raftctl start n3 on its machine")", "What to do, for people."}}};
 
-const ObjectSchema kDiagnosisSchema{"Diagnosis",
-                                    {{"state", kString, R"("degraded")", kClusterStateField.description},
-                                     {"findings", kObjects, "", "The problems found.", kAlways, &kFindingSchema},
-                                     kNotesField}};
+const ObjectSchema kWriterSchema{
+    "Writer",
+    {{"client", kString, R"("shop")", "The name of the credential, or the address without TLS."},
+     {"bytes", kInteger, "1048576", "The approximate size of its appends and commands."}}};
+
+const ObjectSchema kDiagnosisSchema{
+    "Diagnosis",
+    {{"state", kString, R"("degraded")", kClusterStateField.description},
+     {"findings", kObjects, "", "The problems found.", kAlways, &kFindingSchema},
+     kNotesField,
+     {"writers", kObjects, "", "Who wrote the most in the last hour.", kOptional, &kWriterSchema}}};
 
 const ObjectSchema kEventSchema{
     "Event",

@@ -85,12 +85,15 @@ Traffic AppendQueue::add_undecided(uint64_t ticket, uint64_t bytes, const Origin
     const bool is_small = load.bulk_bytes == 0 && std::max(load.small_bytes + bytes, origin.request_bytes) <= bytes_max;
     const Traffic traffic = is_small ? Traffic::small : Traffic::bulk;
     load.bytes_of(traffic) += bytes;
-    undecided_.emplace(ticket, UndecidedBatch{origin.writer, bytes, traffic});
+    undecided_.emplace(ticket, UndecidedBatch{origin.writer, bytes, traffic, origin.caller});
     return traffic;
 }
 
-void AppendQueue::remove_undecided(uint64_t ticket) {
-    const UndecidedBatch batch = undecided_.extract(ticket).mapped();
+void AppendQueue::remove_undecided(uint64_t ticket, Outcome outcome) {
+    const UndecidedBatch batch = std::move(undecided_.extract(ticket).mapped());
+    // An unknown outcome counts, or else a caller could hide by disconnecting before each response.
+    if (outcome != Outcome::refused) written_.add(clock_.now(), batch.caller, batch.bytes);
+
     WriterLoad& load = writers_.at(batch.writer);
     load.bytes_of(batch.traffic) -= batch.bytes;
     if (load.small_bytes + load.bulk_bytes == 0) writers_.erase(batch.writer);
@@ -131,7 +134,7 @@ void AppendQueue::abandon(uint64_t ticket) {
     sequenced_.appender.cancel(it->second.appender_ticket);
     sequenced_.tickets.erase(it->second.appender_ticket);
     sequenced_.in_flight.erase(it);
-    remove_undecided(ticket);
+    remove_undecided(ticket, Outcome::unknown);
 }
 
 void AppendQueue::set_signing_secret(std::string secret) {
@@ -263,7 +266,7 @@ void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::Append
 }
 
 void AppendQueue::store_result(uint64_t ticket, client::AppendReceipt result) {
-    remove_undecided(ticket);
+    remove_undecided(ticket, result.outcome);
     const auto it = results_.find(ticket);
     if (it == results_.end()) return;
     CHECK(!it->second);  // a batch has one outcome

@@ -11,6 +11,7 @@
 //
 // A batch can combine the records of several callers, so the leader charges all appends to the gateway. The windows are
 // therefore small enough to fit into the gateway's share of the leader's queue, and the callers share each lane here.
+// For the same reason, only this queue can count what each caller has appended.
 #pragma once
 
 #include <array>
@@ -19,6 +20,7 @@
 #include <memory>
 #include <optional>
 
+#include "base/recent_writers.h"
 #include "base/shares.h"
 #include "client/session/sequenced_appender.h"
 #include "client/session/session.h"
@@ -70,6 +72,8 @@ public:
     /// (backpressure). Sequenced batches do not count, because a caller can keep its own batches queued by
     /// sending them out of order.
     bool is_backlogged(const std::string& caller);
+    /// Returns the callers that have appended the most bytes recently, including batches with an unknown outcome.
+    std::vector<ClientBytes> largest_writers() const { return written_.largest(clock_.now()); }
     /// Sets the time at which requests give up on the rest of their bodies, because the gateway is stopping.
     void set_read_deadline(Instant when) { read_deadline_ = when; }
     Instant read_deadline() const { return read_deadline_; }
@@ -111,6 +115,7 @@ private:
     struct UndecidedBatch {
         uint64_t writer, bytes;
         client::Traffic traffic;
+        std::string caller;
     };
     struct SequencedInFlight {
         uint64_t appender_ticket;
@@ -144,7 +149,7 @@ private:
 
     static void insert_fairly(Queue& queue, QueuedBatch batch);
     client::Traffic add_undecided(uint64_t ticket, uint64_t bytes, const Origin& origin);
-    void remove_undecided(uint64_t ticket);
+    void remove_undecided(uint64_t ticket, Outcome outcome);
     void resize_windows();
     LaneSession open_session();
     void retire_session(Lane& lane);
@@ -173,6 +178,7 @@ private:
     Lane &bulk_ = lanes_[0], &small_ = lanes_[1], &conditional_ = lanes_[2];
     std::map<uint64_t, UndecidedBatch> undecided_;  // by ticket
     std::map<uint64_t, WriterLoad> writers_;
+    RecentWriters written_;
     uint64_t last_writer_ = UINT64_MAX;  // counts down, because producer IDs count up
     /// The conditional batches in flight, by the topic whose position they expect. The key for an expected LSN is
     /// kNoTopic.

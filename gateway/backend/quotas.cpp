@@ -110,8 +110,10 @@ std::vector<LimitUsage> Quotas::limits() const {
         if (limit(resource) == 0) return;
         const LimitUsage largest = pool(resource).shares.largest(name);
         const bool is_refusing = used(resource) + step > limit(resource) || largest.used + step > largest.max;
-        all.push_back({name, used(resource), limit(resource), is_refusing});
-        if (!caller_name.empty()) all.push_back({caller_name, largest.used, pool(resource).caller_max});
+        all.push_back({name, used(resource), limit(resource), is_refusing, is_refusing ? largest.client : ""});
+        if (caller_name.empty()) return;
+        all.push_back(
+            {.name = caller_name, .used = largest.used, .max = pool(resource).caller_max, .client = largest.client});
     };
     add(Resource::connections, "requests", "caller_requests", 1);
     add(Resource::streams, "streams", "caller_streams", 1);

@@ -14,13 +14,13 @@ constexpr Duration kLeaveTimeout = milliseconds(500);
 
 Registration::Registration(io::Network& network, io::Clock& clock, client::Session& callers,
                            std::optional<pb::GatewayInfo> self, LogSink* log,
-                           std::function<std::vector<std::string>()> alarms)
+                           std::function<void(pb::GatewayHeartbeat&)> describe)
     : callers_(callers),
       session_(network, clock, callers.options()),
       call_(session_.leader_call()),
       self_(self.value_or(pb::GatewayInfo())),
       log_(log),
-      alarms_(std::move(alarms)),
+      describe_(std::move(describe)),
       state_(self ? State::joining : State::stopped),
       confirmed_at_(self ? kDistantPast : kNever) {
     self_.set_incarnation(Random(session_.options().seed).next() | 1);
@@ -89,7 +89,7 @@ void Registration::send_heartbeat(Instant now) {
     pb::Request request;
     pb::GatewayHeartbeat& heartbeat = *request.mutable_gateway_heartbeat();
     *heartbeat.mutable_gateway() = self_;
-    for (const std::string& alarm : alarms_()) heartbeat.mutable_gateway()->add_alarms(alarm);
+    describe_(heartbeat);
     heartbeat.set_feature_level(feature_level_max());
     heartbeat.set_table_version(table_.version());
     heartbeat.set_tokens_version(tokens_.version());

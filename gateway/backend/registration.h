@@ -27,13 +27,13 @@ public:
         stopped,  // no more heartbeats are sent
     };
 
-    /// Registers `self`, which needs no incarnation, state or alarms. Does nothing if `self` is empty. `alarms` is
-    /// called for each heartbeat. `log` may be null.
+    /// Registers `self`, which needs no incarnation, state or alarms. Does nothing if `self` is empty. `describe`
+    /// adds the alarms and the report to each heartbeat. `log` may be null.
     ///
     /// `callers` is the session for the callers' requests. The first heartbeat waits until that session has reached a
     /// member, so a gateway with a lease knows its cluster. Each response tells that session where the leader is.
     Registration(io::Network& network, io::Clock& clock, client::Session& callers, std::optional<pb::GatewayInfo> self,
-                 LogSink* log, std::function<std::vector<std::string>()> alarms);
+                 LogSink* log, std::function<void(pb::GatewayHeartbeat&)> describe);
 
     void handle(io::Event& event) { session_.handle(event); }
     /// Sends the heartbeat that run() or leave() has started. Call this at the end of each turn.
@@ -77,7 +77,7 @@ private:
     client::LeaderCall& call_;
     pb::GatewayInfo self_;
     LogSink* const log_;
-    const std::function<std::vector<std::string>()> alarms_;
+    const std::function<void(pb::GatewayHeartbeat&)> describe_;
     std::function<uint64_t()> load_id_;
     State state_;
     Instant expires_at_ = kNever;  // when State::live or State::leaving ends; kNever in the other states

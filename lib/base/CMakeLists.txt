@@ -11,6 +11,7 @@ raftd_add_library(raftd_base PCH raftd_std_pch
         os_error.cpp
         pattern.cpp
         principal.cpp
+        recent_writers.cpp
         record_metadata.cpp
         shares.cpp
         text.cpp

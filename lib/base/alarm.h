@@ -102,6 +102,7 @@ struct LimitUsage {
     std::string_view name;  // a string literal; published as the detail of the alarms
     uint64_t used = 0, max = 0;
     bool is_refusing = false;  // requests fail although `used` is below `max`, because they need more than is left
+    std::string client = {};   // who has the most, if that client's requests are the first to fail
 };
 
 /// Appends limit_reached for each limit at which requests fail, and limit_near for each other limit of which at

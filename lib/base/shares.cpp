@@ -50,10 +50,15 @@ void Shares::set_limit(uint64_t limit) {
 }
 
 LimitUsage Shares::largest(std::string_view name) const {
-    uint64_t held = 0;
-    for (const auto& [client, account] : accounts_)
-        if (!client.is_urgent()) held = std::max(held, account.held);
-    return {name, held, std::max<uint64_t>(share_of(held), 2)};
+    LimitUsage usage{name};
+    for (const auto& [client, account] : accounts_) {
+        if (client.is_urgent() || account.held <= usage.used) continue;
+        usage.used = account.held;
+        usage.client = client.name;
+    }
+
+    usage.max = std::max<uint64_t>(share_of(usage.used), 2);
+    return usage;
 }
 
 /// Returns the most that the client that has `held` may hold: the largest x with x <= factor * (available - x) + 1.

@@ -89,8 +89,8 @@ public:
     uint64_t limit() const { return rule_.limit; }
     /// Returns the sum of all claims. Urgent clients, one large step and Claim::set() can take it above the limit.
     uint64_t used() const { return used_; }
-    /// Returns what the largest client that is not urgent holds, and the amount at which it is refused. That amount is
-    /// at least 2, because a client's first unit is subject only to the limit. Visits all clients.
+    /// Returns the largest client that is not urgent, what it holds, and the amount at which it is refused. That amount
+    /// is at least 2, because a client's first unit is subject only to the limit. Visits all clients.
     LimitUsage largest(std::string_view name) const;
 
 private:

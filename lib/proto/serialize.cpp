@@ -8,6 +8,7 @@
 
 #include "base/text.h"
 #include "proto/control.pb.h"
+#include "proto/requests.h"
 
 namespace raftd::proto {
 namespace {
@@ -102,5 +103,17 @@ void set_id(pb::Id128& to, Uuid id) {
 }
 
 Uuid get_id(const pb::Id128& id) { return {id.high(), id.low()}; }
+
+void set_limit(pb::LimitStatus& to, const LimitUsage& limit) {
+    to.set_name(std::string(limit.name));
+    to.set_used(limit.used);
+    to.set_max(limit.max);
+    to.set_client(account_name(limit.client));
+}
+
+void set_writer(pb::Writer& to, const ClientBytes& writer) {
+    to.set_client(account_name(writer.client));
+    to.set_bytes(writer.bytes);
+}
 
 }  // namespace raftd::proto

@@ -6,6 +6,8 @@
 
 #include <string>
 
+#include "base/alarm.h"
+#include "base/recent_writers.h"
 #include "proto/frame.h"
 #include "raftd/types.h"
 
@@ -14,7 +16,9 @@ class Message;
 }
 namespace raftd::pb {
 class Id128;
-}
+class LimitStatus;
+class Writer;
+}  // namespace raftd::pb
 
 namespace raftd::proto {
 
@@ -29,5 +33,9 @@ bool decode_payload(ByteView payload, google::protobuf::Message& message);
 
 void set_id(pb::Id128& to, Uuid id);
 Uuid get_id(const pb::Id128& id);
+
+// These functions make the client's name short and printable, because a gateway's heartbeat has little room.
+void set_limit(pb::LimitStatus& to, const LimitUsage& limit);
+void set_writer(pb::Writer& to, const ClientBytes& writer);
 
 }  // namespace raftd::proto

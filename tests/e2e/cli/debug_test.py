@@ -79,7 +79,8 @@ class Metrics(unittest.TestCase):
         # The survivors must report a member whose machine has failed.
         self.assertEqual({name for name, member, _ in samples if member != "n2"},
                          {"raftd_up", "raftd_connected", "raftd_gateway_up", "raftd_cluster_info",
-                          "raftd_accepts_appends", "raftd_voters", "raftd_failures_tolerated"})
+                          "raftd_accepts_appends", "raftd_voters", "raftd_failures_tolerated",
+                          "raftd_client_written_bytes"})
         self.assertIn(("raftd_term", "n2", None), samples)
         self.assertIn("did you mean", self.cluster.run("debug", "metrics", "n22", check=6).stderr)
         self.cluster.run("debug", "metrics", "-o", "json", check=2)

@@ -26,16 +26,18 @@ class LimitCase(unittest.TestCase):
         status = self.cluster.status()
         return {alarm for process in status["members"] + status["gateways"] for alarm in process.get("alarms", [])}
 
-    def expect(self, alarm, message):
-        """Waits for `alarm`, and checks that every command reports it with `message`."""
+    def expect(self, alarm, message, client=None):
+        """Waits for `alarm`, and checks that every command reports it with `message`, and the metrics with `client`."""
         until(lambda: self.alarms() == {alarm}, alarm)
         name, limit = alarm.split()
         code = 10 if name == "limit_reached" else 0
+        labels = f'name="{name}",limit="{limit}"' + (f',client="{client}"' if client else "")
+        until(lambda: labels + "} 1" in self.metrics(), "the gateway exports the alarm")
+        until(lambda: message in self.cluster.run("why", check=code).stdout, "the leader has the gateway's report")
         self.assertIn(message, self.cluster.run("status", "--check", "-q", check=code).stderr)
         findings = json.loads(self.cluster.run("why", "-o", "json", check=code).stdout)["findings"]
         self.assertEqual([(item["cause"], item["message"]) for item in findings if item["cause"].startswith("limit")],
                          [(name, message)])
-        until(lambda: f'name="{name}",limit="{limit}"}} 1' in self.metrics(), "the gateway exports the alarm")
         self.cluster.run("wait", "healthy")
 
     def expect_no_alarm(self):
@@ -76,7 +78,9 @@ class Slots(LimitCase):
     @long_tier
     def test_readers_of_one_client(self):
         self.add(wire.handshake(("127.0.0.1", BASE_PORT + 100)), b"".join(map(wire.follow, range(1, 7))))
-        self.expect("limit_reached client_tails", "n1 has reached its limit on readers of one client (5 of 5)")
+        client = "{}:{}".format(*self.connections[0].getsockname())
+        self.expect("limit_reached client_tails",
+                    f"n1 has reached its limit on readers of one client (5 of 5, client {client})", client)
 
     @long_tier
     def test_streams_of_a_gateway(self):
@@ -86,10 +90,13 @@ class Slots(LimitCase):
                          b"GET /v1/watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
 
         watch(4)
-        self.expect("limit_near caller_streams", "n1's gateway is near its limit on streams of one caller")
+        self.expect("limit_near caller_streams",
+                    "n1's gateway is near its limit on streams of one caller (4 of 5, client 127.0.0.1)", "127.0.0.1")
         self.assertIn('raftgate_limit_used{limit="caller_streams"} 4', self.metrics())
         watch(1)
-        self.expect("limit_reached caller_streams", "n1's gateway has reached its limit on streams of one caller")
+        self.expect("limit_reached caller_streams",
+                    "n1's gateway has reached its limit on streams of one caller (5 of 5, client 127.0.0.1)",
+                    "127.0.0.1")
         for connection in self.connections:
             connection.close()
         self.expect_no_alarm()

@@ -41,5 +41,5 @@ raftd_add_unit_tests(kafka ci
 raftd_add_unit_tests(bucket ci SOURCES bucket_random_test.cpp bucket_test.cpp LINK raftd_cli raftd_sim)
 raftd_add_unit_tests(eraser ci SOURCES eraser_test.cpp LINK raftd_sim)
 raftd_add_unit_tests(keeping ci SOURCES keeping_test.cpp LINK raftd_sim)
-raftd_add_unit_tests(grants ci SOURCES grants_matrix_test.cpp grants_test.cpp table_shares_test.cpp
-    LINK raftd_sim raftd_gateway)
+raftd_add_unit_tests(grants ci SOURCES attribution_test.cpp grants_matrix_test.cpp grants_test.cpp table_shares_test.cpp
+    LINK raftd_sim raftd_gateway raftd_view)

@@ -6,6 +6,7 @@ raftd_add_unit_tests(base core
         entry_test.cpp
         histogram_test.cpp
         principal_test.cpp
+        recent_writers_test.cpp
         shares_test.cpp
         transfer_test.cpp
         types_test.cpp

@@ -565,6 +565,25 @@ TEST(Diagnosis, ExplainsRefusedCommits) {
     }
 }
 
+TEST(Diagnosis, SuggestsATrimOnlyIfThatFreesSpace) {
+    constexpr uint64_t kGib = 1u << 30;
+    MemberResponse full = status_from(1, "leader", {"disk_full"}), former_leader = status_from(2, "follower");
+    pb::Writer& writer = *former_leader.response->mutable_status()->add_writers();
+    writer.set_client("reader");
+    writer.set_bytes(kGib);
+    const auto hint_with = [&](uint64_t record_bytes, uint64_t archive_bytes) {
+        pb::Status& status = *full.response->mutable_status();
+        status.set_disk_size_bytes(2 * kGib);
+        status.set_data_bytes(record_bytes);
+        status.set_archive_bytes(archive_bytes);
+        return diagnose_responses({full, former_leader, status_from(3, "follower")}).at(0).hint;
+    };
+
+    EXPECT_NE(hint_with(kGib, kGib).find("remove old records with raftctl trim"), std::string::npos);
+    EXPECT_EQ(hint_with(13'000, 13'000).find("trim"), std::string::npos);
+    EXPECT_NE(hint_with(13'000, kGib).find("offset commits (client reader wrote the most)"), std::string::npos);
+}
+
 TEST(Diagnosis, NamesTheCheckpointThatKeepsDeletedRecords) {
     auto findings = diagnose_responses({status_from(1, "leader", {"retention_held checkpoint=7"}),
                                         status_from(2, "follower"), status_from(3, "follower")});

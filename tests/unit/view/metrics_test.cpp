@@ -133,6 +133,23 @@ TEST(Metrics, OmitsUnknownCursorLag) {
               "raftd_cursor_lag_seconds{cluster=\"demo\",member=\"n1\",cursor=\"audit\"} 1.5\n");
 }
 
+TEST(Metrics, WritersHaveFewSeriesWithSafeNames) {
+    pb::Status status = status_of_n1();
+    const auto set = [](pb::Writer& writer, const std::string& client, uint64_t bytes) {
+        writer.set_client(client);
+        writer.set_bytes(bytes);
+    };
+    set(*status.add_writers(), "a\"} 1\n\xff", 600);
+    pb::GatewayReport& report = *status.mutable_gateways()->add_gateways()->mutable_report();
+    set(*report.add_writers(), "a\"} 1\n\xff", 400);
+    for (uint64_t number = 0; number < 50; ++number) set(*report.add_writers(), std::to_string(number), number);
+
+    const std::string lines = sample_lines(collect_metrics(one_member_view(status), ""), "raftd_client_written_bytes");
+    EXPECT_TRUE(lines.starts_with(R"(raftd_client_written_bytes{cluster="demo",client="a\"} 1\\x0a\\xff"} 1000)"))
+        << lines;
+    EXPECT_EQ(std::ranges::count(lines, '\n'), 10);
+}
+
 TEST(Metrics, ExportsUnknownCounters) {
     pb::Status status = status_of_n1();
     (*status.mutable_counters())["brand_new"] = 7;
