@@ -10,6 +10,7 @@
 #include "client/lookups.h"
 #include "conf/units.h"
 #include "state/topic_retention.h"
+#include "view/writers.h"
 
 namespace raftd::cli {
 namespace {
@@ -133,17 +134,29 @@ std::optional<TopicInfo> find_largest_topic(const LocatedCluster& cluster) {
     return std::ranges::max(topics, {}, &TopicInfo::bytes);
 }
 
-/// Says how to free the space of the topics, or returns an empty string if they are small compared with the log.
+/// Says how to free the space of the topics, or returns an empty string if that would free too little.
 std::string advise_on_topics(const LocatedCluster& cluster, const RetentionInfo& retention) {
+    pb::Request request;
+    request.mutable_status();
+    const auto response = ask_leader_briefly(cluster, request);
+    if (!response) return {};
+    const pb::Status& status = response->status();
+
     uint64_t policy_bytes = retention.settings_bytes;
     for (const RetentionRule& rule : retention.rules) policy_bytes += rule.data_bytes;
-    const uint64_t large_bytes = std::max(retention.data_bytes, policy_bytes) / 4;
-    if (const auto topic = find_largest_topic(cluster); topic && topic->bytes > large_bytes)
+
+    // The files also contain commands, so a topic can have all of the records and still take none of the space.
+    const uint64_t log_bytes = std::max({retention.data_bytes, policy_bytes, view::log_file_bytes(status)});
+    const auto is_large = [&](uint64_t bytes) {
+        return bytes > log_bytes / 4 && view::is_worth_freeing(bytes, status);
+    };
+
+    if (const auto topic = find_largest_topic(cluster); topic && is_large(topic->bytes))
         return fmt::format(
             "topic {0} has about {1}; to free space, trim it (raftctl trim --topic {0} --before POSITION) or delete it "
             "(raftctl topic delete {0}); appends resume automatically",
             topic->name, format_bytes(topic->bytes));
-    if (policy_bytes <= large_bytes) return {};
+    if (!is_large(policy_bytes)) return {};
     return describe_keeping(retention) +
            "; to free space, set a shorter rule (raftctl retention set --topic PATTERN --age DUR), trim a topic "
            "(raftctl trim --topic TOPIC --before POSITION) or delete one (raftctl topic delete TOPIC)";

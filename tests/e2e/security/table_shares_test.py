@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import json
+import signal
 import socket
 import ssl
 import struct
@@ -83,6 +84,34 @@ class TableShares(unittest.TestCase):
         self.assertEqual(self.commit("shop", "shop-0", metadata="n" * 4096, offset=1), 0)
         self.run_as("shop", "group", "delete", "shop-0", "--yes")
         self.assertEqual(self.commit("shop", "shop-new", metadata="m" * 4096), 0)
+
+    def test_a_reader_that_fills_the_log_is_named_instead_of_another_teams_topic(self):
+        self.run_as("bank", "append", "--topic", "bank", "x" * 13_000)
+        for offset in range(50):
+            self.assertEqual(self.commit("shop", "shop", metadata="m" * 4096, offset=offset), 0)
+        self.cluster.configure("n1", "log", disk_free_min="1TiB")
+        self.cluster.signal("n1", signal.SIGHUP)
+        until(lambda: "disk_full" in self.why(), "the disk is full")
+
+        report = self.cluster.run("why", check=4).stderr
+        self.assertNotRegex(report, "trim|delete")
+        self.assertRegex(report, r"most bytes written in the last hour: shop \(2\d\d[.\d]* KiB\), bank \(1\d")
+        writers = json.loads(self.cluster.run("why", "-o", "json", check=4).stdout)["writers"]
+        self.assertEqual(writers[0]["client"], "shop")
+        self.assertIn(f'raftd_client_written_bytes{{cluster="demo",client="shop"}} {writers[0]["bytes"]}\n',
+                      self.cluster.run("debug", "metrics").stdout)
+
+    def test_lagging_cursors_do_not_hide_another_teams_loss(self):
+        self.run_as("bank", "append", "--topic", "bank", "a", "b")
+        self.run_as("bank", "cursor", "set", "bank-mailer", "1", "--topic", "bank")
+        self.run_as("shop", "append", "--topic", "shop", *"abcdef")
+        self.assertEqual([self.commit("shop", f"shop-{number}") for number in range(100)], [0] * 100)
+        self.cluster.run("trim", "--before", "2", "--yes")
+
+        series = 'raftd_cursor_trimmed{cluster="demo",member="n1",cursor="bank-mailer",topic="bank"} 1'
+        until(lambda: series in self.cluster.run("debug", "metrics").stdout, "the series of the page")
+        for command in (["why"], ["status", "--check"]):
+            self.assertIn("lost unread records: bank-mailer (bank)", self.cluster.run(*command).stderr)
 
     def test_offsets_leave_room_for_a_new_group_of_another_team(self):
         self.cluster.run("topic", "create", *(f"shop:{index}" for index in range(1, 1000)))
