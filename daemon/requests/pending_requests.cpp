@@ -1,5 +1,8 @@
 #include "daemon/requests/pending_requests.h"
 
+#include <algorithm>
+
+#include "base/check.h"
 #include "base/features.h"
 #include "base/format.h"
 #include "daemon/log/disk_monitor.h"
@@ -14,7 +17,8 @@ namespace {
 constexpr uint64_t kChangeBytesMax = 8u << 20, kSmallChangeBytes = 4096;
 constexpr uint64_t kResponseBytesPerTurn = 1u << 20;
 constexpr size_t kQueriesPerTurn = 16;  // even a query with a short response may scan all cursors
-constexpr size_t kSubjectsMax = 4096;
+/// Forgetting sorts all subjects, so it makes room for many at once.
+constexpr size_t kSubjectsMax = 4096, kSubjectsKept = kSubjectsMax / 2;
 
 }  // namespace
 
@@ -97,30 +101,36 @@ state::ChangeId precondition_of(const pb::Request& request) {
 bool PendingRequests::check_precondition(const Requester& from, const pb::Request& request, const std::string& subject,
                                          std::optional<state::ChangeId> applied) {
     const Term term = replica_.core().term();
-    if (precondition_term_ != term || last_changes_.size() > kSubjectsMax) {
-        precondition_term_ = term;
-        baseline_serial_ = last_serial_;
-        baseline_index_ = replica_.buffer().last();
-        last_changes_.clear();
-    }
+    if (precondition_term_ != term) subjects_.clear();
+    precondition_term_ = term;
+
+    SubjectRecord& record = use_subject(subject, from.client());
     const state::ChangeId presented = precondition_of(request);
-    const uint64_t serial = presented.term == raw(term) && presented.serial <= last_serial_ ? presented.serial : 0;
-    const auto last = last_changes_.find(subject);
-    const bool was_changed = last != last_changes_.end();
-    if (!request.has_precondition() || serial > (was_changed ? last->second.serial : baseline_serial_)) {
-        last_changes_[subject] = {last_serial_, presented};
+    const auto note_change = [&] {
+        record.expired_upto = last_serial_;
+        record.changed_by = presented;
+    };
+
+    const bool was_issued = presented.term == raw(term) && presented.serial <= last_serial_;
+    const bool is_valid = was_issued && presented.serial > record.expired_upto;
+    if (is_valid || !request.has_precondition()) {
+        note_change();
         return true;
     }
+
     const bool is_retry = presented.term != 0;
-    const bool may_have_unapplied_change = !was_changed && state_.applied() < baseline_index_;
+    const bool was_changed = record.changed_by.has_value();
+    const bool may_have_unapplied_change = !was_changed && state_.applied() < record.known_after;
     if (is_retry && applied && may_have_unapplied_change) {
         send_error(clients_, from, not_applied_error());
         return false;
     }
-    const bool is_latest = was_changed ? last->second.precondition == presented : applied == presented;
+
     // The client will repeat its own change. Expire the preconditions of other clients, so that a change in between has
     // a greater ID than the precondition in this response.
-    if (is_retry && is_latest) last_changes_[subject] = {last_serial_, presented};
+    const bool is_latest = (was_changed ? record.changed_by : applied) == presented;
+    if (is_retry && is_latest) note_change();
+
     pb::Response response;
     pb::Error& refusal = *response.mutable_error();
     refusal.set_code(static_cast<uint32_t>(Errc::conflict));
@@ -130,6 +140,37 @@ bool PendingRequests::check_precondition(const Requester& from, const pb::Reques
     refusal.set_superseded(is_retry && !is_latest && (was_changed || applied > presented));
     send_response(clients_, from, response);
     return false;
+}
+
+/// Returns the record of `subject`, and makes it the newest one of `client`.
+PendingRequests::SubjectRecord& PendingRequests::use_subject(const std::string& subject, const ClientId& client) {
+    if (subjects_.size() >= kSubjectsMax) forget_subjects();
+
+    // A subject without a record may have been changed at any time until now.
+    const SubjectRecord unknown{.expired_upto = last_serial_, .known_after = replica_.buffer().last()};
+    SubjectRecord& record = subjects_.try_emplace(subject, unknown).first->second;
+
+    record.client = client;
+    record.used_at = ++subject_uses_;
+    return record;
+}
+
+/// Keeps the newest subject of each client, then the second newest, and so on, up to kSubjectsKept. A client that names
+/// many subjects thus loses only its own, and cannot keep an operator from revoking its credential.
+void PendingRequests::forget_subjects() {
+    struct Candidate {
+        decltype(subjects_)::iterator subject;
+        size_t rank = 0;  // the number of newer subjects of the same client
+    };
+    std::vector<Candidate> candidates;
+    for (auto subject = subjects_.begin(); subject != subjects_.end(); ++subject) candidates.push_back({subject});
+    std::ranges::sort(candidates, std::greater(), [](const Candidate& item) { return item.subject->second.used_at; });
+
+    std::map<ClientId, size_t> counts;
+    for (Candidate& candidate : candidates) candidate.rank = counts[candidate.subject->second.client]++;
+    std::ranges::stable_sort(candidates, {}, &Candidate::rank);
+
+    for (size_t index = kSubjectsKept; index < candidates.size(); ++index) subjects_.erase(candidates[index].subject);
 }
 
 void PendingRequests::read(const Requester& from, std::function<void(const Requester&, Index)> callback) {
@@ -203,6 +244,13 @@ void PendingRequests::end_turn() {
         // skipped.
         if (clients_.owns(query.from.conn)) query.callback(query.from, query.upto);
     }
+}
+
+bool PendingRequests::check_invariants() const {
+    CHECK(std::ranges::is_sorted(changes_, {}, &PendingChange::index));
+    CHECK_LE(subjects_.size(), std::min<uint64_t>(subject_uses_, kSubjectsMax));
+    CHECK_IMPLIES(!subjects_.empty(), precondition_term_ <= replica_.core().term());
+    return true;
 }
 
 }  // namespace raftd::daemon

@@ -43,7 +43,8 @@ public:
     /// Checks the precondition of a request that is about to change `subject`, such as "cursor NAME". A
     /// precondition is a single-use token from the leader that keeps a delayed request from overwriting a
     /// later change. If the precondition is valid or absent, invalidates all preconditions for `subject` and
-    /// returns true. Otherwise responds with Errc::conflict and a new precondition, and returns false.
+    /// returns true. Otherwise responds with Errc::conflict and a new precondition, and returns false. A client's
+    /// requests for other subjects cannot invalidate the recent preconditions of another client.
     ///
     /// If the state stores the ID of the subject's last change, pass it as `applied`. The response then says whether
     /// the request was superseded even if an earlier leader made that change. Until this leader has applied the changes
@@ -67,6 +68,7 @@ public:
     /// Completes ready queries, up to a per-turn limit on their number and response bytes. The clients take turns.
     void end_turn() override;
     Instant deadline() const override { return ready_.empty() ? kNever : context_.now; }
+    bool check_invariants() const override;
 
 private:
     struct PendingChange {
@@ -81,11 +83,19 @@ private:
         std::function<void(const Requester&, Index)> callback;
         Index upto{};
     };
-    struct LastChange {
-        uint64_t serial = 0;           // the last precondition that had been issued at the time
-        state::ChangeId precondition;  // 0 if the change presented none
+    /// What the leader knows about a subject of preconditions. A subject without this record has no valid precondition.
+    struct SubjectRecord {
+        uint64_t expired_upto = 0;  // the preconditions up to this serial are invalid
+        Index known_after{};        // no later entry changes the subject, unless `changed_by` is set
+        /// The precondition of the last change since the record was added, which is 0 if that change presented none.
+        std::optional<state::ChangeId> changed_by{};
+        ClientId client{};     // made the last request
+        uint64_t used_at = 0;  // the value of subject_uses_ after that request
     };
     void count_command(const Requester& from, const pb::Request& request, const EntryHeader& entry);
+
+    SubjectRecord& use_subject(const std::string& subject, const ClientId& client);
+    void forget_subjects();
     void add_ready(PendingQuery query);
     void refuse_unknown(const PendingChange& change);
     void refuse_unapplied();
@@ -106,9 +116,8 @@ private:
     // Preconditions need no replication, because none is valid beyond its term.
     Term precondition_term_{};
     uint64_t last_serial_ = 0;
-    uint64_t baseline_serial_ = 0;  // applies to subjects that are not in last_changes_
-    Index baseline_index_{};        // no later entry changes those subjects
-    std::map<std::string, LastChange> last_changes_;
+    uint64_t subject_uses_ = 0;
+    std::map<std::string, SubjectRecord> subjects_;
 };
 
 }  // namespace raftd::daemon

@@ -265,5 +265,41 @@ TEST_F(ClientSharesTest, FileReadsOfClientsTakeTurns) {
     EXPECT_LT(count_tails_before(stream, kGreedyTails + 1), 50);
 }
 
+// A client that could expire the preconditions of others would block the revocation of its own credential.
+TEST_F(ClientSharesTest, PreconditionsSurviveTheRequestsOfOtherClients) {
+    start_as_leader();
+    append(1);
+
+    const auto set_cursor = [](const std::string& name) {
+        return parse_request("change_cursor { name: '" + name + "' lsn: 1 }");
+    };
+    const auto with_precondition = [&](io::ConnId conn, pb::Request request) {
+        request.mutable_precondition();
+        *request.mutable_precondition() = wait_for_response(post(conn, request)).error().precondition();
+        return request;
+    };
+
+    // The gateway's callers are separate clients.
+    const io::ConnId ops = connect_as("ops"), gate = connect_as("gate", true), shop = connect_as("shop");
+    const pb::Request revocation = with_precondition(ops, parse_request("change_tokens { revoke: 'shop' }"));
+    pb::Request commit = set_cursor("bank");
+    commit.set_charged_to("bank");
+    commit = with_precondition(gate, commit);
+    const pb::Request delayed = with_precondition(shop, set_cursor("shop"));
+    ASSERT_TRUE(wait_for_response(post(shop, delayed)).has_retained());
+
+    // Twice as many subjects as the leader remembers, but fewer than would fill the table of cursors.
+    for (int number = 0; number < 9000; ++number) {
+        pb::Request request = set_cursor("shop" + std::to_string(number));
+        request.set_charged_to("web");
+        const uint32_t stream = post(number % 2 == 0 ? shop : gate, request);
+        if (number % 100 == 99) wait_for_response(stream);
+    }
+
+    EXPECT_TRUE(wait_for_response(post(ops, revocation)).has_tokens());
+    EXPECT_TRUE(wait_for_response(post(gate, commit)).has_retained());
+    EXPECT_TRUE(wait_for_response(post(shop, delayed)).has_error()) << "the leader has forgotten this change";
+}
+
 }  // namespace
 }  // namespace raftd::sim
