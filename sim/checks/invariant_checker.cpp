@@ -164,6 +164,7 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
     if (node.state().applied() != member.applied) {
         member.applied = node.state().applied();
         check_size_limit(number, node.state());
+        check_shares(number, node.state());
         if (on_applied) on_applied(node.state());
         // Sampling by chain value makes all members choose the same indexes.
         if (node.state().point().chain % kStateCheckInterval == 0) check_state(number, node.state());
@@ -180,6 +181,23 @@ void InvariantChecker::check_state(uint32_t number, const state::State& state) {
     if (at->second.digest != digest)
         fail(number, "its state at entry {} differs from the state of n{}", state.applied(), at->second.member);
     if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::states_compared);
+}
+
+/// Checks the owners that the state names, which it does from half of a share on. A credential keeps its entries if its
+/// limit on topics is lowered, so the bound is the largest share that the owner has had.
+void InvariantChecker::check_shares(uint32_t number, const state::State& state) {
+    if (members_[number].divergent) return;
+
+    for (const auto& [owner, info] : state.owner_infos())
+        for (size_t table = 0; table < state::kSharedTables; ++table) {
+            const auto holding = state.holding_of(static_cast<state::SharedTable>(table), owner, info.topics_max);
+            uint64_t& share = shares_max_[{owner, table}];
+            share = std::max(share, holding.share);
+
+            if (holding.used > share)
+                fail(number, "client {} holds {} of shared table {}, but its share is {}", info.name, holding.used,
+                     table, share);
+        }
 }
 
 /// Checks what the policy's size limit would keep, or a pseudorandom limit if the policy has none. The limit

@@ -12,6 +12,7 @@
 // - Stale disks: a member that runs on an old disk image never votes or acknowledges entries.
 // - State: members with the same applied index have the same replicated state.
 // - Retention: a size limit keeps at least its amount, and not much more (P7).
+// - Shares: no limited credential holds more than its share of a replicated table.
 // - Configurations: see sim/checks/config_checker.h. Only a committed configuration can make a member
 //   consider itself removed.
 // - Topics: see sim/checks/topic_checker.h and sim/checks/retention_checker.h.
@@ -166,6 +167,7 @@ private:
     void track_log(uint32_t number, Member& member, const daemon::Node& node, const LogPoint& end);
     void record_entry(uint32_t number, const LogPoint& point, uint64_t chain_before);
     void check_size_limit(uint32_t number, const state::State& state);
+    void check_shares(uint32_t number, const state::State& state);
     void check_new_leader(uint32_t number, const Member& member);
     void track_commit(uint32_t number, Member& member, const daemon::Node& node, Index commit,
                       Term previous_leader_term);
@@ -199,6 +201,7 @@ private:
     Term term_max_{};
     uint64_t entry_bytes_max_ = 8u << 10;                  // initially a bound for the entries of a restored backup
     uint64_t trimmed_bytes_ = 0, retained_bytes_max_ = 0;  // the size of the log before and after the first mark
+    std::map<std::pair<uint64_t, size_t>, uint64_t> shares_max_;  // the largest so far, by owner and table
     struct StateDigest {
         uint64_t digest;
         uint32_t member;  // the first member that reached this index

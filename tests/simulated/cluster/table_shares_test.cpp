@@ -156,6 +156,41 @@ TEST_F(SimTableShares, AnUpdateAfterAnUnappliedDeletionKeepsItsRoom) {
     }
 }
 
+// The commands of the old leader have no claims on the new one. InvariantChecker fails if a share is exceeded.
+TEST_F(SimTableShares, SharesHoldAcrossAnElection) {
+    const auto request_shares = [&](uint64_t first) {
+        connect_native(shop);
+        for (uint64_t number = first; number < first + kShare; ++number) {
+            native.send_request(parse(fmt::format("create_topics {{ names: 'shop{}' }}", number)));
+            native.send_request(parse(fmt::format("open_producer {{ name: 'shop{}' }}", number)));
+            native.send_request(
+                parse(fmt::format("change_cursor {{ name: 'shop{}' pattern: 'shop*' lsn: 1 }}", number)));
+        }
+        run_for(milliseconds(50));
+    };
+    const auto block_acks = [&](uint32_t to, bool is_blocked) {
+        for (const uint32_t from : {1u, 2u, 3u}) network.block_link(from, to, is_blocked);
+    };
+
+    // The followers store a full share of each table, but do not learn that it is committed.
+    const uint32_t old_leader = leader();
+    block_acks(old_leader, true);
+    request_shares(0);
+    cluster.kill(old_leader);
+
+    // The steps are shorter than a round trip, so the new leader cannot commit before its acknowledgments are blocked.
+    while (leader() == 0) run_for(microseconds(20));
+    const uint32_t new_leader = leader();
+    block_acks(new_leader, true);
+    request_shares(kShare);
+    ASSERT_EQ(held(SharedTable::topics), 0u);
+
+    block_acks(new_leader, false);
+    run_until([&] { return state(new_leader).applied() == cluster.node(new_leader)->core().last(); });
+    for (const SharedTable table : {SharedTable::topics, SharedTable::producers, SharedTable::cursors})
+        EXPECT_EQ(held(table), kShare);
+}
+
 TEST(SimSettingShares, SetsOfSettingsStayWithinTheShareAndCanBeReplaced) {
     constexpr uint64_t kSetBytes = 2003, kSets = state::SettingTexts::kBytesMax / 4 / kSetBytes;
     GrantsWorld world;
