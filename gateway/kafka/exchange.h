@@ -392,6 +392,7 @@ void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request)
 void handle_join_group(Exchange& exchange, JoinGroupRequest request);
 void handle_sync_group(Exchange& exchange, SyncGroupRequest request);
 void handle_heartbeat(Exchange& exchange, HeartbeatRequest request);
+void refuse_consumer_group_heartbeat(Exchange& exchange);
 void handle_leave_group(Exchange& exchange, LeaveGroupRequest request);
 void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request);
 void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request);

@@ -559,6 +559,12 @@ void handle_heartbeat(Exchange& exchange, HeartbeatRequest request) {
 }
 
 // Removing a member takes time in proportion to the size of its group, so a long list takes several turns.
+void refuse_consumer_group_heartbeat(Exchange& exchange) {
+    const std::string message = "group.protocol=consumer is not supported by raftd; set group.protocol=classic";
+    exchange.log_rejection("kafka_unsupported", message);
+    exchange.respond(ConsumerGroupHeartbeatResponse{ErrorCode::unsupported_version, message});
+}
+
 void handle_leave_group(Exchange& exchange, LeaveGroupRequest request) {
     exchange.await([&exchange, request = std::move(request), response = LeaveGroupResponse()](Instant now) mutable {
         response.error = check_change(exchange, request.group);

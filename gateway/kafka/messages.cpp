@@ -25,7 +25,7 @@ constexpr RequestType kRequestTypes[] = {
     {"Vote"}, {"BeginQuorumEpoch"}, {"EndQuorumEpoch"}, {"DescribeQuorum"}, {"AlterPartition"}, {"UpdateFeatures"},
     {"Envelope"}, {"FetchSnapshot"}, {"DescribeCluster", 0}, {"DescribeProducers"}, {"BrokerRegistration"},
     {"BrokerHeartbeat"}, {"UnregisterBroker"}, {"DescribeTransactions"}, {"ListTransactions"}, {"AllocateProducerIds"},
-    {"ConsumerGroupHeartbeat"}, {"ConsumerGroupDescribe"}, {"ControllerRegistration"}, {"GetTelemetrySubscriptions"},
+    {"ConsumerGroupHeartbeat", 0}, {"ConsumerGroupDescribe"}, {"ControllerRegistration"}, {"GetTelemetrySubscriptions"},
     {"PushTelemetry"}, {"AssignReplicasToDirs"}, {"ListConfigResources"}, {"DescribeTopicPartitions"},
     {"ShareGroupHeartbeat"}, {"ShareGroupDescribe"}, {"ShareFetch"}, {"ShareAcknowledge"}, {"AddRaftVoter"},
     {"RemoveRaftVoter"}, {"UpdateRaftVoter"}, {"InitializeShareGroupState"}, {"ReadShareGroupState"},

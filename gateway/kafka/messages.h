@@ -451,6 +451,20 @@ struct HeartbeatResponse {
     }
 };
 
+/// Refuses the newer group protocol (KIP-848). The request is not decoded.
+struct ConsumerGroupHeartbeatResponse {
+    ErrorCode error = ErrorCode::none;
+    std::optional<std::string> error_message = {};
+    void describe(Codec& codec) {
+        codec.constant(0, kNoThrottling);
+        codec(error, error_message);
+        codec.constant(0, std::optional<std::string>());  // member ID
+        codec.constant(0, int32_t{0});                    // member epoch
+        codec.constant(0, int32_t{0});                    // heartbeat interval
+        codec.constant(0, int8_t{-1});                    // no assignment
+    }
+};
+
 struct LeaveGroupRequest {
     struct Member {
         std::string id = {};

@@ -42,6 +42,7 @@ constexpr Api<CreatePartitionsRequest, CreateTopicsResponse> kCreatePartitions{3
 constexpr Api<IncrementalAlterConfigsRequest, AlterConfigsResponse> kIncrementalAlterConfigs{44, 1};
 constexpr Api<OffsetDeleteRequest, OffsetDeleteResponse> kOffsetDelete{47, 0};
 constexpr Api<DescribeClusterRequest, DescribeClusterResponse> kDescribeCluster{60, 0};
+constexpr Api<GroupsRequest, ConsumerGroupHeartbeatResponse> kConsumerGroupHeartbeat{68, 1};  // any body will do
 
 using Values = std::vector<std::string>;
 

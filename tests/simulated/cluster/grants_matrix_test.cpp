@@ -669,6 +669,8 @@ TEST_F(KafkaMatrix, TenantsAreIsolated) {
         requests.insert(std::to_string(api.key));
     for (const int16_t key : {kSaslHandshake.key, kSaslAuthenticate.key})
         requests.erase(std::to_string(key));  // every probe sends these first
+    // The newer group protocol is refused for everyone.
+    requests.erase(std::to_string(kConsumerGroupHeartbeat.key));
     run_matrix(probes, requests);
 }
 

@@ -432,7 +432,19 @@ TEST_F(SimKafka, InvalidRequestsGetTheirErrorCodes) {
     client.send(decltype(kApiVersions){18, 4}, {});
     const ApiVersionsResponse versions = client.receive(decltype(kApiVersions){18, 0});
     EXPECT_EQ(versions.error, unsupported_version);
-    EXPECT_EQ(versions.apis.size(), 29u);
+    EXPECT_EQ(versions.apis.size(), 30u);
+}
+
+// librdkafka reports nothing if the request is not listed, and reconnects forever if the connection is closed.
+TEST_F(SimKafka, TheNewerGroupProtocolIsListedAndRefused) {
+    const std::vector<ApiVersionsResponse::Api> apis = client.call(kApiVersions, {}).apis;
+    EXPECT_EQ(std::ranges::count(apis, kConsumerGroupHeartbeat.key, &ApiVersionsResponse::Api::key), 1);
+
+    set_tokens({"read:t+cursor:g"});
+    TestClient limited = connect();
+    ASSERT_EQ(limited.log_in("read:t+cursor:g"), none);
+    EXPECT_EQ(limited.call(kConsumerGroupHeartbeat, {}).error, unsupported_version);
+    EXPECT_TRUE(has_logged("set group.protocol=classic"));
 }
 
 TEST_F(SimKafka, MalformedRequestsCloseTheConnectionAndAreLogged) {
