@@ -325,8 +325,8 @@ void set_socket_options(int socket, ConnClass kind, Duration peer_user_timeout) 
     set_option(socket, IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentBytesMax);
     if (peer)
         set_option(socket, IPPROTO_TCP, TCP_USER_TIMEOUT, static_cast<int>(peer_user_timeout.ns / 1'000'000));
-    else
-        set_option(socket, SOL_SOCKET, SO_SNDBUF, 1 << 20);
+    // The kernel grows the send buffer of a TCP socket with the link's delay, but not that of a Unix socket.
+    if (local_address(socket).storage.ss_family == AF_UNIX) set_option(socket, SOL_SOCKET, SO_SNDBUF, 1 << 20);
 }
 
 // BBR ignores losses. On a slow link with a short queue, one connection then starves the others for seconds, including
