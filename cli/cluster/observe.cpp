@@ -304,9 +304,9 @@ Result<std::string> find_client_address(const Context& context, const LocatedClu
     return unknown_member_error(view, node);
 }
 
-void print_cluster_notes(const Context& context, const ClusterView& view) {
+void add_cluster_notes(Report& report, const Context& context, const ClusterView& view) {
     for (const view::Note& note : view::find_notes(view))
-        print_note(context, "note: " + add_cluster_flag(context, note.text()));
+        report.note("note: " + add_cluster_flag(context, note.text()));
 }
 
 }  // namespace raftd::cli

@@ -7,6 +7,7 @@
 
 #include "cli/cluster/query.h"
 #include "cli/framework/deadline.h"
+#include "cli/framework/report.h"
 #include "cli/local/discover.h"
 #include "cli/local/local_member.h"
 #include "view/cluster.h"
@@ -92,7 +93,7 @@ Error unknown_member_error(const ClusterView& view, const std::string& node);
 /// Returns the client address of the member named `node`, from cluster.toml or else from the running members.
 /// Returns a `not_found` error if there is no such member.
 Result<std::string> find_client_address(const Context& context, const LocatedCluster& cluster, const std::string& node);
-/// Prints the notes of `view` (view/notes.h) to standard error unless -q was given.
-void print_cluster_notes(const Context& context, const ClusterView& view);
+/// Adds the notes of `view` (view/notes.h) to `report`.
+void add_cluster_notes(Report& report, const Context& context, const ClusterView& view);
 
 }  // namespace raftd::cli

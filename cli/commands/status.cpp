@@ -82,14 +82,12 @@ Result<void> check_continuous_backup(const ClusterView& view) {
     return error(Errc::degraded, "the continuous backup is " + view::format_backup_progress(*backup), backup->hint);
 }
 
-/// Returns the exit code for `view`. Without --check, the command fails only if the cluster cannot accept
-/// appends or has two histories.
-ExitCode status_exit_code(const ClusterView& view, bool check) {
-    if (check && cluster_error_code(view) == Errc::ok && !check_continuous_backup(view))
-        return to_exit_code(Errc::degraded);
-    return check || !view.refusal_name.empty() || !view.diverged_members.empty()
-               ? to_exit_code(cluster_error_code(view))
-               : ExitCode::success;
+/// Returns the outcome for `view`. Without --check, the command fails only if the cluster cannot accept appends or has
+/// two histories.
+Errc status_outcome(const ClusterView& view, bool check) {
+    const Errc code = cluster_error_code(view);
+    if (check) return code == Errc::ok && !check_continuous_backup(view) ? Errc::degraded : code;
+    return !view.refusal_name.empty() || !view.diverged_members.empty() ? code : Errc::ok;
 }
 
 /// Prints the alarms and notes that leave the cluster healthy, such as a limit that is near, even with -q.
@@ -103,51 +101,51 @@ void print_alarm_warnings(Context context, const ClusterView& view) {
         if (!note.member.empty()) print_note(context, "note: " + note.text());
 }
 
-ExitCode print_status(const Context& context, const LocatedCluster& cluster, const StatusOptions& options) {
-    ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kStatusQueryTimeout));
-    if (is_interrupted()) return ExitCode::interrupted;
-    if (const Result<void> allowed = check_status_allowed(); !allowed) return fail(context, allowed.error());
-    if (view.members.empty())
-        return fail(context,
-                    denial_or(error(Errc::unreachable,
-                                    fmt::format("no endpoint responded: {}: {}", view.failed_endpoints.front().endpoint,
-                                                view.failed_endpoints.front().result),
-                                    "use raftctl --cluster PATH status to query all members in a cluster.toml")),
-                    view.failed_endpoints);
-    if (context.output != Output::text) {
-        print_json(to_json(view));
-        return status_exit_code(view, options.check);
+/// Implements `status --check -q`, which is for cron jobs and therefore prints only problems.
+Result<Report> check_quietly(const Context& context, const LocatedCluster& cluster, const ClusterView& view) {
+    if (const Errc code = cluster_error_code(view); code != Errc::ok)
+        return error(code, error_reason(view), format_summary(view), next_step_hint(view, cluster));
+    print_alarm_warnings(context, view);
+    TRY_VOID(check_continuous_backup(view));
+    return Report();
+}
+
+Result<Report> report_status(const Context& context, const LocatedCluster& cluster, const StatusOptions& options) {
+    const ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kStatusQueryTimeout));
+    if (is_interrupted()) return interrupted_error();
+    TRY_VOID(check_status_allowed());
+    if (view.members.empty()) {
+        record_member_attempts(view.failed_endpoints);
+        const EndpointAttempt& first = view.failed_endpoints.front();
+        return denial_or(error(Errc::unreachable,
+                               fmt::format("no endpoint responded: {}: {}", first.endpoint, first.result),
+                               "use raftctl --cluster PATH status to query all members in a cluster.toml"));
     }
-    if (options.check && context.quiet) {  // for cron jobs: print only problems
-        const Errc code = cluster_error_code(view);
-        if (code != Errc::ok)
-            return fail(context, error(code, error_reason(view), format_summary(view), next_step_hint(view, cluster)));
-        print_alarm_warnings(context, view);
-        if (const Result<void> backup = check_continuous_backup(view); !backup) return fail(context, backup.error());
-        return ExitCode::success;
-    }
+    if (options.check && context.quiet && context.output == Output::text) return check_quietly(context, cluster, view);
+
+    Report report(to_json(view));
+    report.set_outcome(status_outcome(view, options.check));
     const size_t width = terminal_columns();
-    write_stdout(format_status(view, is_color_enabled(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
-    print_cluster_notes(context, view);
-    if (std::string hint = next_step_hint(view, cluster); !hint.empty() && !options.watch) print_hint(context, hint);
-    if (const Result<void> backup = check_continuous_backup(view); !backup && !options.watch)
-        print_hint(context, backup.error().hint);
-    if (std::string hint = cluster_file_hint(cluster, view); !hint.empty() && !options.watch) print_hint(context, hint);
-    return status_exit_code(view, options.check);
+    report.data(format_status(view, is_color_enabled(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
+    add_cluster_notes(report, context, view);
+    if (options.watch) return report;
+
+    report.hint(next_step_hint(view, cluster));
+    if (const Result<void> backup = check_continuous_backup(view); !backup) report.hint(backup.error().hint);
+    return report.hint(cluster_file_hint(cluster, view));
 }
 
 Result<ExitCode> run_status(const Context& context, const StatusOptions& options) {
     if (options.watch && context.output == Output::text && terminal_columns() != 0)
         return context.raftctl->run(context, {"top"});
     TRY(cluster, find_cluster(context));
-    ExitCode exit = print_status(context, cluster, options);
-    if (!options.watch) return finish_output(exit);
-    while (exit != ExitCode::interrupted && check_status_allowed() && write_stdout("")) {
-        if (!sleep_while_following(kWatchInterval))
-            return finish_output(is_interrupted() ? ExitCode::interrupted : ExitCode::success);
-        exit = print_status(context, cluster, options);
+
+    for (;;) {
+        const ExitCode exit = print_report(context, report_status(context, cluster, options));
+        const bool can_repeat = exit != ExitCode::interrupted && check_status_allowed() && write_stdout("");
+        if (!options.watch || !can_repeat) return exit;
+        if (!sleep_while_following(kWatchInterval)) return is_interrupted() ? ExitCode::interrupted : ExitCode::success;
     }
-    return finish_output(exit);
 }
 
 }  // namespace

@@ -115,53 +115,57 @@ void add_kept_space_hint(const LocatedCluster& cluster, std::vector<Finding>& fi
         if (!hint.empty() && is_full(finding)) finding.hint = hint;
 }
 
-ExitCode diagnosis_exit_code(const ClusterView& view, const std::vector<Finding>& findings) {
-    if (view.state == ClusterState::unknown) return cli::to_exit_code(cluster_error_code(view));
-    if (std::ranges::any_of(findings, &Finding::blocks_commits)) return ExitCode::unavailable;
-    bool is_absent = std::ranges::any_of(findings, [](const Finding& finding) {
+Errc diagnosis_outcome(const ClusterView& view, const std::vector<Finding>& findings) {
+    if (view.state == ClusterState::unknown) return cluster_error_code(view);
+    if (std::ranges::any_of(findings, &Finding::blocks_commits)) return Errc::unavailable;
+
+    const auto is_absent = [](const Finding& finding) {
         return finding.cause == "lsn_trimmed" || finding.cause == "lsn_beyond_end";
-    });
-    if (is_absent) return ExitCode::not_found;
+    };
+    if (std::ranges::any_of(findings, is_absent)) return Errc::not_found;
+
     if (const auto backup = view::find_backup_progress(view); backup && backup->needs_attention())
-        return ExitCode::degraded;
-    return view.state == ClusterState::healthy ? ExitCode::success : ExitCode::degraded;
+        return Errc::degraded;
+    return view.state == ClusterState::healthy ? Errc::ok : Errc::degraded;
 }
 
-/// Prints each hint once, and omits a hint that only starts members that an earlier hint starts.
-void print_hints(const Context& context, const std::vector<Finding>& findings) {
+/// Adds each hint once, and omits a hint that only starts members that an earlier hint starts.
+void add_finding_hints(Report& report, const std::vector<Finding>& findings) {
     std::set<std::string> hints, started;
     const auto is_started = [&](const std::string& name) { return started.contains(name); };
     for (const Finding& finding : findings) {
         const std::vector<std::string>& names = finding.members_to_start;
         if (!names.empty() && std::ranges::all_of(names, is_started)) continue;
         started.insert(names.begin(), names.end());
-        if (!finding.hint.empty() && hints.insert(finding.hint).second) print_hint(context, finding.hint);
+        if (hints.insert(finding.hint).second) report.hint(finding.hint);
     }
 }
 
-Result<ExitCode> run_why(const Context& context, const WhyOptions& options) {
+Result<Report> run_why(const Context& context, const WhyOptions& options) {
     TRY(cluster, find_cluster(context));
-    ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kWhyQueryTimeout));
-    if (is_interrupted()) return ExitCode::interrupted;
+    const ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kWhyQueryTimeout));
+    if (is_interrupted()) return interrupted_error();
     TRY_VOID(check_status_allowed());
+
     std::vector<Finding> findings = diagnose(view, collect_local_state(cluster, view), options.lsn);
     if (std::ranges::count(findings, view::kClusterReplacedCause, &Finding::cause) == 0)
         add_address_findings(cluster, view, findings);
     add_kept_space_hint(cluster, findings);
-    print_result(context, to_json(view, findings), [&] {
-        const bool color = is_color_enabled(context, STDOUT_FILENO);
-        for (const Finding& finding : findings) {
-            const Highlight tone = finding.blocks_commits ? Highlight::error : Highlight::warning;
-            write_stdout(colorize(escape_unprintable(finding.cause), color ? tone : Highlight::none) + ": " +
-                         escape_unprintable(finding.message) + "\n");
-        }
-        write_stdout(format_colored_summary(view, color) + "\n");
-        print_cluster_notes(context, view);
-        if (const std::string writers = view::describe_largest_writers(view); !writers.empty())
-            print_note(context, "note: " + writers);
-        print_hints(context, findings);
-    });
-    return finish_output(diagnosis_exit_code(view, findings));
+
+    Report report(to_json(view, findings));
+    const bool color = is_color_enabled(context, STDOUT_FILENO);
+    for (const Finding& finding : findings) {
+        const Highlight tone = finding.blocks_commits ? Highlight::error : Highlight::warning;
+        const std::string cause = colorize(escape_unprintable(finding.cause), color ? tone : Highlight::none);
+        report.data(cause + ": " + escape_unprintable(finding.message) + "\n");
+    }
+    report.data(format_colored_summary(view, color) + "\n");
+
+    add_cluster_notes(report, context, view);
+    if (const std::string writers = view::describe_largest_writers(view); !writers.empty())
+        report.note("note: " + writers);
+    add_finding_hints(report, findings);
+    return report.set_outcome(diagnosis_outcome(view, findings));
 }
 
 }  // namespace
