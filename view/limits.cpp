@@ -29,7 +29,8 @@ constexpr const char* kOffsetsHint = "find unused groups with raftctl group list
 constexpr const char* kGroupsHint = "stop unneeded Kafka consumers";
 
 constexpr LimitInfo kLimitInfos[] = {
-    {"cursors", "cursors", "find unused cursors with raftctl cursor list, and run raftctl cursor delete NAME", true},
+    {"cursors", "cursors",
+     "find unused cursors with raftctl cursor list, and run raftctl cursor delete NAME [--topic TOPIC]", true},
     {"kafka_offsets", "committed offsets of Kafka groups", kOffsetsHint, true},
     {"kafka_offset_metadata_bytes", "bytes of metadata of committed offsets", kOffsetsHint, true},
     {"topics", "topics", kTopicsHint, true},

@@ -58,10 +58,11 @@ std::optional<Note> find_loss_note(const ClusterView& view) {
 
     const uint64_t count = std::max<uint64_t>(status.trimmed_cursor_count(), names.size());
     const std::string others = count > names.size() ? fmt::format(" and {} more", count - names.size()) : "";
-    return Note{
-        "cursor_trimmed", "",
-        fmt::format("{} lost unread records: {}{}", format_count(count, "cursor"), fmt::join(names, ", "), others),
-        "see raftctl cursor list, tell the consumer's owner, and then move or delete the cursor"};
+    return Note{"cursor_trimmed", "", format_count(count, "cursor") + " lost unread records",
+                "tell the consumer's owner, find the cursor with raftctl cursor list, and then delete it or run "
+                "raftctl cursor set "
+                "NAME first [--topic TOPIC]",
+                fmt::format(": {}{}", fmt::join(names, ", "), others)};
 }
 
 }  // namespace

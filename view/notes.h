@@ -14,7 +14,10 @@ struct Note {
     std::string cause;   // stable identifier, such as "disk_filling"
     std::string member;  // the affected member; empty if the note concerns the whole cluster
     std::string message, hint;
-    std::string text() const { return message + "; " + hint; }
+    /// Continues the message with names that require the read permission. JSON omits them, because a gateway sends the
+    /// same document to all callers.
+    std::string names = {};
+    std::string text() const { return message + names + "; " + hint; }
 };
 
 /// Returns the notes for a cluster that can tolerate no failure, for paused retention rules, for cursors that have

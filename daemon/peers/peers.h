@@ -117,7 +117,8 @@ public:
     /// Returns the number of bytes that wait for the socket of the link to `peer`.
     uint64_t queued_bytes(NodeId peer) const;
     /// Resets the links on which much data has not arrived yet. Call this after stepping down, because a follower takes
-    /// the bytes of old entries for heartbeats, and votes would wait behind them.
+    /// the bytes of old entries for heartbeats, and votes would wait behind them. A vote that is lost in
+    /// the reset costs one more round of the election.
     void abort_backlogged_links();
     /// Returns the connected peers whose address is known, including peers outside the active configuration.
     std::vector<NodeId> reachable_peers() const;

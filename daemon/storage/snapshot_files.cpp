@@ -268,7 +268,8 @@ void SnapshotFiles::revoke_idle_transfer_pins() {
 }
 
 void SnapshotFiles::revoke_transfer_pins() {
-    const size_t revoked = std::erase_if(pinned_, [](const auto& item) { return item.second.is_transfer; });
+    const size_t revoked = std::erase_if(
+        pinned_, [this](const auto& item) { return item.second.is_transfer && item.second.manifest != current_; });
     if (revoked != 0) request_sweep();
 }
 

@@ -123,7 +123,8 @@ public:
     /// Revokes the pins of all transfers unless a snapshot installation is making progress. A paused member would
     /// otherwise keep its pin for as long as its connection lasts.
     void revoke_idle_transfer_pins();
-    /// Revokes the pins of all transfers. A transfer that then misses a file continues with the current snapshot.
+    /// Revokes the transfers' pins on older snapshots. A transfer that then misses a file continues with the current
+    /// one.
     void revoke_transfer_pins();
 
     /// Keeps the next archive for a future manifest. The file must be synced and have its final name.

@@ -54,6 +54,13 @@ struct Connection {
     bool is_unidentified() const {
         return accepted && (state == State::handshaking || (state == State::open && !reader.has_first_frame()));
     }
+    /// Returns the line in which the connection waits before it has authenticated. The lines take turns, so a flood
+    /// delays only its own address on its own port. A handshake that is half done does not wait behind new ones again.
+    ClientId stranger_line() const {
+        const uint64_t port = is_client() ? 0 : 1;
+        const uint64_t stage = sent_at == Instant{} ? 0 : 1;
+        return {.connection = std::hash<std::string>()(source) * 4 + port * 2 + stage};
+    }
     /// Returns true if the memory that all clients share is charged for this connection.
     bool is_quota_limited() const { return accepted && kind == ConnClass::client; }
     /// Returns true if reading is suspended because the client is not reading its responses.

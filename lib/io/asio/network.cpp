@@ -19,14 +19,6 @@ constexpr uint64_t kHandshakesPerTurn = 16;
 constexpr Duration kClientsTurnMax = milliseconds(10);   // bounds the delay of heartbeats and acknowledgments
 constexpr Duration kStrangersTurnMin = milliseconds(1);  // about one step of a handshake
 
-/// Returns the line in which a connection waits before it has authenticated. The lines take turns, so a flood delays
-/// only its own address on its own port. A handshake that is half done does not wait behind the new ones again.
-ClientId stranger_line(const Connection& conn) {
-    const uint64_t port = conn.is_client() ? 0 : 1;
-    const uint64_t stage = conn.sent_at == Instant{} ? 0 : 1;
-    return {.connection = std::hash<std::string>()(conn.source) * 4 + port * 2 + stage};
-}
-
 size_t gather(const Connection& conn, std::span<iovec> into) {
     if (conn.tls == nullptr) return conn.queue.gather(into);
     const ByteView ciphertext = conn.tls->pending_output();
@@ -117,7 +109,7 @@ void RealNetwork::mark_ready(Connection& conn) {
     if (conn.ready) return;
     conn.ready = true;
     if (conn.accepted && conn.state != Connection::State::open)
-        return ready_strangers_.push(stranger_line(conn), conn.id);
+        return ready_strangers_.push(conn.stranger_line(), conn.id);
     switch (conn.kind) {
         case ConnClass::peer_control: return ready_control_peers_.push_back(conn.id);
         case ConnClass::peer_bulk: return ready_bulk_peers_.push_back(conn.id);
@@ -128,7 +120,7 @@ void RealNetwork::mark_ready(Connection& conn) {
 
 bool RealNetwork::has_events() const {
     const bool has_ready_peers = !ready_control_peers_.empty() || !ready_bulk_peers_.empty();
-    const bool has_ready_clients = !ready_clients_.empty() || has_strangers();
+    const bool has_ready_clients = !ready_clients_.empty() || !ready_strangers_.empty() || !costly_hellos_.empty();
     return !notices_.empty() || has_ready_peers || has_ready_clients;
 }
 
@@ -144,26 +136,22 @@ void RealNetwork::deliver(Handler& handler, TurnBudget& total) {
     while (!ready_clients_.empty() && !clients.is_exhausted())
         deliver_frames(*ready_clients_.take(), handler, clients, total);
 
-    // A busy loop has long turns, in which new connections must still get a part of the time.
-    if (has_strangers()) serve_strangers(handler, std::max(kStrangersTurnMin, (now() - started_at) / 2));
+    if (ready_strangers_.empty() && costly_hellos_.empty()) return;
+
+    // A busy loop has long turns, in which new connections must still get a part of the time. Costly hellos have their
+    // own time, because members and clients at the address of such a flood would otherwise time out behind it.
+    const Duration time_max = std::max(kStrangersTurnMin, (now() - started_at) / 4);
+    serve_strangers(ready_strangers_, handler, time_max);
+    serve_strangers(costly_hellos_, handler, time_max);
 }
 
 /// Continues handshakes, and discards the input of closed connections, until `time_max` has passed.
-void RealNetwork::serve_strangers(Handler& handler, Duration time_max) {
+void RealNetwork::serve_strangers(FairQueue<ConnId>& ready, Handler& handler, Duration time_max) {
     const Instant deadline = now() + time_max;
-    while (has_strangers() && now() < deadline) {
-        // A flood of costly hellos would otherwise make members and clients at the same address time out.
-        std::optional<ConnId> next = ready_strangers_.take();
-        if (!next) {
-            next = costly_hellos_.front();
-            costly_hellos_.pop_front();
-        }
+    while (!ready.empty() && now() < deadline) {
         TurnBudget budget, total;  // only time limits this work
-        deliver_frames(*next, handler, budget, total);
+        deliver_frames(*ready.take(), handler, budget, total);
     }
-
-    // A flood of fast hellos can keep the costly ones waiting until they time out.
-    while (!costly_hellos_.empty() && find(costly_hellos_.front()) == nullptr) costly_hellos_.pop_front();
 }
 
 void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {

@@ -135,8 +135,7 @@ private:
     void mark_ready(Connection& conn);
     void deliver_notices(Handler& handler, TurnBudget& budget);
     void deliver_peer_frames(std::deque<ConnId>& ready, Handler& handler, TurnBudget& budget, TurnBudget& total);
-    bool has_strangers() const { return !ready_strangers_.empty() || !costly_hellos_.empty(); }
-    void serve_strangers(Handler& handler, Duration time_max);
+    void serve_strangers(FairQueue<ConnId>& ready, Handler& handler, Duration time_max);
     void deliver_frames(ConnId id, Handler& handler, TurnBudget& budget, TurnBudget& total);
     bool receive(Connection& conn, Handler& handler, TurnBudget& budget);
     bool dispatch_frames(Connection& conn, Handler& handler, TurnBudget& budget);
@@ -182,8 +181,8 @@ private:
     std::deque<Notice> notices_;
     std::deque<ConnId> ready_control_peers_, ready_bulk_peers_;
     FairQueue<ConnId> ready_clients_{"turns", delays()};
-    FairQueue<ConnId> ready_strangers_{"strangers", delays()};  // accepted, but not yet or no longer open
-    std::deque<ConnId> costly_hellos_;                          // wait until ready_strangers_ is empty
+    FairQueue<ConnId> ready_strangers_{"strangers", delays()};    // accepted, but not yet or no longer open
+    FairQueue<ConnId> costly_hellos_{"costly_hellos", delays()};  // the connections for which TlsSession::is_paused()
     HandshakeMonitor handshakes_{delays(), log_};
     SendBufferLimit send_buffers_{options_.send_buffer_bytes_max};
     std::vector<ConnId> flush_list_;

@@ -83,7 +83,6 @@ void RealNetwork::limit_send_buffers() {
 void RealNetwork::drop_slow_reader(Connection& conn, uint64_t bytes) {
     LogLine(log_, LogLevel::warn, "connection_dropped")("message", "the client is not reading its responses")(
         "client", conn.address)("bytes", bytes);
-    conn.socket.set_abortive(true);
     if (conn.state == Connection::State::open)
         disconnect(conn, CloseReason::timed_out);
     else

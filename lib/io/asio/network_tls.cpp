@@ -87,7 +87,7 @@ void RealNetwork::continue_handshake(Connection& conn) {
     else
         conn.tls->feed(input);
     if (conn.accepted) handshakes_.add(conn.source, now() - started_at, now());
-    if (conn.tls->is_paused()) return costly_hellos_.push_back(conn.id);
+    if (conn.tls->is_paused()) return costly_hellos_.push(conn.stranger_line(), conn.id);
 
     schedule_flush(conn);
     if (conn.tls->failure() != TlsSession::Failure::none) return fail_handshake(conn);

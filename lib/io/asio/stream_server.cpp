@@ -393,10 +393,7 @@ void StreamServer::limit_send_buffers() {
         const uint64_t client = std::hash<std::string>()(conn->owner->first.second);
         backlogs.push_back({client, conn->socket.send_buffer_bytes(), now() - conn->last_write_at});
     }
-    for (const size_t victim : send_buffers_.enforce(backlogs)) {
-        readers[victim]->socket.set_abortive(true);
-        drop(readers[victim], "not_reading");
-    }
+    for (const size_t victim : send_buffers_.enforce(backlogs)) drop(readers[victim], "not_reading");
 }
 
 void StreamServer::drop(Ptr conn, std::string_view reason) {
@@ -554,7 +551,7 @@ void StreamServer::receive(const Ptr& conn) {
 /// Decrypts received data. Returns false if reading must stop, after notifying the client if possible.
 bool StreamServer::decrypt(const Ptr& conn, std::string_view ciphertext) {
     TlsSession& session = *conn->tls;
-    if (conn->is_flushed()) conn->last_write_at = now();  // the handshake may produce output
+    if (!session.is_established()) conn->last_write_at = now();  // the handshake produces output
     conn->decrypt(ciphertext);
     const TlsSession::Failure failure = session.failure();
     if (failure == TlsSession::Failure::none) {

@@ -1,7 +1,9 @@
 #include "io/asio/stream_socket.h"
 
 #include <linux/sock_diag.h>
+#include <linux/sockios.h>
 #include <poll.h>
+#include <sys/ioctl.h>
 
 #include <cerrno>
 
@@ -61,6 +63,14 @@ uint64_t StreamSocket::send_buffer_bytes() {
     const uint32_t bytes = socket_memory_bytes(native_handle(), SK_MEMINFO_WMEM_QUEUED);
     is_send_buffer_empty_ = bytes == 0;
     return bytes;
+}
+
+bool StreamSocket::has_backlog() {
+    const uint64_t bytes = send_buffer_bytes();
+    if (bytes == 0) return false;
+    int unsent_bytes = 0;
+    ::ioctl(native_handle(), SIOCOUTQNSD, &unsent_bytes);
+    return unsent_bytes > 0 || bytes > kBacklogBytesMin;
 }
 
 }  // namespace raftd::io::asio

@@ -53,9 +53,9 @@ public:
     void charge_to(SendBufferLimit& limit) { limit_ = &limit; }
     /// Returns the memory that the kernel holds for sent data that the peer has not acknowledged.
     uint64_t send_buffer_bytes();
-    /// Returns true if send_buffer_bytes() is more than a few small responses. A normal close leaves them in the kernel
-    /// for minutes, where no limit can count them.
-    bool has_backlog() { return send_buffer_bytes() > kBacklogBytesMin; }
+    /// Returns true if the kernel holds data that it could not send yet, or more than a few small responses. A normal
+    /// close leaves that data in the kernel for minutes, where no limit can count it.
+    bool has_backlog();
 
 private:
     static constexpr uint32_t kFailuresMax = 4;  // a healthy socket fails once or twice before it is waited for

@@ -11,6 +11,7 @@
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
+#include <span>
 
 #include "base/check.h"
 #include "base/uuid.h"
@@ -189,20 +190,32 @@ bool set_key_exchanges(SSL_CTX* context) {
            SSL_CTX_set1_groups_list(context, "P-256:P-521:P-384") == 1;  // in FIPS mode
 }
 
-/// Pauses the handshake once if the client's first key share is not one of the fast ones, which raftd's programs use.
+/// Returns true if a ClientHello with the extension key_share in `shares` leads to a fast key exchange, whichever share
+/// OpenSSL chooses. The hellos of raftd's own programs do.
+bool has_only_fast_shares(std::span<const unsigned char> shares) {
+    constexpr size_t kP256 = 0x17, kP384 = 0x18, kP521 = 0x19, kX25519 = 0x1d, kX448 = 0x1e;
+    const auto number_at = [&](size_t at) { return size_t{shares[at]} << 8 | shares[at + 1]; };
+
+    // After the total length, each share has a group, a length and a key (RFC 8446, section 4.2.8).
+    bool has_fast_share = false;
+    for (size_t at = 2; at + 4 <= shares.size(); at += 4 + number_at(at + 2)) {
+        const size_t group = number_at(at);
+        if (group == kP384 || group == kP521 || group == kX448) return false;
+        has_fast_share |= group == kP256 || group == kX25519;
+    }
+    return has_fast_share;
+}
+
+/// Implements TlsSession::pause_at_costly_hello().
 int client_hello_callback(SSL* ssl, int* /*alert*/, void* /*argument*/) {
     auto& peer = *static_cast<TlsPeer*>(SSL_get_app_data(ssl));
     if (!peer.pauses_at_costly_hello) return SSL_CLIENT_HELLO_SUCCESS;
     peer.pauses_at_costly_hello = false;
 
-    // The extension starts with its length and the first group, in two bytes each (RFC 8446, section 4.2.8).
-    constexpr int kP256 = 0x0017, kX25519 = 0x001d, kX25519MlKem768 = 0x11ec;
     const unsigned char* shares = nullptr;
     size_t bytes = 0;
-    const bool has_share = SSL_client_hello_get0_ext(ssl, TLSEXT_TYPE_key_share, &shares, &bytes) == 1 && bytes >= 4;
-    const int group = has_share ? shares[2] << 8 | shares[3] : 0;
-    const bool is_fast = group == kP256 || group == kX25519 || group == kX25519MlKem768;
-    return is_fast ? SSL_CLIENT_HELLO_SUCCESS : SSL_CLIENT_HELLO_RETRY;
+    SSL_client_hello_get0_ext(ssl, TLSEXT_TYPE_key_share, &shares, &bytes);
+    return has_only_fast_shares({shares, bytes}) ? SSL_CLIENT_HELLO_SUCCESS : SSL_CLIENT_HELLO_RETRY;
 }
 
 /// Creates a context for both incoming and outgoing connections. Session resumption is disabled so that every

@@ -1,6 +1,7 @@
 """Tests that members and gateways keep working when strangers flood their ports with TLS handshakes, and that no loop
 spins when their socket calls fail."""
 
+import contextlib
 import errno
 import itertools
 import mmap
@@ -38,26 +39,28 @@ def unverified_context():
     return context
 
 
-def elliptic_hello(curve):
-    context, output = unverified_context(), ssl.MemoryBIO()
-    context.set_ecdh_curve(curve)
-    try:
-        context.wrap_bio(ssl.MemoryBIO(), output).do_handshake()
-    except ssl.SSLWantReadError:
-        pass
-    return output.read()
+def vector(data):
+    return struct.pack(">H", len(data)) + data
 
 
-def ffdhe8192_hello():
-    """Returns a ClientHello with the most expensive key share of TLS 1.3 (RFC 8446, section 4.1.2)."""
-    def vector(data):
-        return struct.pack(">H", len(data)) + data
-    group = b"\x01\x04"
-    extensions = {43: b"\x02\x03\x04", 10: vector(group), 13: vector(b"\x04\x03\x08\x07\x08\x04"),
-                  51: vector(group + vector(bytes(1023) + b"\x04"))}
+def client_hello(shares):
+    """Returns a ClientHello with `shares`, which maps groups to keys (RFC 8446, section 4.1.2)."""
+    extensions = {43: b"\x02\x03\x04", 10: vector(b"".join(shares)), 13: vector(b"\x04\x03\x08\x07\x08\x04"),
+                  51: vector(b"".join(group + vector(key) for group, key in shares.items()))}
     body = b"\x03\x03" + os.urandom(32) + b"\x00" + vector(b"\x13\x01") + b"\x01\x00"
     body += vector(b"".join(struct.pack(">H", kind) + vector(data) for kind, data in extensions.items()))
     return b"\x16\x03\x01" + vector(b"\x01\x00" + vector(body))
+
+
+def costly_hellos():
+    """Returns hellos for ffdhe8192, for P-384, and for P-384 next to shares that OpenSSL will not choose."""
+    context, output = unverified_context(), ssl.MemoryBIO()
+    context.set_ecdh_curve("secp384r1")
+    with contextlib.suppress(ssl.SSLWantReadError):
+        context.wrap_bio(ssl.MemoryBIO(), output).do_handshake()
+    p384 = {b"\x00\x18": re.search(rb"\x00\x18\x00\x61(\x04.{96})", output.read(), re.S)[1]}
+    decoys = {b"\x11\xec": b"x", **p384, b"\x00\x1d": os.urandom(32)}
+    return [client_hello(shares) for shares in ({b"\x01\x04": bytes(1023) + b"\x04"}, p384, decoys)]
 
 
 class Flood(threading.Thread):
@@ -114,7 +117,7 @@ class HandshakeFlood(unittest.TestCase):
         context = unverified_context()
         context.load_cert_chain(cluster.dir / "app-tls/client.pem", cluster.dir / "app-tls/client.key")
 
-        flood = Flood(ports_of(cluster), [ffdhe8192_hello(), elliptic_hello("secp384r1"), elliptic_hello("secp521r1")])
+        flood = Flood(ports_of(cluster), costly_hellos())
         flood.start()
         self.addCleanup(flood.stopped.set)
         until(lambda: min(flood.responses.values()) > CONNECTIONS, "each port has served a round of handshakes")

@@ -94,8 +94,9 @@ TEST_F(SimAttribution, OneTeamsLossesDoNotDisplaceAnothersFromTheNote) {
     const std::vector<view::Note> notes = view::find_notes(cluster_view);
     const auto note = std::ranges::find(notes, "cursor_trimmed", &view::Note::cause);
     ASSERT_NE(note, notes.end());
-    EXPECT_TRUE(note->message.starts_with("121 cursors lost unread records: shop0 (shop), bank0 (bank), shop1 "))
-        << note->message;
+    EXPECT_TRUE(note->text().starts_with("121 cursors lost unread records: shop0 (shop), bank0 (bank), shop1 "))
+        << note->text();
+    EXPECT_EQ(view::to_json(cluster_view).text().find("bank0"), std::string::npos);  // needs no read permission
     const std::string metrics = view::format_prometheus(view::collect_metrics(cluster_view, ""));
     EXPECT_NE(metrics.find(R"(cursor="bank0",topic="bank"} 1)"), std::string::npos);
 }

@@ -64,6 +64,18 @@ TEST_F(HttpLimits, TheKernelsSendBuffersAreLimitedEvenAfterAResponseHasEnded) {
     EXPECT_GT(std::ranges::count(dropped, "not_reading"), 0);
 }
 
+TEST_F(HttpLimits, EvenASmallUnreadResponseKeepsItsConnection) {
+    open({.connections_max = 4});
+    for (int i = 0; i < 12; ++i) {
+        RawSocket& client = clients.emplace_back(server->address(), 0, 1);
+        client.write("GET / HTTP/1.0\r\n\r\n");
+        ASSERT_TRUE(run([&] { return std::ssize(requests) > i; }));
+        server->respond(requests.back().id, {200}, std::string(8000, 'x'));
+        ::shutdown(client.descriptor, SHUT_WR);
+    }
+    EXPECT_LE(kernel_send_bytes(server->address()), 4 * 8200u);
+}
+
 // The gateway charges a response to its caller for as long as the server holds it.
 TEST_F(HttpLimits, AnUnreadResponseCanBeMeasuredAndAborted) {
     connect();

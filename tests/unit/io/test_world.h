@@ -86,8 +86,10 @@ public:
 /// A plain blocking socket, for simulating peers that misbehave.
 struct RawSocket {
     RawSocket(const RawSocket&) = delete;
-    /// Connects from the loopback address that is `host` above 127.0.0.1.
-    explicit RawSocket(const std::string& address, uint32_t host = 0) : descriptor(::socket(AF_INET, SOCK_STREAM, 0)) {
+    /// Connects from the loopback address that is `host` above 127.0.0.1. A `receive_bytes` of 0 keeps the default.
+    explicit RawSocket(const std::string& address, uint32_t host = 0, int receive_bytes = 0)
+        : descriptor(::socket(AF_INET, SOCK_STREAM, 0)) {
+        if (receive_bytes != 0) ::setsockopt(descriptor, SOL_SOCKET, SO_RCVBUF, &receive_bytes, sizeof receive_bytes);
         if (host > 0) {
             const sockaddr_in local{AF_INET, 0, {htonl(INADDR_LOOPBACK + host)}, {}};
             EXPECT_EQ(::bind(descriptor, reinterpret_cast<const sockaddr*>(&local), sizeof local), 0);
