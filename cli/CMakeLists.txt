@@ -73,10 +73,8 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         files/directory_builder.cpp
         files/disk_probe.cpp
         files/files.cpp
-        files/initial_members.cpp
         files/owner.cpp
-        files/ports.cpp
-        files/processes.cpp
+        files/shell.cpp
         files/staging_dir.cpp
         framework/aliases.cpp
         framework/command.cpp
@@ -92,9 +90,13 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         local/credentials.cpp
         local/discover.cpp
         local/exit_reason.cpp
+        local/gateways.cpp
+        local/initial_members.cpp
         local/launch.cpp
         local/local_member.cpp
+        local/ports.cpp
         local/preflight.cpp
+        local/processes.cpp
         local/stop_members.cpp
         local/supervision.cpp
         local/systemd.cpp

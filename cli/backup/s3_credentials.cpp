@@ -6,7 +6,7 @@
 
 #include "base/format.h"
 #include "base/text.h"
-#include "cli/files/processes.h"
+#include "cli/files/shell.h"
 #include "conf/load.h"
 #include "view/location.h"
 

@@ -5,7 +5,7 @@
 #include <set>
 
 #include "base/format.h"
-#include "cli/files/ports.h"
+#include "cli/local/ports.h"
 #include "cli/local/supervision.h"
 #include "conf/load.h"
 #include "conf/units.h"

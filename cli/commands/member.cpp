@@ -5,8 +5,8 @@
 
 #include "base/format.h"
 #include "cli/cluster/gateways.h"
-#include "cli/files/ports.h"
 #include "cli/framework/flags.h"
+#include "cli/local/ports.h"
 #include "cli/local/supervision.h"
 #include "cli/membership/change.h"
 #include "cli/membership/cluster_file.h"

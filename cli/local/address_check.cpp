@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
-#include "cli/files/ports.h"
+#include "cli/local/ports.h"
 #include "conf/exposure.h"
 #include "conf/load.h"
 #include "io/asio/resolver.h"

@@ -7,9 +7,9 @@
 
 #include "base/format.h"
 #include "cli/files/files.h"
-#include "cli/files/ports.h"
 #include "cli/local/credentials.h"
 #include "cli/local/local_member.h"
+#include "cli/local/ports.h"
 #include "cli/local/supervision.h"
 #include "conf/load.h"
 #include "conf/units.h"

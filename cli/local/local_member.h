@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "base/result.h"
-#include "cli/files/processes.h"
 #include "cli/local/discover.h"
+#include "cli/local/processes.h"
 #include "snapshot/datadir/identity.h"
 
 namespace raftd::cli {

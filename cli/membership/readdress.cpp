@@ -5,9 +5,9 @@
 
 #include "base/format.h"
 #include "cli/cluster/gateways.h"
-#include "cli/files/ports.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
+#include "cli/local/ports.h"
 #include "cli/local/preflight.h"
 #include "cli/local/stop_members.h"
 #include "cli/membership/cluster_file.h"

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/format.h"
-#include "cli/files/processes.h"
+#include "cli/files/shell.h"
 #include "cli/records/read_options.h"
 #include "io/asio/posix.h"
 

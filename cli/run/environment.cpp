@@ -12,7 +12,7 @@
 #include "base/uuid.h"
 #include "cli/backup/bucket.h"
 #include "cli/cluster/retention_rules.h"
-#include "cli/files/initial_members.h"
+#include "cli/local/initial_members.h"
 #include "cli/local/supervision.h"
 #include "conf/gateway.h"
 #include "conf/listeners.h"

@@ -12,9 +12,9 @@
 
 #include "base/check.h"
 #include "cli/files/files.h"
-#include "cli/files/processes.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/launch.h"
+#include "cli/local/processes.h"
 #include "cli/local/supervision.h"
 #include "conf/load.h"
 #include "io/asio/sockets.h"

@@ -17,7 +17,7 @@
 #include "base/format.h"
 #include "cli/backup/s3_bucket.h"
 #include "cli/backup/s3_credentials.h"
-#include "cli/files/processes.h"
+#include "cli/files/shell.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
 

@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/result.h"
-#include "cli/files/processes.h"
+#include "cli/local/processes.h"
 #include "io/asio/sockets.h"
 #include "raftd/types.h"
 

@@ -1,10 +1,10 @@
-#include "cli/files/initial_members.h"
+#include "cli/local/initial_members.h"
 
 #include <algorithm>
 #include <cerrno>
 
 #include "base/format.h"
-#include "cli/files/ports.h"
+#include "cli/local/ports.h"
 #include "conf/listeners.h"
 #include "conf/member_address.h"
 #include "conf/units.h"

@@ -1,18 +1,15 @@
-// Runs shell commands, inspects processes through /proc, and waits for members and gateways that have lost their
-// directory. These stop by themselves (lib/io/asio/directory.h), but keep their ports for a moment. All calls block.
+// Inspects processes through /proc, and waits for members and gateways that have lost their directory.
+// These stop by themselves (lib/io/asio/directory.h), but keep their ports for a moment. All calls block.
 #pragma once
 
 #include <sys/types.h>
 
-#include <array>
 #include <filesystem>
 #include <optional>
 #include <string>
 #include <vector>
 
-#include "base/result.h"
 #include "conf/settings.h"
-#include "raftd/instant.h"
 
 namespace raftd::cli {
 
@@ -41,13 +38,5 @@ bool can_inspect(pid_t pid);
 bool has_lost_directory(pid_t pid);
 /// Waits a few seconds at most for the processes that were started in or below `dir` and have lost their directory.
 void wait_for_orphans(const std::filesystem::path& dir);
-
-/// Starts `command` with /bin/sh and stores its ID in `pid`. `streams` become its standard input, output and error.
-/// `flags` are additional POSIX_SPAWN_* flags. Returns 0 or an errno value.
-int spawn_shell(const std::string& command, std::vector<std::string> variables, std::array<int, 3> streams, short flags,
-                pid_t& pid);
-/// Runs `command` without input or a terminal, discards its standard error, and returns its output. Fails, and kills
-/// the command's process group, unless it prints at most 64 KiB and exits with code 0 before `timeout` or a signal.
-Result<std::string> read_shell_output(const std::string& command, Duration timeout);
 
 }  // namespace raftd::cli

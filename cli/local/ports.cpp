@@ -1,4 +1,4 @@
-#include "cli/files/ports.h"
+#include "cli/local/ports.h"
 
 #include <poll.h>
 #include <sys/socket.h>
