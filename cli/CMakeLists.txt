@@ -94,11 +94,13 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         local/initial_members.cpp
         local/launch.cpp
         local/local_member.cpp
+        local/plans.cpp
         local/ports.cpp
         local/preflight.cpp
         local/processes.cpp
         local/stop_members.cpp
         local/supervision.cpp
+        local/survey.cpp
         local/systemd.cpp
         membership/change.cpp
         membership/cluster_file.cpp

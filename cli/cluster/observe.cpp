@@ -5,6 +5,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "cli/local/plans.h"
 #include "cli/local/ports.h"
 #include "cli/local/supervision.h"
 #include "conf/load.h"
@@ -138,7 +139,7 @@ bool poll_briefly_until(const LocatedCluster& cluster,
     if (cluster.spec)
         if (auto local = local_members(cluster, {}))
             for (const LocalMember& member : *local)
-                if (running_pid(member) != 0) running.insert(member.spec.name);
+                if (is_member_running(member)) running.insert(member.spec.name);
     const DownPredicate is_down = [&](const MemberView& member) {
         return is_stopped(member) && !running.contains(member.name);
     };
@@ -161,19 +162,19 @@ bool is_election_impossible(const LocatedCluster& cluster) {
     });
 }
 
-Result<void> check_no_hidden_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
+Result<void> check_no_hidden_members(const Survey& survey, const std::vector<LocalMember>& known,
                                      const std::vector<std::string>& names) {
-    const std::vector<pid_t> unidentified = list_unidentified_processes(cluster, known);
-    const bool sees_all_processes = conf::read_text_file("/proc/1/comm").has_value();
-    if (unidentified.empty() && sees_all_processes) return {};
-    const ClusterView view = observe(cluster, kVoterTimeout);
+    const std::vector<pid_t> unidentified = list_unidentified_processes(survey, known);
+    if (unidentified.empty() && survey.sees_all_processes) return {};
+
+    const ClusterView view = observe(survey.cluster, kVoterTimeout);
     bool is_in_doubt = names.empty() && view.count_up() == 0;  // cluster.toml may omit members
     for (const MemberView& member : view.members) {
-        if (!names.empty() && std::ranges::find(names, member.name) == names.end()) continue;
+        if (!is_member_selected(names, member.name)) continue;
         const auto local = std::ranges::find(known, member.name, [](const LocalMember& one) { return one.spec.name; });
         const bool is_known = local != known.end();
-        if (is_known && running_pid(*local) != 0) continue;
-        if (member.status) TRY_VOID(check_not_hidden(cluster, member));
+        if (is_known && has_process(survey.facts(*local).daemon)) continue;
+        if (member.status) TRY_VOID(check_not_hidden(survey.cluster, member));
         const bool is_accounted_for = member.status || (is_known && is_stopped(member));
         if (!is_accounted_for) is_in_doubt = true;
     }
@@ -265,7 +266,7 @@ NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster
     size_t down = 0;
     for (const LocalMember& member : *local) {
         const bool is_member = view.leader == nullptr || view.find(member.spec.name) != nullptr;
-        if (!is_member || running_pid(member) != 0) continue;
+        if (!is_member || is_member_running(member)) continue;
         std::error_code ec;
         if (!std::filesystem::exists(member.data_dir + "/identity.toml", ec)) return {"raftctl why"};
         names += " " + member.spec.name;

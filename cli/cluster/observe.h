@@ -9,7 +9,7 @@
 #include "cli/framework/deadline.h"
 #include "cli/framework/report.h"
 #include "cli/local/discover.h"
-#include "cli/local/local_member.h"
+#include "cli/local/survey.h"
 #include "view/cluster.h"
 
 namespace raftd::cli {
@@ -58,7 +58,7 @@ bool is_election_impossible(const LocatedCluster& cluster);
 /// user can obstruct the others. If the responses do not account for all members, warns of the processes that might be
 /// one. Checks only `names`, or all members if `names` is empty. The running members supply the addresses that
 /// cluster.toml omits, so call this before stopping them.
-Result<void> check_no_hidden_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
+Result<void> check_no_hidden_members(const Survey& survey, const std::vector<LocalMember>& known,
                                      const std::vector<std::string>& names);
 
 /// Returns why `member` cannot help to commit an append, such as "n2 is not connected to the leader", or an

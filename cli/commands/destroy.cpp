@@ -12,6 +12,7 @@
 #include "cli/files/directories.h"
 #include "cli/files/files.h"
 #include "cli/framework/flags.h"
+#include "cli/local/plans.h"
 #include "cli/local/systemd.h"
 #include "cli/tls/tls_files.h"
 #include "conf/load.h"
@@ -22,16 +23,6 @@
 namespace raftd::cli {
 namespace fs = std::filesystem;
 namespace {
-
-Result<void> check_stopped(const std::vector<LocalMember>& members) {
-    for (const LocalMember& member : members) {
-        const pid_t pid = running_pid(member);
-        TRY_VOID(check_process_matches(member, pid));
-        if (pid != 0)
-            return error(Errc::conflict, member.spec.name + " is still running", "raftctl stop && raftctl destroy");
-    }
-    return {};
-}
 
 using OptionalLock = std::optional<io::asio::DirectoryLock>;
 
@@ -63,16 +54,6 @@ Result<void> check_removable(const LocatedCluster& cluster, const std::vector<Lo
                 TRY_VOID(check_writable_dir(dir));
     }
     return {};
-}
-
-/// Returns the members that were removed from the cluster but still have a directory here.
-std::vector<LocalMember> find_former_members(const LocatedCluster& cluster) {
-    std::vector<LocalMember> former = scan_member_dirs_and_processes(cluster);
-    std::erase_if(former, [&](const LocalMember& local) {
-        return std::ranges::any_of(cluster.spec->members,
-                                   [&](const auto& member) { return member.data == local.spec.data; });
-    });
-    return former;
 }
 
 /// Returns true if `path` resolves to a location inside `dir`. Data outside the cluster directory is never
@@ -224,16 +205,15 @@ Result<void> check_explicit_target(const Context& context, const LocatedCluster&
 Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confirm_options) {
     TRY(cluster, find_local_cluster(context, load_strictly));
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
-    TRY(members, local_members(cluster, {}));
     TRY_VOID(check_explicit_target(context, cluster));
     TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
-    TRY_VOID(check_stopped(members));
-    const std::vector<LocalMember> former = find_former_members(cluster);
-    TRY_VOID(check_stopped(former));  // an outdated cluster.toml makes current members look like former ones
-    for (const LocalMember& member : former) TRY_VOID(check_stopped({gateway_process_of(member)}));
-    TRY_VOID(check_no_other_members(cluster, members, {}));
+
+    const Survey survey = survey_machine(cluster, SurveyScope::all_users);
+    TRY(plan, plan_destroy(survey));
+    const auto& [members, former] = plan;
     TRY_VOID(check_removable(cluster, members));
-    TRY_VOID(check_no_hidden_members(cluster, members, {}));
+    TRY_VOID(check_no_hidden_members(survey, members, {}));
+
     if (auto end = confirm(context, cluster, confirm_options, describe_destroy_loss(cluster, members, former),
                            cluster.spec->name))
         return print_report(context, *end);

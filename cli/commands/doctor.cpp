@@ -9,7 +9,6 @@
 #include <algorithm>
 #include <filesystem>
 #include <fstream>
-#include <sstream>
 
 #include "base/format.h"
 #include "base/uuid.h"
@@ -65,7 +64,7 @@ std::string data_location(const LocalMember& member) {
 /// Returns the election timeout with which the member runs, or the `configured` one if it does not respond. Warns if
 /// they differ.
 Duration examine_election_timeout(const LocalMember& member, Duration configured, DoctorFindings& findings) {
-    if (running_pid(member) == 0) return configured;
+    if (!is_member_running(member)) return configured;
     const MemberResponse reply = query_status(member.admin_endpoint(), kDoctorQueryTimeout);
     if (!reply.has_status()) return configured;
     const auto running_ms = static_cast<int64_t>(reply.response->status().election_timeout_ms());
@@ -158,11 +157,9 @@ void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& setti
     rlimit limit{};
     if (::getrlimit(RLIMIT_NOFILE, &limit) != 0) return;
     uint64_t allowed = limit.rlim_max;
-    const pid_t pid = running_pid(member);
-    std::istringstream lines(pid > 0 ? read_proc_file("/proc/" + std::to_string(pid) + "/limits") : "");
-    for (std::string line; std::getline(lines, line);)
-        // lint: allow message-text. The kernel defines this label.
-        if (line.starts_with("Max open files")) allowed = std::strtoull(line.c_str() + 14, nullptr, 10);
+    if (const auto pid = visible_pid(find_process(daemon_of(member))))
+        allowed = process_open_file_limit(*pid).value_or(allowed);
+
     const uint64_t needed = settings.limits.connections_max + 256u;
     const std::string text = fmt::format("the open file limit is {}; limits.connections_max requires {}",
                                          allowed == RLIM_INFINITY ? "unlimited" : std::to_string(allowed), needed);
@@ -170,14 +167,16 @@ void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& setti
 }
 
 void examine_ports(const LocalMember& member, const conf::NodeSettings& settings, DoctorFindings& findings) {
-    pid_t pid = running_pid(member);
-    if (pid > 0 && is_paused(pid))
+    const ProcessState state = find_process(daemon_of(member));
+    const std::optional<pid_t> pid = visible_pid(state);
+    if (pid && is_paused(*pid))
         return findings.push_back(
             {Verdict::bad, member.spec.name,
-             fmt::format("the process was paused by a signal; resume it with kill -CONT {}", pid)});
-    if (pid != 0)
+             fmt::format("the process was paused by a signal; resume it with kill -CONT {}", *pid)});
+    if (has_process(state))
         return findings.push_back(
-            {Verdict::good, member.spec.name, pid > 0 ? fmt::format("running (pid {})", pid) : "running"});
+            {Verdict::good, member.spec.name, pid ? fmt::format("running (pid {})", *pid) : "running"});
+
     for (const std::string& address : {settings.listen_peer.empty() ? member.spec.peer : settings.listen_peer,
                                        settings.listen_client.empty() ? member.spec.client : settings.listen_client}) {
         if (!lookup_error(address, kDoctorLookupTimeout).empty()) continue;  // reported separately
@@ -205,7 +204,7 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
         locate_ca(cluster.dir, *cluster.spec) != CaLocation::external)
         return findings.push_back(
             {Verdict::bad, name, "the gateway has no certificate; run raftctl tls gateway " + name});
-    if (running_pid(member) != 0)
+    if (is_member_running(member))
         findings.push_back(
             {Verdict::bad, name,
              fmt::format("the gateway at {} is down; {}", address,

@@ -7,7 +7,7 @@
 #include "cli/framework/flags.h"
 #include "cli/fsck/check.h"
 #include "cli/local/discover.h"
-#include "cli/local/local_member.h"
+#include "cli/local/survey.h"
 #include "snapshot/datadir/data_dir.h"
 #include "snapshot/leveldb_store.h"
 #include "view/alarms.h"

@@ -31,7 +31,7 @@ struct MemberLogLine {
 class MemberLogReader {
 public:
     MemberLogReader(const LocalMember& member, const std::optional<SystemdUnit>& unit)
-        : name_(member.spec.name), file_(unit ? unit->log_file : current_log_file(member)) {
+        : name_(member.spec.name), file_(unit ? unit->log_file : current_log_file(daemon_of(member))) {
         if (file_.empty()) journal_.emplace(*unit);
     }
 
@@ -124,7 +124,7 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
     std::vector<Error> failures;
     std::vector<std::string> warnings;
     for (const LocalMember& member : members) {
-        TRY(unit, find_unit(member));
+        TRY(unit, find_unit(daemon_of(member)));
         const auto read = readers.emplace_back(member, unit).read(entries, options.lines);
         if (is_supervised(member.dir))
             print_note(context, "the current log of " + member.spec.name + " is the standard output of raftctl run");

@@ -49,7 +49,7 @@ void add_gateway_changes(DesiredState& desired, const conf::ListenerKey& key) {
                 edited = desired.edit.upserts.insert(edited, to_member_spec(*current));
             (*edited).*key.address = target;
         } else if (const auto local = find_local_member(desired.cluster, member.name);
-                   local && running_pid(*local) != 0) {
+                   local && is_member_running(*local)) {
             actual = actual_listener_address(*local, key);
         }
         if (actual != target)

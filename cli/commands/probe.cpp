@@ -7,8 +7,8 @@
 #include "cli/cluster/query.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
-#include "cli/local/local_member.h"
 #include "cli/local/supervision.h"
+#include "cli/local/survey.h"
 #include "conf/listeners.h"
 #include "conf/load.h"
 #include "io/asio/health_probe.h"
@@ -43,11 +43,13 @@ Result<std::string> check_live(const LocatedCluster& cluster, const LocalMember&
         if (reply.reason != Reason::connection_refused && has_admin_socket(member))
             return probe_failure(fmt::format("{} is not responding: {}", name, reply.failure));
     }
-    const pid_t pid = running_pid(member);
-    if (pid > 0 && is_paused(pid)) return probe_failure(name + " is paused");
-    if (pid == 0 && !is_supervised(member.dir)) return probe_failure(name + " is not running");
+
+    const ProcessState state = find_process(daemon_of(member));
+    const std::optional<pid_t> pid = visible_pid(state);
+    if (pid && is_paused(*pid)) return probe_failure(name + " is paused");
+    if (!has_process(state) && !is_supervised(member.dir)) return probe_failure(name + " is not running");
     // A member does not create its socket again if that is deleted.
-    if (pid != 0 && query_status(member.spec.client, kLeaderProbeTimeout, cluster.spec->id).has_status())
+    if (has_process(state) && query_status(member.spec.client, kLeaderProbeTimeout, cluster.spec->id).has_status())
         return name + " is responding, but not on admin.sock, which only a restart creates";
     return name + " is starting or stopping";
 }

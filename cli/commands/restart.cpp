@@ -8,6 +8,7 @@
 #include "cli/cluster/observe.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
+#include "cli/local/plans.h"
 #include "cli/local/preflight.h"
 #include "conf/listeners.h"
 
@@ -45,7 +46,7 @@ ExitCode stop_and_start(const Context& context, const std::vector<LocalMember>& 
 }
 
 bool has_running_gateway(const LocalMember& member) {
-    return conf::has_gateway(member.spec) && running_pid(gateway_process_of(member)) != 0;
+    return conf::has_gateway(member.spec) && is_gateway_running(member);
 }
 
 /// Restarts all `members` at once. Fails if a gateway that was running has exited, of which `start` only warns.
@@ -62,18 +63,21 @@ ExitCode restart_together(const Context& context, const std::vector<LocalMember>
 Result<std::vector<LocalMember>> check_restartable(const Context& context, const LocatedCluster& cluster,
                                                    const RestartOptions& options) {
     TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
-    TRY_VOID(check_member_dirs(cluster, options.nodes));
-    TRY(members, local_members(cluster, options.nodes));
-    TRY_VOID(check_accessible(members));
+    const Survey survey = survey_machine(cluster, SurveyScope::cluster_users);
+    TRY(plan, plan_start(survey, options.nodes));
+    const std::vector<LocalMember>& members = plan.members;
+
     std::vector<pid_t> running;
     for (const LocalMember& member : members) {
-        if (const pid_t pid = running_pid(member); pid > 0) running.push_back(pid);
+        if (const auto pid = visible_pid(survey.facts(member).daemon)) running.push_back(*pid);
         // In a rolling restart, the later members still hold their ports when this one starts.
         if (options.rolling) TRY_VOID(check_ready_to_start({member}, running));
     }
     TRY_VOID(check_ready_to_start(members, running));
     for (const LocalMember& member : members)
         if (has_running_gateway(member)) TRY_VOID(check_gateway_settings(member.dir, member.spec));
+
+    if (options.nodes.empty()) warn_of_skipped_members(context, survey);
     return members;
 }
 
@@ -142,7 +146,6 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
 Result<ExitCode> run_restart(const Context& context, const RestartOptions& options) {
     TRY(cluster, find_local_cluster(context));
     TRY(members, check_restartable(context, cluster, options));
-    if (options.nodes.empty()) warn_of_skipped_members(context, cluster);
     if (!options.rolling) return restart_together(context, members);
     for (const LocalMember& member : members)
         if (ExitCode exit = restart_member(context, cluster, member); exit != ExitCode::success) return exit;

@@ -17,6 +17,7 @@
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/local/credentials.h"
+#include "cli/local/plans.h"
 #include "cli/local/ports.h"
 #include "cli/local/preflight.h"
 #include "cli/local/supervision.h"
@@ -56,7 +57,7 @@ void start_supervised_gateway(Supervisor& supervisor, const std::string& cluster
     const auto spec = conf::load_cluster_spec(cluster_file);
     const conf::MemberSpec* listed = spec ? conf::find_member(*spec, member.spec.name) : nullptr;
     if (listed == nullptr || !conf::has_gateway(*listed)) return;
-    if (const auto unit = find_unit(gateway_process_of(member)); unit && *unit) return;
+    if (const auto unit = find_unit(gateway_of(member)); unit && *unit) return;
     const auto program = find_program("raftgate");
     const Result<void> started =
         program ? supervisor.start(supervisor.gateway(), {*program, "--config", member.config_file(), "--log-stderr"})
@@ -102,12 +103,11 @@ Result<ExitCode> supervise_member(Supervisor& supervisor, const std::string& clu
 /// Returns the one stopped member that `name` selects. An empty name selects all local members.
 Result<LocalMember> select_stopped_member(const LocatedCluster& cluster, const std::string& name) {
     const auto names = name.empty() ? std::vector<std::string>() : std::vector{name};
-    TRY_VOID(check_member_dirs(cluster, names));
-    TRY(members, local_members(cluster, names));
-    TRY_VOID(check_accessible(members));
     wait_for_orphans(cluster.dir);
-    const std::string first = members.front().spec.name;
-    std::erase_if(members, [](const LocalMember& member) { return running_pid(member) != 0; });
+    TRY(plan, plan_start(survey_machine(cluster, SurveyScope::cluster_users), names));
+
+    const std::vector<LocalMember>& members = plan.stopped;
+    const std::string first = plan.members.front().spec.name;
     if (members.empty()) return error(Errc::conflict, first + " is already running", "raftctl stop " + first);
     if (members.size() == 1) return members.front();
     return error(

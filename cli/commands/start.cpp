@@ -11,6 +11,7 @@
 #include "cli/local/address_check.h"
 #include "cli/local/exit_reason.h"
 #include "cli/local/launch.h"
+#include "cli/local/plans.h"
 #include "cli/local/preflight.h"
 #include "cli/tls/tls_files.h"
 #include "conf/load.h"
@@ -36,12 +37,11 @@ constexpr size_t kStartLogLines = 8;
 /// A refusal is logged only once, and must still be found after the warnings that fill the log in kFailureSettleTime.
 constexpr size_t kRefusalLogLines = 2000;
 
-struct StartPlan {
-    LocatedCluster cluster;
-    std::string daemon;
-    std::vector<LocalMember> stopped;                    // members to start
-    std::vector<std::pair<LocalMember, pid_t>> running;  // members that are already running
-    std::optional<ClusterDirLock> lock;                  // prevents concurrent commands from starting a member twice
+/// A start that has passed all checks.
+struct PreparedStart {
+    Survey survey;
+    StartPlan plan;
+    std::string daemon;  // the path of raftd
 };
 
 /// Returns the error for a member that cluster.toml does not list. The message depends on whether the cluster
@@ -72,43 +72,32 @@ Error unlisted_member_error(const LocatedCluster& cluster, const std::string& na
                  conf::is_valid_name(name) ? "raftctl member add " + name + " --local" : "raftctl status");
 }
 
-/// Locks the cluster directory and runs all preflight checks. Does not start any process.
-Result<StartPlan> make_start_plan(const Context& context, const StartOptions& options) {
-    StartPlan plan;
-    TRY(cluster, find_local_cluster(context));
-    plan.cluster = std::move(cluster);
-    TRY(lock, ClusterDirLock::acquire(plan.cluster.dir, context.timeout));
-    plan.lock.emplace(std::move(lock));
-    for (const std::string& name : options.nodes)
-        if (conf::find_member(*plan.cluster.spec, name) == nullptr) return unlisted_member_error(plan.cluster, name);
-    TRY_VOID(check_member_dirs(plan.cluster, options.nodes));
-    TRY(members, local_members(plan.cluster, options.nodes));
-    TRY_VOID(check_accessible(members));
-    if (options.nodes.empty()) warn_of_skipped_members(context, plan.cluster);
-    wait_for_orphans(plan.cluster.dir);
-    for (LocalMember& member : members) {
-        pid_t pid = running_pid(member);
-        if (pid != 0)
-            plan.running.emplace_back(std::move(member), pid);
-        else
-            plan.stopped.push_back(std::move(member));
-    }
+/// Runs all preflight checks. Does not start any process. The caller must hold the lock on the cluster directory.
+Result<PreparedStart> prepare_start(const Context& context, const LocatedCluster& cluster,
+                                    const std::vector<std::string>& names) {
+    for (const std::string& name : names)
+        if (conf::find_member(*cluster.spec, name) == nullptr) return unlisted_member_error(cluster, name);
+
+    wait_for_orphans(cluster.dir);
+    Survey survey = survey_machine(cluster, SurveyScope::cluster_users);
+    TRY(plan, plan_start(survey, names));
+    if (names.empty()) warn_of_skipped_members(context, survey);
+
     TRY(daemon, check_ready_to_start(plan.stopped, {}, AddressWait::unresolved));
-    for (const AddressProblem& problem : find_address_problems(plan.cluster, plan.stopped)) {
+    for (const AddressProblem& problem : find_address_problems(cluster, plan.stopped)) {
         if (problem.is_harmless) continue;
         print_warning(context, problem.message);
         print_hint(context, problem.hint);
     }
-    plan.daemon = std::move(daemon);
-    return plan;
+    return PreparedStart{std::move(survey), std::move(plan), std::move(daemon)};
 }
 
 Error early_exit_error(const LaunchedProcess& launched) {
     constexpr int kBadConfiguration = 2;  // the only exit code that raftd and raftctl share
     std::vector<std::string> lines = read_log_since_launch(launched, kStartLogLines);
     std::string text =
-        fmt::format("{} exited during startup with exit code {}; last lines of {}:", launched.member.spec.name,
-                    *launched.exit_code, log_location(launched.member));
+        fmt::format("{} exited during startup with exit code {}; last lines of {}:", launched.program.subject(),
+                    *launched.exit_code, log_location(launched.program));
     for (const std::string& line : lines) text += "\n    " + escape_unprintable(line);
     std::string hint = find_exit_reason(lines).hint;
     return error(*launched.exit_code == kBadConfiguration ? Errc::bad_input : Errc::failed, text,
@@ -132,8 +121,9 @@ std::optional<Error> find_early_exits(std::vector<LaunchedProcess>& launched) {
 
 /// Returns true if the leader's configuration includes the daemon's member. Requires `view.leader`.
 bool is_in_configuration(const ClusterView& view, const LaunchedProcess& daemon) {
-    return std::ranges::any_of(view.leader->status->members(),
-                               [&](const pb::MemberInfo& member) { return member.id() == raw(daemon.member.spec.id); });
+    return std::ranges::any_of(view.leader->status->members(), [&](const pb::MemberInfo& member) {
+        return member.id() == raw(daemon.program.member.spec.id);
+    });
 }
 
 /// Returns the daemon's entry in `view`, or nullptr if the daemon did not respond. Matches by ID, because a
@@ -141,7 +131,7 @@ bool is_in_configuration(const ClusterView& view, const LaunchedProcess& daemon)
 const MemberView* find_launched_member(const ClusterView& view, const LaunchedProcess& daemon) {
     for (const auto* list : {&view.members, &view.non_members})
         for (const MemberView& member : *list)
-            if (member.status && member.id == raw(daemon.member.spec.id)) return &member;
+            if (member.status && member.id == raw(daemon.program.member.spec.id)) return &member;
     return nullptr;
 }
 
@@ -152,26 +142,6 @@ bool is_start_complete(const ClusterView& view, const std::vector<LaunchedProces
         const MemberView* member = find_launched_member(view, daemon);
         return member != nullptr && (!needs_leader || (member->is_connected && is_in_configuration(view, daemon)));
     });
-}
-
-/// Returns true if the running local voters and all remote voters together form a majority.
-bool can_form_quorum(const StartPlan& plan, const std::vector<LaunchedProcess>& launched) {
-    size_t voters = 0, possible = 0;
-    auto local = local_members(plan.cluster, {});
-    for (const conf::MemberSpec& member : plan.cluster.spec->members) {
-        if (member.learner) continue;
-        ++voters;
-        bool is_local = false, is_running = false;
-        for (const LocalMember& candidate : local ? *local : std::vector<LocalMember>{})
-            if (candidate.spec.name == member.name) {
-                is_local = true;
-                is_running = running_pid(candidate) != 0;
-            }
-        for (const LaunchedProcess& daemon : launched)
-            is_running = is_running || daemon.member.spec.name == member.name;
-        possible += !is_local || is_running;
-    }
-    return possible * 2 > voters;
 }
 
 /// Returns true if the member responds on its admin socket, which does not require a certificate.
@@ -187,8 +157,9 @@ Result<void> wait_until_responding(const Context& context, std::vector<LaunchedP
     while (true) {
         const auto exit_error = find_early_exits(launched);
         if (exit_error && !settling) settling.emplace(kSettleTime);
-        const bool is_settled = std::ranges::all_of(
-            launched, [](const LaunchedProcess& daemon) { return daemon.exit_code || is_responding(daemon.member); });
+        const bool is_settled = std::ranges::all_of(launched, [](const LaunchedProcess& daemon) {
+            return daemon.exit_code || is_responding(daemon.program.member);
+        });
         const bool is_done = is_settled || (settling && settling->has_expired());
         if (!is_done && deadline.wait_to_poll(kStartPollInterval)) continue;
         if (!is_done && is_interrupted())
@@ -200,8 +171,9 @@ Result<void> wait_until_responding(const Context& context, std::vector<LaunchedP
 
 /// Returns the reason why the other members reject the running daemon, or std::nullopt if they have not
 /// rejected it.
-std::optional<Error> find_join_refusal(const StartPlan& plan, const ClusterView& view, const LaunchedProcess& daemon) {
-    const std::string &name = daemon.member.spec.name, &cluster_name = plan.cluster.spec->name;
+std::optional<Error> find_join_refusal(const PreparedStart& start, const ClusterView& view,
+                                       const LaunchedProcess& daemon) {
+    const std::string &name = daemon.program.member.spec.name, &cluster_name = start.survey.cluster.spec->name;
     if (view.leader != nullptr && !is_in_configuration(view, daemon)) {
         const MemberView* member = find_launched_member(view, daemon);
         const bool is_awaiting_admission = member != nullptr && !was_removed(*member);
@@ -213,12 +185,13 @@ std::optional<Error> find_join_refusal(const StartPlan& plan, const ClusterView&
     }
     const ExitReason refusal = find_peer_refusal(read_log_since_launch(daemon, kRefusalLogLines));
     if (refusal.message.empty()) return std::nullopt;
-    const auto settings = conf::load_node_settings(daemon.member.config_file());
-    if (settings && settings->tls.dir.empty() && locate_ca(plan.cluster.dir, *plan.cluster.spec) != CaLocation::none)
+    const auto settings = conf::load_node_settings(daemon.program.member.config_file());
+    if (settings && settings->tls.dir.empty() &&
+        locate_ca(start.survey.cluster.dir, *start.survey.cluster.spec) != CaLocation::none)
         return error(Errc::denied,
                      fmt::format("{} is running without a certificate, but the other members of {} require one", name,
                                  cluster_name),
-                     locate_ca(plan.cluster.dir, *plan.cluster.spec) == CaLocation::external
+                     locate_ca(start.survey.cluster.dir, *start.survey.cluster.spec) == CaLocation::external
                          ? "copy [tls] from another member's raftd.toml, then run raftctl restart " + name
                          : "raftctl tls init && raftctl restart " + name);
     return error(Errc::conflict, fmt::format("{} is running, but another member rejects it: {}", name, refusal.message),
@@ -230,7 +203,7 @@ bool is_turned_away(const MemberView& member) { return !member.status && member.
 
 /// Returns a problem that prevents the members from becoming ready and that waiting will not resolve, if
 /// there is one.
-std::optional<Error> find_permanent_failure(const StartPlan& plan, const ClusterView& view,
+std::optional<Error> find_permanent_failure(const PreparedStart& start, const ClusterView& view,
                                             const std::vector<LaunchedProcess>& launched) {
     // Keep waiting for members that do not use TLS yet, because they may be restarted one at a time.
     if (Error denied = denial_or({}); denied.code == Errc::denied && denied.reason != Reason::tls_unsupported) {
@@ -238,13 +211,13 @@ std::optional<Error> find_permanent_failure(const StartPlan& plan, const Cluster
         return denied;
     }
     for (const LaunchedProcess& daemon : launched)
-        if (auto refusal = find_join_refusal(plan, view, daemon)) return refusal;
+        if (auto refusal = find_join_refusal(start, view, daemon)) return refusal;
     // A leader that cannot persist the identity of a new peer rejects that peer.
     if (view.leader != nullptr)
         if (const AlarmInfo* alarm = find_write_alarm(*view.leader);
             alarm != nullptr && alarm->kind == AlarmKind::log_removed)
             return error(Errc::unavailable, format_summary(view), "raftctl why");
-    for (const auto& [member, process] : plan.running)
+    for (const LocalMember& member : start.plan.running)
         for (const MemberView& observed : view.members)
             if (observed.name == member.spec.name && is_turned_away(observed) && is_responding(member))
                 return error(Errc::conflict,
@@ -268,25 +241,25 @@ std::string describe_missing_voters(const ClusterView& view) {
 }
 
 /// Returns true if no unresponsive member belongs to this machine.
-bool are_missing_members_remote(const StartPlan& plan, const ClusterView& view) {
+bool are_missing_members_remote(const PreparedStart& start, const ClusterView& view) {
     return std::ranges::all_of(view.members, [&](const MemberView& member) {
-        const conf::MemberSpec* listed = conf::find_member(*plan.cluster.spec, member.name);
+        const conf::MemberSpec* listed = conf::find_member(*start.survey.cluster.spec, member.name);
         return member.status || listed == nullptr || listed->data.empty();
     });
 }
 
-Result<ClusterView> wait_until_started(const Context& context, const StartPlan& plan,
+Result<ClusterView> wait_until_started(const Context& context, const PreparedStart& start,
                                        std::vector<LaunchedProcess>& launched, StartWait wait_mode) {
-    const bool needs_leader = wait_mode == StartWait::leader && can_form_quorum(plan, launched);
+    const bool needs_leader = wait_mode == StartWait::leader && start.plan.can_form_quorum;
     const Deadline deadline(context.timeout);
     std::optional<Deadline> settling;  // grace period, in case an apparent failure is transient
     bool has_announced = false;
     while (true) {
         if (auto exit_error = find_early_exits(launched)) return *exit_error;
-        ClusterView view = observe_while_waiting(plan.cluster, deadline);
+        ClusterView view = observe_while_waiting(start.survey.cluster, deadline);
         TRY_VOID(check_status_allowed());
         if (is_start_complete(view, launched, needs_leader)) return view;
-        const auto cause = find_permanent_failure(plan, view, launched);
+        const auto cause = find_permanent_failure(start, view, launched);
         if (cause && !settling) settling.emplace(kFailureSettleTime);
         if (!cause) settling.reset();
         if (cause && (settling->has_expired() || deadline.has_expired())) return *cause;
@@ -304,31 +277,37 @@ Result<ClusterView> wait_until_started(const Context& context, const StartPlan& 
         return error(Errc::unavailable, error_reason(view),
                      fmt::format("{} within {}: {}", needs_leader ? "no leader" : "not ready",
                                  format_duration(context.timeout), format_summary(view)),
-                     has_announced && are_missing_members_remote(plan, view) ? "run raftctl start on the other machines"
-                                                                             : "raftctl why");
+                     has_announced && are_missing_members_remote(start, view)
+                         ? "run raftctl start on the other machines"
+                         : "raftctl why");
     }
 }
 
-void print_started_note(const Context& context, const StartPlan& plan, const std::vector<LaunchedProcess>& launched) {
+void print_started_note(const Context& context, const PreparedStart& start,
+                        const std::vector<LaunchedProcess>& launched) {
     std::string line;
-    for (const auto& [member, pid] : plan.running)
+    for (const LocalMember& member : start.plan.running) {
+        const std::optional<pid_t> pid = visible_pid(start.survey.facts(member).daemon);
         line += fmt::format("{}{} is already running (pid {})", line.empty() ? "" : "  ", member.spec.name,
-                            pid > 0 ? std::to_string(pid) : "unknown");
+                            pid ? std::to_string(*pid) : "unknown");
+    }
     for (const LaunchedProcess& daemon : launched)
         if (!daemon.exit_code)
-            line += fmt::format("{}{} started (pid {})", line.empty() ? "" : "  ", daemon.member.spec.name, daemon.pid);
+            line += fmt::format("{}{} started (pid {})", line.empty() ? "" : "  ", daemon.program.member.spec.name,
+                                daemon.pid);
     if (!line.empty()) print_note(context, line);
 }
 
-Json started_to_json(const StartPlan& plan, const std::vector<LaunchedProcess>& launched, const ClusterView* view,
+Json started_to_json(const PreparedStart& start, const std::vector<LaunchedProcess>& launched, const ClusterView* view,
                      const GatewayAddresses& gateways) {
     Json members = Json::array();
-    for (const auto& [member, pid] : plan.running)
-        members.add(
-            Json::object().add("name", member.spec.name).add("pid", static_cast<int>(pid)).add("state", "running"));
+    for (const LocalMember& member : start.plan.running) {
+        const int pid = visible_pid(start.survey.facts(member).daemon).value_or(-1);
+        members.add(Json::object().add("name", member.spec.name).add("pid", pid).add("state", "running"));
+    }
     for (const LaunchedProcess& daemon : launched)
         members.add(Json::object()
-                        .add("name", daemon.member.spec.name)
+                        .add("name", daemon.program.member.spec.name)
                         .add("pid", static_cast<int>(daemon.pid))
                         .add("state", "started"));
     const bool has_leader = view != nullptr && view->leader != nullptr;
@@ -340,55 +319,58 @@ Json started_to_json(const StartPlan& plan, const std::vector<LaunchedProcess>& 
         .add("state", view != nullptr ? std::optional(to_string(view->state)) : std::nullopt);
 }
 
-GatewayAddresses start_planned_gateways(const Context& context, const StartPlan& plan,
+GatewayAddresses start_planned_gateways(const Context& context, const PreparedStart& start,
                                         const std::vector<std::string>& names) {
     std::vector<std::string> running;
-    for (const auto& [member, process] : plan.running) running.push_back(member.spec.name);
-    return start_gateways(context, plan.cluster, names, running);
+    for (const LocalMember& member : start.plan.running) running.push_back(member.spec.name);
+    return start_gateways(context, start.survey.cluster, names, running);
 }
 
 /// Reports `failure`. If any member is running, first starts the gateways, so that the member is usable over
 /// HTTP.
-ExitCode fail_start(const Context& context, const StartPlan& plan, const std::vector<LaunchedProcess>& launched,
+ExitCode fail_start(const Context& context, const PreparedStart& start, const std::vector<LaunchedProcess>& launched,
                     const std::vector<std::string>& names, const Error& failure) {
     const bool is_any_running =
-        !plan.running.empty() ||
+        !start.plan.running.empty() ||
         std::ranges::any_of(launched, [](const LaunchedProcess& daemon) { return !daemon.exit_code; });
     if (is_any_running && !is_interrupted())
-        print_gateway_addresses(context, plan.cluster, start_planned_gateways(context, plan, names));
+        print_gateway_addresses(context, start.survey.cluster, start_planned_gateways(context, start, names));
     return fail_interruptible(context, failure);
 }
 
 Result<ExitCode> run_start(const Context& context, const StartOptions& options) {
-    TRY(plan, make_start_plan(context, options));
+    TRY(cluster, find_local_cluster(context));
+    std::optional<Result<ClusterDirLock>> lock = ClusterDirLock::acquire(cluster.dir, context.timeout);
+    if (!*lock) return lock->error();
+    TRY(start, prepare_start(context, cluster, options.nodes));
     std::vector<LaunchedProcess> launched;
-    for (const LocalMember& member : plan.stopped) {
-        TRY(daemon, launch(context, plan.daemon, member));
+    for (const LocalMember& member : start.plan.stopped) {
+        TRY(daemon, launch(context, start.daemon, member));
         launched.push_back(std::move(daemon));
     }
-    plan.lock.reset();
+    lock.reset();
     const auto responded = wait_until_responding(context, launched);
     std::ranges::for_each(launched, poll_exit);  // also picks up the PIDs of daemons started by systemd
-    if (context.output == Output::text) print_started_note(context, plan, launched);
-    if (!responded) return fail_start(context, plan, launched, options.nodes, responded.error());
+    if (context.output == Output::text) print_started_note(context, start, launched);
+    if (!responded) return fail_start(context, start, launched, options.nodes, responded.error());
     if (options.wait == StartWait::none) {
-        const GatewayAddresses gateways = start_planned_gateways(context, plan, options.nodes);
-        print_gateway_addresses(context, plan.cluster, gateways);
-        print_result(context, started_to_json(plan, launched, nullptr, gateways));
+        const GatewayAddresses gateways = start_planned_gateways(context, start, options.nodes);
+        print_gateway_addresses(context, start.survey.cluster, gateways);
+        print_result(context, started_to_json(start, launched, nullptr, gateways));
         return finish_output(ExitCode::success);
     }
-    auto view = wait_until_started(context, plan, launched, options.wait);
-    if (!view) return fail_start(context, plan, launched, options.nodes, view.error());
-    const GatewayAddresses gateways = start_planned_gateways(context, plan, options.nodes);
+    auto view = wait_until_started(context, start, launched, options.wait);
+    if (!view) return fail_start(context, start, launched, options.nodes, view.error());
+    const GatewayAddresses gateways = start_planned_gateways(context, start, options.nodes);
     if (gateways.urls.empty())
-        check_gateways(plan.cluster, *view, kGatewayCheckTimeout);
+        check_gateways(start.survey.cluster, *view, kGatewayCheckTimeout);
     else
-        *view = wait_for_gateways(context, plan.cluster, options.nodes);
+        *view = wait_for_gateways(context, start.survey.cluster, options.nodes);
     if (is_interrupted()) return ExitCode::interrupted;
     if (context.output == Output::text) print_note(context, format_summary(*view));
-    print_gateway_addresses(context, plan.cluster, gateways);
+    print_gateway_addresses(context, start.survey.cluster, gateways);
     print_kafka_warnings(context, *view);
-    print_result(context, started_to_json(plan, launched, &*view, gateways));
+    print_result(context, started_to_json(start, launched, &*view, gateways));
     return finish_output(ExitCode::success);
 }
 

@@ -6,8 +6,8 @@
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/token_table.h"
 #include "cli/framework/flags.h"
-#include "cli/local/local_member.h"
 #include "cli/local/supervision.h"
+#include "cli/local/survey.h"
 #include "cli/tls/tls_files.h"
 #include "conf/load.h"
 #include "conf/tokens.h"
@@ -47,8 +47,8 @@ std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const Wri
     if (!members) return pids;  // no local members
     for (const LocalMember& member : *members) {
         auto is_member_file = [&](const std::string& file) { return file.starts_with(member.dir + "/"); };
-        const pid_t pid = running_pid(member);
-        if (pid > 0 && std::ranges::any_of(written, is_member_file)) pids.push_back(std::to_string(pid));
+        const std::optional<pid_t> pid = visible_pid(find_process(daemon_of(member)));
+        if (pid && std::ranges::any_of(written, is_member_file)) pids.push_back(std::to_string(*pid));
     }
     return pids;
 }

@@ -62,11 +62,11 @@ std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster
     for (const LocalMember& member : local ? *local : std::vector<LocalMember>{}) {
         LocalProcessInfo& state = states[member.spec.name];
         state.is_local = true;
-        state.is_running = running_pid(member) != 0;
+        state.is_running = is_member_running(member);
         state.is_container = is_generated(cluster.file);
         state.data_dir = member.data_dir;
         state.has_data = is_possibly_present(member.data_dir + "/identity.toml");
-        if (!state.is_running) state.exit_reason = find_exit_reason(read_log_tail(member, kWhyLogLines));
+        if (!state.is_running) state.exit_reason = find_exit_reason(read_log_tail(daemon_of(member), kWhyLogLines));
         // A member cannot log why it exited if its log file is on the disk that failed.
         const int write_errno = state.is_running ? 0 : probe_write_errno(member.data_dir);
         if (is_disk_failure(write_errno)) state.disk_errno = write_errno;

@@ -4,6 +4,7 @@
 
 #include "base/format.h"
 #include "cli/local/ports.h"
+#include "cli/local/survey.h"
 #include "conf/exposure.h"
 #include "conf/load.h"
 #include "io/asio/resolver.h"
@@ -39,8 +40,8 @@ std::optional<AddressProblem> check_listen_address(const conf::ClusterSpec& spec
     const auto local_address = std::ranges::find_if(resolution.addresses, io::asio::is_own_address);
 
     // A running daemon keeps the address that it bound, whatever the name resolves to now.
-    const pid_t pid = running_pid(member);
-    auto bound = pid > 0 ? bound_address(pid, text) : std::nullopt;
+    const std::optional<pid_t> pid = visible_pid(find_process(daemon_of(member)));
+    auto bound = pid ? bound_address(*pid, text) : std::nullopt;
     if (!bound && local_address != resolution.addresses.end()) bound = *local_address;
     if (bound && io::asio::is_loopback_alias(address, *bound))
         return AddressProblem{

@@ -69,18 +69,18 @@ void Bundle::add(std::string name, std::string text) {
     entries_.push_back({std::move(name), std::move(text)});
 }
 
-void Bundle::add_log(const LocalMember& process, const std::string& name) {
+void Bundle::add_log(const MemberProgram& program, const std::string& name) {
     constexpr size_t kJournalLines = 5000;
-    const auto unit = find_unit(process);
-    const std::string log_file = unit && *unit ? (*unit)->log_file : current_log_file(process);
+    const auto unit = find_unit(program);
+    const std::string log_file = unit && *unit ? (*unit)->log_file : current_log_file(program);
     if (log_file.empty()) {
         std::string journal;
-        for (const std::string& line : read_log_tail(process, kJournalLines)) journal += line + "\n";
+        for (const std::string& line : read_log_tail(program, kJournalLines)) journal += line + "\n";
         if (!journal.empty()) add(name, std::move(journal));
         return;
     }
     // Otherwise, a symlink could add a file that only root may read.
-    const ScopedImpersonation as_owner{fs::path(process.dir)};
+    const ScopedImpersonation as_owner{fs::path(program.member.dir)};
     for (const char* suffix : {".1", ""})  // the log may have been rotated a moment ago
         if (std::string tail = read_file_tail(log_file + suffix, kLogTailBytes); !tail.empty())
             add(name + suffix, std::move(tail));
@@ -94,8 +94,8 @@ void Bundle::add_member_files(const LocalMember& member) {
         if (std::string text = read_file_tail(member.dir + "/gateway.toml", kSettingsBytesMax); !text.empty())
             add(name + ".gateway.toml", std::move(text));
     }
-    add_log(member, name + ".raftd.log");
-    add_log(gateway_process_of(member), name + ".raftgate.log");
+    add_log(daemon_of(member), name + ".raftd.log");
+    add_log(gateway_of(member), name + ".raftgate.log");
     const ScopedImpersonation as_owner{fs::path(member.dir)};
     add(name + ".files.txt", list_file_sizes(member.data_dir));
 }

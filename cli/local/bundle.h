@@ -43,7 +43,7 @@ public:
 
 private:
     /// Adds the end of the log of a member or gateway, from its files or from the journal.
-    void add_log(const LocalMember& process, const std::string& name);
+    void add_log(const MemberProgram& program, const std::string& name);
 
     std::vector<Entry> entries_;
     std::vector<std::string> omitted_;

@@ -8,9 +8,9 @@
 #include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/local/credentials.h"
-#include "cli/local/local_member.h"
 #include "cli/local/ports.h"
 #include "cli/local/supervision.h"
+#include "cli/local/survey.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -150,11 +150,11 @@ void add_unlisted_endpoints(LocatedCluster& cluster) {
     for (const LocalMember& member : scan_member_dirs(cluster)) {
         const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.spec.name);
         const bool is_listed = listed != nullptr && listed->data == member.spec.data;
-        if (is_listed && !has_changed_since(cluster.file, member.pid_file()))
+        if (is_listed && !has_changed_since(cluster.file, daemon_of(member).pid_file()))
             continue;  // the member read its addresses from the current file
-        const pid_t pid = running_pid(member);
-        if (pid <= 0) continue;
-        if (!is_listed || !listens_at(pid, listed->client)) cluster.endpoints.push_back(member.admin_endpoint());
+        const std::optional<pid_t> pid = visible_pid(find_process(daemon_of(member)));
+        if (!pid) continue;
+        if (!is_listed || !listens_at(*pid, listed->client)) cluster.endpoints.push_back(member.admin_endpoint());
     }
 }
 

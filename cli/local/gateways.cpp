@@ -72,11 +72,12 @@ view::GatewayHealth read_health(const io::asio::HealthProbe& probe, const std::s
     return {failure, probe.headers("Raftd-Alarm"), header("Raftd-Registration"), header("Raftd-Kafka")};
 }
 
-/// Returns the process of the member's gateway, 0 if there is none, or -1 if its sockets are not visible, as when the
-/// gateway has its own user.
-pid_t inspectable_gateway_pid(const LocalMember& member) {
-    const pid_t pid = running_pid(gateway_process_of(member));
-    return pid <= 0 || can_inspect(pid) ? pid : -1;
+/// Returns the process of the member's gateway. It counts as hidden if its sockets are, as when it has its own user.
+ProcessState find_inspectable_gateway(const LocalMember& member) {
+    const ProcessState state = find_process(gateway_of(member));
+    const std::optional<pid_t> pid = visible_pid(state);
+    if (pid && !can_inspect(*pid)) return HiddenProcess{};
+    return state;
 }
 
 /// Returns true if process `pid` listens on `address`, as opposed to another host with the same port.
@@ -98,8 +99,7 @@ bool is_gateway_listening(const LocalMember& member) {
 
 /// Waits for systemd, which starts the gateway of a service once the member is ready.
 bool wait_for_systemd_gateway(const LocatedCluster& cluster, const LocalMember& member) {
-    const LocalMember gateway = gateway_process_of(member);
-    const auto unit = find_unit(gateway);
+    const auto unit = find_unit(gateway_of(member));
     if (!unit || !*unit) return false;
     for (const Deadline deadline(kGatewayStartTimeout); deadline.wait_to_poll(kGatewayPollInterval);)
         if (is_gateway_listening(member)) return is_gateway_serving(cluster, member);
@@ -129,27 +129,27 @@ Result<void> provide_gateway_certificate(const Context& context, const LocatedCl
 /// Prepares for a new gateway process and returns its command line.
 Result<std::vector<std::string>> prepare_gateway(const Context& context, const LocatedCluster& cluster,
                                                  const LocalMember& member) {
-    const LocalMember gateway = gateway_process_of(member);
-    TRY(program, find_program(gateway.program));
+    const MemberProgram gateway = gateway_of(member);
+    TRY(program, find_program(gateway.executable()));
     // Keep the running gateway if its replacement would be unable to start.
-    if (running_pid(gateway) != 0) {
+    if (is_gateway_running(member)) {
         TRY_VOID(check_gateway_addresses(cluster, member.spec));
         TRY_VOID(check_gateway_settings(member.dir, member.spec));
     }
     TRY_VOID(provide_gateway_certificate(context, cluster, member));
-    auto stopped = stop_members(context, {gateway});
+    auto stopped = stop_programs(context, {gateway});
     // A hung gateway ignores SIGTERM, and has no state to lose.
-    if (!stopped && stopped.error().reason == Reason::stop_timeout) stopped = stop_members(context, {gateway}, true);
+    if (!stopped && stopped.error().reason == Reason::stop_timeout) stopped = stop_programs(context, {gateway}, true);
     if (!stopped) return stopped.error();
     wait_for_orphans(cluster.dir);
-    return std::vector<std::string>{program, "--config", gateway.config_file()};
+    return std::vector<std::string>{program, "--config", member.config_file()};
 }
 
 /// Starts or restarts the member's gateway, and returns once it listens.
 Result<void> start_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
     TRY(args, prepare_gateway(context, cluster, member));
     if (is_supervised(member.dir)) return {};  // `raftctl run` starts the new process
-    TRY(launched, launch(context, std::move(args), gateway_process_of(member)));
+    TRY(launched, launch(context, std::move(args), gateway_of(member)));
     const Deadline deadline(std::max(kGatewayStartTimeout, context.timeout));
     while (true) {
         poll_exit(launched);
@@ -172,7 +172,7 @@ Result<void> start_gateway(const Context& context, const LocatedCluster& cluster
 template <class Value>
 bool warn_if_failed(const Context& context, const LocalMember& member, const Result<Value>& result) {
     if (result) return true;
-    print_important_warning(fmt::format("{}: {}", gateway_process_of(member).spec.name, result.error().message));
+    print_important_warning(fmt::format("{}: {}", gateway_of(member).subject(), result.error().message));
     if (!result.error().hint.empty()) print_hint(context, result.error().hint);
     return false;
 }
@@ -180,9 +180,7 @@ bool warn_if_failed(const Context& context, const LocalMember& member, const Res
 std::vector<LocalMember> local_members_named(const LocatedCluster& cluster, const std::vector<std::string>& names) {
     auto members = local_members(cluster, {});
     if (!members) return {};
-    std::erase_if(*members, [&](const LocalMember& member) {
-        return !names.empty() && std::ranges::find(names, member.spec.name) == names.end();
-    });
+    std::erase_if(*members, [&](const LocalMember& member) { return !is_member_selected(names, member.spec.name); });
     return std::move(*members);
 }
 
@@ -214,7 +212,7 @@ void print_gateway_addresses(const Context& context, const LocatedCluster& clust
 }
 
 void prepare_supervised_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
-    const auto unit = find_unit(gateway_process_of(member));
+    const auto unit = find_unit(gateway_of(member));
     if (conf::has_gateway(member.spec) && !(unit && *unit))
         warn_if_failed(context, member, prepare_gateway(context, cluster, member));
 }
@@ -223,13 +221,12 @@ GatewayAddresses adjust_gateways(const Context& context, const LocatedCluster& c
                                  const std::vector<std::string>& names) {
     GatewayAddresses started;
     for (const LocalMember& member : local_members_named(cluster, names)) {
-        if (running_pid(member) == 0) continue;
+        if (!is_member_running(member)) continue;
         if (conf::has_gateway(member.spec)) {
             if (!is_gateway_serving(cluster, member) &&
                 warn_if_failed(context, member, start_gateway(context, cluster, member)))
                 add_addresses(member, started);
-        } else if (running_pid(gateway_process_of(member)) != 0 &&
-                   warn_if_failed(context, member, stop_gateways(context, {member}))) {
+        } else if (is_gateway_running(member) && warn_if_failed(context, member, stop_gateways(context, {member}))) {
             print_note(context, "stopped the gateway for " + member.spec.name);
         }
     }
@@ -238,9 +235,9 @@ GatewayAddresses adjust_gateways(const Context& context, const LocatedCluster& c
 
 Result<std::vector<std::string>> stop_gateways(const Context& context, const std::vector<LocalMember>& members,
                                                bool kill) {
-    std::vector<LocalMember> processes;
-    for (const LocalMember& member : members) processes.push_back(gateway_process_of(member));
-    return stop_members(context, processes, kill);
+    std::vector<MemberProgram> gateways;
+    for (const LocalMember& member : members) gateways.push_back(gateway_of(member));
+    return stop_programs(context, gateways, kill);
 }
 
 Result<std::vector<std::string>> stop_with_gateways(const Context& context, const std::vector<LocalMember>& members,
@@ -281,10 +278,12 @@ bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member
 
 std::string actual_listener_address(const LocalMember& member, const conf::ListenerKey& key) {
     const std::string configured = key.value_or_off(member.spec);
-    const pid_t pid = inspectable_gateway_pid(member);
-    if (pid == 0) return conf::kListenerOff;
+    const ProcessState state = find_inspectable_gateway(member);
+    if (!has_process(state)) return conf::kListenerOff;
     const bool is_http = key.address == &conf::MemberSpec::http;
-    if (pid < 0) return is_http && !conf::has_gateway(member.spec) ? "unknown" : configured;
+    if (is_hidden(state)) return is_http && !conf::has_gateway(member.spec) ? "unknown" : configured;
+
+    const pid_t pid = *visible_pid(state);
     if (is_bound_to(pid, configured)) return configured;
     const std::vector<std::string> addresses = listening_addresses(pid);  // the HTTP listener is opened first
     if (is_http) return addresses.empty() ? "starting" : addresses.front();
@@ -320,10 +319,13 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
             return error(Errc::conflict, fmt::format("{} is already assigned to {}", address, other.name), hint);
     }
     if (member.data.empty() || (member.id != NodeId{} && !local)) return {};
-    const pid_t own_pid = local ? inspectable_gateway_pid(*local) : 0;
-    const std::vector stopping{own_pid};
+
+    // The running gateway will release its ports. If it is hidden, it may be the one that occupies the address.
+    const ProcessState own = local ? find_inspectable_gateway(*local) : NoProcess{};
+    std::vector<pid_t> stopping;
+    if (const auto pid = visible_pid(own)) stopping.push_back(*pid);
     const int err = probe_listen_errno(address, stopping);
-    if (err == 0 || own_pid < 0) return {};
+    if (err == 0 || is_hidden(own)) return {};
     return error(Errc::conflict, "the gateway cannot listen: " + describe_listen_error(address, err, stopping), hint);
 }
 

@@ -3,7 +3,7 @@
 // needs the state of the cluster.
 #pragma once
 
-#include "cli/local/local_member.h"
+#include "cli/local/survey.h"
 #include "conf/listeners.h"
 #include "view/gateways.h"
 

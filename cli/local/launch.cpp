@@ -140,16 +140,16 @@ Result<pid_t> spawn(std::vector<std::string> args, const LocalMember& member, in
     return pid;
 }
 
-Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const LocalMember& member) {
-    if (is_supervised(member.dir)) return error(Errc::conflict, "raftctl run supervises " + member.spec.name);
-    TRY(log_fd, open_for_writing(member.log_file(), WriteMode::append));
+Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const MemberProgram& program) {
+    if (is_supervised(program.member.dir)) return error(Errc::conflict, "raftctl run supervises " + program.subject());
+    TRY(log_fd, open_for_writing(program.log_file(), WriteMode::append));
     const auto log_offset = static_cast<uint64_t>(std::max<off_t>(::lseek(log_fd, 0, SEEK_END), 0));
-    const Result<pid_t> spawned = spawn(std::move(args), member, log_fd, std::nullopt);
+    const Result<pid_t> spawned = spawn(std::move(args), program.member, log_fd, std::nullopt);
     ::close(log_fd);
     if (!spawned) return spawned.error();
-    LaunchedProcess launched{member, *spawned, {}, log_offset};
+    LaunchedProcess launched{program, *spawned, {}, log_offset};
     // The PID file is only informational. The lock on the data directory is authoritative.
-    if (auto pid = open_for_writing(member.pid_file(), WriteMode::truncate)) {
+    if (auto pid = open_for_writing(program.pid_file(), WriteMode::truncate)) {
         ::dprintf(*pid, "%d\n", launched.pid);
         ::close(*pid);
     }
@@ -159,13 +159,13 @@ Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const Loca
 }  // namespace
 
 Result<LaunchedProcess> launch(const Context& context, const std::string& daemon, const LocalMember& member) {
-    return launch(context, daemon_command_line(daemon, member), member);
+    return launch(context, daemon_command_line(daemon, member), daemon_of(member));
 }
 
-Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> args, const LocalMember& member) {
-    TRY(unit, find_unit(member));
-    if (!unit) return spawn_detached(std::move(args), member);
-    LaunchedProcess launched{member, 0, {}, file_size_or_zero(unit->log_file), unit};
+Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> args, const MemberProgram& program) {
+    TRY(unit, find_unit(program));
+    if (!unit) return spawn_detached(std::move(args), program);
+    LaunchedProcess launched{program, 0, {}, file_size_or_zero(unit->log_file), unit};
     TRY_VOID(start_unit(context, *unit));
     return launched;
 }
@@ -173,7 +173,7 @@ Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> 
 Result<LaunchedProcess> launch_joining_member(const std::string& daemon, const LocalMember& member) {
     std::vector<std::string> args = daemon_command_line(daemon, member);
     args.insert(args.end(), {"--peer", member.spec.peer, "--client", member.spec.client});
-    return spawn_detached(std::move(args), member);
+    return spawn_detached(std::move(args), daemon_of(member));
 }
 
 void poll_exit(LaunchedProcess& launched) {
@@ -185,12 +185,12 @@ void poll_exit(LaunchedProcess& launched) {
     }
     if (launched.unit || launched.exit_code || ::waitpid(launched.pid, &status, WNOHANG) != launched.pid) return;
     launched.exit_code = exit_code_of(status);
-    (void)remove_file(launched.member.pid_file());
+    (void)remove_file(launched.program.pid_file());
 }
 
 std::vector<std::string> read_log_since_launch(const LaunchedProcess& launched, size_t count) {
-    if (launched.unit && launched.unit->log_file.empty()) return read_log_tail(launched.member, count);
-    std::ifstream file(launched.unit ? launched.unit->log_file : launched.member.log_file(), std::ios::binary);
+    if (launched.unit && launched.unit->log_file.empty()) return read_log_tail(launched.program, count);
+    std::ifstream file(launched.unit ? launched.unit->log_file : launched.program.log_file(), std::ios::binary);
     file.seekg(static_cast<std::streamoff>(launched.log_offset));
     std::deque<std::string> last;
     for (std::string line; std::getline(file, line);) {

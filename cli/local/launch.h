@@ -11,7 +11,7 @@ namespace raftd::cli {
 
 /// A daemon that this process started and can poll for its exit status.
 struct LaunchedProcess {
-    LocalMember member;
+    MemberProgram program;
     pid_t pid = 0;
     std::optional<int> exit_code;       // set after exit: the exit code, or 128 + the signal number
     uint64_t log_offset = 0;            // byte offset in the log file at which this run's output begins
@@ -22,9 +22,9 @@ struct LaunchedProcess {
 /// member's systemd unit if there is one. Otherwise, spawns a detached process and writes its PID file; root
 /// runs the process as the owner of the member's directory. Errors: io; any error of start_unit().
 Result<LaunchedProcess> launch(const Context& context, const std::string& daemon, const LocalMember& member);
-/// Starts a background program for `member`, such as its gateway, through its systemd unit or as a detached
-/// process. `args` holds the executable's path and arguments. Errors: io; any error of start_unit().
-Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> args, const LocalMember& member);
+/// Starts `program` through its systemd unit or as a detached process.
+/// `args` holds the executable's path and arguments. Errors: io; any error of start_unit().
+Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> args, const MemberProgram& program);
 /// Starts a joining member as a detached process, passing its addresses on the command line. A systemd unit
 /// cannot run the member yet, because cluster.toml does not list these addresses. Errors: io.
 Result<LaunchedProcess> launch_joining_member(const std::string& daemon, const LocalMember& member);

@@ -1,10 +1,7 @@
-// Finds the members of a cluster that are on this machine, with their directories and processes. A member's
-// process is the one that holds the lock on its data directory. The PID file is only informational.
+// Finds the members of a cluster that are on this machine, and their directories and files. survey.h adds their
+// processes.
 #pragma once
 
-#include <sys/types.h>
-
-#include <functional>
 #include <optional>
 #include <set>
 #include <string>
@@ -12,22 +9,53 @@
 
 #include "base/result.h"
 #include "cli/local/discover.h"
-#include "cli/local/processes.h"
 #include "snapshot/datadir/identity.h"
 
 namespace raftd::cli {
 
-/// A member whose directory is on this machine. Can also describe its gateway; see gateway_process_of().
+/// A member whose directory is on this machine.
 struct LocalMember {
     conf::MemberSpec spec;
-    std::string dir;  // absolute path of the member's directory
+    std::string dir;       // absolute path of the member's directory
+    std::string data_dir;  // from raftd.toml, or data/ if that file is unreadable
+
     std::string config_file() const { return dir + "/raftd.toml"; }
-    std::string log_file() const { return dir + "/" + program + ".log"; }
-    std::string pid_file() const { return dir + "/" + program + ".pid"; }
     std::string admin_endpoint() const { return "unix:" + data_dir + "/admin.sock"; }
-    std::string data_dir;           // from raftd.toml, or data/ if that file is unreadable
-    std::string program = "raftd";  // "raftd" or "raftgate"; determines the log and PID file names
 };
+
+/// One of the two programs that run in a member's directory, whether or not it is running now.
+struct MemberProgram {
+    enum class Kind : uint8_t { daemon, gateway };
+    Kind kind;
+    LocalMember member;
+
+    bool is_gateway() const { return kind == Kind::gateway; }
+    std::string executable() const { return is_gateway() ? "raftgate" : "raftd"; }
+    /// Returns the name for messages, such as "n1" or "the gateway for n1".
+    std::string subject() const { return is_gateway() ? "the gateway for " + member.spec.name : member.spec.name; }
+    /// Returns the directory that the running program locks.
+    const std::string& locked_dir() const { return is_gateway() ? member.dir : member.data_dir; }
+    std::string log_file() const { return member.dir + "/" + executable() + ".log"; }
+    std::string pid_file() const { return member.dir + "/" + executable() + ".pid"; }
+};
+inline MemberProgram daemon_of(const LocalMember& member) { return {MemberProgram::Kind::daemon, member}; }
+inline MemberProgram gateway_of(const LocalMember& member) { return {MemberProgram::Kind::gateway, member}; }
+
+/// A block of cluster.toml, and what this machine has at the path in its `data`.
+struct ListedMember {
+    LocalMember member;
+    bool has_dir = false;
+    bool is_draft = false;           // the member has not been added yet
+    std::optional<Error> refusal{};  // set if a path leads to another user's directory
+};
+/// Looks for the directory of each member in cluster.toml.
+std::vector<ListedMember> locate_listed_members(const LocatedCluster& cluster);
+/// Returns true if the arguments `names` select the member `name`. No arguments select all members.
+bool is_member_selected(const std::vector<std::string>& names, const std::string& name);
+/// Returns the result of local_members() for the facts in `listed`. Does no I/O.
+Result<std::vector<LocalMember>> select_local_members(const LocatedCluster& cluster,
+                                                      const std::vector<ListedMember>& listed,
+                                                      const std::vector<std::string>& names);
 
 /// Returns the local members with the given names, or all local members if `names` is empty, in the order of
 /// cluster.toml. Errors: not_found if a name is unknown or not local, or if no member is local; denied if a
@@ -43,28 +71,18 @@ Result<std::string> resolve_data_path(const Context& context, const std::string&
 /// Returns the members of `cluster` that have a data directory on this machine, including members that
 /// cluster.toml does not list. IDs and names are read from identity.toml.
 std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster);
-/// Like scan_member_dirs(), but also finds running members outside the cluster's directory that cluster.toml does not
-/// name, if they run as root or as the owner of one of the cluster's directories. Examines every process.
-std::vector<LocalMember> scan_member_dirs_and_processes(const LocatedCluster& cluster);
-/// Adds to `dirs` the directory of each trusted process whose raftd.toml refers to the cluster.toml `file`. Any user
-/// can start such a process. Relative paths in `dirs` start at the directory of `file`.
-void add_dirs_of_processes(const std::string& file, std::set<std::string>& dirs,
-                           const std::function<bool(pid_t)>& is_trusted);
-/// Fails with conflict if a member or gateway of the cluster runs that is not one of `known`, unless it certainly
-/// belongs to another cluster directory. Checks only `names`, or all members if `names` is empty. Ignores processes
-/// that this user cannot inspect.
-Result<void> check_no_other_members(const LocatedCluster& cluster, const std::vector<LocalMember>& known,
-                                    const std::vector<std::string>& names);
-/// Returns true if `user` is root, or owns the cluster's directory or that of a member.
-bool is_cluster_user(const LocatedCluster& cluster, uid_t user);
-/// Returns the processes that may be members or gateways of the cluster directory besides those of `known`, but that
-/// this user cannot inspect or identify.
-std::vector<pid_t> list_unidentified_processes(const LocatedCluster& cluster, const std::vector<LocalMember>& known);
+/// Returns the directories that scan_member_dirs() examines: those that cluster.toml names, and those beside it.
+std::set<std::string> list_candidate_dirs(const LocatedCluster& cluster);
+/// Returns the members of `cluster` whose directories are among `dirs`.
+std::vector<LocalMember> read_member_dirs(const LocatedCluster& cluster, const std::set<std::string>& dirs);
 
 /// Checks that the directories named in cluster.toml contain the data of the right members, by name and ID.
 /// Checks only `names`, or all members if `names` is empty. Missing data is accepted, because it may be lost
 /// or not created yet. Fails with bad_input and names the setting to correct.
 Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<std::string>& names);
+/// Returns the result of check_member_dirs() for `on_disk`, the result of scan_member_dirs(). Does no I/O.
+Result<void> match_member_dirs(const LocatedCluster& cluster, const std::vector<LocalMember>& on_disk,
+                               const std::vector<std::string>& names);
 
 /// Returns the identity in `data_dir`, or std::nullopt if it is missing, unreadable or invalid.
 std::optional<snapshot::Identity> read_identity(const std::string& data_dir);
@@ -78,26 +96,6 @@ Result<void> check_cluster_name(const conf::ClusterSpec& spec, const std::string
 
 /// Prints a warning for each member that cluster.toml places on this machine but whose directory is missing.
 void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster);
-/// Prints a warning for each member that runs on this machine but is missing from cluster.toml.
-void warn_of_unlisted_members(const Context& context, const LocatedCluster& cluster);
-/// Prints both kinds of warnings above, for a command that acts on all of local_members() and so skips these members.
-void warn_of_skipped_members(const Context& context, const LocatedCluster& cluster);
-
-/// Fails with denied if this user cannot access the data directory of one of `members`, and therefore cannot
-/// tell whether that member is running.
-Result<void> check_accessible(const std::vector<LocalMember>& members);
-/// Returns the reason why the member must not run if it has found that a recovery replaced its cluster, or if a
-/// process of the new cluster listens on the member's peer address.
-std::optional<Error> find_replacement(const LocalMember& member);
-/// Returns the ID of the process that runs the member, even if its PID file is missing or wrong.
-/// Returns 0 if the member is not running, or -1 if the process is not visible or belongs to an
-/// unexpected user.
-pid_t running_pid(const LocalMember& member);
-/// Fails with conflict if the process `pid` was started with another member's raftd.toml. This happens when a
-/// cluster directory is copied and its settings or symlinks still point to the original data.
-Result<void> check_process_matches(const LocalMember& member, pid_t pid);
-/// Returns the file that the running member was given with --log-file, and otherwise the default log file.
-std::string current_log_file(const LocalMember& member);
 
 /// Returns the path of the executable `name`, searching the directory of raftctl and then PATH. Errors:
 /// not_found.
@@ -116,8 +114,5 @@ std::vector<std::string> read_last_lines(const std::string& path, size_t count);
 /// Returns the member `name`, or std::nullopt if it is unknown, its directory is not on this machine, or
 /// local_members() rejects the directory.
 std::optional<LocalMember> find_local_member(const LocatedCluster& cluster, const std::string& name);
-
-/// Returns a description of the member's gateway for the functions that manage processes and logs.
-LocalMember gateway_process_of(const LocalMember& member);
 
 }  // namespace raftd::cli

@@ -7,6 +7,7 @@
 #include "base/format.h"
 #include "cli/local/ports.h"
 #include "cli/local/supervision.h"
+#include "cli/local/survey.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "daemon/bootstrap/member_keys.h"
@@ -63,30 +64,6 @@ Result<void> check_data_dir(const LocalMember& member, const conf::NodeSettings&
     for (const std::string& name : {settings.name, member.spec.name})
         if (auto checked = snapshot::check_owner(*identity, settings.data_dir, cluster_id, name); !checked)
             return wrap_error(checked.error(), Errc::bad_input, checked.error().message, checked.error().hint);
-    return {};
-}
-
-/// Fails if a copy of the member is already running, possibly on other ports. The two processes would write
-/// diverging histories under one member ID.
-Result<void> check_no_copy_running(const LocalMember& member, const conf::NodeSettings& settings) {
-    const auto identity = read_identity(settings.data_dir);
-    if (!identity) return {};
-    for (const pid_t pid : list_processes()) {
-        const std::string config = process_config_file(pid);
-        if (config.empty() || config == member.config_file() || process_name(pid) != "raftd") continue;
-        const auto other_settings = load_process_settings(config);
-        std::error_code ec;
-        if (!other_settings || fs::equivalent(other_settings->data_dir, settings.data_dir, ec)) continue;
-        const auto other_identity = read_identity(other_settings->data_dir);
-        if (!other_identity) continue;
-        if (other_identity->cluster_id == identity->cluster_id && other_identity->name == identity->name &&
-            other_identity->incarnation == identity->incarnation)
-            return error(Errc::conflict,
-                         fmt::format("{} is a copy: member {} of {} is already running from {}", settings.data_dir,
-                                     identity->name, identity->cluster_name, other_settings->data_dir),
-                         "to clone the cluster: raftctl snapshot save FILE, then raftctl snapshot restore FILE DIR; "
-                         "to move a member, stop it before copying its directory");
-    }
     return {};
 }
 

@@ -7,6 +7,7 @@
 #include <charconv>
 #include <cstdlib>
 #include <fstream>
+#include <iterator>
 
 #include "cli/framework/deadline.h"
 #include "conf/load.h"
@@ -115,6 +116,47 @@ bool can_inspect(pid_t pid) {
     std::error_code ec;
     (void)fs::read_symlink("/proc/" + std::to_string(pid) + "/exe", ec);
     return ec != std::errc::permission_denied;
+}
+
+bool is_process_visible(pid_t pid) {
+    return conf::read_text_file("/proc/" + std::to_string(pid) + "/comm").has_value();
+}
+
+bool is_run_by_user(pid_t pid, uid_t user) {
+    std::ifstream file("/proc/" + std::to_string(pid) + "/status");
+    for (std::string line; std::getline(file, line);)
+        if (line.starts_with("Uid:")) return std::strtoul(line.c_str() + 4, nullptr, 10) == user;
+    return false;
+}
+
+bool can_be_systemd_child(pid_t pid) {
+    // systemd sets INVOCATION_ID for every service, but child processes may inherit the variable.
+    std::ifstream file("/proc/" + std::to_string(pid) + "/environ", std::ios::binary);
+    const std::string variables{std::istreambuf_iterator<char>(file), {}};
+    return variables.empty() || ('\0' + variables).find(std::string("\0INVOCATION_ID=", 15)) != std::string::npos;
+}
+
+std::optional<std::string> process_log_file(pid_t pid) {
+    const fs::path proc_dir = "/proc/" + std::to_string(pid);
+    std::ifstream file(proc_dir / "cmdline", std::ios::binary);
+    std::error_code ec;
+    for (std::string previous, argument; std::getline(file, argument, '\0'); previous = argument)
+        if (previous == "--log-file") return (fs::read_symlink(proc_dir / "cwd", ec) / argument).string();
+    return std::nullopt;
+}
+
+std::string process_stderr_file(pid_t pid) {
+    std::error_code ec;
+    const fs::path link = fs::read_symlink("/proc/" + std::to_string(pid) + "/fd/2", ec);
+    return fs::is_regular_file(link, ec) ? link.string() : "";
+}
+
+std::optional<uint64_t> process_open_file_limit(pid_t pid) {
+    constexpr std::string_view kLabel = "Max open files";
+    std::ifstream file("/proc/" + std::to_string(pid) + "/limits");
+    for (std::string line; std::getline(file, line);)
+        if (line.starts_with(kLabel)) return std::strtoull(line.c_str() + kLabel.size(), nullptr, 10);
+    return std::nullopt;
 }
 
 bool has_lost_directory(pid_t pid) {

@@ -32,6 +32,18 @@ void wait_for_closed_files(pid_t pid);
 bool is_paused(pid_t pid);
 /// Returns false if this user may not see the files and sockets of the process `pid`.
 bool can_inspect(pid_t pid);
+/// Returns false if /proc does not list the process `pid` for this user.
+bool is_process_visible(pid_t pid);
+/// Returns true if the real user of the process `pid` is `user`.
+bool is_run_by_user(pid_t pid, uid_t user);
+/// Returns false only if the process `pid` was certainly not started by systemd.
+bool can_be_systemd_child(pid_t pid);
+/// Returns the absolute path that the process `pid` was given with --log-file, if any.
+std::optional<std::string> process_log_file(pid_t pid);
+/// Returns the file to which the standard error of `pid` is redirected, or an empty string if there is none.
+std::string process_stderr_file(pid_t pid);
+/// Returns how many files the process `pid` may open, or std::nullopt if that is unknown.
+std::optional<uint64_t> process_open_file_limit(pid_t pid);
 
 /// Returns true if `pid` is a member or gateway whose directory was deleted, moved or replaced, or that has not opened
 /// its directory yet.

@@ -7,7 +7,6 @@
 #include <cstdio>
 #include <cstdlib>
 #include <filesystem>
-#include <fstream>
 #include <iterator>
 #include <sstream>
 
@@ -60,25 +59,11 @@ Result<std::vector<SystemdUnit>> list_loaded_units(bool is_user_unit) {
     return units;
 }
 
-/// Returns false only if `pid` was certainly not started by systemd. systemd sets INVOCATION_ID for every
-/// service, but child processes may inherit the variable.
-bool can_be_systemd_child(pid_t pid) {
-    std::ifstream file("/proc/" + std::to_string(pid) + "/environ", std::ios::binary);
-    const std::string variables{std::istreambuf_iterator<char>(file), {}};
-    return variables.empty() || ('\0' + variables).find(std::string("\0INVOCATION_ID=", 15)) != std::string::npos;
-}
-
-/// Returns the file to which the process's standard error is redirected, or an empty string if there is none.
-std::string stderr_path(pid_t pid) {
+bool is_unit_for(const SystemdUnit& unit, const MemberProgram& program) {
+    const std::string config = program.member.config_file();
     std::error_code ec;
-    const fs::path link = fs::read_symlink("/proc/" + std::to_string(pid) + "/fd/2", ec);
-    return fs::is_regular_file(link, ec) ? link.string() : "";
-}
-
-bool is_unit_for(const SystemdUnit& unit, const LocalMember& member) {
-    std::error_code ec;
-    return !unit.config.empty() && unit.program == member.program &&
-           (unit.config == member.config_file() || fs::equivalent(unit.config, member.config_file(), ec));
+    return !unit.config.empty() && unit.program == program.executable() &&
+           (unit.config == config || fs::equivalent(unit.config, config, ec));
 }
 
 /// Escapes `path` for use in a unit name, where a dash stands for a slash.
@@ -113,32 +98,36 @@ Result<void> send_unit_command(const Context& context, const SystemdUnit& unit, 
 
 }  // namespace
 
-Result<std::optional<SystemdUnit>> find_unit(const LocalMember& member) {
+Result<std::optional<SystemdUnit>> find_unit(const MemberProgram& program) {
     // systemd unloads a disabled unit as soon as it stops, so remember units for a later start.
     static std::vector<SystemdUnit> known_units;
     static bool has_queried[2] = {};
-    const pid_t pid = running_pid(member);
-    if (pid < 0 || (pid > 0 && !can_be_systemd_child(pid))) return std::optional<SystemdUnit>();
-    const auto matches = [&](const SystemdUnit& unit) { return pid > 0 ? unit.pid == pid : is_unit_for(unit, member); };
-    if (pid == 0) {
+
+    const ProcessState state = find_process(program);
+    const std::optional<pid_t> pid = visible_pid(state);
+    if (is_hidden(state) || (pid && !can_be_systemd_child(*pid))) return std::optional<SystemdUnit>();
+
+    const auto matches = [&](const SystemdUnit& unit) { return pid ? unit.pid == *pid : is_unit_for(unit, program); };
+    if (!pid) {
         if (const auto it = std::ranges::find_if(known_units, matches); it != known_units.end()) {
             it->pid = 0;
             return std::optional(*it);
         }
     }
+
     for (const bool is_user_unit : {false, true}) {
         if (is_user_unit && (::geteuid() == 0 || std::getenv("XDG_RUNTIME_DIR") == nullptr)) continue;
-        if (pid == 0 && has_queried[is_user_unit]) continue;
+        if (!pid && has_queried[is_user_unit]) continue;
         TRY(units, list_loaded_units(is_user_unit));
         has_queried[is_user_unit] = true;
         std::ranges::copy_if(units, std::back_inserter(known_units),
                              [](const SystemdUnit& unit) { return !unit.config.empty(); });
         const auto match = std::ranges::find_if(units, matches);
         if (match == units.end()) continue;
-        if (pid > 0) {  // the unit may start the daemon through a wrapper script
-            match->program = member.program;
-            match->config = member.config_file();
-            if (match->log_file.empty()) match->log_file = stderr_path(pid);
+        if (pid) {  // the unit may start the daemon through a wrapper script
+            match->program = program.executable();
+            match->config = program.member.config_file();
+            if (match->log_file.empty()) match->log_file = process_stderr_file(*pid);
             known_units.insert(known_units.begin(), *match);
         }
         return std::optional(*match);
@@ -159,7 +148,7 @@ Result<void> stop_unit(const Context& context, const SystemdUnit& unit, bool kil
 }
 
 void print_disable_unit_hint(const Context& context, const LocalMember& member) {
-    const auto unit = find_unit(member);
+    const auto unit = find_unit(daemon_of(member));
     if (!unit || !*unit || (*unit)->pid != 0) return;
     const auto output = run_systemctl((*unit)->is_user_unit, {"is-enabled", (*unit)->name});
     if (output && output->text.starts_with("enabled"))
@@ -173,7 +162,7 @@ void print_enable_unit_hint(const Context& context, const LocalMember& member, c
     std::string enable_command;
     for (const LocalMember& other : others) {
         if (previous_unit || other.spec.data == member.spec.data) continue;
-        const auto unit = find_unit(other);
+        const auto unit = find_unit(daemon_of(other));
         const std::string suffix = "-" + escape_unit_name(other.spec.data) + ".service";
         if (!unit || !*unit || !(*unit)->name.ends_with(suffix)) continue;
         const std::string& name = (*unit)->name;
@@ -228,17 +217,17 @@ Result<std::vector<std::string>> JournalReader::read(size_t count) {
     return result;
 }
 
-std::vector<std::string> read_log_tail(const LocalMember& member, size_t count) {
-    const auto unit = find_unit(member);
-    if (!unit || !*unit) return read_last_lines(current_log_file(member), count);
+std::vector<std::string> read_log_tail(const MemberProgram& program, size_t count) {
+    const auto unit = find_unit(program);
+    if (!unit || !*unit) return read_last_lines(current_log_file(program), count);
     if (!(*unit)->log_file.empty()) return read_last_lines((*unit)->log_file, count);
     auto lines = JournalReader(**unit).read(count);
     return lines ? *lines : std::vector<std::string>();
 }
 
-std::string log_location(const LocalMember& member) {
-    const auto unit = find_unit(member);
-    if (!unit || !*unit) return current_log_file(member);
+std::string log_location(const MemberProgram& program) {
+    const auto unit = find_unit(program);
+    if (!unit || !*unit) return current_log_file(program);
     return (*unit)->log_file.empty() ? "the journal of " + (*unit)->name : (*unit)->log_file;
 }
 

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "cli/framework/command.h"
-#include "cli/local/local_member.h"
+#include "cli/local/survey.h"
 
 namespace raftd::cli {
 
@@ -22,11 +22,11 @@ struct SystemdUnit {
     std::string log_file;         // empty if the unit logs to the journal
 };
 
-/// Returns the unit whose main process runs `member`. For a stopped member, returns a unit that is enabled,
-/// has failed or was stopped by this process. Returns std::nullopt if the member is run manually, if its
+/// Returns the unit whose main process runs `program`. For a stopped program, returns a unit that is enabled,
+/// has failed or was stopped by this process. Returns std::nullopt if the program is run manually, if its
 /// process is not visible or belongs to an unexpected user, or if systemd is not available. Fails with
 /// unavailable if systemctl times out.
-Result<std::optional<SystemdUnit>> find_unit(const LocalMember& member);
+Result<std::optional<SystemdUnit>> find_unit(const MemberProgram& program);
 
 /// Prints and runs `systemctl start` without waiting for the unit to start. First resets the unit's failed
 /// state, so that the start limit does not apply. Errors: denied, with a hint to use sudo; failed.
@@ -63,9 +63,9 @@ private:
     std::string cursor_;
 };
 
-/// Returns up to the last `count` lines of the member's log, from its log file or from the journal.
-std::vector<std::string> read_log_tail(const LocalMember& member, size_t count);
-/// Returns where the member logs, for use in messages: a file path or `the journal of UNIT`.
-std::string log_location(const LocalMember& member);
+/// Returns up to the last `count` lines of the program's log, from its log file or from the journal.
+std::vector<std::string> read_log_tail(const MemberProgram& program, size_t count);
+/// Returns where the program logs, for use in messages: a file path or `the journal of UNIT`.
+std::string log_location(const MemberProgram& program);
 
 }  // namespace raftd::cli

@@ -245,19 +245,19 @@ private:
             if (id) return {};
             if (id.error().code != Errc::unreachable || deadline.has_expired()) return id.error();
             for (const LocalMember& local : scan_member_dirs(cluster_))
-                if (local.spec.id == member.id && running_pid(local) == 0) return explain_exit(local, id.error());
+                if (local.spec.id == member.id && !is_member_running(local)) return explain_exit(local, id.error());
         }
     }
 
     /// Returns an error that explains why a newly started daemon exited, or `failure` if its log gives no
     /// reason.
     static Error explain_exit(const LocalMember& member, const Error& failure) {
-        const ExitReason exit_reason = find_exit_reason(read_log_tail(member, kJoinLogLines));
+        const ExitReason exit_reason = find_exit_reason(read_log_tail(daemon_of(member), kJoinLogLines));
         if (exit_reason.message.empty()) return failure;
         return error(Errc::failed,
                      fmt::format("{} exited immediately: {}; the membership was not changed", member.spec.name,
                                  exit_reason.message),
-                     exit_reason.hint.empty() ? "see " + log_location(member) : exit_reason.hint);
+                     exit_reason.hint.empty() ? "see " + log_location(daemon_of(member)) : exit_reason.hint);
     }
 
     Result<bool> prepare_remote_member(const conf::MemberSpec& member, const Error& failure) const {

@@ -48,7 +48,7 @@ std::string find_member_dir(const LocatedCluster& cluster, const conf::MemberSpe
     std::vector<LocalMember> candidates = scan_member_dirs(cluster);
     std::erase_if(candidates, [&](const LocalMember& local) { return local.spec.id != member.id; });
     for (const LocalMember& local : candidates)
-        if (candidates.size() == 1 || running_pid(local) > 0) return local.spec.data;
+        if (candidates.size() == 1 || visible_pid(find_process(daemon_of(local)))) return local.spec.data;
     return {};
 }
 

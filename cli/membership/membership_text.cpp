@@ -86,7 +86,7 @@ Result<void> stop_former_gateways(const Context& context, const LocatedCluster& 
             listed == nullptr ? find_by_name(list, settings->name) != nullptr
                               : std::filesystem::equivalent(conf::resolve_relative_to_file(cluster.file, listed->data),
                                                             member.dir, ignored);
-        if (!is_current && running_pid(gateway_process_of(member)) > 0) TRY_VOID(stop_gateways(context, {member}));
+        if (!is_current && visible_pid(find_process(gateway_of(member)))) TRY_VOID(stop_gateways(context, {member}));
     }
     return {};
 }

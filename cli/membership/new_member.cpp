@@ -263,10 +263,10 @@ Result<LocalMember> create_local_member(const Context& context, const LocatedClu
 Result<void> start_local_member(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
                                 const conf::MemberSpec& member, LocalMember local) {
     const bool has_joined = find_by_id(list, member.id) != nullptr;
-    if (running_pid(local) != 0 && has_joined) return {};
+    if (is_member_running(local) && has_joined) return {};
     TRY_VOID(stop_members(context, {local}));  // an earlier run may have chosen different addresses
     local.spec = member;
-    TRY(unit, find_unit(local));
+    TRY(unit, find_unit(daemon_of(local)));
     TRY(daemon, find_daemon());
     TRY(launched, launch_joining_member(daemon, local));
     print_note(context, fmt::format("{} started (pid {})", member.name, launched.pid));

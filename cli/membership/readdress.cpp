@@ -45,7 +45,7 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
         return error(Errc::conflict, fmt::format("cannot resolve {}: {}; nothing was changed", address, reason),
                      "check the name, the name server and /etc/hosts");
     // The member itself may be listening there under another name, such as `localhost` for 127.0.0.1.
-    const pid_t own_pid = local == nullptr ? 0 : running_pid(*local);
+    const pid_t own_pid = local == nullptr ? 0 : visible_pid(find_process(daemon_of(*local))).value_or(0);
     const int err = probe_listen_errno(address, std::array{own_pid});
     if (err == EADDRNOTAVAIL)
         return error(
@@ -95,7 +95,7 @@ Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::Member
 Result<bool> restart_at_new_address(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
                                     const conf::MemberSpec& member, bool is_last_attempt) {
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
-    const bool is_running = running_pid(*local) != 0;
+    const bool is_running = is_member_running(*local);
     // The previous member was just restarted and may not have reconnected yet.
     const Deadline deadline(is_last_attempt ? kReconnectTimeout : Duration{});
     while (is_running) {

@@ -12,6 +12,7 @@
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
 #include "cli/local/supervision.h"
+#include "cli/local/survey.h"
 #include "cli/membership/member_edit.h"
 #include "conf/load.h"
 #include "conf/units.h"
@@ -75,7 +76,7 @@ Result<void> Volume::open() {
     TRY_VOID(builder.create_dir(member_.dir));
     TRY(lock, lock_member_dir(member_));
     lock_.emplace(std::move(lock));
-    if (running_pid(member_) != 0)
+    if (is_member_running(member_))
         return error(Errc::conflict, member_.spec.name + " is already running", "raftctl stop");
     TRY_VOID(finish_recovery());
     TRY_VOID(read_identity());

@@ -191,6 +191,11 @@ word_rule("threads", "one loop thread runs all logic; threads and locks live in 
           # lib/base/bytes.cpp keeps per-thread statistics, and client/use_check detects the application's threads.
           outside=["lib/io/asio/*", "tests/*", "lib/base/bytes.cpp", "client/use_check.*"])
 
+word_rule("survey", "only the survey inspects other processes, so that all commands agree on what is running",
+          {"cli/commands/a.cpp": '// A.\nstd::ifstream f("/proc/1/comm");\n'},
+          r'"/proc(?!/self/)|\blist_processes\(', inside=["cli/*"],
+          outside=["cli/local/survey.cpp", "cli/local/processes.*", "cli/local/ports.cpp"])
+
 word_rule("foreign", "raftctl may run as root among another user's symbolic links, so use cli/files/files.h",
           {"cli/a.cpp": "// A.\nvoid f(const char* p) { ::chmod(p, 0600); }\n"},
           r"\bofstream\b|(?<!DirectoryBuilder)::"

@@ -14,6 +14,7 @@ raftd_add_unit_tests(cli ci BATCH_SIZE 20
         fsck_test.cpp
         member_edit_test.cpp
         membership_test.cpp
+        plans_test.cpp
         recover_test.cpp
         restore_test.cpp
         resume_skipper_test.cpp

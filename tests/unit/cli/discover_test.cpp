@@ -5,7 +5,7 @@
 #include <fstream>
 
 #include "cli/local/discover.h"
-#include "cli/local/local_member.h"
+#include "cli/local/survey.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -75,7 +75,7 @@ TEST_F(Discover, LocalMembersHaveLocalDirectory) {
     ASSERT_TRUE(members);
     ASSERT_EQ(members->size(), 1u);
     EXPECT_EQ(members->front().dir, (dir_ / "n1").string());
-    EXPECT_EQ(running_pid(members->front()), 0);
+    EXPECT_FALSE(is_member_running(members->front()));
     EXPECT_EQ(local_members(*cluster, {"n2"}).error().code, Errc::not_found);
     auto unknown = local_members(*cluster, {"m1"});
     ASSERT_FALSE(unknown);
