@@ -32,6 +32,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         commands/debug.cpp
         commands/debug_bundle.cpp
         commands/debug_metrics.cpp
+        commands/debug_wal.cpp
         commands/destroy.cpp
         commands/doctor.cpp
         commands/events.cpp

@@ -142,18 +142,13 @@ Json problems_to_json(const std::vector<conf::Problem>& problems) {
     return list;
 }
 
-void print_problems(const Context& context, const std::vector<conf::Problem>& problems,
-                    const std::vector<conf::Problem>& warnings) {
-    const Json json =
-        Json::object().add("problems", problems_to_json(problems)).add("warnings", problems_to_json(warnings));
-    print_result(context, json, [&] {
-        for (const conf::Problem& problem : problems) {
-            Context unquiet = context;
-            unquiet.quiet = false;
-            print_note(unquiet, problem.location + ": " + problem.message);
-            if (!problem.hint.empty()) print_hint(unquiet, problem.hint);
-        }
-    });
+/// Prints `problems` even with -q, because they are the reason for the exit code.
+void print_problems(Context context, const std::vector<conf::Problem>& problems) {
+    context.quiet = false;
+    for (const conf::Problem& problem : problems) {
+        print_note(context, problem.location + ": " + problem.message);
+        if (!problem.hint.empty()) print_hint(context, problem.hint);
+    }
 }
 
 /// Returns the limits that were fixed when the cluster was created. The result is empty if the data directory
@@ -169,12 +164,18 @@ std::vector<std::pair<const char*, uint32_t>> read_genesis_limits(const std::str
     return limits;
 }
 
-Result<void> print_settings_file(const Context& context, const std::string& path) {
+struct ShownSettings {
+    Json json;
+    std::string table;
+};
+
+Result<ShownSettings> show_settings_file(const std::string& path) {
     TRY(text, conf::read_text_file(path));
     std::vector<conf::Problem> problems;
     std::vector<std::string> explicit_keys;
     conf::NodeSettings settings = conf::parse_node_settings(text, path, problems, &explicit_keys);
     if (!problems.empty()) return conf::problems_to_error(problems);
+
     Json list = Json::array();
     std::vector<std::vector<std::string>> rows;
     for (const conf::Setting& setting : conf::settings_table()) {
@@ -189,6 +190,7 @@ Result<void> print_settings_file(const Context& context, const std::string& path
         const std::string origin = "# " + path + (default_value.empty() ? "" : ", default " + default_value);
         rows.push_back({name + " = " + value, is_explicit ? origin : "# default"});
     }
+
     for (auto [name, value] : read_genesis_limits(conf::resolve_relative_to_file(path, settings.data_dir))) {
         list.add(Json::object()
                      .add("setting", name)
@@ -197,11 +199,10 @@ Result<void> print_settings_file(const Context& context, const std::string& path
                      .add("origin", "init"));
         rows.push_back({fmt::format("{} = {}", name, value), "# set by init, cannot be changed"});
     }
-    print_result(context, Json::object().add("file", path).add("settings", list), format_table(rows, "ll"));
-    return {};
+    return ShownSettings{Json::object().add("file", path).add("settings", list), format_table(rows, "ll")};
 }
 
-Result<ExitCode> config_check(const Context& context, const ConfigOptions& options) {
+Result<Report> config_check(const Context& context, const ConfigOptions& options) {
     TRY(files, select_config_files(context, options, true));
     std::vector<conf::Problem> all_problems, warnings;
     for (const std::string& file : files) {
@@ -214,20 +215,31 @@ Result<ExitCode> config_check(const Context& context, const ConfigOptions& optio
             print_note(context, file + ": warning: " + warnings[i].message);
         all_problems.insert(all_problems.end(), problems->begin(), problems->end());
     }
-    print_problems(context, all_problems, warnings);
-    return finish_output(all_problems.empty() ? ExitCode::success : ExitCode::usage);
+
+    if (!context.is_json()) print_problems(context, all_problems);
+    Report report(
+        Json::object().add("problems", problems_to_json(all_problems)).add("warnings", problems_to_json(warnings)));
+    return report.set_outcome(all_problems.empty() ? Errc::ok : Errc::bad_input);
 }
 
-Result<ExitCode> config_show(const Context& context, const ConfigOptions& options) {
+Result<Report> config_show(const Context& context, const ConfigOptions& options) {
     TRY(files, select_config_files(context, options, false));
-    if (context.output == Output::json && files.size() > 1)
+    if (context.is_single_json() && files.size() > 1)
         return error(Errc::bad_input, "-o json can show only one file at a time",
                      "raftctl config show " + files.front() + " -o json");
+
+    Report report;
+    std::vector<Json> documents;
     for (const std::string& file : files) {
-        if (files.size() > 1 && context.output == Output::text) write_stdout("## " + file + "\n");
-        TRY_VOID(print_settings_file(context, file));
+        if (files.size() > 1) report.data("## " + file + "\n");
+        const Result<ShownSettings> shown = show_settings_file(file);
+        if (!shown && context.is_json()) return shown.error();
+        if (!shown) return report.fail(shown.error());  // the earlier files are still worth showing
+
+        report.data(shown->table).set_json(shown->json);
+        documents.push_back(shown->json);
     }
-    return finish_output(ExitCode::success);
+    return report.set_json_lines(documents);
 }
 
 }  // namespace

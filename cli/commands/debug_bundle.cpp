@@ -77,7 +77,7 @@ uint64_t file_mtime_s(const char* path) {
 std::string capture_command(const Context& context, const std::vector<std::string>& command) {
     OutputCapture capture;
     const ExitCode exit = context.raftctl->run(context, command);
-    if (context.output != Output::text) return capture.text();
+    if (context.is_json()) return capture.text();
     return fmt::format("{}exit code {}\n", capture.text(), static_cast<int>(exit));
 }
 
@@ -135,7 +135,7 @@ void collect_bundle(const Context& context, const LocatedCluster& cluster, Bundl
     for (const LocalMember& member : *members) bundle.add_black_boxes(member);  // last, because they are large
 }
 
-void print_bundle_summary(const Context& context, const std::string& path, uint64_t bytes, const Bundle& bundle) {
+Report report_bundle(const std::string& path, uint64_t bytes, const Bundle& bundle) {
     Json files = Json::array(), omitted = Json::array();
     std::vector<std::vector<std::string>> rows;
     for (const Bundle::Entry& entry : bundle.entries()) {
@@ -148,25 +148,24 @@ void print_bundle_summary(const Context& context, const std::string& path, uint6
         omitted.add(name);
         rows.push_back({name, "omitted"});
     }
-    const Json result =
-        Json::object().add("file", path).add("bytes", bytes).add("files", files).add("omitted", omitted);
-    print_result(context, result, [&] {
-        write_summary(context, fmt::format("{}{}: {}, {}\n", format_table(rows, "lr"), path,
-                                           format_count(bundle.entries().size(), "file"), format_bytes(bytes)));
-        print_hint(context, fmt::format("the bundle contains names and addresses, but no records or keys; to "
-                                        "review it, run tar xOf {} | less",
-                                        shell_quote(path)));
-    });
+
+    Report report(Json::object().add("file", path).add("bytes", bytes).add("files", files).add("omitted", omitted));
+    report.summary(fmt::format("{}{}: {}, {}\n", format_table(rows, "lr"), path,
+                               format_count(bundle.entries().size(), "file"), format_bytes(bytes)));
+    return report.hint(fmt::format(
+        "the bundle contains names and addresses, but no records or keys; to review it, run tar xOf {} | less",
+        shell_quote(path)));
 }
 
-Result<ExitCode> debug_bundle(const Context& context, const DebugBundleOptions& options) {
-    if (context.output != Output::text && options.file == "-")
+Result<Report> debug_bundle(const Context& context, const DebugBundleOptions& options) {
+    if (context.is_json() && options.file == "-")
         return error(Errc::bad_input, "cannot write both the bundle and JSON to standard output",
                      "raftctl debug bundle report.tar -o json");
     TRY(cluster, find_cluster(context));
     std::optional<BundleFile> file;  // create it first, to fail before doing any work
     if (options.file != "-") file.emplace(options.file);
     TRY_VOID(file ? file->check_created() : Result<void>());
+
     Context quiet = context;
     quiet.output = Output::text;
     quiet.quiet = quiet.verbose = false;
@@ -174,8 +173,9 @@ Result<ExitCode> debug_bundle(const Context& context, const DebugBundleOptions& 
     quiet.progress = quiet.color = AutoMode::never;
     Bundle bundle;
     collect_bundle(quiet, cluster, bundle);
-    if (is_interrupted()) return ExitCode::interrupted;
+    if (is_interrupted()) return interrupted_error();
     TRY_VOID(check_status_allowed());
+
     auto sink = [&file](ByteView bytes) -> Result<void> {
         if (file) return file->append(bytes);
         if (write_stdout(as_text(bytes))) return {};
@@ -183,11 +183,10 @@ Result<ExitCode> debug_bundle(const Context& context, const DebugBundleOptions& 
     };
     TRY_VOID(
         bundle.write(sink, file_mtime_s(file ? options.file.c_str() : "/dev/stdout"), bundle_dir_name(options.file)));
-    if (file) {
-        file->commit();
-        print_bundle_summary(context, options.file, file->bytes(), bundle);
-    }
-    return finish_output(ExitCode::success);
+    if (!file) return Report();
+
+    file->commit();
+    return report_bundle(options.file, file->bytes(), bundle);
 }
 
 }  // namespace

@@ -17,23 +17,22 @@ constexpr Duration kMetricsQueryTimeout = seconds(2);
 
 /// A member that is down is reported as `raftd_up` 0 and does not fail the command. Otherwise, a collector
 /// that keeps the last successful output would show the member as up forever.
-Result<ExitCode> debug_metrics(const Context& context, const DebugMetricsOptions& options) {
-    if (context.output != Output::text)
+Result<Report> debug_metrics(const Context& context, const DebugMetricsOptions& options) {
+    if (context.is_json())
         return error(Errc::bad_input, "metrics are available only in the Prometheus text format",
                      "raftctl status -o json reports most of the same values");
+
     TRY(cluster, find_cluster(context));
     const ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kMetricsQueryTimeout));
-    if (is_interrupted()) return ExitCode::interrupted;
+    if (is_interrupted()) return interrupted_error();
     TRY_VOID(check_status_allowed());
+
     if (view.members.empty())
-        return fail(context,
-                    error(Errc::unreachable, "no endpoint responded, and there is no cluster.toml to list the members",
-                          "raftctl --cluster PATH debug metrics"),
-                    view.failed_endpoints);
+        return error(Errc::unreachable, "no endpoint responded, and there is no cluster.toml to list the members",
+                     "raftctl --cluster PATH debug metrics");
     if (!options.node.empty() && std::ranges::count(view.members, options.node, &MemberView::name) == 0)
         return unknown_member_error(view, options.node);
-    write_stdout(format_prometheus(collect_metrics(view, options.node)));
-    return finish_output(ExitCode::success);
+    return Report().data(format_prometheus(collect_metrics(view, options.node)));
 }
 
 }  // namespace

@@ -202,7 +202,20 @@ Result<void> check_explicit_target(const Context& context, const LocatedCluster&
                  command_line_with_flag(context, "--cluster " + shell_quote(cluster.dir)));
 }
 
-Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confirm_options) {
+Report report_destroyed(const LocatedCluster& cluster, const std::vector<LocalMember>& former) {
+    Report report(Json::object().add("destroyed", cluster.spec->name));
+    const std::string leftovers = format_dir_entries(cluster.dir);
+    report.note(
+        fmt::format("destroyed {}{}", cluster.spec->name,
+                    leftovers.empty() ? "" : fmt::format("; other files remain in {}:{}", cluster.dir, leftovers)));
+    if (former.empty()) return report;
+
+    std::string remove_command = "rm -r";
+    for (const LocalMember& local : former) remove_command += " " + shell_quote(local.dir);
+    return report.note("the directories of former members were kept", Formats::all).hint(remove_command, Formats::all);
+}
+
+Result<Report> run_destroy(const Context& context, const ConfirmOptions& confirm_options) {
     TRY(cluster, find_local_cluster(context, load_strictly));
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
     TRY_VOID(check_explicit_target(context, cluster));
@@ -214,31 +227,19 @@ Result<ExitCode> run_destroy(const Context& context, const ConfirmOptions& confi
     TRY_VOID(check_removable(cluster, members));
     TRY_VOID(check_no_hidden_members(survey, members, {}));
 
-    if (auto end = confirm(context, cluster, confirm_options, describe_destroy_loss(cluster, members, former),
-                           cluster.spec->name))
-        return print_report(context, *end);
+    const std::string loss = describe_destroy_loss(cluster, members, former);
+    if (auto end = confirm(context, cluster, confirm_options, loss, cluster.spec->name)) return *end;
+
     TRY_VOID(check_held_directories(cluster.dir));  // the prompt may have been open for a long time
     for (const LocalMember& member : members) print_disable_unit_hint(context, member);
     TRY(locks, lock_members(members));
     TRY_VOID(stop_gateways(context, members));
+
     if (const auto removed = remove_cluster(context, cluster, members, locks); !removed)
         return wrap_error(removed.error(), removed.error().code,
                           fmt::format("{} was only partly destroyed: {}", cluster.spec->name, removed.error().message),
                           "correct the cause, then run " + command_line(context));
-    std::string leftovers = format_dir_entries(cluster.dir);
-    print_result(context, Json::object().add("destroyed", cluster.spec->name), [&] {
-        print_note(
-            context,
-            fmt::format("destroyed {}{}", cluster.spec->name,
-                        leftovers.empty() ? "" : fmt::format("; other files remain in {}:{}", cluster.dir, leftovers)));
-    });
-    if (!former.empty()) {
-        std::string remove_command = "rm -r";
-        for (const LocalMember& local : former) remove_command += " " + shell_quote(local.dir);
-        print_note(context, "the directories of former members were kept");
-        print_hint(context, remove_command);
-    }
-    return finish_output(ExitCode::success);
+    return report_destroyed(cluster, former);
 }
 
 }  // namespace

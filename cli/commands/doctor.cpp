@@ -318,7 +318,7 @@ void examine_pin(const LocatedCluster& cluster, DoctorFindings& findings) {
                                     to_hex(cluster.spec->id))});
 }
 
-void print_doctor_findings(const Context& context, const DoctorFindings& findings) {
+Report report_doctor_findings(const Context& context, const DoctorFindings& findings) {
     Json list = Json::array();
     std::vector<std::vector<Cell>> rows;
     for (const DoctorFinding& finding : findings) {
@@ -330,14 +330,18 @@ void print_doctor_findings(const Context& context, const DoctorFindings& finding
         rows.push_back({{verdict_name, kVerdictTones[static_cast<size_t>(finding.verdict)]},
                         finding.subject + ": " + finding.what});
     }
-    print_result(context, Json::object().add("findings", list),
-                 format_table(rows, "ll", is_color_enabled(context, STDOUT_FILENO)));
+
+    Report report(Json::object().add("findings", list));
+    report.data(format_table(rows, "ll", is_color_enabled(context, STDOUT_FILENO)));
+    if (std::ranges::count(findings, Verdict::bad, &DoctorFinding::verdict) != 0) report.set_outcome(Errc::failed);
+    return report;
 }
 
-Result<ExitCode> run_doctor(const Context& context) {
+Result<Report> run_doctor(const Context& context) {
     TRY(cluster, find_local_cluster(context));
     TRY(members, local_members(cluster, {}));
     warn_of_skipped_members(context, cluster);
+
     DoctorFindings findings;
     auto daemon = find_daemon();
     findings.push_back({daemon ? Verdict::good : Verdict::bad, "raftd", daemon ? *daemon : daemon.error().message});
@@ -350,11 +354,10 @@ Result<ExitCode> run_doctor(const Context& context) {
     }
     examine_cluster(cluster, findings);
     examine_pin(cluster, findings);
+
     TRY_VOID(check_status_allowed());
-    if (is_interrupted()) return ExitCode::interrupted;
-    print_doctor_findings(context, findings);
-    const bool has_bad = std::ranges::count(findings, Verdict::bad, &DoctorFinding::verdict) != 0;
-    return finish_output(has_bad ? ExitCode::failed : ExitCode::success);
+    if (is_interrupted()) return interrupted_error();
+    return report_doctor_findings(context, findings);
 }
 
 }  // namespace

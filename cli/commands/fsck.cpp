@@ -94,23 +94,16 @@ Json fsck_to_json(const FsckReport& report, bool with_findings) {
     return json;
 }
 
-/// Prints one JSON line for each finding, and one for the directory.
-void print_fsck_lines(const FsckReport& report) {
-    for (const FsckFinding& finding : report.findings)
-        print_json(Json::object().add("kind", "finding").add("dir", report.dir).add("finding", fsck_to_json(finding)));
-    print_json(Json::object().add("kind", "directory").add("directory", fsck_to_json(report, false)));
-}
-
-void print_fsck_reports(const Context& context, const std::vector<FsckReport>& reports) {
-    if (context.output == Output::jsonl) {
-        for (const FsckReport& report : reports) print_fsck_lines(report);
-        return;
+/// Returns the lines for -o jsonl: one for each finding, followed by one for its directory.
+std::vector<Json> fsck_to_json_lines(const std::vector<FsckReport>& reports) {
+    std::vector<Json> lines;
+    for (const FsckReport& report : reports) {
+        for (const FsckFinding& finding : report.findings)
+            lines.push_back(
+                Json::object().add("kind", "finding").add("dir", report.dir).add("finding", fsck_to_json(finding)));
+        lines.push_back(Json::object().add("kind", "directory").add("directory", fsck_to_json(report, false)));
     }
-    Json dirs = Json::array();
-    for (const FsckReport& report : reports) dirs.add(fsck_to_json(report, true));
-    print_result(context, Json::object().add("directories", dirs), [&] {
-        for (const FsckReport& report : reports) write_text(format_fsck_report(report));
-    });
+    return lines;
 }
 
 /// Returns the advice for a member whose corruption cannot be repaired from local data.
@@ -132,8 +125,8 @@ std::string corruption_hint(const FsckReport& report) {
         name);
 }
 
-/// Prints hints on how to fix the problems that remain.
-void print_fsck_hints(const Context& context, const std::vector<FsckReport>& reports, bool repair) {
+/// Adds hints on how to fix the problems that remain.
+void add_fsck_hints(Report& result, const std::vector<FsckReport>& reports, bool repair) {
     bool is_repairable = false;
     const FsckReport* corrupt = nullptr;
     for (const FsckReport& report : reports)
@@ -142,9 +135,23 @@ void print_fsck_hints(const Context& context, const std::vector<FsckReport>& rep
             is_repairable |= finding.severity == Severity::repairable;
             if (finding.severity == Severity::corrupt) corrupt = &report;
         }
-    if (corrupt != nullptr) print_hint(context, corruption_hint(*corrupt));
+
+    if (corrupt != nullptr) result.hint(corruption_hint(*corrupt), Formats::all);
     if (is_repairable && !repair)
-        print_hint(context, "run raftctl fsck --repair to fix the problems that can be repaired from local data");
+        result.hint("run raftctl fsck --repair to fix the problems that can be repaired from local data", Formats::all);
+}
+
+Report report_checked_dirs(const std::vector<FsckReport>& reports, bool repair) {
+    Report result;
+    Json dirs = Json::array();
+    for (const FsckReport& report : reports) {
+        dirs.add(fsck_to_json(report, true));
+        result.text(format_fsck_report(report));
+        if (report.count_corruptions() != 0) result.set_outcome(Errc::damaged);
+    }
+
+    add_fsck_hints(result, reports, repair);
+    return result.set_json(Json::object().add("directories", dirs)).set_json_lines(fsck_to_json_lines(reports));
 }
 
 /// Fails if the log in `dir` has raised the feature level too far, which no manifest may show yet. Other errors are
@@ -156,18 +163,19 @@ Result<void> check_log_is_supported(io::Files& files, const std::string& dir) {
     return read || read.error().code == Errc::too_new ? read : Result<void>();
 }
 
-Result<ExitCode> run_fsck(const Context& context, const FsckOptions& options) {
+Result<Report> run_fsck(const Context& context, const FsckOptions& options) {
     TRY(dirs, select_data_dirs(context, options));
     io::asio::FileTable table;
     OwnerFiles files(table);
+
     // Files of another version would look corrupt, and a repair could destroy them.
     for (const std::string& dir : dirs)
         if (const auto data = snapshot::inspect_data_dir(files, dir); !data && data.error().code == Errc::too_new)
             return data.error();
     TRY(locks, lock_data_dirs(dirs));
     for (const std::string& dir : dirs) TRY_VOID(check_log_is_supported(files, dir));
+
     std::vector<FsckReport> reports;
-    uint64_t corruptions = 0;
     for (const std::string& dir : dirs) {
         // The state store opens its own files, bypassing OwnerFiles.
         const ScopedImpersonation as_owner{fs::path(dir)};
@@ -179,12 +187,9 @@ Result<ExitCode> run_fsck(const Context& context, const FsckOptions& options) {
                                      return !is_interrupted();
                                  }};
         reports.push_back(fsck_directory(fsck_context, dir));
-        corruptions += reports.back().count_corruptions();
-        if (is_interrupted()) return ExitCode::interrupted;
+        if (is_interrupted()) return interrupted_error();
     }
-    print_fsck_reports(context, reports);
-    print_fsck_hints(context, reports, options.repair);
-    return finish_output(corruptions == 0 ? ExitCode::success : ExitCode::damaged);
+    return report_checked_dirs(reports, options.repair);
 }
 
 }  // namespace

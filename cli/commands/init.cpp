@@ -233,56 +233,59 @@ Json created_to_json(const conf::ClusterSpec& spec, const std::string& dir) {
         .add("members", members);
 }
 
-/// Prints a hint if a member has a non-loopback address. Without TLS, such a member refuses to start unless
+/// Adds a hint if a member has a non-loopback address. Without TLS, such a member refuses to start unless
 /// unencrypted exposure is enabled.
-void print_exposure_hint(const Context& context, const conf::ClusterSpec& spec) {
-    for (const conf::MemberSpec& member : spec.members)
-        if (!conf::is_loopback(member.peer) || !conf::is_loopback(member.client))
-            return print_hint(
-                context,
-                "to listen on a non-loopback address, set exposure = \"unencrypted\" under [listen] in each "
-                "raftd.toml; anyone who can reach the ports can then read and append records");
+void add_exposure_hint(Report& report, const conf::ClusterSpec& spec) {
+    const auto is_exposed = [](const conf::MemberSpec& member) {
+        return !conf::is_loopback(member.peer) || !conf::is_loopback(member.client);
+    };
+    if (std::ranges::any_of(spec.members, is_exposed))
+        report.hint(
+            "to listen on a non-loopback address, set exposure = \"unencrypted\" under [listen] in each "
+            "raftd.toml; anyone who can reach the ports can then read and append records");
 }
 
 /// Warns if the cluster has exactly two voters, in which case a quorum requires both.
-void warn_of_two_voters(const Context& context, const conf::ClusterSpec& spec) {
+void warn_of_two_voters(Report& report, const conf::ClusterSpec& spec) {
     if (std::ranges::count(spec.members, false, &conf::MemberSpec::learner) != 2) return;
-    print_note(context,
-               "2 voters cannot tolerate a failure: appends block while either is down. Use 3 voters to "
-               "tolerate one failure");
+    report.note(
+        "2 voters cannot tolerate a failure: appends block while either is down. Use 3 voters to "
+        "tolerate one failure");
 }
 
-Result<ExitCode> run_init(const Context& context, const InitOptions& options) {
-    auto spec = create_cluster(options);
-    if (!spec) return fail_interruptible(context, spec.error());
-    print_result(context, created_to_json(*spec, options.dir), [&] {
-        print_note(context, fmt::format("created {}: {} in {} (peers {}, clients {})", spec->name,
-                                        format_count(spec->members.size(), "member"), display_path(options.dir),
-                                        format_port_ranges(*spec, &conf::MemberSpec::peer),
-                                        format_port_ranges(*spec, &conf::MemberSpec::client)));
-        warn_of_two_voters(context, *spec);
-        if (!options.tls) print_exposure_hint(context, *spec);
-        std::vector<conf::MemberSpec> remote_members = spec->members;
-        std::erase_if(remote_members,
-                      [](const auto& member) { return probe_listen_errno(member.peer) != EADDRNOTAVAIL; });
-        if (remote_members.empty()) {
-            print_hint(context, fmt::format("cd {} && raftctl start", shell_quote(options.dir)));
-            return;
-        }
-        for (const conf::MemberSpec& member : remote_members)
-            print_note(context, fmt::format("{}: move {} and a copy of {} into one directory on {}", member.name,
-                                            (fs::path(options.dir) / member.data).string(),
-                                            (fs::path(options.dir) / "cluster.toml").string(),
-                                            conf::parse_host_port(member.peer)->host));
-        if (options.tls) {
-            const fs::path tls = fs::path(options.dir) / "tls";
-            print_note(context, fmt::format("also copy {} to each machine, except for {}, which holds the "
-                                            "signing keys and must stay here",
-                                            tls.string(), (tls / "authority").string()));
-        }
-        print_hint(context, "in that directory on each machine, run raftctl start --wait ready");
-    });
-    return finish_output(ExitCode::success);
+/// Explains how to start the new cluster, and first where to move the members that belong on other machines.
+void add_next_steps(Report& report, const conf::ClusterSpec& spec, const InitOptions& options) {
+    std::vector<conf::MemberSpec> remote_members = spec.members;
+    std::erase_if(remote_members, [](const auto& member) { return probe_listen_errno(member.peer) != EADDRNOTAVAIL; });
+    if (remote_members.empty()) {
+        report.hint(fmt::format("cd {} && raftctl start", shell_quote(options.dir)));
+        return;
+    }
+
+    const fs::path dir = options.dir;
+    for (const conf::MemberSpec& member : remote_members)
+        report.note(fmt::format("{}: move {} and a copy of {} into one directory on {}", member.name,
+                                (dir / member.data).string(), (dir / "cluster.toml").string(),
+                                conf::parse_host_port(member.peer)->host));
+    if (options.tls)
+        report.note(
+            fmt::format("also copy {} to each machine, except for {}, which holds the signing keys and must stay here",
+                        (dir / "tls").string(), (dir / "tls" / "authority").string()));
+    report.hint("in that directory on each machine, run raftctl start --wait ready");
+}
+
+Result<Report> run_init(const Context&, const InitOptions& options) {
+    TRY(spec, create_cluster(options));
+
+    Report report(created_to_json(spec, options.dir));
+    report.note(fmt::format("created {}: {} in {} (peers {}, clients {})", spec.name,
+                            format_count(spec.members.size(), "member"), display_path(options.dir),
+                            format_port_ranges(spec, &conf::MemberSpec::peer),
+                            format_port_ranges(spec, &conf::MemberSpec::client)));
+    warn_of_two_voters(report, spec);
+    if (!options.tls) add_exposure_hint(report, spec);
+    add_next_steps(report, spec, options);
+    return report;
 }
 
 }  // namespace

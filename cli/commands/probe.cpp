@@ -138,16 +138,16 @@ Result<std::string> probe_member(Context context, const ProbeOptions& options) {
             return result;
 }
 
-Result<ExitCode> run_probe(const Context& context, const ProbeOptions& options) {
+Result<Report> run_probe(const Context& context, const ProbeOptions& options) {
     const Result<std::string> result = probe_member(context, options);
     const std::string condition = options.checks_readiness ? "ready" : "live";
     const std::string message = result ? *result : result.error().message, hint = result ? "" : result.error().hint;
+
     const Json json =
         Json::object().add(condition, result.has_value()).add("message", message).add("hint", null_if_empty(hint));
     const std::string line =
         fmt::format("{}{}: {}{}{}", result ? "" : "not ", condition, message, hint.empty() ? "" : "; hint: ", hint);
-    print_result(context, json, escape_unprintable(line) + "\n");
-    return finish_output(result ? ExitCode::success : ExitCode::failed);
+    return Report(json).data(escape_unprintable(line) + "\n").set_outcome(result ? Errc::ok : Errc::failed);
 }
 
 }  // namespace

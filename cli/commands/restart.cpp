@@ -6,6 +6,7 @@
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
+#include "cli/commands/start.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/local/plans.h"
@@ -23,26 +24,25 @@ struct RestartOptions {
 constexpr Duration kRestartPollInterval = milliseconds(20);
 constexpr Duration kHealthCheckTimeout = seconds(2);  // longer, because a slow response aborts the restart
 
-/// Runs `raftctl start` for `members` in this process.
-ExitCode invoke_start(const Context& context, const std::vector<LocalMember>& members) {
-    std::vector<std::string> args{"start"};
-    for (const LocalMember& member : members) args.push_back(member.spec.name);
-    return context.raftctl->run(context, args);
+StartOptions start_options_for(const std::vector<LocalMember>& members) {
+    StartOptions options;
+    for (const LocalMember& member : members) options.nodes.push_back(member.spec.name);
+    return options;
 }
 
-ExitCode stop_and_start(const Context& context, const std::vector<LocalMember>& members) {
+Result<Report> stop_and_start(const Context& context, const std::vector<LocalMember>& members) {
+    const StartOptions start = start_options_for(members);
     std::vector<std::string> gateways;  // their binary may have been upgraded too
     const auto stopped = stop_with_gateways(context, members, gateways);
-    if (!stopped) {
-        Error failure = stopped.error();
-        std::string names;
-        for (const LocalMember& member : members) names += (names.empty() ? "" : " ") + member.spec.name;
-        if (failure.hint.empty()) failure.hint = "raftctl start";
-        if (failure.reason == Reason::stop_timeout)
-            failure.hint = fmt::format("raftctl stop --kill {0} && raftctl start {0}", names);
-        return fail_interruptible(context, failure);
+    if (stopped) return run_start(context, start);
+
+    Error failure = stopped.error();
+    if (failure.hint.empty()) failure.hint = "raftctl start";
+    if (failure.reason == Reason::stop_timeout) {
+        const std::string names = fmt::format("{}", fmt::join(start.nodes, " "));
+        failure.hint = fmt::format("raftctl stop --kill {0} && raftctl start {0}", names);
     }
-    return invoke_start(context, members);
+    return failure;
 }
 
 bool has_running_gateway(const LocalMember& member) {
@@ -50,14 +50,15 @@ bool has_running_gateway(const LocalMember& member) {
 }
 
 /// Restarts all `members` at once. Fails if a gateway that was running has exited, of which `start` only warns.
-ExitCode restart_together(const Context& context, const std::vector<LocalMember>& members) {
+Result<Report> restart_together(const Context& context, const std::vector<LocalMember>& members) {
     std::vector<LocalMember> with_gateway;
     std::ranges::copy_if(members, std::back_inserter(with_gateway), has_running_gateway);
-    if (const ExitCode exit = stop_and_start(context, members); exit != ExitCode::success) return exit;
+    TRY(report, stop_and_start(context, members));
+
     const auto lost = std::ranges::find_if_not(with_gateway, has_running_gateway);
-    if (lost == with_gateway.end()) return ExitCode::success;
-    return fail_after_result(
-        context, error(Errc::degraded, lost->spec.name + " was restarted, but its gateway is down", "raftctl why"));
+    if (lost == with_gateway.end()) return report;
+    return report.fail(
+        error(Errc::degraded, lost->spec.name + " was restarted, but its gateway is down", "raftctl why"));
 }
 
 Result<std::vector<LocalMember>> check_restartable(const Context& context, const LocatedCluster& cluster,
@@ -90,66 +91,73 @@ Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluste
         const std::string obstacle = restart_obstacle(view, raw(member.spec.id), true);
         if (obstacle.empty()) return {};
         deadline.restart_on_progress(meter.measure(view));
-        if (!deadline.wait_to_poll(kRestartPollInterval))
-            return error(Errc::degraded,
-                         fmt::format("not restarting {} because appends would stop: {}", member.spec.name, obstacle),
-                         "check the progress with raftctl status, and retry when all voters have "
-                         "caught up");
+        if (deadline.wait_to_poll(kRestartPollInterval)) continue;
+
+        if (is_interrupted()) return interrupted_error();
+        return error(Errc::degraded,
+                     fmt::format("not restarting {} because appends would stop: {}", member.spec.name, obstacle),
+                     "check the progress with raftctl status, and retry when all voters have caught up");
     }
 }
 
-/// Performs one step of a rolling restart. With JSON output, prints only errors, because the caller prints a
-/// single document for all members.
-ExitCode restart_member(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
-    const ClusterView before = observe(cluster, kHealthCheckTimeout);
-    if (const Result<void> allowed = check_status_allowed(); !allowed) return fail(context, allowed.error());
-    if (!before.is_intact) {
-        const NextStep step = choose_next_step(before, cluster);
-        const std::string hint = step.is_start_command ? step.hint + " && raftctl wait healthy" : step.hint;
-        return fail(context, error(Errc::degraded,
-                                   fmt::format("not restarting {}: {}", member.spec.name, format_summary(before)),
-                                   before.count_up() == 0 ? "raftctl restart" : hint));
-    }
-    if (auto ready = wait_until_safe_to_stop(context, cluster, member); !ready)
-        return is_interrupted() ? ExitCode::interrupted : fail(context, ready.error());
-    const bool had_gateway = has_running_gateway(member);
-    std::string error_output;
-    ExitCode exit = ExitCode::success;
-    {
-        std::optional<OutputCapture> capture;
-        if (context.output != Output::text) capture.emplace();
-        exit = stop_and_start(context, {member});
-        if (capture && exit != ExitCode::success) error_output = capture->text();
-    }
-    write_stdout(error_output);
-    if (exit != ExitCode::success) return exit;
+Result<void> check_cluster_is_intact(const LocatedCluster& cluster, const LocalMember& member) {
+    const ClusterView view = observe(cluster, kHealthCheckTimeout);
+    TRY_VOID(check_status_allowed());
+    if (view.is_intact) return {};
+
+    const NextStep step = choose_next_step(view, cluster);
+    const std::string hint = step.is_start_command ? step.hint + " && raftctl wait healthy" : step.hint;
+    return error(Errc::degraded, fmt::format("not restarting {}: {}", member.spec.name, format_summary(view)),
+                 view.count_up() == 0 ? "raftctl restart" : hint);
+}
+
+/// Waits until the cluster is intact again and, if `had_gateway` is set, the gateway of `member` serves. A gateway that
+/// does not come back must stop the restart before all gateways are down.
+Result<void> wait_until_rejoined(const Context& context, const LocatedCluster& cluster, const LocalMember& member,
+                                 bool had_gateway) {
     Deadline deadline(context.timeout);
     CatchUpMeter meter;
     while (true) {
         ClusterView after = observe_while_waiting(cluster, deadline);
         deadline.restart_on_progress(meter.measure(after));
-        // A gateway that does not come back must stop the restart before all gateways are down.
         const bool is_intact = after.is_intact;  // the other gateways do not count
+
         if (had_gateway) check_gateways(cluster, after, kGatewayCheckTimeout);
         const auto gateway = std::ranges::find(after.gateways, member.spec.name, &GatewayView::member);
         const bool is_live = gateway != after.gateways.end() && gateway->state == GatewayView::State::up;
         const bool has_lost_gateway = had_gateway && !(is_live && is_gateway_serving(cluster, member));
-        if (is_intact && !has_lost_gateway) return ExitCode::success;
+        if (is_intact && !has_lost_gateway) return {};
+
         if (deadline.wait_to_poll(kRestartPollInterval)) continue;
-        if (is_interrupted()) return ExitCode::interrupted;
+        if (is_interrupted()) return interrupted_error();
         const std::string problem = has_lost_gateway ? "its gateway is down" : format_summary(after);
-        return fail(context, error(Errc::degraded, fmt::format("{} was restarted, but {}", member.spec.name, problem),
-                                   "raftctl why"));
+        return error(Errc::degraded, fmt::format("{} was restarted, but {}", member.spec.name, problem), "raftctl why");
     }
 }
 
-Result<ExitCode> run_restart(const Context& context, const RestartOptions& options) {
+Result<Report> restart_one_by_one(const Context& context, const LocatedCluster& cluster,
+                                  const std::vector<LocalMember>& members) {
+    // With JSON, one document describes all members at the end, and replaces the notes about each step.
+    Context step_context = context;
+    if (context.is_json()) step_context.quiet = true;
+
+    for (const LocalMember& member : members) {
+        TRY_VOID(check_cluster_is_intact(cluster, member));
+        TRY_VOID(wait_until_safe_to_stop(context, cluster, member));
+
+        const bool had_gateway = has_running_gateway(member);
+        TRY_VOID(stop_and_start(step_context, {member}));
+        TRY_VOID(wait_until_rejoined(context, cluster, member, had_gateway));
+    }
+
+    if (!context.is_json()) return Report();
+    return run_start(context, start_options_for(members));
+}
+
+Result<Report> run_restart(const Context& context, const RestartOptions& options) {
     TRY(cluster, find_local_cluster(context));
     TRY(members, check_restartable(context, cluster, options));
-    if (!options.rolling) return restart_together(context, members);
-    for (const LocalMember& member : members)
-        if (ExitCode exit = restart_member(context, cluster, member); exit != ExitCode::success) return exit;
-    return context.output == Output::text ? ExitCode::success : invoke_start(context, members);
+    return options.rolling ? restart_one_by_one(context, cluster, members) : restart_together(context, members);
 }
 
 }  // namespace

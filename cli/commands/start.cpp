@@ -5,6 +5,7 @@
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
+#include "cli/commands/start.h"
 #include "cli/files/directories.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
@@ -20,13 +21,6 @@
 
 namespace raftd::cli {
 namespace {
-
-enum class StartWait : uint8_t { leader, ready, none };
-
-struct StartOptions {
-    std::vector<std::string> nodes;  // empty selects all local members
-    StartWait wait = StartWait::leader;
-};
 
 constexpr Duration kStartPollInterval = milliseconds(20), kStartQueryTimeout = milliseconds(500);
 constexpr Duration kSettleTime = seconds(1);
@@ -326,55 +320,73 @@ GatewayAddresses start_planned_gateways(const Context& context, const PreparedSt
     return start_gateways(context, start.survey.cluster, names, running);
 }
 
-/// Reports `failure`. If any member is running, first starts the gateways, so that the member is usable over
-/// HTTP.
-ExitCode fail_start(const Context& context, const PreparedStart& start, const std::vector<LaunchedProcess>& launched,
-                    const std::vector<std::string>& names, const Error& failure) {
-    const bool is_any_running =
-        !start.plan.running.empty() ||
-        std::ranges::any_of(launched, [](const LaunchedProcess& daemon) { return !daemon.exit_code; });
+/// Starts the gateways after a failed start if any member is running, so that the member is usable over HTTP.
+void start_gateways_of_survivors(const Context& context, const PreparedStart& start,
+                                 const std::vector<LaunchedProcess>& launched, const std::vector<std::string>& names) {
+    const auto is_alive = [](const LaunchedProcess& daemon) { return !daemon.exit_code; };
+    const bool is_any_running = !start.plan.running.empty() || std::ranges::any_of(launched, is_alive);
     if (is_any_running && !is_interrupted())
         print_gateway_addresses(context, start.survey.cluster, start_planned_gateways(context, start, names));
-    return fail_interruptible(context, failure);
 }
 
-Result<ExitCode> run_start(const Context& context, const StartOptions& options) {
+/// Waits for the launched daemons as long as `wait_mode` asks. Returns the last view of the cluster, if there was one.
+Result<std::optional<ClusterView>> wait_for_daemons(const Context& context, const PreparedStart& start,
+                                                    std::vector<LaunchedProcess>& launched, StartWait wait_mode) {
+    const auto responded = wait_until_responding(context, launched);
+    std::ranges::for_each(launched, poll_exit);  // also picks up the PIDs of daemons started by systemd
+    if (!context.is_json()) print_started_note(context, start, launched);
+    if (!responded) return responded.error();
+    if (wait_mode == StartWait::none) return std::optional<ClusterView>();
+
+    TRY(view, wait_until_started(context, start, launched, wait_mode));
+    return std::optional(std::move(view));
+}
+
+/// Locks the cluster directory, runs the checks, and launches the stopped members into `launched`.
+Result<PreparedStart> launch_stopped_members(const Context& context, const std::vector<std::string>& names,
+                                             std::vector<LaunchedProcess>& launched) {
     TRY(cluster, find_local_cluster(context));
-    std::optional<Result<ClusterDirLock>> lock = ClusterDirLock::acquire(cluster.dir, context.timeout);
-    if (!*lock) return lock->error();
-    TRY(start, prepare_start(context, cluster, options.nodes));
-    std::vector<LaunchedProcess> launched;
+    TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));  // or two commands could start a member twice
+    TRY(start, prepare_start(context, cluster, names));
+
     for (const LocalMember& member : start.plan.stopped) {
         TRY(daemon, launch(context, start.daemon, member));
         launched.push_back(std::move(daemon));
     }
-    lock.reset();
-    const auto responded = wait_until_responding(context, launched);
-    std::ranges::for_each(launched, poll_exit);  // also picks up the PIDs of daemons started by systemd
-    if (context.output == Output::text) print_started_note(context, start, launched);
-    if (!responded) return fail_start(context, start, launched, options.nodes, responded.error());
-    if (options.wait == StartWait::none) {
-        const GatewayAddresses gateways = start_planned_gateways(context, start, options.nodes);
-        print_gateway_addresses(context, start.survey.cluster, gateways);
-        print_result(context, started_to_json(start, launched, nullptr, gateways));
-        return finish_output(ExitCode::success);
-    }
-    auto view = wait_until_started(context, start, launched, options.wait);
-    if (!view) return fail_start(context, start, launched, options.nodes, view.error());
-    const GatewayAddresses gateways = start_planned_gateways(context, start, options.nodes);
-    if (gateways.urls.empty())
-        check_gateways(start.survey.cluster, *view, kGatewayCheckTimeout);
-    else
-        *view = wait_for_gateways(context, start.survey.cluster, options.nodes);
-    if (is_interrupted()) return ExitCode::interrupted;
-    if (context.output == Output::text) print_note(context, format_summary(*view));
-    print_gateway_addresses(context, start.survey.cluster, gateways);
-    print_kafka_warnings(context, *view);
-    print_result(context, started_to_json(start, launched, &*view, gateways));
-    return finish_output(ExitCode::success);
+    return start;
 }
 
 }  // namespace
+
+Result<Report> run_start(const Context& context, const StartOptions& options) {
+    std::vector<LaunchedProcess> launched;
+    TRY(start, launch_stopped_members(context, options.nodes, launched));
+    const LocatedCluster& cluster = start.survey.cluster;
+
+    auto waited = wait_for_daemons(context, start, launched, options.wait);
+    if (!waited) {
+        start_gateways_of_survivors(context, start, launched, options.nodes);
+        return waited.error();
+    }
+
+    const GatewayAddresses gateways = start_planned_gateways(context, start, options.nodes);
+    std::optional<ClusterView>& view = *waited;
+    if (!view) {
+        print_gateway_addresses(context, cluster, gateways);
+        return Report(started_to_json(start, launched, nullptr, gateways));
+    }
+
+    if (gateways.urls.empty())
+        check_gateways(cluster, *view, kGatewayCheckTimeout);
+    else
+        view = wait_for_gateways(context, cluster, options.nodes);
+    if (is_interrupted()) return interrupted_error();
+
+    if (!context.is_json()) print_note(context, format_summary(*view));
+    print_gateway_addresses(context, cluster, gateways);
+    print_kafka_warnings(context, *view);
+    return Report(started_to_json(start, launched, &*view, gateways));
+}
 
 void add_start(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "start",

@@ -42,6 +42,9 @@ struct Context {
     AutoMode color = AutoMode::automatic;
     std::vector<std::string> arguments;  // the original command line without the program's name
     Command* raftctl = nullptr;          // the root command, for commands that run other commands
+
+    bool is_json() const { return output != Output::text; }
+    bool is_single_json() const { return output == Output::json; }
 };
 /// Returns true if progress should be shown: with `--progress always`, or by default if standard error is a
 /// terminal. Always returns false with -q.

@@ -15,6 +15,12 @@ Report& Report::set_json(const Json& json) {
     return *this;
 }
 
+Report& Report::set_json_lines(const std::vector<Json>& lines) {
+    jsonl_.clear();
+    for (const Json& line : lines) jsonl_ += line.to_line();
+    return *this;
+}
+
 Report& Report::add(Kind kind, std::string text, Formats formats) {
     if (!text.empty()) parts_.push_back({kind, std::move(text), formats});
     return *this;

@@ -42,6 +42,8 @@ public:
 
     /// Replaces the JSON document.
     Report& set_json(const Json& json);
+    /// Makes -o jsonl print `lines` instead of the JSON document. Call this after set_json().
+    Report& set_json_lines(const std::vector<Json>& lines);
 
     /// Adds `bytes` to the text, unchanged. Use this for data, and for tables, whose cells are already escaped.
     Report& data(std::string bytes) { return add(Kind::data, std::move(bytes)); }
