@@ -1,6 +1,7 @@
 #include "cli/local/discover.h"
 
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <filesystem>
 #include <set>
@@ -77,12 +78,30 @@ struct ClusterPath {
     std::string origin;
 };
 
+/// Fails if the cluster.toml `file`, which the user has not named, may have been planted in a shared directory.
+Result<void> check_found_file(const fs::path& file) {
+    const std::string dir = file.parent_path().string();
+    struct stat entry {};
+    struct stat parent {};
+    if (::lstat(file.c_str(), &entry) != 0 || ::stat(dir.c_str(), &parent) != 0)
+        return os_error(Errc::denied, "cannot access " + file.string(), errno);
+    if (can_trust_found_file({entry.st_uid, parent.st_uid, parent.st_mode}, ::geteuid())) return {};
+
+    return error(
+        Errc::denied,
+        fmt::format("not using {}: it belongs to another user, and others can write to its directory", file.string()),
+        "if you trust that cluster, add --cluster " + shell_quote(dir));
+}
+
 /// Searches the working directory and its ancestors for cluster.toml.
 Result<ClusterPath> search_parent_dirs() {
     std::error_code ec;
     for (fs::path dir = fs::current_path(ec);; dir = dir.parent_path()) {
         fs::path file = dir / kClusterFileName;
-        if (fs::exists(file, ec)) return ClusterPath{file, file.string()};
+        if (fs::exists(file, ec)) {
+            TRY_VOID(check_found_file(file));
+            return ClusterPath{file, file.string()};
+        }
         if (ec == std::errc::permission_denied)
             return os_error(Errc::denied, "cannot access " + dir.string(), EACCES,
                             "run the command as the owner of that directory or as root");
@@ -192,6 +211,14 @@ Result<conf::ClusterSpec> load_with_warnings(const Context& context, const std::
 
 Result<conf::ClusterSpec> load_strictly(const Context&, const std::string& file) {
     return conf::load_complete_cluster_spec(file);
+}
+
+bool can_trust_found_file(const FoundFile& file, uid_t user) {
+    if (file.owner == user || file.owner == 0) return true;
+    if ((file.dir_mode & S_IWOTH) != 0) return false;
+
+    // With a umask of 002, the group can write to a service user's directory. That user's own file is still genuine.
+    return (file.dir_mode & S_IWGRP) == 0 || file.owner == file.dir_owner;
 }
 
 Result<LocatedCluster> find_cluster(const Context& context, SpecLoader load) {

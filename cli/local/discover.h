@@ -4,6 +4,8 @@
 // the cluster's ID and the default certificate.
 #pragma once
 
+#include <sys/types.h>
+
 #include <optional>
 #include <string>
 #include <vector>
@@ -31,8 +33,17 @@ Result<conf::ClusterSpec> load_with_warnings(const Context& context, const std::
 /// Returns conf::load_complete_cluster_spec(), for commands that act on the desired membership.
 Result<conf::ClusterSpec> load_strictly(const Context& context, const std::string& file);
 
+/// The owners and the mode that decide whether a cluster.toml that a search has found may be used.
+struct FoundFile {
+    uid_t owner = 0;  // of the directory entry, which may be a symbolic link
+    uid_t dir_owner = 0;
+    mode_t dir_mode = 0;
+};
+/// Returns false if someone else may have planted `file` to receive the commands of `user`.
+bool can_trust_found_file(const FoundFile& file, uid_t user);
+
 /// Locates the cluster from the flags, the environment or the nearest cluster.toml, and loads the client
-/// certificate. Errors: not_found if no cluster is found; bad_input; any error of load_credentials() or
+/// certificate. Errors: not_found if no cluster is found; denied; bad_input; any error of load_credentials() or
 /// query_waiting_reason().
 Result<LocatedCluster> find_cluster(const Context& context, SpecLoader load = load_with_warnings);
 /// Returns the client addresses that were added to cluster.toml after `cluster` was located. The result is empty if the

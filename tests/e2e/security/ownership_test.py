@@ -54,6 +54,17 @@ class OtherUsersDirectory(unittest.TestCase):
         raftctl("init", "demo", "--nodes", 1, "--base-port", BASE_PORT, *flags, cwd=self.work)
         self.give(self.dir)
 
+    def test_a_search_refuses_another_users_file_in_a_shared_directory(self):
+        self.init()
+        mine = self.dir / "mine"
+        mine.mkdir()
+        raftctl("config", "check", cwd=mine)
+
+        self.dir.chmod(0o1777)
+        self.assertIn("belongs to another user", raftctl("config", "check", cwd=mine, check=9).stderr)
+        raftctl("append", "secret", cwd=mine, check=9)
+        raftctl("config", "check", "--cluster", self.dir, cwd=mine)
+
     def give(self, directory):
         for path in (directory, *directory.rglob("*")):
             os.chown(path, self.user, pwd.getpwnam(OWNER).pw_gid, follow_symlinks=False)

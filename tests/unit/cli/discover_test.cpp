@@ -45,6 +45,26 @@ TEST_F(Discover, FindsClusterFileInParentDirectory) {
     EXPECT_EQ(cluster->endpoints, (std::vector<std::string>{"127.0.0.1:7201", "10.0.0.2:7201"}));
 }
 
+TEST(FoundClusterFile, IsRefusedIfAnotherUserCouldHavePlantedIt) {
+    constexpr uid_t kRoot = 0, kMe = 1000, kOther = 1001;
+    const struct {
+        const char* what;
+        FoundFile file;
+        uid_t user;
+        bool is_trusted;
+    } rows[] = {
+        {"another user's file in /tmp", {kOther, kRoot, 01777}, kMe, false},
+        {"the same for root", {kOther, kRoot, 01777}, kRoot, false},
+        {"another user's open directory", {kOther, kOther, 0777}, kMe, false},
+        {"a colleague's file in a group's directory", {kOther, kRoot, 02775}, kMe, false},
+        {"my file in /tmp", {kMe, kRoot, 01777}, kMe, true},
+        {"root's file in /tmp", {kRoot, kRoot, 01777}, kMe, true},
+        {"root in the service user's directory", {kOther, kOther, 0755}, kRoot, true},
+        {"the same with a umask of 002", {kOther, kOther, 0775}, kRoot, true},
+    };
+    for (const auto& row : rows) EXPECT_EQ(can_trust_found_file(row.file, row.user), row.is_trusted) << row.what;
+}
+
 // An invalid source is an error. Discovery does not fall back to the next source.
 TEST_F(Discover, FirstSourceWins) {
     fs::current_path(dir_);
