@@ -338,6 +338,13 @@ void init_process() {
     ::sigaction(SIGHUP, nullptr, &inherited);
     if (inherited.sa_handler != SIG_IGN) ::sigaction(SIGHUP, &action, nullptr);
     ::signal(SIGPIPE, SIG_IGN);
+
+    // A blocked signal would reach neither this process nor its children, and an ignored SIGCHLD would discard their
+    // exit codes. The parent may have left either behind.
+    ::signal(SIGCHLD, SIG_DFL);
+    sigset_t none;
+    ::sigemptyset(&none);
+    ::sigprocmask(SIG_SETMASK, &none, nullptr);
 }
 
 std::string wrap_help_text(const std::string& text, size_t column) {

@@ -93,11 +93,14 @@ struct Supervision {
     ::dup2(log_fd, STDERR_FILENO);
     // Inherited descriptors would make the daemon hold a calling script's locks and keep its pipes open.
     ::close_range(STDERR_FILENO + 1, ~0u, CLOSE_RANGE_CLOEXEC);
+
+    // An ignored signal would stay ignored after the exec. init_process() has already unblocked all signals.
     struct sigaction default_action {};
     default_action.sa_handler = SIG_DFL;
-    for (int code : {SIGINT, SIGTERM, SIGPIPE, SIGHUP}) ::sigaction(code, &default_action, nullptr);
+    for (int code = 1; code < NSIG; ++code) ::sigaction(code, &default_action, nullptr);
     // The parent may forward a SIGHUP before the program has installed its handler.
     if (supervision) ::signal(SIGHUP, SIG_IGN);
+
     // Changing the user would clear the signal for the parent's death, so it comes first.
     const bool is_prepared = (user == nullptr || become_user(*user)) && ::chdir(dir) == 0;
     const auto tie_to_parent = [&] {

@@ -82,7 +82,13 @@ struct Loop::Impl {
           trims_heap(options.trims_heap) {
         ::signal(SIGPIPE, SIG_IGN);
         if (options.signals) {
-            for (int number : {SIGTERM, SIGINT, SIGHUP}) signals.add(number);
+            sigset_t handled;
+            ::sigemptyset(&handled);
+            for (int number : {SIGTERM, SIGINT, SIGHUP}) {
+                signals.add(number);
+                ::sigaddset(&handled, number);
+            }
+            ::pthread_sigmask(SIG_UNBLOCK, &handled, nullptr);  // the parent process may have blocked them
             watch_signals();
         }
         wait_for_completions();

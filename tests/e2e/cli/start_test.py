@@ -150,6 +150,31 @@ class Start(unittest.TestCase):
                 self.assertIn(text, done.stderr)
 
 
+class InheritedSignals(unittest.TestCase):
+    """The parent process blocks all signals and ignores SIGCHLD, both of which survive an exec."""
+    PARENT = ("env", "--block-signal", "--ignore-signal=CHLD")
+
+    def test_a_started_member_can_be_stopped(self):
+        with Cluster(1, start=False) as cluster:
+            cluster.run("start", prefix=self.PARENT)
+            cluster.run("stop")
+
+    def test_a_member_that_was_started_by_hand_can_be_stopped(self):
+        with Cluster(1, start=False, gateways=0) as cluster:
+            with subprocess.Popen([*self.PARENT, "raftd", "--config", cluster.dir / "n1/raftd.toml"], env=ENVIRONMENT,
+                                  stderr=subprocess.DEVNULL) as daemon:
+                try:
+                    cluster.wait_leader()
+                    cluster.run("stop")
+                finally:
+                    daemon.kill()
+
+    def test_an_early_exit_is_noticed(self):
+        with Cluster(1, start=False) as cluster:
+            (cluster.dir / "n1" / "data" / "identity.toml").unlink()
+            self.assertIn("exit code 23", cluster.run("start", prefix=self.PARENT, check=1).stderr)
+
+
 class StartupFailure(unittest.TestCase):
     def test_daemon_that_dies_at_start_shows_its_log(self):
         with Cluster(1, start=False) as cluster:
