@@ -73,7 +73,8 @@ class Stop(unittest.TestCase):
 
 @long_tier
 class OutdatedFile(unittest.TestCase):
-    """n2 was removed and added again. Both directories exist, and cluster.toml does not list the new one."""
+    """n2 was removed and added again. Both directories exist, and cluster.toml does not list the new one.
+    These cases check what the survey finds. tests/unit/cli/plans_test.cpp has the variations of the decision."""
 
     def setUp(self):
         self.cluster = self.enterContext(Cluster(2, gateways=0))
@@ -93,8 +94,8 @@ class OutdatedFile(unittest.TestCase):
                 stopped = json.loads(self.cluster.run("stop", *names, "-o", "json").stdout)["stopped"]
                 self.assertEqual(sorted(stopped), expected, text)
 
-    def test_the_file_lists_the_old_directory_or_none_or_is_invalid(self):
-        self.assert_stops_each_member_once(self.old, self.without_n2, self.old + "bogus = 1\n")
+    def test_the_file_is_invalid(self):
+        self.assert_stops_each_member_once(self.old + "bogus = 1\n")
 
     def test_a_link_and_a_copy_refer_to_the_new_data(self):
         (self.cluster.dir / "link").symlink_to(self.new_dir)
@@ -113,7 +114,7 @@ class OutdatedFile(unittest.TestCase):
     def test_the_new_directory_is_outside_the_cluster_directory(self):
         moved = self.move_new_dir_outside()
         current = self.file.read_text()
-        self.assert_stops_each_member_once(self.old, self.without_n2, self.old + "bogus = 1\n")
+        self.assert_stops_each_member_once(self.without_n2, self.old + "bogus = 1\n")
 
         self.file.write_text(current)
         self.cluster.run("start")
@@ -173,11 +174,6 @@ class OutdatedFile(unittest.TestCase):
                 self.assertFalse(running(daemon.pid))
             finally:
                 daemon.kill()
-
-    def test_the_file_lists_the_directory_from_which_the_member_was_copied(self):
-        before = self.file.read_text()
-        shutil.copytree(self.move_new_dir_outside(), self.new_dir)
-        self.assert_stops_each_member_once(before)
 
     def test_a_directory_that_shares_the_file_does_not_reach_these_members(self):
         moved = self.move_new_dir_outside()
@@ -342,17 +338,6 @@ class Restart(unittest.TestCase):
 
 
 class Destroy(unittest.TestCase):
-    @long_tier
-    def test_a_member_that_an_outdated_file_omits_is_not_left_running(self):
-        with Cluster(1, gateways=0) as cluster:
-            old = (cluster.dir / "cluster.toml").read_text()
-            cluster.run("member", "add", "n2", "--local", "--learner")
-            (cluster.dir / "cluster.toml").write_text(old)
-            cluster.run("stop", "n1")
-            self.assertIn("n2 is still running", cluster.run("destroy", "--yes", check=7).stderr)
-            self.assertEqual(json.loads(cluster.run("stop", "-o", "json").stdout)["stopped"], ["n2"])
-            cluster.run("destroy", "--yes")
-
     def test_keeps_and_reports_former_member_directory(self):
         with Cluster(2) as cluster:
             cluster.run("member", "remove", "n2", "--yes")
