@@ -79,4 +79,15 @@ std::optional<Result<Report>> confirm(const Context& context, const LocatedClust
     return error(Errc::failed, "canceled; nothing was done");
 }
 
+std::optional<Result<Report>> confirm(const Context& context, const ClusterConnection& connection,
+                                      const ConfirmOptions& confirm_options, const Result<std::string>& loss,
+                                      Json details) {
+    if (loss) return confirm(context, connection.cluster, confirm_options, *loss, "y", std::move(details));
+
+    // A client without read permission cannot make the change either. Proceed, because the error from the
+    // change itself names the required permission.
+    if (loss.error().code == Errc::denied && !confirm_options.dry_run) return std::nullopt;
+    return loss.error();
+}
+
 }  // namespace raftd::cli

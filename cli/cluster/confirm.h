@@ -10,6 +10,8 @@
 
 namespace raftd::cli {
 
+struct ClusterConnection;
+
 /// Selects how check_unambiguous_target() compares two clusters.
 enum class Target : uint8_t {
     cluster,    // the cluster IDs must match
@@ -33,5 +35,10 @@ Result<void> check_unambiguous_target(const Context& context, const LocatedClust
 std::optional<Result<Report>> confirm(const Context& context, const LocatedCluster& cluster,
                                       const ConfirmOptions& confirm_options, const std::string& loss,
                                       const std::string& expected = "y", Json details = Json::object());
+/// Like the function above, for a `loss` that a query of the cluster has predicted. If that query failed, returns its
+/// error, except that a `denied` error outside a dry run is left for the operation itself to report.
+std::optional<Result<Report>> confirm(const Context& context, const ClusterConnection& connection,
+                                      const ConfirmOptions& confirm_options, const Result<std::string>& loss,
+                                      Json details = Json::object());
 
 }  // namespace raftd::cli

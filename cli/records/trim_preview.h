@@ -57,13 +57,6 @@ Json cursor_to_brief_json(const Cursor& cursor);
 /// cursor, or std::nullopt if they are unknown.
 std::optional<Json> overtaken_cursors_json(const Result<TrimEffect>& effect);
 
-/// Asks the user to confirm `loss`, the result of preview_trim(). Returns std::nullopt if the command may
-/// proceed, and otherwise its result. If the preview failed, returns the error, except that a `denied`
-/// error outside a dry run is left for the operation itself to report. The JSON output of --dry-run includes
-/// `details`.
-std::optional<Result<Report>> confirm(const Context& context, const ClusterConnection& connection,
-                                      const ConfirmOptions& confirm_options, const Result<std::string>& loss,
-                                      Json details = Json::object());
 /// Asks the user to confirm `effect`, the result of predict_trim(). Returns std::nullopt if the command may proceed,
 /// and otherwise its result. The JSON output of --dry-run includes `details` and the field `overtaken_cursors`.
 std::optional<Result<Report>> confirm_trim(const Context& context, const ClusterConnection& connection,
