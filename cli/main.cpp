@@ -128,7 +128,7 @@ static void add_needed_commands(Command& raftctl, const std::string& name) {
     raftctl.before_nested_run([&raftctl, is_needed] { add_commands(raftctl, std::not_fn(is_needed)); });
 }
 
-ExitCode run_complete(const Context& context, std::vector<std::string> words);  // commands/completion.cpp
+Report run_complete(const Context& context, std::vector<std::string> words);  // commands/completion.cpp
 
 static ExitCode run_raftctl(std::vector<std::string> args) {
     Command raftctl("raftctl");
@@ -143,7 +143,8 @@ static ExitCode run_raftctl(std::vector<std::string> args) {
     add_global_flags(raftctl, context);
     add_needed_commands(raftctl, args.empty() ? "" : args.front());
     // This hidden command bypasses the parser, because its arguments are an unfinished command line.
-    if (!args.empty() && args.front() == "__complete") return run_complete(context, {args.begin() + 1, args.end()});
+    if (!args.empty() && args.front() == "__complete")
+        return run_complete(context, {args.begin() + 1, args.end()}).print(context);
     const ExitCode exit = raftctl.run(context, args);
     if (exit == ExitCode::interrupted) finish_interrupted(context);
     return exit;

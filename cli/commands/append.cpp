@@ -17,7 +17,7 @@
 #include "view/records.h"
 
 namespace raftd::cli {
-Result<ExitCode> append_resolve(const Context& context, const std::string& argument);  // append_resolve.cpp
+Result<Report> append_resolve(const Context& context, const std::string& argument);  // append_resolve.cpp
 
 namespace {
 
@@ -84,7 +84,6 @@ public:
     AppendCommand(const Context& context, const AppendFlags& options, ClusterConnection& connection, uint64_t bytes)
         : context_(context),
           options_(options),
-          connection_(connection),
           client_(connection.client),
           admin_(connection.admin),
           limits_(admin_.cluster().limits),
@@ -96,17 +95,11 @@ public:
         scope_ = named_scope(options.topic);
     }
 
-    ExitCode run() {
+    Result<ExitCode> run() {
         // Look up the topic first, so that a mistake neither waits for input nor fences another producer.
-        if (auto found = find_scope(context_, client_, options_.topic, options_.topic_id))
-            scope_ = *found;
-        else if (found.error().reason != Reason::no_topic || options_.expect_position > Position{1} ||
-                 options_.topic_id != kNoTopic)
-            return fail_with_cluster(context_, connection_, found.error(), "nothing was appended: ");
-        if (scope_.id() != kNoTopic) topic_ids_[scope_.name()] = scope_.id();
-        if (!options_.producer.empty()) {
-            if (auto exit = open_producer()) return *exit;
-        }
+        TRY_VOID(find_topic());
+        if (!options_.producer.empty()) TRY_VOID(open_producer());
+
         if (!options_.records.empty())
             append_arguments();
         else if (options_.files.empty())
@@ -118,6 +111,7 @@ public:
             on_input_mismatch(error(
                 Errc::bad_input, fmt::format("the input ends after {}; it does not match the input of the previous run",
                                              describe_shortfall())));
+
         flush_batch();
         while (!is_interrupted() && client_.pending_appends() > 0) poll_once(-1);
         return finish();
@@ -134,6 +128,18 @@ private:
     }
 
     bool is_topic_missing() const { return scope_.is_topic() && scope_.id() == kNoTopic; }
+
+    /// Looks up the topic of --topic. It may be missing if the first record can create it.
+    Result<void> find_topic() {
+        const Result<Scope> found = find_scope(context_, client_, options_.topic, options_.topic_id);
+        const bool may_create = options_.expect_position <= Position{1} && options_.topic_id == kNoTopic;
+        if (!found && found.error().reason == Reason::no_topic && may_create) return {};
+        if (!found) return explain_failure(found.error(), "nothing was appended: ");
+
+        scope_ = *found;
+        if (scope_.id() != kNoTopic) topic_ids_[scope_.name()] = scope_.id();
+        return {};
+    }
 
     /// Returns the ID that the topic `name` had when the command first used it, or kNoTopic for an empty name.
     Result<TopicId> find_topic_id(std::string_view name) {
@@ -161,43 +167,40 @@ private:
         batcher_.set_topic(topic);
     }
 
-    /// Opens the named producer and reports how much it has appended. Returns an exit code on failure.
-    std::optional<ExitCode> open_producer() {
+    /// Opens the named producer and reports how much it has appended.
+    Result<void> open_producer() {
         const auto info = client_.open_producer();
-        if (!info)
-            return fail_with_cluster(context_, connection_, info.error(),
-                                     fmt::format("cannot open producer {}: ", options_.producer));
+        if (!info) return explain_failure(info.error(), fmt::format("cannot open producer {}: ", options_.producer));
         if (options_.resume) return resume(*info);
         if (info->records > 0)
             print_note(context_, fmt::format("producer {} has already appended {}; appending the entire input "
                                              "after the existing records (use --resume to skip those records)",
                                              options_.producer, format_count(info->records, "record")));
-        return std::nullopt;
+        return {};
     }
 
-    /// Prepares to skip the records that the producer has already appended. Returns an exit code on failure,
-    /// for example if the cluster no longer knows their number.
-    std::optional<ExitCode> resume(const ProducerInfo& info) {
+    /// Prepares to skip the records that the producer has already appended.
+    Result<void> resume(const ProducerInfo& info) {
         if (info.is_uncertain)
-            return fail(context_, error(Errc::conflict,
-                                        fmt::format("cannot resume: the cluster no longer knows how many records {} "
-                                                    "has appended, because the producer was dropped or the cluster was "
-                                                    "restored with --to; omit --resume to append the entire input",
-                                                    options_.producer),
-                                        "raftctl tail"));
+            return error(Errc::conflict,
+                         fmt::format("cannot resume: the cluster no longer knows how many records {} "
+                                     "has appended, because the producer was dropped or the cluster was "
+                                     "restored with --to; omit --resume to append the entire input",
+                                     options_.producer),
+                         "raftctl tail");
+
         std::vector<client::BatchInfo> batches;
         if (info.records > 0) {
-            if (is_topic_missing())
-                return fail_with_cluster(context_, connection_, no_topic_error(scope_.name()), "cannot resume: ");
-            auto remembered = admin_.last_batches();
-            if (!remembered) return fail_with_cluster(context_, connection_, remembered.error());
-            batches = std::move(*remembered);
+            if (is_topic_missing()) return explain_failure(no_topic_error(scope_.name()), "cannot resume: ");
+            TRY(remembered, admin_.last_batches());
+            batches = std::move(remembered);
         }
+
         if (has_met_condition(info.records, batches)) batcher_.clear_condition();
         skipper_ = ResumeSkipper(info.records, std::move(batches));
         print_note(context_,
                    fmt::format("resuming {} at input {} {}", options_.producer, input_unit(), info.records + 1));
-        return std::nullopt;
+        return {};
     }
 
     /// Returns true if an earlier run has met the condition, because one of the producer's batches starts at the
@@ -451,7 +454,7 @@ private:
         if (failure_) {
             const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
             if (observed_ != Position{} && options_.expected()) failure_->hint = command_to_show_conflict();
-            return fail_with_cluster(context_, connection_, *failure_, describe_committed() + rest);
+            return fail(context_, explain_failure(*failure_, describe_committed() + rest));
         }
         if (is_interrupted()) {
             if (context_.output == Output::json) print_summary_json();
@@ -491,7 +494,7 @@ private:
         else if (in_doubt_.first != 0)
             failure.hint = fmt::format("raftctl append --resolve {}:{}{}", in_doubt_.producer, in_doubt_.first,
                                        in_doubt_.first == in_doubt_.last ? "" : fmt::format("-{}", in_doubt_.last));
-        return fail_with_cluster(context_, connection_, failure);
+        return fail(context_, explain_failure(failure));
     }
 
     void print_resume_hint() {
@@ -536,7 +539,6 @@ private:
 
     const Context& context_;
     const AppendFlags& options_;
-    ClusterConnection& connection_;
     Client& client_;
     client::Admin& admin_;
     client::Limits limits_;
@@ -593,7 +595,7 @@ Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     if (options.use_stdin) options.records.clear();
     options.metadata.is_json = options.format.is_json;
     if (options.metadata.tombstone) options.records = {""};
-    if (!options.resolve.empty()) return append_resolve(context, options.resolve);
+    if (!options.resolve.empty()) return print_report(context, append_resolve(context, options.resolve));
     if (options.resume && options.producer.empty())
         return error(Errc::bad_input, "--resume requires --producer NAME to determine which records to skip",
                      "raftctl append --producer NAME --resume");
@@ -611,7 +613,7 @@ Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     TRY(connection, connect(context, session));
     if (options.records.empty() && options.files.empty() && ::isatty(STDIN_FILENO) == 1)
         print_note(context, "enter one record per line; press Ctrl-D to finish");
-    const ExitCode exit = AppendCommand(context, options, connection, bytes).run();
+    TRY(exit, AppendCommand(context, options, connection, bytes).run());
     if (exit == ExitCode::success) warn_if_record_is_filename(context, options.records);
     return exit;
 }

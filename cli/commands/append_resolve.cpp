@@ -14,6 +14,11 @@ struct SequenceRange {
     uint64_t first = 0, last = 0;  // sequence numbers, inclusive
 };
 
+struct ResolvedBatch {
+    uint64_t sequence;
+    SequenceStatus status;
+};
+
 std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
     const size_t colon = text.rfind(':');
     if (colon == std::string::npos || colon == 0) return std::nullopt;
@@ -55,14 +60,16 @@ std::string format_resolution(const SequenceStatus& resolution) {
     return "?";
 }
 
-ExitCode resolution_exit_code(ResolutionStatus status) {
-    switch (status) {
-        case ResolutionStatus::committed: return ExitCode::success;
-        case ResolutionStatus::aborted: return ExitCode::not_found;
-        case ResolutionStatus::pending:
-        case ResolutionStatus::forgotten: break;
+/// Returns the outcome of the command: unknown if that of any batch is, and otherwise `not_found` if any was aborted.
+Errc combined_outcome(const std::vector<ResolvedBatch>& resolutions) {
+    Errc outcome = Errc::ok;
+    for (const auto& [sequence, batch] : resolutions) {
+        if (batch.status == ResolutionStatus::aborted)
+            outcome = Errc::not_found;
+        else if (batch.status != ResolutionStatus::committed)
+            return Errc::unknown;
     }
-    return ExitCode::unknown;
+    return outcome;
 }
 
 Json resolution_to_json(const SequenceRange& range, uint64_t sequence, const SequenceStatus& resolution) {
@@ -76,39 +83,41 @@ Json resolution_to_json(const SequenceRange& range, uint64_t sequence, const Seq
     return json;
 }
 
+Report report_resolutions(const SequenceRange& range, const std::vector<ResolvedBatch>& batches) {
+    const auto batch_to_json = [&](const ResolvedBatch& batch) {
+        return resolution_to_json(range, batch.sequence, batch.status);
+    };
+    const bool is_single = range.first == range.last;
+    Report report =
+        is_single ? Report(batch_to_json(batches.front())) : Report::list("batches", batches, batch_to_json);
+    for (const auto& [sequence, status] : batches)
+        report.line("{}{}", is_single ? "" : std::to_string(sequence) + "  ", format_resolution(status));
+
+    if (const SequenceStatus& last = batches.back().status; last.status == ResolutionStatus::pending)
+        report.hint(
+            fmt::format("to find out whether the batch was committed, run raftctl append "
+                        "--producer {} --resume with the same input",
+                        shell_quote(last.producer.name)));
+    return report.set_outcome(combined_outcome(batches));
+}
+
 }  // namespace
 
-Result<ExitCode> append_resolve(const Context& context, const std::string& argument) {
+Result<Report> append_resolve(const Context& context, const std::string& argument) {
     auto range = parse_sequence_range(argument);
     if (!range)
         return error(
             Errc::bad_input,
             fmt::format("invalid batch `{}`: expected PRODUCER:SEQUENCE, such as job:42 or 17:42-45", argument),
             "raftctl append --resolve 17:42");
+
     TRY(connection, connect(context));
-    const bool is_single = range->first == range->last;
-    Json list = Json::array();
-    ExitCode exit = ExitCode::success;
+    std::vector<ResolvedBatch> batches;
     for (uint64_t sequence = range->first; sequence <= range->last; ++sequence) {
-        auto resolution = connection.admin.resolve(range->producer, sequence);
-        if (!resolution) return fail_with_cluster(context, connection, resolution.error());
-        if (exit != ExitCode::unknown && resolution->status != ResolutionStatus::committed)
-            exit = resolution_exit_code(resolution->status);
-        const Json json = resolution_to_json(*range, sequence, *resolution);
-        if (context.output == Output::text)
-            write_text((is_single ? "" : std::to_string(sequence) + "  ") + format_resolution(*resolution) + "\n");
-        else if (is_single || context.output == Output::jsonl)
-            print_json(json);
-        else
-            list.add(json);
-        if (context.output == Output::text && resolution->status == ResolutionStatus::pending &&
-            sequence == range->last)
-            print_hint(context, fmt::format("to find out whether the batch was committed, run raftctl append "
-                                            "--producer {} --resume with the same input",
-                                            shell_quote(resolution->producer.name)));
+        TRY(status, connection.admin.resolve(range->producer, sequence));
+        batches.push_back({sequence, std::move(status)});
     }
-    if (!is_single && context.output == Output::json) print_json(Json::object().add("batches", list));
-    return finish_output(exit);
+    return report_resolutions(*range, batches);
 }
 
 }  // namespace raftd::cli

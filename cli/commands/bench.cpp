@@ -199,52 +199,55 @@ std::string format_bench_stats(const BenchStats& stats, const BenchAppendOptions
 }
 
 /// Benchmark records stay in the log, so an interactive user must confirm if the log is not empty, in case
-/// this is the wrong cluster. Scripts only get a warning, because no data is lost. Returns an exit code if
-/// the benchmark must not run.
-std::optional<ExitCode> confirm_if_log_in_use(const Context& context, ClusterConnection& connection, bool yes) {
-    auto log = connection.client.retention();
-    if (!log) return fail_with_cluster(context, connection, log.error());
+/// this is the wrong cluster. Scripts only get a warning, because no data is lost. Returns what the command must
+/// return if the benchmark must not run.
+std::optional<Result<Report>> confirm_if_log_in_use(const Context& context, ClusterConnection& connection, bool yes) {
+    const auto log = connection.client.retention();
+    if (!log) return log.error();
     if (log->next_lsn == log->first_lsn || yes) return std::nullopt;
+
     const std::string loss = fmt::format("permanently append random records to a log that already has {}",
                                          format_count(log->next_lsn - log->first_lsn, "record"));
-    if (::isatty(STDIN_FILENO) == 1 && ::isatty(STDERR_FILENO) == 1) {
-        const auto end = confirm(context, connection.cluster, {}, loss);
-        return end ? std::optional(print_report(context, *end)) : std::nullopt;
-    }
+    if (::isatty(STDIN_FILENO) == 1 && ::isatty(STDERR_FILENO) == 1)
+        return confirm(context, connection.cluster, {}, loss);
     print_warning(context, "this will " + loss);
     return std::nullopt;
 }
 
-Result<ExitCode> bench_append(const Context& context, const BenchAppendOptions& options) {
+Result<Report> bench_append(const Context& context, const BenchAppendOptions& options) {
     if (options.batch == 0 || (options.in_flight == 0 && options.rate == 0))
         return error(Errc::bad_input, "--batch and --in-flight must be at least 1");
     if (uint64_t{options.record_bytes} * options.batch > (1u << 30))  // far above any limit, and slow to generate
         return error(Errc::bad_input, "a batch of --batch records of --size bytes must not exceed 1 GiB");
+
     client::SessionOptions session;
     session.window_batches = std::max(options.in_flight, 1u << 16);
     session.window_bytes = 256u << 20;
     session.exactly_once = !options.no_producer;
     session.automatic_batching = !options.no_batching;
     TRY(connection, connect(context, session));
-    if (auto early_exit = confirm_if_log_in_use(context, connection, options.yes)) return *early_exit;
+    if (auto end = confirm_if_log_in_use(context, connection, options.yes)) return *end;
+
     LatencyBreakdown breakdown(connection.cluster);
     BenchStats stats = AppendBench(connection, options).run();
-    if (stats.failure) return fail_with_cluster(context, connection, *stats.failure);
+    if (stats.failure) return *stats.failure;
     breakdown.finish(stats.client_latency);
+
     Json json = bench_stats_to_json(stats, options);
     breakdown.add_to_json(json);
-    print_result(context, json, format_bench_stats(stats, options) + breakdown.to_text());
-    ExitCode exit = finish_output(ExitCode::success);
-    if (is_interrupted()) return ExitCode::interrupted;
-    return stats.committed == 0 ? ExitCode::unavailable : exit;
+    Report report(json);
+    report.data(format_bench_stats(stats, options) + breakdown.to_text());
+    if (is_interrupted()) return report.fail(interrupted_error(), Formats::all);
+    return report.set_outcome(stats.committed == 0 ? Errc::unavailable : Errc::ok);
 }
 
-Result<ExitCode> bench_tail(const Context& context, const BenchTailOptions& options) {
+Result<Report> bench_tail(const Context& context, const BenchTailOptions& options) {
     TRY(connection, connect(context));
     client::Admin& admin = connection.admin;
     admin.omit_topic_names();
     TailOptions tail_options{.member = client::unless_zero(options.node), .allow_gaps = true};
     if (options.stale) tail_options.max_staleness = std::chrono::milliseconds::max();
+
     Duration cpu_before = cpu_time();
     Instant start = admin.now();
     Tail tail = connection.client.tail(tail_options);
@@ -256,10 +259,11 @@ Result<ExitCode> bench_tail(const Context& context, const BenchTailOptions& opti
             ++records;
             if (records % 1024 != 0) continue;
         }
-        if (is_interrupted()) return ExitCode::interrupted;
+        if (is_interrupted()) return interrupted_error();
         if (tail.has_ended()) break;
     }
-    if (auto failure = client::Admin::ending(tail).cause) return fail_with_cluster(context, connection, *failure);
+    if (auto failure = client::Admin::ending(tail).cause) return *failure;
+
     double time = std::max(to_seconds(admin.now() - start), 1e-9), cpu = to_seconds(cpu_time() - cpu_before);
     Json json = Json::object();
     json.add("bench", "tail").add("seconds", time).add("records", records).add("bytes", bytes);
@@ -270,8 +274,7 @@ Result<ExitCode> bench_tail(const Context& context, const BenchTailOptions& opti
         fmt::format("{} records, {} in {}: {} records/s, {}/s\n", records, format_bytes(bytes),
                     format_duration(admin.now() - start), format_rate(static_cast<double>(records) / time),
                     format_bytes(static_cast<uint64_t>(static_cast<double>(bytes) / time)));
-    print_result(context, json, text);
-    return finish_output(ExitCode::success);
+    return Report(json).data(text);
 }
 
 }  // namespace

@@ -126,18 +126,16 @@ struct CompletionOptions {
     const char* script = kBashScript;
 };
 
-Result<ExitCode> run_completion(const Context&, const CompletionOptions& options) {
-    write_stdout(options.script);
-    return finish_output(ExitCode::success);
+Result<Report> run_completion(const Context&, const CompletionOptions& options) {
+    return Report::verbatim(options.script);
 }
 
 }  // namespace
 
 /// Runs `raftctl __complete WORD...`. Prints the candidates for the last word, one per line, each optionally
 /// followed by a tab and a description. The shell filters them. The line `:files` stands for file names.
-ExitCode run_complete(const Context& context, std::vector<std::string> words) {
-    write_stdout(find_candidates(context, std::move(words)));
-    return finish_output(ExitCode::success);
+Report run_complete(const Context& context, std::vector<std::string> words) {
+    return Report::verbatim(find_candidates(context, std::move(words)));
 }
 
 void add_completion(Command& raftctl) {

@@ -21,18 +21,20 @@ struct GetOptions {
     std::string node;
 };
 
-ExitCode print_record(const Context& context, const GetOptions& options, const Tail& tail, const Record& record) {
+/// Returns the report of `record`, which `tail` has just returned. Formats only what is printed, because a record can
+/// have megabytes.
+Report report_record(const Context& context, const GetOptions& options, const Tail& tail, const Record& record) {
+    if (context.is_json()) return Report::verbatim(last_record_to_json(tail, options.data) + "\n");
+
+    // A program gets the exact bytes, but a terminal must not interpret them.
+    const bool is_terminal = ::isatty(STDOUT_FILENO) != 0;
     std::string output;
-    if (context.output == Output::text) {
-        bool is_terminal = ::isatty(STDOUT_FILENO) != 0;
-        if (record.is_tombstone) print_note(context, "the record is a tombstone, which deletes its key");
-        options.columns.write(output, record);
-        write_record(output, is_terminal ? Framing::lines : Framing::raw, as_bytes(record.data), is_terminal);
-    } else {
-        output = last_record_to_json(tail, options.data) + "\n";
-    }
-    write_stdout(output);
-    return finish_output(ExitCode::success);
+    options.columns.write(output, record);
+    write_record(output, is_terminal ? Framing::lines : Framing::raw, as_bytes(record.data), is_terminal);
+
+    Report report;
+    if (record.is_tombstone) report.note("the record is a tombstone, which deletes its key");
+    return report.data(std::move(output));
 }
 
 /// Returns `failure` with a hint that names the `nearest` existing record, or that explains why there are no records.
@@ -54,40 +56,48 @@ Error with_nearest_hint(Client& client, const Scope& scope, Position nearest, bo
     return failure;
 }
 
-Result<ExitCode> run_get(const Context& context, const GetOptions& options) {
+/// Explains why `tail`, which started at `from`, has ended without a record.
+Error missing_record_error(Client& client, const Tail& tail, const Scope& scope, const Location& from, bool stale) {
+    const auto [cause, nearest] = client::Admin::ending(tail);
+    if (!cause && scope.is_topic() && from.number())
+        return error(Errc::not_found, "compaction has removed the record",
+                     fmt::format("raftctl tail{} --from {} --count 1", topic_flag(scope), *from.number()));
+    if (!cause) return error(Errc::not_found, "there is no such record");
+
+    Error failure = *cause;
+    if (failure.reason == Reason::gap)
+        failure.hint = fmt::format("raftctl tail --from {} --count 1 --with-lsn", *from.number());
+    if (failure.code != Errc::not_found || !failure.hint.empty()) return failure;
+    return with_nearest_hint(client, scope, nearest, stale, std::move(failure));
+}
+
+Result<Report> run_get(const Context& context, const GetOptions& options) {
     const Scope named = named_scope(options.topic);
     TRY_VOID(check_data_flag(context, options.data,
                              fmt::format("raftctl get{} {}", topic_flag(named), shell_quote(options.location))));
     TRY(location, parse_location_argument(options.location));
     TRY(max_lag, parse_max_lag_ms(options.max_lag, options.stale, false));
+
     TRY(connection, connect(context, {}, options.stale ? Requirement::member : Requirement::leader));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
-    const auto scope = find_scope(context, connection.client, options.topic);
-    if (!scope) return fail_with_cluster(context, connection, scope.error());
-    if (context.output == Output::text) connection.admin.omit_topic_names();
-    const Location from = client::in_scope(client::start_of_single_read(location), *scope);
-    TailOptions tail_options{.member = client::unless_zero(options.node), .topic = *scope};
+    TRY(scope, find_scope(context, connection.client, options.topic));
+    if (!context.is_json()) connection.admin.omit_topic_names();
+
+    const Location from = client::in_scope(client::start_of_single_read(location), scope);
+    TailOptions tail_options{.member = client::unless_zero(options.node), .topic = scope};
     if (from.number()) tail_options.to = from;
     tail_options.allow_gaps = !from.number();  // `first` and a time mean the next record that exists
-    if (scope->is_pattern()) tail_options.accepted_loss = Lsn{UINT64_MAX};  // the loss of other records does not matter
+    if (scope.is_pattern()) tail_options.accepted_loss = Lsn{UINT64_MAX};  // the loss of other records does not matter
     if (options.stale) tail_options.max_staleness = to_max_staleness(max_lag);
+
     Tail tail = connection.client.tail(from, tail_options);
     while (!tail.has_ended()) {
         const auto record = tail.next(std::chrono::milliseconds(100));
-        if (record && *record) return print_record(context, options, tail, **record);
-        if (is_interrupted()) return ExitCode::interrupted;
+        if (record && *record) return report_record(context, options, tail, **record);
+        if (is_interrupted()) return interrupted_error();
     }
-    const client::TailEnding ending = client::Admin::ending(tail);
-    Error failure = ending.cause.value_or(error(Errc::not_found, "there is no such record"));
-    if (!ending.cause && scope->is_topic() && from.number())
-        failure = error(Errc::not_found, "compaction has removed the record",
-                        fmt::format("raftctl tail{} --from {} --count 1", topic_flag(*scope), *from.number()));
-    if (failure.reason == Reason::gap)
-        failure.hint = fmt::format("raftctl tail --from {} --count 1 --with-lsn", *from.number());
-    if (ending.cause && failure.code == Errc::not_found && failure.hint.empty())
-        failure = with_nearest_hint(connection.client, *scope, ending.nearest, options.stale, std::move(failure));
-    return fail_with_cluster(context, connection, failure,
-                             fmt::format("{} {}: ", location.number() ? scope->unit() : "location", options.location));
+    return explain_failure(missing_record_error(connection.client, tail, scope, from, options.stale),
+                           fmt::format("{} {}: ", location.number() ? scope.unit() : "location", options.location));
 }
 
 }  // namespace

@@ -143,50 +143,48 @@ std::string format_groups(const std::map<std::string, view::GroupSummary>& group
     return format_table(rows, "llrrr");
 }
 
-Result<ExitCode> group_list(const Context& context, const GroupOptions&) {
+Result<Report> group_list(const Context& context, const GroupOptions&) {
     TRY(connection, connect(context));
     view::GroupListing listing;
-    if (const auto listed = collect_groups(connection.client, listing); !listed)
-        return fail_with_cluster(context, connection, listed.error());
+    TRY_VOID(collect_groups(connection.client, listing));
+
     const auto entry_to_json = [](const auto& entry) { return view::group_to_json(entry.first, entry.second); };
-    print_list(context, "groups", listing.groups(), entry_to_json, [&] {
-        if (listing.groups().empty())
-            print_note(context, "there are no consumer groups");
-        else
-            write_stdout(format_groups(listing.groups()));
-    });
-    return finish_output(ExitCode::success);
+    Report report = Report::list("groups", listing.groups(), entry_to_json);
+    if (listing.groups().empty()) return report.note("there are no consumer groups");
+    return report.data(format_groups(listing.groups()));
 }
 
 /// Such an offset has no lag, so the group looks caught up. A consumer from before a restore can commit one.
-void warn_of_offsets_beyond_end(const Context& context, const GroupOffsets& offsets) {
+void warn_of_offsets_beyond_end(Report& report, const GroupOffsets& offsets) {
     std::vector<std::string> names;
     for (const auto& [partition, at] : offsets)
         if (at.offset > at.end)
             names.push_back(partition_name(partition.first, static_cast<uint64_t>(partition.second)));
     if (names.empty()) return;
-    print_warning(context, fmt::format("the offset is beyond the end of {}, so the group may skip records; stop "
-                                       "its consumers and move it with raftctl group reset",
-                                       format_short_list(names)));
+    report.warning(fmt::format("the offset is beyond the end of {}, so the group may skip records; stop "
+                               "its consumers and move it with raftctl group reset",
+                               format_short_list(names)),
+                   Formats::all);
 }
 
-Result<ExitCode> group_describe(const Context& context, const GroupOptions& options) {
+Result<Report> group_describe(const Context& context, const GroupOptions& options) {
     TRY(connection, connect(context));
-    auto group = read_group(connection.client, options.name);
-    if (group && !group->summary) group = no_group_error(options.name);
-    if (!group) return fail_with_cluster(context, connection, group.error());
+    TRY(group, read_group(connection.client, options.name));
+    if (!group.summary) return no_group_error(options.name);
+
     std::vector<std::vector<std::string>> rows{{"TOPIC", "PARTITION", "OFFSET", "END", "LAG"}};
     Json list = Json::array();
-    for (const auto& [partition, at] : group->offsets) {
+    for (const auto& [partition, at] : group.offsets) {
         rows.push_back({partition.first, std::to_string(partition.second), format_offset(at.offset),
                         std::to_string(at.end), std::to_string(at.lag)});
         list.add(partition_to_json(partition, at).add("end_offset", at.end).add("lag_records", at.lag));
     }
-    print_result(context, view::group_to_json(options.name, *group->summary).add("offsets", list),
-                 format_groups({{options.name, *group->summary}}) +
-                     (group->offsets.empty() ? "" : "\n" + format_table(rows, "lrrrr")));
-    warn_of_offsets_beyond_end(context, group->offsets);
-    return finish_output(ExitCode::success);
+
+    Report report(view::group_to_json(options.name, *group.summary).add("offsets", list));
+    report.data(format_groups({{options.name, *group.summary}}));
+    if (!group.offsets.empty()) report.data("\n" + format_table(rows, "lrrrr"));
+    warn_of_offsets_beyond_end(report, group.offsets);
+    return report;
 }
 
 /// Returns the partitions of `topic`, or if that is empty, those of every topic that has one of `offsets`. Includes the
@@ -222,12 +220,15 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
         return error(Errc::not_found, no_group_error(options.name).message,
                      "raftctl group list; add --topic TOPIC to create the group");
     TRY(targets, select_partitions(client, options.topic, current));
+
     ResetPlan plan;
     std::vector<std::vector<std::string>> rows{{"TOPIC", "PARTITION", "OLD OFFSET", "NEW OFFSET"}};
     uint64_t skipped = 0, repeated = 0;
     for (auto& [partition, target] : targets) {
         TRY(position, client.locate(location, target.scope));
-        const int64_t offset = *(target.offset = to_offset(position));
+        const int64_t offset = to_offset(position);
+        target.offset = offset;
+
         const GroupOffset& old = current[partition];
         if (old.offset >= 0) {
             const int64_t distance = offset - std::min(*old.offset, std::max(old.end, offset));
@@ -240,6 +241,7 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
             {partition.first, std::to_string(partition.second), format_offset(old.offset), std::to_string(offset)});
         plan.offsets.add(partition_to_json(partition, target).add("old_offset", old.offset));
     }
+
     plan.table = format_table(rows, "lrrr");
     plan.effect =
         fmt::format("set {} of group {}, which skips {} and repeats {}", format_count(targets.size(), "offset"),
@@ -248,43 +250,39 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
     return plan;
 }
 
-Result<ExitCode> group_reset(const Context& context, const GroupOptions& options) {
+Result<Report> group_reset(const Context& context, const GroupOptions& options) {
     const auto location = parse_location_argument(options.location);
     if (!location || location->number())
         return error(Errc::bad_input,
                      "a group can be reset only to first, end or a time such as @2026-11-20T10:00 or -2h",
                      "raftctl cursor set kafka/GROUP POSITION --topic PARTITION moves it in one partition");
     TRY(connection, connect(context));
-    const auto plan = plan_reset(connection.client, options, *location);
-    if (!plan) return fail_with_cluster(context, connection, plan.error());
-    const Json json = Json::object().add("name", options.name).add("offsets", plan->offsets);
-    if (context.output == Output::text) write_summary(context, plan->table);
-    if (auto end = confirm(context, connection, options.confirm, plan->effect, json))
-        return print_report(context, *end);
-    if (const auto changed = change_offsets(connection.client, options.name, plan->targets); !changed)
-        return fail_with_cluster(context, connection, changed.error());
-    print_result(context, json);
-    return finish_output(ExitCode::success);
+    TRY(plan, plan_reset(connection.client, options, *location));
+
+    const Json json = Json::object().add("name", options.name).add("offsets", plan.offsets);
+    print_step(context, plan.table);
+    if (auto end = confirm(context, connection, options.confirm, plan.effect, json)) return *end;
+
+    TRY_VOID(change_offsets(connection.client, options.name, plan.targets));
+    return Report(json);
 }
 
-Result<ExitCode> group_delete(const Context& context, const GroupOptions& options) {
+Result<Report> group_delete(const Context& context, const GroupOptions& options) {
     TRY(connection, connect(context));
-    auto offsets = read_idle_offsets(connection.client, options.name);
-    if (offsets && offsets->empty()) offsets = no_group_error(options.name);
-    if (!offsets) return fail_with_cluster(context, connection, offsets.error());
-    const std::string subject = fmt::format("{} of group {}", format_count(offsets->size(), "offset"), options.name);
-    if (auto end = confirm(context, connection, options.confirm, "delete " + subject))
-        return print_report(context, *end);
-    for (auto& [partition, at] : *offsets) at.offset.reset();
-    if (const auto changed = change_offsets(connection.client, options.name, *offsets); !changed)
-        return fail_with_cluster(context, connection, changed.error());
-    print_summary(context, Json::object().add("name", options.name).add("deleted", true),
-                  "deleted " + escape_unprintable(subject) + "\n");
-    return finish_output(ExitCode::success);
+    TRY(offsets, read_idle_offsets(connection.client, options.name));
+    if (offsets.empty()) return no_group_error(options.name);
+
+    const std::string subject = fmt::format("{} of group {}", format_count(offsets.size(), "offset"), options.name);
+    if (auto end = confirm(context, connection, options.confirm, "delete " + subject)) return *end;
+
+    for (auto& [partition, at] : offsets) at.offset.reset();
+    TRY_VOID(change_offsets(connection.client, options.name, offsets));
+    return Report(Json::object().add("name", options.name).add("deleted", true))
+        .summary("deleted " + escape_unprintable(subject) + "\n");
 }
 
 /// Sets the handler of a subcommand whose first argument is a group, and returns its options.
-GroupOptions& add_group_argument(Command& command, Result<ExitCode> (*handler)(const Context&, const GroupOptions&)) {
+GroupOptions& add_group_argument(Command& command, Result<Report> (*handler)(const Context&, const GroupOptions&)) {
     GroupOptions& options = command.set_handler(handler);
     command.add_string("GROUP", options.name, "name of the group").required();
     return options;

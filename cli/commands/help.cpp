@@ -99,31 +99,32 @@ struct HelpOptions {
     std::vector<std::string> topics;
 };
 
-Result<ExitCode> run_help(const Context& context, const HelpOptions& options) {
-    const Command* command = context.raftctl;
-    if (options.topics.empty()) {
-        write_stdout(help_overview(command->subcommands()));
-    } else if (options.topics.front() == "all") {
-        write_stdout(help_all(command->subcommands()));
-    } else if (options.topics.front() == "exit-codes") {
-        write_stdout(help_exit_codes());
-    } else {
-        std::string prefix = "raftctl help ";
-        for (const std::string& topic : options.topics) {
-            const Command* subcommand = command->find_subcommand(topic);
-            if (subcommand == nullptr) {
-                const std::string suggestion = command->suggest(topic, *context.raftctl);
-                const std::string message = fmt::format("unknown help topic `{}`", topic);
-                if (suggestion.empty()) return error(Errc::bad_input, message, "raftctl help all");
-                return error(Errc::bad_input, fmt::format("{}: did you mean {}?", message, suggestion),
-                             prefix + suggestion.substr(0, suggestion.find(" -")));
-            }
-            command = subcommand;
-            prefix += topic + " ";
+Result<std::string> find_help_text(const Command& raftctl, const std::vector<std::string>& topics) {
+    if (topics.empty()) return help_overview(raftctl.subcommands());
+    if (topics.front() == "all") return help_all(raftctl.subcommands());
+    if (topics.front() == "exit-codes") return help_exit_codes();
+
+    const Command* command = &raftctl;
+    std::string prefix = "raftctl help ";
+    for (const std::string& topic : topics) {
+        const Command* subcommand = command->find_subcommand(topic);
+        if (subcommand == nullptr) {
+            const std::string suggestion = command->suggest(topic, raftctl);
+            const std::string message = fmt::format("unknown help topic `{}`", topic);
+            if (suggestion.empty()) return error(Errc::bad_input, message, "raftctl help all");
+            return error(Errc::bad_input, fmt::format("{}: did you mean {}?", message, suggestion),
+                         prefix + suggestion.substr(0, suggestion.find(" -")));
         }
-        write_stdout(command->help_text());
+
+        command = subcommand;
+        prefix += topic + " ";
     }
-    return finish_output(ExitCode::success);
+    return command->help_text();
+}
+
+Result<Report> run_help(const Context& context, const HelpOptions& options) {
+    TRY(text, find_help_text(*context.raftctl, options.topics));
+    return Report::verbatim(std::move(text));
 }
 
 }  // namespace

@@ -62,6 +62,7 @@ std::string format_retention(const Context& context, const RetentionInfo& retent
     for (const Limit& limit : format_limits(retention.policy))
         text += fmt::format("{:9}{}\n", limit.name, limit.text.value_or("off"));
     if (has_topic_policies(retention)) text += format_rules(retention);
+
     std::string progress;
     if (retention.gapless_lsn != retention.first_lsn)
         progress += fmt::format("gapless  from LSN {}\n", retention.gapless_lsn);
@@ -74,12 +75,11 @@ std::string format_retention(const Context& context, const RetentionInfo& retent
     return text;
 }
 
-void note_retained(const Context& context, const RetentionInfo& retention) {
+std::string describe_retained(const RetentionInfo& retention) {
     const bool has_gaps = retention.gapless_lsn != retention.first_lsn;
-    print_note(context,
-               fmt::format("retained{}: {}{} from LSN {}, {}", has_topic_policies(retention) ? " in the log" : "",
-                           has_gaps ? "up to " : "", format_count(retention.next_lsn - retention.first_lsn, "record"),
-                           retention.first_lsn, format_bytes(retention.data_bytes)));
+    return fmt::format("retained{}: {}{} from LSN {}, {}", has_topic_policies(retention) ? " in the log" : "",
+                       has_gaps ? "up to " : "", format_count(retention.next_lsn - retention.first_lsn, "record"),
+                       retention.first_lsn, format_bytes(retention.data_bytes));
 }
 
 Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
@@ -91,6 +91,7 @@ Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
         change.rule.tombstone_age = options.tombstone_age == Duration{}
                                         ? std::chrono::days(1)
                                         : std::chrono::milliseconds(options.tombstone_age.ns / 1'000'000);
+
     TRY(bytes, parse_size_limit("--bytes", options.bytes));
     if (bytes == 0u)
         return error(Errc::bad_input, "invalid value `off` for --bytes: a rule has only the limits that you specify",
@@ -98,6 +99,7 @@ Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
     change.rule.bytes = bytes;
     const bool has_only_other_limits = (options.compact || bytes) && options.age.empty();
     if (options.remove || options.forever || has_only_other_limits) return change;
+
     const std::string hint = "use --forever to keep the topics without a limit, or a duration such as --age 90d";
     if (options.age.empty())
         return error(Errc::bad_input,
@@ -152,6 +154,7 @@ Result<TrimEffect> predict_retention_change(Client& client, const client::Retent
     if (is_tighter(change.bytes, current.bytes.value_or(0))) tighter.bytes = change.bytes;
     if (is_tighter(change.age_ms, age_limit_ms(current))) tighter.age = std::chrono::milliseconds(*change.age_ms);
     if (is_tighter(change.records, current.records.value_or(0))) tighter.records = change.records;
+
     TRY(from, first_retained_lsn(client, tighter));
     TRY(effect, predict_trim(client, ProposedTrim{from}));
     if (effect.loss.empty()) effect.loss = describe_shortening(current, tighter);
@@ -162,17 +165,14 @@ Result<TrimEffect> predict_retention_change(Client& client, const client::Retent
     return effect;
 }
 
-Result<ExitCode> retention_show(const Context& context) {
+Result<Report> retention_show(const Context& context) {
     TRY(connection, connect(context));
-    auto retention = connection.client.retention();
-    if (!retention) return fail_with_cluster(context, connection, retention.error());
-    const auto erasure = query_erasure(context, connection);
-    if (!erasure) return fail_with_cluster(context, connection, erasure.error());
-    print_result(context, retention_to_json(*retention, Json::object().add("erasure", erasure->json)), [&] {
-        write_stdout(format_retention(context, *retention, erasure->text));
-        note_retained(context, *retention);
-    });
-    return finish_output(ExitCode::success);
+    TRY(retention, connection.client.retention());
+    TRY(erasure, query_erasure(context, connection));
+
+    return Report(retention_to_json(retention, Json::object().add("erasure", erasure.json)))
+        .data(format_retention(context, retention, erasure.text))
+        .note(describe_retained(retention));
 }
 
 Result<RetentionInfo> apply_rule_change(Client& client, const ProposedRule& change) {
@@ -182,59 +182,65 @@ Result<RetentionInfo> apply_rule_change(Client& client, const ProposedRule& chan
                                      {change.rule.compact, change.rule.tombstone_age, change.rule.bytes});
 }
 
-/// Warns if the rule for `pattern` exists but has no topic, because the pattern may be misspelled.
-void note_unused_rule(const Context& context, const RetentionInfo& retention, const std::string& pattern) {
+bool is_rule_unused(const RetentionInfo& retention, const std::string& pattern) {
     const auto rule = std::ranges::find(retention.rules, pattern, &RetentionRule::pattern);
-    if (rule != retention.rules.end() && rule->topics == 0) print_note(context, "the rule applies to no topic yet");
+    return rule != retention.rules.end() && rule->topics == 0;
 }
 
-Result<ExitCode> retention_set_rule(const Context& context, const RetentionOptions& options) {
+/// Returns the JSON fields that name the topics in `effect`. They are null if the effect is unknown.
+Json rule_effect_to_json(const Result<RuleEffect>& effect) {
+    if (!effect) return Json::object().add_null("shortened_topics").add_null("overriding_topics");
+    return Json::object()
+        .add("shortened_topics", Json::string_array(effect->topics))
+        .add("overriding_topics", Json::string_array(effect->overriding));
+}
+
+Result<Report> retention_set_rule(const Context& context, const RetentionOptions& options) {
     TRY(change, parse_rule_change(options));
     TRY(connection, connect(context));
     if (change.rule.age)
         warn_of_unreliable_ages(context, connection.client, static_cast<uint64_t>(change.rule.age->count()));
+
     const auto effect = predict_rule_change(connection.client, change);
-    const auto list = [&](const auto field) {
-        return effect ? std::optional(Json::string_array((*effect).*field)) : std::nullopt;
-    };
-    const Json details = Json::object()
-                             .add("shortened_topics", list(&RuleEffect::topics))
-                             .add("overriding_topics", list(&RuleEffect::overriding));
     const bool is_overridden = effect && !effect->overriding.empty();
     if (is_overridden)
         print_warning(context, fmt::format("the settings of {} override the rule: {}",
                                            format_count(effect->overriding.size(), "topic"),
                                            format_short_list(effect->overriding)));
     const auto loss = effect ? Result<std::string>(effect->loss) : effect.error();
-    if (auto end = confirm(context, connection, options.confirm, loss, details)) return print_report(context, *end);
-    const auto retention = apply_rule_change(connection.client, change);
-    if (!retention) return fail_with_cluster(context, connection, retention.error());
-    print_result(context, retention_to_json(*retention, details), [&] {
-        if (!context.quiet) write_stdout(format_retention(context, *retention));
-        if (loss && !loss->empty()) print_note(context, "this will " + *loss);
-    });
-    if (!is_overridden) note_unused_rule(context, *retention, change.rule.pattern);
-    return finish_output(ExitCode::success);
+    const Json details = rule_effect_to_json(effect);
+    if (auto end = confirm(context, connection, options.confirm, loss, details)) return *end;
+
+    TRY(retention, apply_rule_change(connection.client, change));
+    Report report(retention_to_json(retention, details));
+    report.summary(format_retention(context, retention));
+    if (loss && !loss->empty()) report.note("this will " + *loss);
+
+    // The pattern of a rule without topics may be misspelled.
+    if (!is_overridden && is_rule_unused(retention, change.rule.pattern))
+        report.note("the rule applies to no topic yet", Formats::all);
+    return report;
 }
 
-Result<ExitCode> retention_set(const Context& context, const RetentionOptions& options) {
+Result<Report> retention_set(const Context& context, const RetentionOptions& options) {
     if (!options.topic.empty() || options.resume) return retention_set_rule(context, options);
     TRY(change, parse_retention_change({.bytes = options.bytes, .age = options.age, .records = options.records}));
     TRY(connection, connect(context));
     warn_of_unreliable_ages(context, connection.client, change.age_ms.value_or(0));
+
     const auto topics = find_default_topics(connection.client);
     const auto effect = topics ? predict_retention_change(connection.client, change, *topics) : topics.error();
-    if (auto end = confirm_trim(context, connection, options.confirm, effect)) return print_report(context, *end);
-    auto retention = connection.admin.change_retention(change);
-    if (!retention) return fail_with_cluster(context, connection, retention.error());
+    if (auto end = confirm_trim(context, connection, options.confirm, effect)) return *end;
+
+    TRY(retention, connection.admin.change_retention(change));
     const Json details = Json::object().add("overtaken_cursors", overtaken_cursors_json(effect));
-    print_result(context, retention_to_json(*retention, details), [&] {
-        if (!context.quiet) write_stdout(format_retention(context, *retention));
-        if (effect && !effect->loss.empty()) return print_note(context, "this will " + effect->loss);
-        note_retained(context, *retention);
-        if (topics && !topics->empty()) print_note(context, describe_default_topics(*topics));
-    });
-    return finish_output(ExitCode::success);
+    Report report(retention_to_json(retention, details));
+    report.summary(format_retention(context, retention));
+    if (effect && !effect->loss.empty()) return report.note("this will " + effect->loss);
+
+    report.note(describe_retained(retention));
+    if (topics && !topics->empty()) report.note(describe_default_topics(*topics));
+    return report;
 }
 
 }  // namespace

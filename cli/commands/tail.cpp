@@ -471,16 +471,14 @@ private:
     /// Reports `failure`. With -o json, the output must remain a single document: a partly written document
     /// is closed with an "error" field, and an error after a complete document is printed as text.
     ExitCode fail_run(const Error& failure) {
-        if (context_.output != Output::json || !has_written_) return fail_with_cluster(context_, connection_, failure);
-        if (is_done_) {
-            Context text_context = context_;
-            text_context.output = Output::text;
-            return fail_with_cluster(text_context, connection_, failure);
-        }
+        const Error explained = explain_failure(failure);
+        if (context_.output != Output::json || !has_written_) return fail(context_, explained);
+        if (is_done_) return fail_as_text(context_, explained);
+
         ExitCode exit{};
         {
             const OutputCapture capture;
-            exit = fail_with_cluster(context_, connection_, failure);
+            exit = fail(context_, explained);
             const size_t error_pos = capture.text().find("\"error\"");
             if (error_pos == std::string::npos) return exit;  // interrupted
             output_ += "]," + capture.text().substr(error_pos);
@@ -587,9 +585,8 @@ Result<ExitCode> run_tail(const Context& context, const TailFlags& flags) {
     if (!connected && options.follow && is_outage(connected.error()))  // the wait has ended
         return is_interrupted() ? ExitCode::interrupted : ExitCode::success;
     TRY(connection, std::move(connected));
-    const auto has_range = wait_for_range(context, options, connection, range);
-    if (!has_range) return fail_with_cluster(context, connection, has_range.error());
-    if (!*has_range) return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
+    TRY(has_range, wait_for_range(context, options, connection, range));
+    if (!has_range) return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
     can_cancel = options.exec.empty();
     if (!options.exec.empty())
         return run_exec_consumer(context, connection,

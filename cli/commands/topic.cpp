@@ -65,6 +65,8 @@ std::string format_topic_list(const std::vector<TopicInfo>& topics) {
         if (low->next_position != high->next_position) rows.back()[2] += fmt::format(" to {}", high->next_position);
         for (const TopicInfo& partition : partitions) listed.insert(partition.id);
     }
+
+    // A column appears only if it tells the topics apart from plain ones.
     const bool shows_partitions = rows.size() <= topics.size();
     const bool shows_retention =
         std::ranges::any_of(topics, [](const auto& topic) { return topic.policy.has_value(); });
@@ -75,27 +77,22 @@ std::string format_topic_list(const std::vector<TopicInfo>& topics) {
     return format_table(rows, shows_partitions ? "lrrll" : "lrll");
 }
 
-Result<ExitCode> topic_list(const Context& context, const TopicOptions& options) {
-    TRY(connection, connect(context));
+Result<Report> topic_list(const Context& context, const TopicOptions& options) {
     std::string prefix = options.prefix;
     if (prefix.ends_with('*')) prefix.pop_back();
-    const auto topics = connection.client.topics(prefix);
-    if (!topics) return fail_with_cluster(context, connection, topics.error());
-    const auto with_partitions = [&](const TopicInfo& topic) {
+    TRY(connection, connect(context));
+    TRY(topics, connection.client.topics(prefix));
+
+    Report report = Report::list("topics", topics, [&](const TopicInfo& topic) {
         Json json = topic_identity_json(topic);
         add_topic_retention(json, topic);
-        const auto index = static_cast<size_t>(&topic - topics->data());
-        const std::vector<TopicInfo> partitions = client::collect_partitions(*topics, index);
+        const auto index = static_cast<size_t>(&topic - topics.data());
+        const std::vector<TopicInfo> partitions = client::collect_partitions(topics, index);
         if (partitions.size() > 1) json.add("partitions", Json::array_of(partitions, topic_identity_json));
         return json;
-    };
-    print_list(context, "topics", *topics, with_partitions, [&] {
-        if (topics->empty())
-            print_note(context, prefix.empty() ? "there are no topics" : "no topic starts with " + prefix);
-        else
-            write_stdout(format_topic_list(*topics));
     });
-    return finish_output(ExitCode::success);
+    if (topics.empty()) return report.note(prefix.empty() ? "there are no topics" : "no topic starts with " + prefix);
+    return report.data(format_topic_list(topics));
 }
 
 /// Describes how long the records of `topic` are kept, and why.
@@ -173,6 +170,7 @@ std::string format_topic_description(const std::vector<TopicExtent>& extents, co
         if (topic.next_position != Position{1}) last_write = "unknown";
     }
     if (last_write_ms) last_write = format_time_ms(static_cast<int64_t>(*last_write_ms));
+
     const TopicInfo& topic = extents[0].topic;
     const std::string unreadable = "unknown without the read permission";
     const std::string size_note = topic.has_gaps ? " before compaction" : "";
@@ -192,25 +190,23 @@ std::string format_topic_description(const std::vector<TopicExtent>& extents, co
     return format_table(rows, "ll") + (extents.size() > 1 ? "\n" + format_table(table, "rlrrrr") : "");
 }
 
-Result<ExitCode> topic_describe(const Context& context, const TopicOptions& options) {
+Result<Report> topic_describe(const Context& context, const TopicOptions& options) {
     TRY_VOID(check_topic_name(options.name));
     TRY(connection, connect(context));
-    const auto partitions = client::find_partitions(connection.client, options.name);
-    if (!partitions) return fail_with_cluster(context, connection, partitions.error());
-    const auto extents = find_extents(connection.client, *partitions);
-    if (!extents) return fail_with_cluster(context, connection, extents.error());
-    Json json = extents->front().to_json();
-    json.add("other_settings", setting_texts_to_json(partitions->front()));
-    if (extents->size() > 1) json.add("partitions", Json::array_of(*extents, &TopicExtent::to_json));
-    print_result(context, json, [&] {
-        const std::string retention =
-            has_one_policy(*partitions) ? describe_topic_retention(partitions->front()) : kMixedRetention;
-        write_stdout(format_topic_description(*extents, retention));
-    });
-    if (!std::ranges::all_of(*partitions, follows_default))
-        if (const std::string paused = describe_paused_rules(connection.client); !paused.empty())
-            print_warning(context, paused);
-    return finish_output(ExitCode::success);
+    TRY(partitions, client::find_partitions(connection.client, options.name));
+    TRY(extents, find_extents(connection.client, partitions));
+
+    Json json = extents.front().to_json();
+    json.add("other_settings", setting_texts_to_json(partitions.front()));
+    if (extents.size() > 1) json.add("partitions", Json::array_of(extents, &TopicExtent::to_json));
+
+    const std::string retention =
+        has_one_policy(partitions) ? describe_topic_retention(partitions.front()) : kMixedRetention;
+    Report report(json);
+    report.data(format_topic_description(extents, retention));
+    if (!std::ranges::all_of(partitions, follows_default))
+        report.warning(describe_paused_rules(connection.client), Formats::all);
+    return report;
 }
 
 /// Creates `name` with `count` partitions, unless it already has that many, and returns all partitions. Never adds
@@ -233,16 +229,24 @@ Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std:
                  "raftctl topic describe " + name);
 }
 
-/// Calls create_with_partitions() for each of `names` until one fails. Adds the names of the new topics to `created`.
-Result<std::vector<TopicInfo>> create_each(Client& client, const std::vector<std::string>& names, int64_t count,
-                                           std::vector<std::string>& created) {
+/// Calls create_with_partitions() for each of `names` until one fails. The error then names the new topics.
+Result<std::vector<TopicInfo>> create_each(Client& client, const std::vector<std::string>& names, int64_t count) {
     std::vector<TopicInfo> topics;
+    std::vector<std::string> created;
     for (const std::string& name : names) {
-        TRY(partitions, create_with_partitions(client, name, count));
-        if (partitions.front().is_new) created.push_back(name);
-        topics.insert(topics.end(), partitions.begin(), partitions.end());
+        const auto partitions = create_with_partitions(client, name, count);
+        if (!partitions && created.empty()) return partitions;
+        if (!partitions)
+            return explain_failure(partitions.error(), fmt::format("created {}, but ", fmt::join(created, ", ")));
+
+        if (partitions->front().is_new) created.push_back(name);
+        topics.insert(topics.end(), partitions->begin(), partitions->end());
     }
     return topics;
+}
+
+Json creation_to_json(const TopicInfo& topic) {
+    return topic_identity_json(topic).add("created", topic.may_be_new ? std::nullopt : std::optional(topic.is_new));
 }
 
 std::string format_creation(const TopicInfo& topic, std::string_view suffix) {
@@ -251,26 +255,18 @@ std::string format_creation(const TopicInfo& topic, std::string_view suffix) {
     return fmt::format("topic {} already exists{}\n", topic.name, suffix);
 }
 
-Result<ExitCode> topic_create(const Context& context, const TopicOptions& options) {
+Result<Report> topic_create(const Context& context, const TopicOptions& options) {
     TRY(names, check_topic_arguments(options));
     TRY(connection, connect(context));
-    std::vector<std::string> created;
-    const auto topics = options.partitions == 0 ? connection.client.create_topics(names)
-                                                : create_each(connection.client, names, options.partitions, created);
-    if (!topics)
-        return fail_with_cluster(context, connection, topics.error(),
-                                 created.empty() ? "" : fmt::format("created {}, but ", fmt::join(created, ", ")));
-    const auto with_created = [](const TopicInfo& topic) {
-        if (topic.may_be_new) return topic_identity_json(topic).add("created", std::optional<bool>());
-        return topic_identity_json(topic).add("created", topic.is_new);
-    };
-    print_list(context, "topics", *topics, with_created, [&] {
-        const std::string suffix = options.partitions > 1 ? fmt::format(" with {} partitions", options.partitions) : "";
-        for (const TopicInfo& topic : *topics)
-            if (suffix.empty() || base_name_of(topic.name) == topic.name)
-                write_summary(context, format_creation(topic, suffix));
-    });
-    return finish_output(ExitCode::success);
+    TRY(topics, options.partitions == 0 ? connection.client.create_topics(names)
+                                        : create_each(connection.client, names, options.partitions));
+
+    // The JSON lists every partition, but the text has one line for all partitions of a topic.
+    Report report = Report::list("topics", topics, creation_to_json);
+    const std::string suffix = options.partitions > 1 ? fmt::format(" with {} partitions", options.partitions) : "";
+    for (const TopicInfo& topic : topics)
+        if (suffix.empty() || base_name_of(topic.name) == topic.name) report.summary(format_creation(topic, suffix));
+    return report;
 }
 
 std::string format_topic_subject(const std::vector<TopicInfo>& topics) {
@@ -304,9 +300,11 @@ Result<TrimEffect> preview_topic_deletion(Client& client, const std::vector<Topi
         for (const Cursor& cursor : *cursors)
             if (cursor.lag_records != 0) effect.overtaken.push_back(cursor);
     }
+
     const auto patterns = find_overtaken_patterns(client, topics);
     if (!patterns && patterns.error().code != Errc::denied) return patterns.error();
     if (patterns) effect.overtaken.insert(effect.overtaken.begin(), patterns->begin(), patterns->end());
+
     std::string with_cursors = cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor");
     if (!effect.are_cursors_known) with_cursors = " and any cursors";
     effect.loss = fmt::format("delete {} with all records{}", format_topic_subject(topics), with_cursors);
@@ -344,6 +342,7 @@ Result<std::vector<TopicInfo>> select_deleted_topics(const Context& context, Cli
             }
         }
     }
+
     TRY(distinct, distinct_topic_names(std::move(selected)));
     std::vector<TopicInfo> topics;
     for (const std::string& name : distinct) {
@@ -386,30 +385,27 @@ Result<void> erase_deleted(const Context& context, ClusterConnection& connection
     return failure;
 }
 
-Result<ExitCode> topic_delete(const Context& context, const TopicOptions& options) {
+Result<Report> topic_delete(const Context& context, const TopicOptions& options) {
     TRY(given, check_topic_arguments(options));
     TRY(connection, connect(context));
     if (options.erase) TRY_VOID(check_may_erase(connection.client));
-    const auto selected = select_deleted_topics(context, connection.client, given, options.all_partitions);
-    if (!selected) return fail_with_cluster(context, connection, selected.error());
-    auto effect = preview_topic_deletion(connection.client, *selected);
+    TRY(selected, select_deleted_topics(context, connection.client, given, options.all_partitions));
+
+    auto effect = preview_topic_deletion(connection.client, selected);
     if (effect && options.erase) effect = predict_erasure(connection, *effect);
-    if (auto end = confirm_trim(context, connection, options.confirm, effect)) return print_report(context, *end);
-    const auto topics = delete_confirmed(connection.client, *selected);
-    if (!topics) return fail_with_cluster(context, connection, topics.error());
-    const std::string deleted = "deleted " + format_topic_subject(*topics);
-    if (options.erase)
-        if (const Result<void> erased = erase_deleted(context, connection, *topics); !erased)
-            return fail_with_cluster(context, connection, erased.error(), deleted + ", but ");
-    const auto with_deleted = [&](const TopicInfo& topic) {
+    if (auto end = confirm_trim(context, connection, options.confirm, effect)) return *end;
+
+    TRY(topics, delete_confirmed(connection.client, selected));
+    const std::string deleted = "deleted " + format_topic_subject(topics);
+    Report report = Report::list("topics", topics, [&](const TopicInfo& topic) {
         return topic_identity_json(topic).add("deleted", true).add("erased", options.erase);
-    };
-    print_list(context, "topics", *topics, with_deleted, [&] {
-        const std::string outlook = options.erase ? "all members have erased the records"
-                                                  : describe_erasure_outlook(connection, find_end_lsn(*topics));
-        write_summary(context, fmt::format("{}; {}\n", deleted, outlook));
     });
-    return finish_output(ExitCode::success);
+    if (!options.erase)
+        return report.summary(deleted + "; " + describe_erasure_outlook(connection, find_end_lsn(topics)) + "\n");
+
+    const Result<void> erased = erase_deleted(context, connection, topics);
+    if (!erased) return explain_failure(erased.error(), deleted + ", but ");
+    return report.summary(deleted + "; all members have erased the records\n");
 }
 
 }  // namespace

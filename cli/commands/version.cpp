@@ -4,9 +4,8 @@
 namespace raftd::cli {
 namespace {
 
-Result<ExitCode> run_version(const Context& context) {
-    print_result(context, Json::object().add("version", RAFTD_VERSION), "raftctl " RAFTD_VERSION "\n");
-    return finish_output(ExitCode::success);
+Result<Report> run_version(const Context&) {
+    return Report(Json::object().add("version", RAFTD_VERSION)).data("raftctl " RAFTD_VERSION "\n");
 }
 
 }  // namespace

@@ -69,52 +69,60 @@ Result<void> wait_for_members(const Context& context, LocatedCluster& cluster, c
     return wait_caught_up(context, cluster, member->id(), options.member);
 }
 
-Result<ExitCode> run_wait(const Context& context, const WaitOptions& options) {
-    Deadline deadline(context.timeout);
-    auto located = find_cluster(context);
-    // The cluster is `unavailable` while `raftctl run` is still forming or joining it.
-    while (!located && located.error().code == Errc::unavailable && deadline.wait_to_poll(kWaitPollInterval))
-        located = find_cluster(context);
-    TRY(cluster, std::move(located));
-    if (options.condition == WaitCondition::caught_up || options.condition == WaitCondition::members_stable) {
-        auto result = wait_for_members(context, cluster, options);
-        if (!result) return fail_interruptible(context, result.error());
-        if (context.output != Output::text)
-            print_json(to_json(observe(cluster, std::min(context.timeout, kWaitQueryTimeout))));
-        return finish_output(ExitCode::success);
-    }
+Error wait_timeout_error(const Context& context, const LocatedCluster& cluster, const ClusterView& view,
+                         WaitCondition condition) {
+    // A cluster with a leader may be healthy, and the wait must fail nevertheless.
+    const bool is_only_behind = view.leader != nullptr && condition != WaitCondition::healthy;
+    return error(is_only_behind ? Errc::unavailable : cluster_error_code(view), error_reason(view),
+                 fmt::format("timed out after {}: {}", format_duration(context.timeout), format_summary(view)),
+                 next_step_hint(view, cluster));
+}
+
+/// Waits for one of the conditions that the members' status shows.
+Result<Report> wait_for_status(const Context& context, const LocatedCluster& cluster, const WaitOptions& options,
+                               Deadline& deadline) {
+    const Duration query_timeout = std::min(context.timeout, kWaitQueryTimeout);
     std::optional<ClusterId> first_id;  // without cluster.toml, any cluster can respond at the endpoints
     CatchUpMeter meter;
-    while (true) {
-        ClusterView view = observe(cluster, std::min(context.timeout, kWaitQueryTimeout));
+    do {
+        ClusterView view = observe(cluster, query_timeout);
         TRY_VOID(check_status_allowed());
         if (!first_id) first_id = view.id;
         if (view.id && view.id != first_id)
             return error(Errc::conflict, "another cluster has taken the members' addresses during the wait",
                          "raftctl status");
-        if (view.is_intact && options.condition == WaitCondition::healthy)
-            check_gateways(cluster, view, std::min(context.timeout, kWaitQueryTimeout));
+
+        if (view.is_intact && options.condition == WaitCondition::healthy) check_gateways(cluster, view, query_timeout);
         if (options.condition == WaitCondition::leader && view.leader != nullptr) wait_for_kafka(context, cluster);
-        if (is_interrupted()) return ExitCode::interrupted;
-        if (is_condition_met(view, options)) {
-            print_result(context, to_json(view), [&] { print_note(context, format_summary(view)); });
-            return finish_output(ExitCode::success);
-        }
+        if (is_interrupted()) return interrupted_error();
+        if (is_condition_met(view, options)) return Report(to_json(view)).note(format_summary(view));
+
         deadline.restart_on_progress(measure_progress(view, options, meter));
         if (deadline.has_expired()) {
-            const Errc cluster_code = cluster_error_code(view);
-            const Errc code = view.leader != nullptr && options.condition != WaitCondition::healthy ? Errc::unavailable
-                                                                                                    : cluster_code;
-            return fail(
-                context,
-                error(code, error_reason(view),
-                      fmt::format("timed out after {}: {}", format_duration(context.timeout), format_summary(view)),
-                      next_step_hint(view, cluster)),
-                view.failed_endpoints);
+            record_member_attempts(view.failed_endpoints);
+            return wait_timeout_error(context, cluster, view, options.condition);
         }
-        if (!sleep_while_following(kWaitPollInterval))
-            return is_interrupted() ? ExitCode::interrupted : ExitCode::failed;
-    }
+    } while (sleep_while_following(kWaitPollInterval));
+
+    if (is_interrupted()) return interrupted_error();
+    return Report().set_outcome(Errc::failed);  // the reader of standard output has gone
+}
+
+Result<Report> run_wait(const Context& context, const WaitOptions& options) {
+    // The cluster is `unavailable` while `raftctl run` is still forming or joining it.
+    Deadline deadline(context.timeout);
+    auto located = find_cluster(context);
+    while (!located && located.error().code == Errc::unavailable && deadline.wait_to_poll(kWaitPollInterval))
+        located = find_cluster(context);
+    TRY(cluster, std::move(located));
+
+    if (options.condition != WaitCondition::caught_up && options.condition != WaitCondition::members_stable)
+        return wait_for_status(context, cluster, options, deadline);
+    TRY_VOID(wait_for_members(context, cluster, options));
+
+    // Only the JSON shows the status, and an unreachable member would delay the query.
+    if (!context.is_json()) return Report();
+    return Report(to_json(observe(cluster, std::min(context.timeout, kWaitQueryTimeout))));
 }
 
 }  // namespace

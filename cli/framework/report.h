@@ -39,6 +39,12 @@ public:
         for (const auto& item : items) report.jsonl_ += item_to_json(item).to_line();
         return report;
     }
+    /// Creates a report that prints `bytes` in every output format, for output that the command has already formatted.
+    static Report verbatim(std::string bytes) {
+        Report report;
+        report.add(Kind::data, std::move(bytes), Formats::all);
+        return report;
+    }
 
     /// Replaces the JSON document.
     Report& set_json(const Json& json);

@@ -145,9 +145,11 @@ Result<Cursor> prepare_cursor(const Context& context, Client& client, const Scop
 ExitCode run_exec_consumer(const Context& context, ClusterConnection& connection, const ExecConsumerOptions& options) {
     const auto result = ExecConsumer(context, connection.client, options).run();
     if (result) return is_interrupted() ? ExitCode::interrupted : ExitCode::success;
+    if (!is_interrupted()) return fail(context, explain_failure(result.error()));
+
     // Report the error even after an interrupt, because it explains why a record will be delivered again.
-    if (is_interrupted()) return fail_interruptible(context, result.error());
-    return fail_with_cluster(context, connection, result.error());
+    fail(context, result.error());
+    return ExitCode::interrupted;
 }
 
 std::string skip_trimmed_hint(const Scope& scope) {
