@@ -147,7 +147,7 @@ Result<void> check_member_running(const ClusterConnection& connection, const std
 void wait_for_activity(Client& client, int input_fd, bool& input_ready, bool& output_closed, Duration timeout) {
     pollfd fds[4] = {{client.wait_fd(), POLLIN, 0},
                      {interrupt_fd(), POLLIN, 0},
-                     {output_closed ? -1 : STDOUT_FILENO, stdout_hangup_events(), 0},
+                     {output_closed ? -1 : STDOUT_FILENO, kStdoutHangupEvents, 0},
                      {input_fd, POLLIN, 0}};
     int count = ::poll(fds, 4, static_cast<int>(timeout.ns / 1'000'000));  // poll() ignores descriptor -1
     input_ready = count > 0 && fds[3].revents != 0;

@@ -312,10 +312,12 @@ public:
         if (context_.output == Output::text) connection_.admin.omit_topic_names();
         connection_.admin.start_tails_lazily();
         if (context_.output == Output::json) output_ = "{\"schema\":1,\"records\":[";
+
         Tail tail = open_tail();
         is_done_ = range_.count == 0;
         while (!is_done_) {
             const auto record = tail.next(std::chrono::milliseconds(0));
+            if (is_interrupted()) return finish_on_interrupt();
             if (printed_ == 0)
                 if (auto checked = check_start(tail); !checked) return fail_run(checked.error());
             note_gap(tail, record && *record ? (*record)->lsn : Lsn{UINT64_MAX});
@@ -323,37 +325,17 @@ public:
                 on_record(tail, **record);
                 continue;
             }
+
+            // No record is ready, so the reader gets the buffered ones now.
             if (!flush()) return finish_output(ExitCode::success);
             note_if_waiting(tail);
             if (tail.has_ended()) {
-                const auto [failure, nearest] = client::Admin::ending(tail);
-                if (failure && failure->reason == Reason::no_topic) return fail_run(*failure);
-                // A following tail times out only if it has never reached a member.
-                if (failure && failure->code == Errc::unreachable && range_.options.follow) {
-                    if (!sleep_while_following(kTopicPollInterval))
-                        return is_interrupted() ? finish_on_interrupt() : finish_output(ExitCode::success);
-                    tail = open_tail();
-                    continue;
-                }
-                if (!failure || is_at_end(*failure, nearest)) {
-                    if (failure && failure->reason == Reason::trimmed) print_warning(context_, failure->message);
-                    break;
-                }
-                const bool has_skipped =
-                    range_.scope.is_pattern() ? accept_loss(*failure, tail) : skip_trimmed_records(*failure, nearest);
-                if (!has_skipped) return fail_tail(*failure, nearest);
-                tail = open_tail();
-                continue;
+                if (const auto exit = reopen_or_end(tail)) return *exit;
+            } else if (!wait_for_records(tail)) {
+                return finish_output(ExitCode::success);
             }
-            bool unused = false, output_closed = false;
-            // A tail that has caught up has a connection, so the client's descriptor reports every timeout.
-            if (tail.is_caught_up())
-                wait_for_activity(client_, -1, unused, output_closed, kIdleWait);
-            else
-                wait_for_activity(client_, -1, unused, output_closed);
-            if (is_interrupted()) return finish_on_interrupt();
-            if (output_closed) return finish_output(ExitCode::success);
         }
+
         is_done_ = true;
         note_if_nothing_matches();
         if (context_.output == Output::json) output_ += "]}\n";
@@ -368,6 +350,45 @@ private:
         options.topic = range_.scope;
         return client_.tail(client::in_scope(range_.from, range_.scope), options);
     }
+
+    /// Handles the end of `tail`: replaces it, sets `is_done_`, or returns the exit code if the command ends early.
+    std::optional<ExitCode> reopen_or_end(Tail& tail) {
+        const auto [failure, nearest] = client::Admin::ending(tail);
+        if (failure && failure->reason == Reason::no_topic) return fail_run(*failure);
+
+        // A following tail times out only if it has never reached a member.
+        if (failure && failure->code == Errc::unreachable && range_.options.follow) {
+            if (!sleep_while_following(kTopicPollInterval))
+                return is_interrupted() ? finish_on_interrupt() : finish_output(ExitCode::success);
+            tail = open_tail();
+            return std::nullopt;
+        }
+
+        if (!failure || is_at_end(*failure, nearest)) {
+            if (failure && failure->reason == Reason::trimmed) print_warning(context_, failure->message);
+            is_done_ = true;
+            return std::nullopt;
+        }
+
+        const bool has_skipped =
+            range_.scope.is_pattern() ? accept_loss(*failure, tail) : skip_trimmed_records(*failure, nearest);
+        if (!has_skipped) return fail_tail(*failure, nearest);
+        tail = open_tail();
+        return std::nullopt;
+    }
+
+    /// Waits for activity or an interrupt. Returns false if a follower's reader has gone. Any other read continues
+    /// until it writes again, because only that shows whether the reader has left or the output has failed.
+    bool wait_for_records(const Tail& tail) {
+        // A tail that has caught up has a connection, so the client's descriptor reports every timeout.
+        bool unused = false;
+        if (tail.is_caught_up())
+            wait_for_activity(client_, -1, unused, has_reader_gone_, kIdleWait);
+        else
+            wait_for_activity(client_, -1, unused, has_reader_gone_);
+        return !has_reader_gone_ || !range_.options.follow || is_interrupted();
+    }
+
     bool has_cursor() const { return !options_.cursor.empty(); }
 
     /// Returns true if a trimmed start is an error. `first` means whatever is left, and so does -n without a topic.
@@ -472,6 +493,7 @@ private:
     /// is closed with an "error" field, and an error after a complete document is printed as text.
     ExitCode fail_run(const Error& failure) {
         const Error explained = explain_failure(failure);
+        if (explained.message.empty()) return finish_on_interrupt();
         if (context_.output != Output::json || !has_written_) return fail(context_, explained);
         if (is_done_) return fail_as_text(context_, explained);
 
@@ -479,9 +501,7 @@ private:
         {
             const OutputCapture capture;
             exit = fail(context_, explained);
-            const size_t error_pos = capture.text().find("\"error\"");
-            if (error_pos == std::string::npos) return exit;  // interrupted
-            output_ += "]," + capture.text().substr(error_pos);
+            output_ += "]," + capture.text().substr(capture.text().find("\"error\""));
         }
         write_stdout(output_);
         return exit;
@@ -555,6 +575,7 @@ private:
     bool is_done_ = false;            // no more records will be printed
     bool has_written_ = false;        // some output has been written to stdout
     bool output_closed_ = false;      // a write to stdout has failed
+    bool has_reader_gone_ = false;    // poll() has reported a hangup or an error for stdout
     bool has_skipped_ = false;        // the start of the range was moved past trimmed records
     bool has_noted_wait_ = false;     // note_if_waiting() has made its check
     bool has_noted_gap_ = false;      // note_gap() has printed its warning

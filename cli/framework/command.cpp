@@ -3,7 +3,6 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -28,10 +27,55 @@ bool has_written_stdout = false;
 std::string* captured_output = nullptr;  // the buffer of the active OutputCapture, if any
 std::vector<EndpointAttempt> endpoint_results, member_attempts;
 
+// After an interrupt, a reader has this long to accept the rest of a write, so that the output usually ends with a
+// complete record. SIGALRM then ends the write.
+constexpr unsigned kWriteGraceSeconds = 1;
+volatile sig_atomic_t is_writing = 0, has_write_expired = 0;
+
 void on_interrupt(int signal) {
     interrupt_signal = signal;
+    if (is_writing != 0) ::alarm(kWriteGraceSeconds);
     char byte = 0;
     [[maybe_unused]] ssize_t written = ::write(interrupt_pipe[1], &byte, 1);
+}
+
+void on_write_expired(int signal) {
+    // Any other alarm is a time limit that the parent has set.
+    if (interrupt_signal == 0) return on_interrupt(signal);
+    has_write_expired = 1;
+    if (is_writing != 0) ::alarm(kWriteGraceSeconds);  // in case the system call has not started yet
+}
+
+/// Writes all of `bytes` to `fd`, which may be nonblocking. Returns 0 or the errno, which is EINTR if the command was
+/// interrupted and the reader has stalled.
+int write_fully(int fd, std::string_view bytes) {
+    has_write_expired = 0;
+    is_writing = 1;
+    if (is_interrupted()) ::alarm(kWriteGraceSeconds);
+
+    int failure = 0;
+    while (!bytes.empty() && failure == 0) {
+        const ssize_t written = ::write(fd, bytes.data(), bytes.size());
+        if (written >= 0) {
+            bytes.remove_prefix(static_cast<size_t>(written));
+        } else if (errno == EAGAIN) {
+            pollfd output{fd, POLLOUT, 0};
+            ::poll(&output, 1, -1);
+        } else if (errno != EINTR) {
+            failure = errno;
+        }
+        if (!bytes.empty() && has_write_expired != 0 && is_interrupted()) failure = EINTR;
+    }
+
+    is_writing = 0;
+    if (is_interrupted()) ::alarm(0);
+    return failure;
+}
+
+/// Ignores errors, because there is nowhere to report them.
+void write_stderr(std::string_view bytes) {
+    static bool has_stalled = false;  // each further message would delay the exit again
+    if (!has_stalled) has_stalled = write_fully(STDERR_FILENO, bytes) == EINTR;
 }
 
 /// Escapes the unprintable characters in `text`, except for occurrences of `separator`.
@@ -55,7 +99,7 @@ void clear_progress() {
     constexpr std::string_view kClear = "\r\x1b[K";
     if (!is_progress_visible) return;
     is_progress_visible = false;
-    [[maybe_unused]] ssize_t written = ::write(STDERR_FILENO, kClear.data(), kClear.size());
+    write_stderr(kClear);
 }
 
 void write_stderr_line(std::string_view line, bool is_transient = false) {
@@ -66,7 +110,7 @@ void write_stderr_line(std::string_view line, bool is_transient = false) {
         captured_output->append(text);
         return;
     }
-    [[maybe_unused]] ssize_t written = ::write(STDERR_FILENO, text.data(), text.size());
+    write_stderr(text);
 }
 
 }  // namespace
@@ -238,18 +282,11 @@ bool write_stdout(std::string_view bytes) {
     }
     clear_progress();
     has_written_stdout |= !bytes.empty();
-    while (!bytes.empty() && stdout_errno == 0) {
-        ssize_t written = ::write(STDOUT_FILENO, bytes.data(), bytes.size());
-        if (written >= 0) {
-            bytes.remove_prefix(static_cast<size_t>(written));
-        } else if (errno == EAGAIN) {
-            pollfd fds{STDOUT_FILENO, POLLOUT, 0};
-            ::poll(&fds, 1, 100);
-            if (is_interrupted()) return false;
-        } else if (errno != EINTR || is_interrupted()) {
-            stdout_errno = errno == ECONNRESET ? EPIPE : errno;
-        }
-    }
+    if (stdout_errno != 0) return false;
+
+    stdout_errno = write_fully(STDOUT_FILENO, bytes);
+    if (stdout_errno == ECONNRESET) stdout_errno = EPIPE;
+    if (stdout_errno == EINTR) write_stderr_line("raftctl: interrupted; the output is incomplete");
     return stdout_errno == 0;
 }
 
@@ -295,23 +332,16 @@ void print_step(const Context& context, std::string_view text) {
 
 ExitCode finish_output(ExitCode exit) {
     clear_progress();
-    if (stdout_errno == 0 || stdout_errno == EINTR || stdout_errno == EPIPE) return exit;
+    if (stdout_errno == 0 || stdout_errno == EPIPE) return exit;
+    if (stdout_errno == EINTR) return exit == ExitCode::success ? ExitCode::interrupted : exit;
+
     write_stderr_line("raftctl: " + output_error_message());
-    return ExitCode::failed;
+    return exit == ExitCode::interrupted ? exit : ExitCode::failed;
 }
 
 std::string output_error_message() {
     if (stdout_errno == EPIPE) return "standard output was closed by the reading process";
     return fmt::format("cannot write to standard output: {}", std::strerror(stdout_errno));
-}
-
-short stdout_hangup_events() {
-    int domain = AF_UNIX;
-    socklen_t size = sizeof domain;
-    ::getsockopt(STDOUT_FILENO, SOL_SOCKET, SO_DOMAIN, &domain, &size);
-    // poll() always reports POLLERR and POLLHUP, but a TCP socket gets neither until it is written to, so it
-    // needs POLLRDHUP. A Unix socket can be half-closed and still have a reader, as with systemd's journal.
-    return domain == AF_UNIX ? 0 : POLLRDHUP;
 }
 
 bool is_interrupted() { return interrupt_signal != 0; }
@@ -330,6 +360,8 @@ void init_process() {
     for (int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
         if (::fcntl(fd, F_GETFD) == -1) ::open("/dev/null", fd == STDIN_FILENO ? O_WRONLY : O_RDONLY);
     if (::pipe2(interrupt_pipe, O_CLOEXEC | O_NONBLOCK) != 0) return;
+
+    // Without SA_RESTART, each of these signals ends a blocking system call.
     struct sigaction action {};
     action.sa_handler = on_interrupt;
     ::sigaction(SIGINT, &action, nullptr);
@@ -337,6 +369,8 @@ void init_process() {
     struct sigaction inherited {};
     ::sigaction(SIGHUP, nullptr, &inherited);
     if (inherited.sa_handler != SIG_IGN) ::sigaction(SIGHUP, &action, nullptr);
+    action.sa_handler = on_write_expired;
+    ::sigaction(SIGALRM, &action, nullptr);
     ::signal(SIGPIPE, SIG_IGN);
 
     // A blocked signal would reach neither this process nor its children, and an ignored SIGCHLD would discard their

@@ -92,9 +92,9 @@ void print_progress(const Context& context, std::string_view line);
 /// Prints `line` to standard error if -v was given.
 void print_verbose(const Context& context, std::string_view line);
 
-/// Writes all of `bytes` to standard output. Returns false if a write has failed or was interrupted. A broken
-/// pipe is not treated as an error, and the command should exit silently. finish_output() reports other write
-/// errors.
+/// Writes all of `bytes` to standard output. Returns false if a write has failed. After an interrupt, a write fails if
+/// it takes more than a second. A broken pipe is not treated as an error, and the command should exit silently.
+/// finish_output() reports other write errors.
 bool write_stdout(std::string_view bytes);
 /// Writes `object`, with its schema version, to standard output as one line. Returns false if the write
 /// fails.
@@ -128,15 +128,17 @@ Json interrupted_json();
 /// Prints interrupted_json() if -o json was given and standard output is still empty, so that an interrupted
 /// command also produces one document.
 void finish_interrupted(const Context& context);
-/// Returns `exit`, unless a write to standard output failed for a reason other than a broken pipe or an
-/// interrupt. In that case, prints the error and returns ExitCode::failed. Call this at the end of every
-/// command that writes data.
+/// Returns `exit`, unless a write to standard output has failed for a reason other than a broken pipe. If an interrupt
+/// has cut the output short, returns ExitCode::interrupted instead of success. After any other failure, prints the
+/// error and returns ExitCode::failed. Call this at the end of every command that writes data.
 ExitCode finish_output(ExitCode exit);
 /// Returns a message that explains why write_stdout() failed. Intended for commands whose output is useless
 /// if incomplete.
 std::string output_error_message();
-/// Returns the poll() event mask for detecting that the reader of standard output has closed it.
-short stdout_hangup_events();
+/// The poll() event mask for detecting that the reader of standard output has gone, because poll() always reports
+/// POLLERR and POLLHUP. POLLRDHUP only shows that a socket's peer has finished sending, and it may still be reading.
+/// Therefore, a TCP connection that its peer has closed is noticed only after the next write.
+inline constexpr short kStdoutHangupEvents = 0;
 
 /// Redirects all command output (results, notes and errors, in order) to a string for the lifetime of the
 /// object. Only one instance may exist at a time.
@@ -162,8 +164,9 @@ void clear_interrupt();
 /// Terminates the process with the signal that interrupted it. Call this after all cleanup. A shell aborts a
 /// loop when its child dies from SIGINT, but would continue after a plain exit code 130.
 void reraise_interrupt();
-/// Installs the handlers for is_interrupted() and ignores SIGPIPE. SIGHUP stays ignored under nohup. Also opens
-/// /dev/null on any closed standard descriptor, so that no file or socket gets its number. main() calls this first.
+/// Installs the handlers for is_interrupted(), unblocks all signals and ignores SIGPIPE. SIGHUP stays ignored under
+/// nohup. Also opens /dev/null on any closed standard descriptor, so that no file or socket gets its number. main()
+/// calls this first.
 void init_process();
 
 /// Returns the hint for a file permission error that has no hint of its own, or an empty string. Set by

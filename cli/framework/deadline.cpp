@@ -49,7 +49,7 @@ void Deadline::restart_on_progress(uint64_t progress) {
 }
 
 static bool sleep_and_watch(Duration duration, int output_fd) {
-    pollfd fds[] = {{interrupt_fd(), POLLIN, 0}, {output_fd, stdout_hangup_events(), 0}};
+    pollfd fds[] = {{interrupt_fd(), POLLIN, 0}, {output_fd, kStdoutHangupEvents, 0}};
     Deadline deadline(duration);
     while (!is_interrupted() && fds[1].revents == 0 && !deadline.has_expired()) ::poll(fds, 2, deadline.remaining_ms());
     return !is_interrupted() && fds[1].revents == 0;

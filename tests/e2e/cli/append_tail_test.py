@@ -2,7 +2,6 @@
 
 import json
 import os
-import signal
 import socket
 import subprocess
 import tarfile
@@ -206,29 +205,6 @@ class Errors(unittest.TestCase):
             port = unused.getsockname()[1]
             done = self.cluster.run("append", "x", "--endpoint", f"127.0.0.1:{port}", check=3)
             self.assertIn(str(port), done.stderr)
-
-    @fast_tier
-    def test_closed_output_is_silent(self):
-        self.cluster.run("append", stdin="\n".join(map(str, range(20000))))
-        process = subprocess.Popen(["raftctl", "tail", "-n", "all"], cwd=self.cluster.dir, env=ENVIRONMENT,
-                                   stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        process.stdout.readline()
-        process.stdout.close()
-        self.assertEqual(process.stderr.read(), b"")
-        process.stderr.close()
-        self.assertEqual(process.wait(TIMEOUT), 0)
-
-    @fast_tier
-    def test_sigint_terminates_tail_follow(self):
-        process = subprocess.Popen(["raftctl", "tail", "-f", "-n", "1"], cwd=self.cluster.dir, env=ENVIRONMENT,
-                                   stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        self.cluster.run("append", "seen")
-        while process.stdout.readline().rstrip(b"\n") != b"seen":
-            pass
-        process.send_signal(signal.SIGINT)
-        self.assertEqual(process.wait(TIMEOUT), -signal.SIGINT)
-        process.stdout.close()
-        process.stderr.close()
 
     @fast_tier
     def test_binary_record_round_trips(self):

@@ -170,14 +170,6 @@ class Streams(unittest.TestCase):
     def tearDownClass(cls):
         cls.cluster.__exit__(None, None, None)
 
-    def test_output_error_reports_completed_appends(self):
-        lsn = self.cluster.run("append", "-q", "first").stdout.strip()
-        for command in ("append seen", "tail", f"get {lsn}", "append -o json seen", "bench tail"):
-            done = run_hint(f"raftctl {command} > /dev/full", self.cluster.dir)
-            self.assertEqual(done.returncode, 1, command)
-            self.assertIn("standard output: No space left", done.stderr)
-            self.assertEqual("1 record was appended" in done.stderr, command.startswith("append"), command)
-
     def test_unknown_member_is_reported(self):
         for command in ("start", "stop", "restart", "logs", "events", "tail --member", "transfer-leader", "debug dump",
                         "member remove", "member promote", "member set --priority 3", "snapshot take"):

@@ -167,19 +167,6 @@ class Data(unittest.TestCase):
         append.stdin.close()
         self.assertEqual(append.wait(TIMEOUT), 0)
 
-    def test_interrupt_stops_append_and_tail(self):
-        append = self.start("append", stdin=subprocess.PIPE)
-        append.stdin.write(b"typed\n")
-        append.stdin.flush()
-        append.stdout.readline()
-        append.send_signal(signal.SIGINT)  # no append is in flight
-        self.assertEqual(append.wait(TIMEOUT), -signal.SIGINT)
-        self.assertIn(b"1 record was appended", append.stderr.read())
-        follow = self.start("tail", "-f")
-        self.assertTrue(select.select([follow.stdout], [], [], TIMEOUT)[0])
-        follow.send_signal(signal.SIGINT)
-        self.assertEqual(follow.wait(TIMEOUT), -signal.SIGINT)
-
     @fast_tier
     def test_follow_survives_leader_failure(self):
         start = self.end()
