@@ -103,7 +103,7 @@ public:
         if (!options_.records.empty())
             append_arguments();
         else if (options_.files.empty())
-            append_stream(STDIN_FILENO, "standard input");
+            append_stream(STDIN_FILENO, "-");
         else
             for (const std::string& file : options_.files) append_file(file);
         const bool has_read_all_input = !should_stop() && !input_error_;
@@ -322,14 +322,16 @@ private:
 
     void append_file(const std::string& path) {
         if (should_stop() || input_error_) return;
-        if (path == "-") return append_stream(STDIN_FILENO, "standard input");
+        if (path == "-") return append_stream(STDIN_FILENO, "-");
         int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
         if (file < 0) return on_input_error(os_error(Errc::bad_input, "cannot read " + path, errno));
         append_stream(file, path);
         ::close(file);
     }
 
-    void append_stream(int input_fd, const std::string& name) {
+    /// `path` names `input_fd`, and is "-" for standard input.
+    void append_stream(int input_fd, const std::string& path) {
+        const std::string name = path == "-" ? "standard input" : path;
         std::string buffer(kInputBufferBytes, '\0');
         std::vector<ByteView> records;
         Instant last_activity = admin_.now();
@@ -343,19 +345,32 @@ private:
                           "to discard the output, redirect it to /dev/null"));
             if (!ready && skipper_.remaining() > 0) report_short_input(admin_.now() - last_activity);
             if (!ready) continue;
+
             ssize_t count = ::read(input_fd, buffer.data(), buffer.size());
             if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
             if (count < 0) return on_input_error(os_error(Errc::bad_input, "cannot read " + name, errno));
-            bytes_read_ += static_cast<uint64_t>(count);
+            if (count == 0) return finish_stream(path);
+
+            const std::string_view chunk(buffer.data(), static_cast<size_t>(count));
+            bytes_read_ += chunk.size();
             records.clear();
-            Result<void> split =
-                count == 0
-                    ? splitter_.finish(records)
-                    : splitter_.feed(as_bytes(std::string_view(buffer).substr(0, static_cast<size_t>(count))), records);
+            const Result<void> split = splitter_.feed(as_bytes(chunk), records);
             add_records(records);
             if (!split) return on_input_error(split.error());
-            if (count == 0) return;
         }
+    }
+
+    /// Appends the record that the end of the input `path` terminates, if there is one.
+    void finish_stream(const std::string& path) {
+        std::vector<ByteView> records;
+        if (const Result<void> split = splitter_.finish(records); !split) return on_input_error(split.error());
+
+        // A file that is still growing can end inside a record. Once that part was committed, the finished input would
+        // differ from the log, and no run could resume. A record that is only skipped does no harm.
+        const bool lacks_delimiter = !records.empty() && options_.format.framing != Framing::raw;
+        if (lacks_delimiter && options_.resume && skipper_.remaining() == 0)
+            return on_input_error(unfinished_record_error(path, options_.format.framing));
+        add_records(records);
     }
 
     std::string describe_shortfall() const { return skipper_.describe_shortfall(options_.producer); }
@@ -660,7 +675,9 @@ void add_append(Command& raftctl) {
                        {1, 65536});
     command.add_string("--producer NAME", options.producer,
                        "producer name; a newer process with the same name fences this one");
-    command.add_flag("--resume", options.resume, "skip the records that this producer has already appended");
+    command.add_flag(
+        "--resume", options.resume,
+        "skip the records that this producer has already appended; holds back a last line without a newline");
     command.add_flag("--no-producer", options.no_producer,
                      "disable retries; if the connection is lost, the outcome of pending appends is unknown");
     Flag expect_lsn = command.add_number("--expect-lsn LSN", options.expect_lsn,

@@ -28,6 +28,20 @@ Result<uint64_t> total_input_bytes(const std::vector<std::string>& files) {
     return is_size_known ? bytes : 0;
 }
 
+Error unfinished_record_error(const std::string& path, Framing framing) {
+    const bool is_lines = framing == Framing::lines;
+    const std::string unit = is_lines ? "line" : "record";
+    const std::string delimiter = is_lines ? "newline" : "NUL byte";
+    const std::string writer = is_lines ? "echo" : "printf '\\0'";
+    const std::string command = path == "-" ? fmt::format("{{ cat; {}; }} | raftctl append ...", writer)
+                                            : fmt::format("{} >> {}", writer, shell_quote(path));
+    return error(Errc::bad_input,
+                 fmt::format("the last {} of {} does not end with a {}, so it may be unfinished and was not appended",
+                             unit, path == "-" ? "standard input" : path, delimiter),
+                 fmt::format("repeat the command once the {} is finished; if it already is, add the {}: {}", unit,
+                             delimiter, command));
+}
+
 void warn_if_record_is_filename(const Context& context, const std::vector<std::string>& records) {
     for (const std::string& record : records) {
         struct stat st {};

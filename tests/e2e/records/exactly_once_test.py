@@ -222,6 +222,24 @@ class ExactlyOnce(unittest.TestCase):
             self.assertEqual(cluster.run(*command, stdin=lines("monday", 1001)).stdout, "1001\n")
             self.assertEqual(len(cluster.records("n1")), 1001)
 
+    def test_resume_holds_back_an_unfinished_record(self):
+        with Cluster(1) as cluster:
+            file = cluster.dir / "growing"
+            for form, end in (("lines", "\n"), ("nul", "\0")):
+                command = ("append", "--topic", form, "--producer", form, "--format", form, "--file", file)
+                file.write_text(f"one{end}two{end}thr")
+                self.assertEqual(cluster.run(*command, "--resume", check=2).stdout, "1\n2\n")
+                file.write_text(f"one{end}two{end}three")
+                hint = cluster.run(*command, "--resume", check=2).stderr.rpartition(": ")[2]
+                subprocess.run(hint, shell=True, check=True)
+                self.assertEqual(cluster.run(*command, "--resume").stdout, "3\n")
+                self.assertEqual(cluster.run("tail", "--topic", form).stdout, "one\ntwo\nthree\n")
+
+            # The last record needs no delimiter if it is already committed, or if the format has none.
+            cluster.run("append", "--producer", "whole", stdin="one\ntwo")
+            self.assertEqual(cluster.run("append", "--producer", "whole", "--resume", stdin="one\ntwo").stdout, "")
+            cluster.run("append", "--producer", "raw", "--resume", "--format", "raw", stdin="one\ntwo")
+
     def test_a_conditional_append_can_be_resumed(self):
         with Cluster(1) as cluster:
             for name, flags in (("log", ["--expect-lsn"]), ("topic", ["--topic", "t", "--expect-position"])):

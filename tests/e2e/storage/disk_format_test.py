@@ -273,7 +273,7 @@ class DiskFormat(unittest.TestCase):
         self.assertEqual(cluster.records("n1"), list(enumerate(records, TRIMMED_COUNT + 1)))
         self.assertEqual(cluster.run("cursor", "get", "audit").stdout, f"{TRIMMED_COUNT + 5}\n")
         self.assertEqual(cluster.run("checkpoint", "get", "-").stdout, STATE)
-        cluster.run("append", "--producer", "job", "--resume", stdin="\n".join([*JOB, "job 21"]))
+        cluster.run("append", "--producer", "job", "--resume", stdin="\n".join([*JOB, "job 21\n"]))
         self.assertEqual(cluster.records("n1"), list(enumerate([*records, "job 21"], TRIMMED_COUNT + 1)))
         self.assertEqual(cluster.kcat("-C", "-t", "orders", "-c", 3, "-f", "%o %k %h %s\n").stdout.splitlines(),
                          [f"{offset} key name=value order {offset + 1}" for offset in range(3)])
