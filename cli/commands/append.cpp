@@ -352,6 +352,8 @@ private:
             if (count == 0) return finish_stream(path);
 
             const std::string_view chunk(buffer.data(), static_cast<size_t>(count));
+            if (const Result<void> whole = check_terminal_input(input_fd, chunk); !whole)
+                return on_input_error(whole.error());
             bytes_read_ += chunk.size();
             records.clear();
             const Result<void> split = splitter_.feed(as_bytes(chunk), records);

@@ -1,6 +1,7 @@
 #include "cli/records/input_files.h"
 
 #include <sys/stat.h>
+#include <termios.h>
 #include <unistd.h>
 
 #include <cerrno>
@@ -40,6 +41,21 @@ Error unfinished_record_error(const std::string& path, Framing framing) {
                              unit, path == "-" ? "standard input" : path, delimiter),
                  fmt::format("repeat the command once the {} is finished; if it already is, add the {}: {}", unit,
                              delimiter, command));
+}
+
+Result<void> check_terminal_input(int fd, std::string_view chunk) {
+    // While Linux edits lines, each read returns one line, and the bytes beyond this length are dropped in silence.
+    constexpr size_t kTerminalLineBytes = 4095;
+    if (chunk.ends_with('\n')) chunk.remove_suffix(1);
+    termios settings{};
+    if (chunk.size() < kTerminalLineBytes || ::tcgetattr(fd, &settings) != 0) return {};
+    if ((settings.c_lflag & ICANON) == 0) return {};
+
+    ::tcflush(fd, TCIFLUSH);
+    return error(
+        Errc::bad_input,
+        fmt::format("the terminal cuts lines off after {} bytes, so this line was not appended", kTerminalLineBytes),
+        "save long records in a file, and run raftctl append --file FILE");
 }
 
 void warn_if_record_is_filename(const Context& context, const std::vector<std::string>& records) {

@@ -15,6 +15,8 @@ import select
 import signal
 import socket
 import subprocess
+import termios
+import tty
 import typing
 import unittest
 
@@ -264,6 +266,19 @@ class Streams(unittest.TestCase):
                     else:
                         keyboard.close()
                         process.wait(TIMEOUT)  # the command may notice the closed terminal before the signal
+
+    def test_append_refuses_a_line_that_the_terminal_has_cut(self):
+        for end in (b"\n", b"\x04"):
+            screen, terminal = pty.openpty()
+            with open(screen, "r+b", buffering=0) as keyboard, open(terminal, "rb") as stdin:
+                tty.setcbreak(stdin)  # turns off the echo, which nobody reads
+                settings = termios.tcgetattr(stdin)
+                settings[tty.LFLAG] |= termios.ICANON
+                termios.tcsetattr(stdin, termios.TCSANOW, settings)
+                append = self.start("append --topic pasted", os.open(os.devnull, os.O_WRONLY), stdin=stdin)
+                keyboard.write(b"a" * 4094 + b"\n" + b"b" * 6000 + end + b"\x04")
+                self.assertEqual(append.wait(TIMEOUT), 2)
+                self.assertRegex(append.stderr.read(), b"4095 bytes.* 1 record was appended")
 
 
 if __name__ == "__main__":
