@@ -17,9 +17,10 @@ namespace {
 struct EventsOptions {
     std::vector<std::string> nodes;  // empty means all members
     bool follow = false;
-    uint64_t lines = 20;
+    std::optional<uint64_t> lines;
 };
 
+constexpr uint64_t kDefaultEventCount = 20;
 constexpr Duration kEventsQueryTimeout = seconds(1), kEventsPollInterval = milliseconds(200);
 
 /// The last event read from a member. Event numbers restart with each boot.
@@ -133,8 +134,13 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
         print_warning(context, fmt::format("{0} is not responding, so its events are missing; run "
                                            "raftctl logs {0} on its machine to see them",
                                            name));
+
     sort_by_time(*initial);
-    size_t skip = initial->size() - std::min<size_t>(initial->size(), options.lines);
+    size_t skip = initial->size() - std::min<size_t>(initial->size(), options.lines.value_or(kDefaultEventCount));
+    if (skip > 0 && !options.lines && !options.follow)
+        note_default_limit(context,
+                           fmt::format("showing only the last {} events; use -n for more", kDefaultEventCount));
+
     if (context.output == Output::json) {
         std::string list;
         for (size_t i = skip; i < initial->size(); ++i)

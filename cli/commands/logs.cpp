@@ -6,6 +6,7 @@
 #include <cerrno>
 #include <fstream>
 
+#include "base/format.h"
 #include "base/log.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
@@ -18,7 +19,9 @@ namespace {
 struct LogsOptions {
     std::vector<std::string> nodes;
     bool follow = false;
-    uint64_t lines = 20;
+    std::optional<uint64_t> lines;
+
+    uint64_t line_count() const { return lines.value_or(20); }
 };
 
 constexpr Duration kLogPollInterval = milliseconds(100);
@@ -125,7 +128,7 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
     std::vector<std::string> warnings;
     for (const LocalMember& member : members) {
         TRY(unit, find_unit(daemon_of(member)));
-        const auto read = readers.emplace_back(member, unit).read(entries, options.lines);
+        const auto read = readers.emplace_back(member, unit).read(entries, options.line_count());
         if (is_supervised(member.dir))
             print_note(context, "the current log of " + member.spec.name + " is the standard output of raftctl run");
         else if (!read)
@@ -137,10 +140,14 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
     if (has_failed) std::erase(warnings, failures.front().message);
     for (const std::string& warning : warnings) print_warning(context, warning);
     if (has_failed) return failures.front();
-    print_log_lines(context, entries, options.lines);
+
+    if (entries.size() > options.line_count() && !options.lines && !options.follow)
+        note_default_limit(context,
+                           fmt::format("showing only the last {} lines; use -n for more", options.line_count()));
+    print_log_lines(context, entries, options.line_count());
     while (options.follow && write_stdout("")) {
         if (!sleep_while_following(kLogPollInterval)) break;
-        for (MemberLogReader& reader : readers) (void)reader.read(entries, options.lines);
+        for (MemberLogReader& reader : readers) (void)reader.read(entries, options.line_count());
         if (!entries.empty()) print_log_lines(context, entries, entries.size());
     }
     return finish_output(is_interrupted() ? ExitCode::interrupted : ExitCode::success);

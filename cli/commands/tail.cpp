@@ -445,9 +445,20 @@ private:
             print_warning(context_, "no topic matches " + pattern);
     }
 
+    /// Says so if the default of -n omits records before `first`, because `tail | wc -l` looks like a count of all.
+    void note_if_limited_by_default(const Tail& tail, const Record& first) {
+        const bool has_range = !options_.lines.empty() || !options_.from.empty() || !options_.to.empty();
+        if (has_range || has_cursor() || options_.follow) return;
+        if (range_.scope.is_pattern() || range_.from == From::first()) return;
+        if (first.position_in(range_.scope) == Position{1} || tail.trimmed_before()) return;
+        note_default_limit(context_, fmt::format("reading only the last {} records; use -n all to read all of them",
+                                                 kDefaultTailRecords));
+    }
+
     void on_record(const Tail& tail, const Record& record) {
         is_done_ = timestamp_ms(record) > range_.to_ms;
         if (is_done_) return;
+        if (printed_ == 0) note_if_limited_by_default(tail, record);
         format_record(tail, record);
         ++printed_;
         is_done_ = (output_.size() >= kOutputBufferBytes && !flush()) || printed_ >= range_.count;

@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -264,6 +265,13 @@ void print_warning(const Context& context, std::string_view message) {
 void print_important_warning(const std::string& message) { write_stderr_line(escape_message("warning: " + message)); }
 void print_hint(const Context& context, const std::string& hint) {
     print_note(context, "hint: " + add_cluster_flag(context, hint));
+}
+void note_default_limit(const Context& context, std::string_view line) {
+    struct stat output {};
+    struct stat errors {};
+    if (::isatty(STDOUT_FILENO) == 1 || ::fstat(STDOUT_FILENO, &output) != 0 || ::fstat(STDERR_FILENO, &errors) != 0)
+        return;
+    if (output.st_dev != errors.st_dev || output.st_ino != errors.st_ino) print_note(context, line);
 }
 void print_progress(const Context& context, std::string_view line) {
     if (is_progress_enabled(context)) write_stderr_line(escape_message(line), true);

@@ -86,6 +86,9 @@ void print_important_warning(const std::string& message);
 std::string add_cluster_flag(const Context& context, const std::string& hint);
 /// Prints `hint` with the prefix "hint: " to standard error unless -q was given. Applies add_cluster_flag().
 void print_hint(const Context& context, const std::string& hint);
+/// Tells the user that a default has limited the output, if a program or a file receives it. On a terminal, the limit
+/// is obvious. Prints nothing if standard error goes to the same place, as under nohup.
+void note_default_limit(const Context& context, std::string_view line);
 /// Prints a progress line to standard error if is_progress_enabled(). On a terminal, the next output
 /// overwrites the line.
 void print_progress(const Context& context, std::string_view line);

@@ -280,6 +280,17 @@ class Streams(unittest.TestCase):
                 self.assertEqual(append.wait(TIMEOUT), 2)
                 self.assertRegex(append.stderr.read(), b"4095 bytes.* 1 record was appended")
 
+    def test_a_default_limit_is_noted_in_a_pipeline(self):
+        self.cluster.run("append", "--topic", "ten", *range(10))
+        until(lambda: self.cause_output() or len(self.cluster.run("events", "-n", 21).stdout.splitlines()) == 21,
+              "more events than the default")
+        for command, is_noted in (("tail", True), ("tail --topic big", True), ("tail --stale -o json", True),
+                                  ("events", True), ("logs", True), ("tail --topic ten", False), ("tail -q", False),
+                                  ("tail -n 10", False), ("events -n 20", False), ("logs -n 20", False)):
+            self.assertEqual("only the last" in self.cluster.run(*command.split()).stderr, is_noted, command)
+        merged = self.cluster.run("tail", "--topic", "big", prefix=["sh", "-c", '"$@" 2>&1', "sh"])
+        self.assertEqual(merged.stdout, LINE * 10)
+
 
 if __name__ == "__main__":
     main()
