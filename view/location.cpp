@@ -4,6 +4,8 @@
 #include <chrono>
 #include <cstdlib>
 #include <ctime>
+#include <filesystem>
+#include <fstream>
 #include <optional>
 #include <set>
 #include <string>
@@ -106,11 +108,52 @@ std::string format_with_offset(int64_t clock_ms, int64_t offset_s) {
     return fmt::format("{}{}{:02}:{:02}", text, offset_s < 0 ? '-' : '+', minutes / 60, minutes % 60);
 }
 
+/// Returns true if `zone` is a POSIX rule such as `JST-9` or `<+09>-9`, which needs no time zone data.
+bool is_zone_rule(std::string_view zone) {
+    const bool is_quoted = zone.starts_with('<');
+    const size_t name_size = is_quoted ? zone.find('>') : zone.find_first_of("+-0123456789/_ ");
+    if (name_size == zone.npos || name_size < 3) return false;
+
+    std::string_view offset = zone.substr(is_quoted ? name_size + 1 : name_size);
+    if (offset.starts_with('+') || offset.starts_with('-')) offset.remove_prefix(1);
+    return is_all_digits(offset.substr(0, 1));
+}
+
+bool is_zone_file(const std::filesystem::path& path) {
+    char magic[4] = {};
+    std::ifstream(path, std::ios::binary).read(magic, sizeof magic);
+    return std::string_view(magic, sizeof magic) == "TZif";
+}
+
+/// Returns the name, rule or file that selects the local time zone, or an empty string if nothing does.
+std::string configured_zone() {
+    if (const char* zone = std::getenv("TZ")) return zone[0] == ':' ? zone + 1 : zone;
+    std::error_code ec;
+    const std::filesystem::path target = std::filesystem::read_symlink("/etc/localtime", ec);
+    return ec ? "" : ("/etc" / target).string();
+}
+
+/// Fails if the C library does not know the local time zone, because it would then use UTC without saying so.
+Result<void> check_local_zone() {
+    const std::filesystem::path zone = configured_zone();
+    for (const char* utc : {"UTC", "GMT", "UCT", "Universal", "Zulu"})
+        if (zone.filename() == utc) return {};
+    if (zone.empty() || is_zone_rule(zone.string())) return {};
+
+    const char* directory = std::getenv("TZDIR");
+    if (directory == nullptr || *directory == '\0') directory = "/usr/share/zoneinfo";
+    if (is_zone_file(directory / zone)) return {};  // an absolute `zone` replaces the directory
+    return error(Errc::bad_input, fmt::format("this machine has no data for the local time zone {}", zone.string()),
+                 "add Z or an offset such as +09:00 to the time, or check $TZ and install the package tzdata");
+}
+
 /// Returns the offset that the local time zone has when its clocks show `clock_ms`. Fails if the clocks skip or repeat
-/// that time.
+/// that time, or if the zone is unknown.
 Result<int64_t> find_local_offset(int64_t clock_ms) {
     constexpr int64_t kDaySeconds = 86'400;  // more than any offset, and less than the time between two changes
+    TRY_VOID(check_local_zone());
     ::tzset();
+
     const int64_t clock_s = clock_ms / 1000;
     const int64_t before = local_offset_at(clock_s - kDaySeconds), after = local_offset_at(clock_s + kDaySeconds);
     std::set<int64_t> offsets;

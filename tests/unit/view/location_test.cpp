@@ -77,6 +77,22 @@ TEST_F(LocalTime, RejectsHourSkippedByDaylightSaving) {
     EXPECT_TRUE(parse_time_ms("2026-03-29T03:30"));
 }
 
+// The C library treats an unknown zone as UTC, so a trim would delete hours of records too many.
+TEST_F(LocalTime, RejectsZoneWithoutData) {
+    for (const char* unknown : {"Asia/Nowhere", ":Asia/Nowhere", "Etc/GMT-99", "JST", "/dev/null", "Asia", "+09:00"}) {
+        set_zone(unknown);
+        const auto local = parse_time_ms("2026-11-20T10:00");
+        EXPECT_TRUE(!local && local.error().code == Errc::bad_input) << unknown;
+        EXPECT_EQ(*parse_time_ms("2026-11-20T19:00+09:00"), kTenOClockUtcMs) << unknown;
+    }
+
+    for (const auto& [zone, hours] :
+         {std::pair("", 0), {"UTC", 0}, {":Etc/UTC", 0}, {"UTC0", 0}, {"JST-9", 9}, {"<-03>3", -3}}) {
+        set_zone(zone);
+        EXPECT_EQ(*parse_time_ms("2026-11-20T10:00"), kTenOClockUtcMs - hours * 3'600'000) << zone;
+    }
+}
+
 TEST(Time, RejectsInvalidTimes) {
     for (const char* bad : {"",
                             "x",
