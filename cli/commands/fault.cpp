@@ -81,25 +81,24 @@ Result<pb::Request> make_fault_request(const FaultOptions& options) {
     return request;
 }
 
-Result<ExitCode> run_fault(const Context& context, const FaultOptions& options) {
+Result<Report> run_fault(const Context& context, const FaultOptions& options) {
     TRY(request, make_fault_request(options));
     TRY(cluster, find_cluster(context));
     TRY(address, find_client_address(context, cluster, options.node));
-    MemberResponse reply =
-        std::move(query_each({address}, request, context.timeout, known_cluster_id(cluster)).front());
-    if (is_interrupted()) return ExitCode::interrupted;
-    if (!reply.response)
-        return fail(context,
-                    denial_or(error(Errc::unreachable, fmt::format("{} ({}): {}", options.node, address, reply.failure),
-                                    "raftctl status")),
-                    {{address, reply.failure}});
+
+    const MemberResponse reply = query_each({address}, request, context.timeout, known_cluster_id(cluster)).front();
+    if (is_interrupted()) return interrupted_error();
+    if (!reply.response) {
+        record_member_attempts({{address, reply.failure}});
+        return denial_or(error(Errc::unreachable, fmt::format("{} ({}): {}", options.node, address, reply.failure),
+                               "raftctl status"));
+    }
     if (!reply.response->has_faults()) return decode_error(reply.response->error());
+
     const pb::Faults& faults = reply.response->faults();
-    print_result(context, faults_to_json(options.node, faults), [&] {
-        if (options.action == pb::FaultRequest::SHOW || !context.quiet)
-            write_text(format_faults(options.node, options.action, faults));
-    });
-    return finish_output(ExitCode::success);
+    const std::string text = format_faults(options.node, options.action, faults);
+    Report report(faults_to_json(options.node, faults));
+    return options.action == pb::FaultRequest::SHOW ? report.text(text) : report.summary(text);
 }
 
 /// Declares a `fault` subcommand with its MEMBER argument, and provides the parameters that several subcommands

@@ -57,37 +57,37 @@ std::string format_levels(uint32_t level_max, const char* if_unknown) {
     return level_max == 0 ? if_unknown : "up to " + std::to_string(level_max);
 }
 
-Result<ExitCode> feature_show(const Context& context) {
+Result<Report> feature_show(const Context& context) {
     TRY(cluster, find_cluster(context));
     pb::Request request;
     request.mutable_features();
     TRY(features, query_features(context, cluster, request));
-    print_result(context, features_to_json(features), [&] {
-        std::string text = format_feature_level(features) + "\n";
-        for (const pb::MemberFeatures& member : features.members())
-            text += member.name() + "  " + format_levels(member.level_max(), "not connected") + "\n";
-        for (const pb::MemberFeatures& gateway : features.gateways())
-            text += "gateway " + gateway.name() + "  " + format_levels(gateway.level_max(), "not known yet") + "\n";
-        write_stdout(text);
-        if (highest_common_level(features) > features.level()) print_hint(context, "raftctl feature raise");
-    });
-    return finish_output(ExitCode::success);
+
+    Report report(features_to_json(features));
+    report.line("{}", format_feature_level(features));
+    for (const pb::MemberFeatures& member : features.members())
+        report.line("{}  {}", member.name(), format_levels(member.level_max(), "not connected"));
+    for (const pb::MemberFeatures& gateway : features.gateways())
+        report.line("gateway {}  {}", gateway.name(), format_levels(gateway.level_max(), "not known yet"));
+    if (highest_common_level(features) > features.level()) report.hint("raftctl feature raise");
+    return report;
 }
 
-Result<ExitCode> feature_raise(const Context& context, const FeatureOptions& options) {
+Result<Report> feature_raise(const Context& context, const FeatureOptions& options) {
     TRY(cluster, find_cluster(context));
     TRY_VOID(check_unambiguous_target(context, cluster));
     pb::Request request;
     request.mutable_raise_feature()->set_to(options.to);
     TRY(features, query_features(context, cluster, request));
-    print_result(context, features_to_json(features), [&] {
-        write_summary(context, format_feature_level(features) + "\n");
-        if (features.raised()) return;
-        print_note(context, "the feature level is unchanged");
-        if (options.to == 0 && features.level() < feature_level_max())
-            print_hint(context, "the members run an older version than this raftctl; upgrade and restart them first");
-    });
-    return finish_output(ExitCode::success);
+
+    Report report(features_to_json(features));
+    report.summary(format_feature_level(features) + "\n");
+    if (features.raised()) return report;
+
+    report.note("the feature level is unchanged");
+    if (options.to == 0 && features.level() < feature_level_max())
+        report.hint("the members run an older version than this raftctl; upgrade and restart them first");
+    return report;
 }
 
 }  // namespace

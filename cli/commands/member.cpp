@@ -41,24 +41,21 @@ struct MemberSetOptions {
     int priority = -1;  // -1 leaves the priority unchanged
 };
 
-Result<ExitCode> member_list(const Context& context, const MemberListOptions& options) {
-    if (options.toml && context.output != Output::text)
+Result<Report> member_list(const Context& context, const MemberListOptions& options) {
+    if (options.toml && context.is_json())
         return error(Errc::bad_input, "--toml cannot be used with JSON output", "omit --toml or -o");
+
     TRY(cluster, find_cluster(context, load_strictly));
     pb::Request request;
     request.mutable_list_members();
-    auto response = query_leader(context, cluster, request);
-    if (!response) return fail_interruptible(context, response.error());
-    if (!response->has_member_list())
-        return denial_or(error(Errc::failed, "cannot list the members: " + response->error().message()));
-    if (!options.toml) {
-        print_members(context, response->member_list());
-        return finish_output(ExitCode::success);
-    }
-    auto text = render_cluster_file(context, cluster, response->member_list());
-    if (!text) return fail_interruptible(context, text.error());
-    write_stdout(*text);
-    return finish_output(ExitCode::success);
+    TRY(response, query_leader(context, cluster, request));
+    if (!response.has_member_list())
+        return denial_or(error(Errc::failed, "cannot list the members: " + response.error().message()));
+
+    const pb::MemberList& list = response.member_list();
+    if (!options.toml) return Report(members_to_json(list)).text(format_members(list));
+    TRY(text, render_cluster_file(context, cluster, list));
+    return Report().data(text);
 }
 
 /// Returns the member called `name`. Fails during a replacement, when two members have that name.
@@ -71,7 +68,7 @@ Result<conf::MemberSpec> find_only_member(const pb::MemberList& list, const std:
 }
 
 /// Removes the named members, including the successor in an unfinished replacement.
-Result<ExitCode> member_remove(const Context& context, const MemberNamesOptions& options) {
+Result<Report> member_remove(const Context& context, const MemberNamesOptions& options) {
     const EditFactory make_edit = [&](const LocatedCluster&, const pb::MemberList& list) -> Result<MemberEdit> {
         MemberEdit edit;
         for (const std::string& name : options.names) {
@@ -84,7 +81,7 @@ Result<ExitCode> member_remove(const Context& context, const MemberNamesOptions&
     return run_change(context, make_edit, {.confirm = options.confirm});
 }
 
-ExitCode change_role(const Context& context, const MemberNamesOptions& options, bool learner) {
+Result<Report> change_role(const Context& context, const MemberNamesOptions& options, bool learner) {
     const EditFactory make_edit = [&](const LocatedCluster&, const pb::MemberList& list) -> Result<MemberEdit> {
         MemberEdit edit;
         for (const std::string& name : std::set(options.names.begin(), options.names.end())) {
@@ -96,10 +93,10 @@ ExitCode change_role(const Context& context, const MemberNamesOptions& options, 
     };
     return run_change(context, make_edit, {});
 }
-Result<ExitCode> member_promote(const Context& context, const MemberNamesOptions& options) {
+Result<Report> member_promote(const Context& context, const MemberNamesOptions& options) {
     return change_role(context, options, false);
 }
-Result<ExitCode> member_demote(const Context& context, const MemberNamesOptions& options) {
+Result<Report> member_demote(const Context& context, const MemberNamesOptions& options) {
     return change_role(context, options, true);
 }
 
@@ -130,7 +127,7 @@ Result<void> check_listener_flags(const LocatedCluster& cluster, const conf::Mem
     return {};
 }
 
-Result<ExitCode> member_set(const Context& context, const MemberSetOptions& options) {
+Result<Report> member_set(const Context& context, const MemberSetOptions& options) {
     for (const auto& [flag, address] : {std::pair{"--peer", options.peer}, std::pair{"--client", options.client}})
         TRY_VOID(check_address_flag(flag, address));
     const bool sets_listener = !options.http.empty() || !options.kafka.empty();
@@ -138,6 +135,7 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
     if (!sets_address && !sets_listener && options.priority < 0)
         return error(Errc::bad_input, "nothing to set: specify --peer, --client, --http, --kafka or --priority",
                      fmt::format("raftctl member set {} --priority 5", options.name));
+
     bool is_remote_gateway = false;
     const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, find_only_member(list, options.name));
@@ -160,12 +158,14 @@ Result<ExitCode> member_set(const Context& context, const MemberSetOptions& opti
         if (options.priority >= 0) member.priority = static_cast<uint8_t>(options.priority);
         return MemberEdit{{member}, {}};
     };
-    const ExitCode exit = run_change(context, make_edit, {});
-    if (exit == ExitCode::success && is_remote_gateway)
-        print_warning(context, fmt::format("only this machine's cluster.toml was updated; the gateway of {} changes "
-                                           "when you run the same command on its machine",
-                                           options.name));
-    return exit;
+
+    TRY(report, run_change(context, make_edit, {}));
+    if (report.outcome() == Errc::ok && is_remote_gateway)
+        report.warning(fmt::format("only this machine's cluster.toml was updated; the gateway of {} changes "
+                                   "when you run the same command on its machine",
+                                   options.name),
+                       Formats::all);
+    return report;
 }
 
 /// Builds the new member's spec from the flags. Fields that the flags omit are filled in later.
@@ -213,7 +213,7 @@ Result<void> check_same_addition(const MemberAddOptions& options, const pb::Memb
         fmt::format("repeat the command with those values, or start over with raftctl member remove {}", options.name));
 }
 
-Result<ExitCode> member_add(const Context& context, const MemberAddOptions& options) {
+Result<Report> member_add(const Context& context, const MemberAddOptions& options) {
     if (!options.local && options.peer.empty())
         return error(Errc::bad_input, "no address was specified for " + options.name,
                      "use --local to run the member on this machine, or --peer HOST:PORT for another machine");
@@ -239,7 +239,7 @@ Result<ExitCode> member_add(const Context& context, const MemberAddOptions& opti
 
 /// Replaces all members named `options.name` with one new member. By default, the new member runs in the same
 /// place as the old member.
-Result<ExitCode> member_replace(const Context& context, const MemberAddOptions& options) {
+Result<Report> member_replace(const Context& context, const MemberAddOptions& options) {
     const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, member_from_flags(options));
         const pb::MemberInfo* old = find_by_name(list, options.name);

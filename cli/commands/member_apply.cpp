@@ -132,55 +132,50 @@ Result<void> check_file_not_stale(const Context& context, const DesiredState& de
         rebase_hint(desired) + ", then repeat your edit");
 }
 
-/// Prints the contents that --rebase would give the file.
-Result<ExitCode> preview_rebase(const Context& context, const DesiredState& desired) {
-    TRY(text, render_rebased_file(desired.cluster, desired.list));
-    const Json result = Json::object().add("dry_run", true).add("file", desired.path).add("contents", text);
-    print_result(context, result, text);
-    print_note(context, fmt::format("dry run: {} was not changed", desired.path));
-    return finish_output(ExitCode::success);
-}
-
-Result<ExitCode> run_rebase(const Context& context, DesiredState& desired, bool is_dry_run) {
+Result<Report> run_rebase(DesiredState& desired, bool is_dry_run) {
     desired.cluster.file = desired.path;
-    if (is_dry_run) return preview_rebase(context, desired);
+    if (is_dry_run) {
+        TRY(text, render_rebased_file(desired.cluster, desired.list));
+        Report report(Json::object().add("dry_run", true).add("file", desired.path).add("contents", text));
+        return report.data(text).note(fmt::format("dry run: {} was not changed", desired.path), Formats::all);
+    }
+
     TRY_VOID(rebase_cluster_file(desired.cluster, desired.list));
-    print_note(context, fmt::format("updated {} with the current members", desired.path));
-    if (context.output != Output::text) print_members(context, desired.list);
-    return finish_output(ExitCode::success);
+    return Report(members_to_json(desired.list))
+        .note(fmt::format("updated {} with the current members", desired.path), Formats::all);
 }
 
-Result<ExitCode> member_diff(const Context& context, const MemberFileOptions& options) {
+Result<Report> member_diff(const Context& context, const MemberFileOptions& options) {
     TRY(cluster, find_cluster(context, load_strictly));
-    auto desired = load_desired_state(context, std::move(cluster), options.file);
-    if (!desired) return fail_interruptible(context, desired.error());
-    TRY_VOID(fill_member_defaults(desired->cluster, desired->list, desired->edit));
-    auto plan = request_plan(context, desired->cluster, desired->list, desired->edit);
+    TRY(desired, load_desired_state(context, std::move(cluster), options.file));
+    TRY_VOID(fill_member_defaults(desired.cluster, desired.list, desired.edit));
+    auto plan = request_plan(context, desired.cluster, desired.list, desired.edit);
     if (!plan) {  // the file cannot be applied, but the differences are still useful
         const std::string reason = plan.error().message;
-        plan = MemberPlan{describe_edit(desired->list, desired->edit), {}};
+        plan = MemberPlan{describe_edit(desired.list, desired.edit), {}};
         plan->steps.set_refused(reason);
     }
-    print_plan(context, *plan);
-    if (!plan->steps.refused().empty()) print_warning(context, "the file cannot be applied: " + plan->steps.refused());
-    if (auto checked = check_file_not_stale(context, *desired); !checked) print_hint(context, checked.error().hint);
-    const ExitCode exit = finish_output(ExitCode::success);
-    return exit == ExitCode::success && !(desired->edit.empty() && desired->edit.gateway_changes.empty())
-               ? ExitCode::damaged
-               : exit;
+
+    Report report(plan_to_json(*plan));
+    report.text(format_plan(*plan));
+    if (!plan->steps.refused().empty())
+        report.warning("the file cannot be applied: " + plan->steps.refused(), Formats::all);
+    if (auto checked = check_file_not_stale(context, desired); !checked)
+        report.hint(checked.error().hint, Formats::all);
+
+    const bool is_equal = desired.edit.empty() && desired.edit.gateway_changes.empty();
+    return report.set_outcome(is_equal ? Errc::ok : Errc::damaged);
 }
 
-Result<ExitCode> member_apply(const Context& context, const MemberFileOptions& options) {
-    auto locked = begin_change(context);
-    if (!locked) return fail_interruptible(context, locked.error());
-    auto desired = load_desired_state(context, std::move(locked->cluster), options.file, options.rebase);
-    if (!desired) return fail_interruptible(context, desired.error());
-    if (options.rebase) return run_rebase(context, *desired, options.confirm.dry_run);
-    if (auto checked = check_file_not_stale(context, *desired); !checked)
-        return fail_interruptible(context, checked.error());
-    const bool is_own_file = desired->path == desired->cluster.file;
-    locked->cluster = std::move(desired->cluster);
-    return run_change(context, *locked, desired->list, std::move(desired->edit),
+Result<Report> member_apply(const Context& context, const MemberFileOptions& options) {
+    TRY(locked, begin_change(context));
+    TRY(desired, load_desired_state(context, std::move(locked.cluster), options.file, options.rebase));
+    if (options.rebase) return run_rebase(desired, options.confirm.dry_run);
+    TRY_VOID(check_file_not_stale(context, desired));
+
+    const bool is_own_file = desired.path == desired.cluster.file;
+    locked.cluster = std::move(desired.cluster);
+    return run_change(context, locked, desired.list, std::move(desired.edit),
                       {.confirm = options.confirm, .show_plan = true, .is_own_file = is_own_file});
 }
 

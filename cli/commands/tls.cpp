@@ -53,9 +53,8 @@ std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const Wri
     return pids;
 }
 
-void print_reload_hint(const Context& context, const std::vector<std::string>& pids) {
-    if (pids.empty()) return;
-    print_note(context, "running members load the new files within a few seconds");
+void note_reload(Report& report, const std::vector<std::string>& pids) {
+    if (!pids.empty()) report.note("running members load the new files within a few seconds");
 }
 
 std::vector<std::string> remote_member_names(const LocatedCluster& cluster) {
@@ -67,14 +66,15 @@ std::vector<std::string> remote_member_names(const LocatedCluster& cluster) {
     return names;
 }
 
-void print_remote_members_note(const Context& context, const std::vector<std::string>& names) {
+void note_remote_members(Report& report, const std::vector<std::string>& names) {
     if (names.empty()) return;
-    print_note(context, fmt::format("{0} {1} not on this machine; for each remote member, run a command like "
-                                    "the following on this machine: raftctl tls renew {2} --into for-{2}",
-                                    fmt::join(names, ", "), names.size() == 1 ? "is" : "are", names.front()));
+    report.note(
+        fmt::format("{0} {1} not on this machine; for each remote member, run a command like "
+                    "the following on this machine: raftctl tls renew {2} --into for-{2}",
+                    fmt::join(names, ", "), names.size() == 1 ? "is" : "are", names.front()));
 }
 
-void report_tls_init(const Context& context, const LocatedCluster& cluster, const TlsSetup& setup) {
+Report report_tls_init(const LocatedCluster& cluster, const TlsSetup& setup) {
     std::vector<std::string> files, changed_settings;
     for (const std::string& file : setup.written) files.push_back(relative_to_cluster(cluster, file));
     for (const auto& [member_dir, text] : setup.settings)
@@ -82,26 +82,30 @@ void report_tls_init(const Context& context, const LocatedCluster& cluster, cons
     const bool has_created_ca = std::ranges::find(files, "tls/authority/members-ca.pem") != files.end();
     const bool needs_restart = !changed_settings.empty() || has_created_ca || setup.has_new_ca;
     const std::vector<std::string> remote = remote_member_names(cluster);
+
     const Json result = Json::object()
                             .add("dir", cluster.dir)
                             .add("written", Json::string_array(files))
                             .add("settings_changed", Json::string_array(changed_settings))
                             .add("restart_all", needs_restart)
                             .add("remote", Json::string_array(remote));
-    print_result(context, result, [&] {
-        if (!files.empty())
-            print_note(context, "created the missing files in " + format_written_dirs(cluster, setup.written));
-        if (!changed_settings.empty())
-            print_note(context, fmt::format("set dir = \"tls\" under [tls] in the raftd.toml of {}",
-                                            fmt::join(changed_settings, ", ")));
-        if (files.empty() && changed_settings.empty())
-            print_note(context, "TLS is already set up; run raftctl tls show to list the certificates");
-        if (!files.empty()) print_remote_members_note(context, remote);
-        if (!needs_restart) return print_reload_hint(context, pids_to_reload(cluster, setup.written));
-        print_note(context,
-                   "members with and without certificates cannot communicate, so restart all members together");
-        print_hint(context, "raftctl stop && raftctl start");
-    });
+    Report report(result);
+
+    if (!files.empty()) report.note("created the missing files in " + format_written_dirs(cluster, setup.written));
+    if (!changed_settings.empty())
+        report.note(
+            fmt::format("set dir = \"tls\" under [tls] in the raftd.toml of {}", fmt::join(changed_settings, ", ")));
+    if (files.empty() && changed_settings.empty())
+        report.note("TLS is already set up; run raftctl tls show to list the certificates");
+    if (!files.empty()) note_remote_members(report, remote);
+
+    if (needs_restart) {
+        report.note("members with and without certificates cannot communicate, so restart all members together");
+        report.hint("raftctl stop && raftctl start");
+    } else {
+        note_reload(report, pids_to_reload(cluster, setup.written));
+    }
+    return report;
 }
 
 /// Writes new certificates for one remote member to the --into directory.
@@ -183,8 +187,7 @@ std::string describe_identity(const CertificateInfo& info) {
     return info.hosts.empty() ? "certificate authority" : fmt::to_string(fmt::join(info.hosts, ","));
 }
 
-void print_certificates(const Context& context, const LocatedCluster& cluster,
-                        const std::vector<CertificateFile>& certificates) {
+void add_certificates(Report& report, const LocatedCluster& cluster, const std::vector<CertificateFile>& certificates) {
     std::vector<std::vector<std::string>> rows{{"CERTIFICATE", "SUBJECT", "EXPIRES", "LEFT", "URI"}};
     for (const CertificateFile& certificate : certificates) {
         if (certificate.info && !certificate.problem.empty())
@@ -198,18 +201,19 @@ void print_certificates(const Context& context, const LocatedCluster& cluster,
             rows.push_back(
                 {relative_to_cluster(cluster, certificate.file), "-", "-", "-", certificate.info.error().message});
     }
-    write_stdout(format_table(rows, "lllrl"));
+    report.data(format_table(rows, "lllrl"));
+
     std::vector<std::string> hints;
     for (const CertificateFile& certificate : certificates) {
         if (certificate.info && certificate.problem.empty() && !certificate.info->expires_soon()) continue;
-        print_warning(context, relative_to_cluster(cluster, certificate.file) + describe_problem(certificate));
+        report.warning(relative_to_cluster(cluster, certificate.file) + describe_problem(certificate));
         std::string hint = renewal_hint(certificate, can_sign(cluster.dir, *cluster.spec));
         if (std::ranges::find(hints, hint) == hints.end()) hints.push_back(std::move(hint));
     }
-    for (const std::string& hint : hints) print_hint(context, hint);
+    for (const std::string& hint : hints) report.hint(hint);
 }
 
-Result<ExitCode> tls_init(const Context& context, const TlsOptions& options) {
+Result<Report> tls_init(const Context& context, const TlsOptions& options) {
     TRY(cluster, load_cluster_file(context));
     if (is_generated(cluster.file)) return environment_decides_error("enable TLS");
     TRY_VOID(check_unambiguous_target(context, cluster));
@@ -219,16 +223,15 @@ Result<ExitCode> tls_init(const Context& context, const TlsOptions& options) {
         return remote_ca_error(cluster.dir,
                                "run raftctl tls init on that machine; if that machine is lost, remove "
                                "tls/ here and in each member's directory, and start over");
+
     DirectoryBuilder builder;
-    auto setup = set_up_cluster_tls(builder, cluster.dir, *cluster.spec, {options.days});
-    if (!setup) return fail(context, setup.error());
+    TRY(setup, set_up_cluster_tls(builder, cluster.dir, *cluster.spec, {options.days}));
     builder.commit();
-    if (auto saved = write_tls_settings(builder, *setup); !saved) return fail(context, saved.error());
-    report_tls_init(context, cluster, *setup);
-    return finish_output(ExitCode::success);
+    TRY_VOID(write_tls_settings(builder, setup));
+    return report_tls_init(cluster, setup);
 }
 
-Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
+Result<Report> tls_renew(const Context& context, const TlsOptions& options) {
     TRY(cluster, load_cluster_file(context));
     TRY(lock, lock_cluster(context, cluster));
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec,
@@ -237,52 +240,49 @@ Result<ExitCode> tls_renew(const Context& context, const TlsOptions& options) {
     if (options.nodes.empty()) warn_of_unlisted_members(context, cluster);
     const bool is_remote = !options.into.empty();
     TRY(written, is_remote ? renew_remote_member(cluster, cas, options) : renew_local_members(cluster, cas, options));
+
     const std::vector<std::string> pids = pids_to_reload(cluster, written);
     std::vector<std::string> files;
     for (const std::string& file : written) files.push_back(is_remote ? file : relative_to_cluster(cluster, file));
-    const Json json =
-        Json::object().add("written", Json::string_array(files)).add("reload_pids", Json::string_array(pids));
-    print_result(context, json, [&] {
-        if (is_remote) {
-            print_note(context,
-                       fmt::format("created {}: move the files to {}/tls on its machine (create the directory if "
-                                   "necessary), and set dir = \"tls\" under [tls] in its raftd.toml. A running member "
-                                   "with TLS loads them within a few seconds",
-                                   options.into, options.nodes.front()));
-            return;
-        }
-        print_note(context, "renewed the certificates in " + format_written_dirs(cluster, written));
-        print_reload_hint(context, pids);
-    });
-    return finish_output(ExitCode::success);
+    Report report(
+        Json::object().add("written", Json::string_array(files)).add("reload_pids", Json::string_array(pids)));
+    if (is_remote)
+        return report.note(
+            fmt::format("created {}: move the files to {}/tls on its machine (create the directory if "
+                        "necessary), and set dir = \"tls\" under [tls] in its raftd.toml. A running member "
+                        "with TLS loads them within a few seconds",
+                        options.into, options.nodes.front()));
+
+    report.note("renewed the certificates in " + format_written_dirs(cluster, written));
+    note_reload(report, pids);
+    return report;
 }
 
 Json token_to_json(const conf::Token& token) {
     return Json::object().add("name", token.name).add("permissions", text_of(token.permissions));
 }
 
-void print_tokens(const conf::Tokens& tokens) {
-    if (tokens.empty()) return;
+std::string format_tokens(const conf::Tokens& tokens) {
     std::vector<std::vector<std::string>> rows{{"TOKEN", "PERMISSIONS"}};
     for (const conf::Token& token : tokens) rows.push_back({token.name, text_of(token.permissions)});
-    write_stdout("\n" + format_table(rows, "ll"));
+    return format_table(rows, "ll");
 }
 
-Result<ExitCode> tls_show(const Context& context) {
+Result<Report> tls_show(const Context& context) {
     TRY(cluster, load_cluster_file(context));
     std::vector<CertificateFile> certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
     if (certificates.empty())
         return error(Errc::not_found, cluster.spec->name + " has no certificates on this machine", "raftctl tls init");
     const std::optional<conf::Tokens> tokens = load_shown_tokens(context);  // also loads raftctl's credentials
     mark_revoked(certificates, query_revoked_keys(cluster));
+
     Json list = Json::array();
     for (const CertificateFile& certificate : certificates) list.add(certificate_to_json(cluster, certificate));
     const auto token_list = tokens ? std::optional(Json::array_of(*tokens, token_to_json)) : std::nullopt;
-    print_result(context, Json::object().add("certificates", list).add("tokens", token_list), [&] {
-        print_certificates(context, cluster, certificates);
-        if (tokens) print_tokens(*tokens);
-    });
-    return finish_output(ExitCode::success);
+    Report report(Json::object().add("certificates", list).add("tokens", token_list));
+    add_certificates(report, cluster, certificates);
+    if (tokens && !tokens->empty()) report.data("\n" + format_tokens(*tokens));
+    return report;
 }
 
 void add_days_flag(Command& command, TlsOptions& options) {

@@ -155,40 +155,44 @@ std::vector<std::string> find_unconfirmed(const Context& context, const LocatedC
     }
 }
 
-Result<ExitCode> tls_revoke(const Context& context, const RevokeOptions& options) {
+Result<Report> tls_revoke(const Context& context, const RevokeOptions& options) {
     TRY(cluster, find_cluster(context));
     TRY_VOID(check_unambiguous_target(context, cluster));
     TRY(keys, find_client_keys(cluster, options.target));
     TRY(change, revoke_keys(context, cluster, keys));
+
     const bool is_own_key = includes_own_key(cluster, keys);
     const std::vector<std::string> unconfirmed = find_unconfirmed(context, cluster, change, is_own_key);
-    std::vector<std::string> ids;
-    for (const uint64_t id : keys.ids) ids.push_back(to_hex(id));
-    Json result = Json::object();
-    result.add("name", keys.name).add("keys", Json::string_array(ids));
-    print_result(context, result.add("unconfirmed", Json::string_array(unconfirmed)));
-    print_note(context, fmt::format("revoked {} of {}: {}", format_count(ids.size(), "key"),
-                                    escape_unprintable(keys.name), fmt::join(ids, " ")));
     if (!unconfirmed.empty())
         print_important_warning(
             fmt::format("not confirmed by {}, which may still accept the client for requests "
                         "that need no leader, such as stale reads",
                         fmt::join(unconfirmed, ", ")));
-    if (is_own_key) {
-        print_note(context,
-                   "raftctl's own certificate is revoked now; --endpoint unix:DATA_DIR/admin.sock needs none if "
-                   "DATA_DIR is the leader's");
-        const bool can_reissue = keys.name == "admin" && cluster.spec && can_sign(cluster.dir, *cluster.spec);
-        print_hint(context, can_reissue
-                                ? fmt::format("rm {}/client.* && raftctl tls init", shell_quote(cluster.dir + "/tls"))
-                                : "get a certificate with a new key from the CA; see raftctl tls revoke --help");
-    }
-    return finish_output(ExitCode::success);
+
+    std::vector<std::string> ids;
+    for (const uint64_t id : keys.ids) ids.push_back(to_hex(id));
+    Json json = Json::object().add("name", keys.name).add("keys", Json::string_array(ids));
+    Report report(json.add("unconfirmed", Json::string_array(unconfirmed)));
+    report.note(fmt::format("revoked {} of {}: {}", format_count(ids.size(), "key"), escape_unprintable(keys.name),
+                            fmt::join(ids, " ")),
+                Formats::all);
+    if (!is_own_key) return report;
+
+    report.note(
+        "raftctl's own certificate is revoked now; --endpoint unix:DATA_DIR/admin.sock needs none if "
+        "DATA_DIR is the leader's",
+        Formats::all);
+    const bool can_reissue = keys.name == "admin" && cluster.spec && can_sign(cluster.dir, *cluster.spec);
+    const std::string hint = can_reissue
+                                 ? fmt::format("rm {}/client.* && raftctl tls init", shell_quote(cluster.dir + "/tls"))
+                                 : "get a certificate with a new key from the CA; see raftctl tls revoke --help";
+    return report.hint(hint, Formats::all);
 }
 
-Result<ExitCode> tls_revoked(const Context& context) {
+Result<Report> tls_revoked(const Context& context) {
     TRY(cluster, find_cluster(context));
     TRY(table, query_tokens(context, cluster));
+
     std::vector<std::vector<std::string>> rows{{"KEY", "CLIENT", "REVOKED"}};
     Json list = Json::array();
     for (const pb::RevokedKey& key : table.revoked_keys()) {
@@ -196,13 +200,10 @@ Result<ExitCode> tls_revoked(const Context& context) {
         rows.push_back({to_hex(key.id()), escape_unprintable(key.name()), time});
         list.add(Json::object().add("key", to_hex(key.id())).add("name", key.name()).add("time", time));
     }
-    print_result(context, Json::object().add("revoked", list), [&] {
-        if (table.revoked_keys().empty())
-            print_note(context, "no certificate is revoked");
-        else
-            write_stdout(format_table(rows, "lll"));
-    });
-    return finish_output(ExitCode::success);
+
+    Report report(Json::object().add("revoked", list));
+    if (table.revoked_keys().empty()) return report.note("no certificate is revoked");
+    return report.data(format_table(rows, "lll"));
 }
 
 pb::ChangeTokens plan_unrevocation(const std::string& id, const pb::TokenTable& table) {
@@ -212,17 +213,17 @@ pb::ChangeTokens plan_unrevocation(const std::string& id, const pb::TokenTable& 
     return change;
 }
 
-Result<ExitCode> tls_unrevoke(const Context& context, const RevokeOptions& options) {
+Result<Report> tls_unrevoke(const Context& context, const RevokeOptions& options) {
     TRY(cluster, find_cluster(context));
     TRY_VOID(check_unambiguous_target(context, cluster));
     TRY(table, query_tokens(context, cluster));
     if (plan_unrevocation(options.target, table).unrevoke_keys().empty())
         return error(Errc::not_found, options.target + " is not a revoked key", "raftctl tls revoked");
     TRY_VOID(change_tokens(context, cluster, std::bind_front(plan_unrevocation, options.target)));
-    print_result(context, Json::object().add("key", options.target));
-    print_note(context,
-               fmt::format("certificates with the key {} work again, unless they have expired", options.target));
-    return finish_output(ExitCode::success);
+
+    return Report(Json::object().add("key", options.target))
+        .note(fmt::format("certificates with the key {} work again, unless they have expired", options.target),
+              Formats::all);
 }
 
 }  // namespace

@@ -21,31 +21,30 @@ struct TlsUserOptions {
     std::vector<std::string> hosts = {};  // host names for a gateway certificate
 };
 
-Result<ExitCode> tls_client(const Context& context, const TlsUserOptions& options) {
+Result<Report> tls_client(const Context& context, const TlsUserOptions& options) {
     TRY(permissions, options.permissions.resolve());
     TRY(cluster, load_cluster_file(context));
     const Principal principal{cluster.spec->id, {}, permissions, options.user};
     TRY(uri, make_principal_uri(principal));
     TRY(lock, lock_cluster(context, cluster));
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec, "run this command on that machine"));
+
     const std::string dir = options.into.empty() ? options.user + "-tls" : options.into;
     TRY_VOID(check_new_tls_dir(dir));
     DirectoryBuilder builder;
     WrittenPaths written;
-    auto issued = ensure_certificate(builder, cas, {dir, principal, options.user}, {options.days}, written);
-    if (!issued) return fail(context, issued.error());
+    TRY_VOID(ensure_certificate(builder, cas, {dir, principal, options.user}, {options.days}, written));
     builder.commit();
-    print_result(context, Json::object().add("dir", dir).add("uri", uri), [&] {
-        print_note(context, fmt::format("created {}: anyone with these files can act as {} (permissions: {})", dir,
-                                        options.user, text_of(permissions)));
-        const char* example = permissions.read ? " status" : " append RECORD";
-        if (permissions.is_limited()) example = " topic list";
-        print_hint(context, "raftctl --credentials " + shell_quote(dir) + example);
-    });
-    return finish_output(ExitCode::success);
+
+    Report report(Json::object().add("dir", dir).add("uri", uri));
+    report.note(fmt::format("created {}: anyone with these files can act as {} (permissions: {})", dir, options.user,
+                            text_of(permissions)));
+    const char* example = permissions.read ? " status" : " append RECORD";
+    if (permissions.is_limited()) example = " topic list";
+    return report.hint("raftctl --credentials " + shell_quote(dir) + example);
 }
 
-Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& options) {
+Result<Report> tls_gateway(const Context& context, const TlsUserOptions& options) {
     TRY(cluster, load_cluster_file(context));
     const bool has_permissions = options.permissions.plain != Permissions{};
     const Principal principal{
@@ -55,10 +54,13 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec,
                                "run this command with --into DIR on that machine, then move the files from "
                                "DIR to MEMBER/tls here"));
+
     const auto member = options.into.empty() ? find_local_member(cluster, options.user) : std::nullopt;
     std::string dir = options.into;
     if (dir.empty()) dir = member ? member->dir + "/tls" : options.user + "-tls";
     if (!member) TRY_VOID(check_new_tls_dir(dir));
+
+    // A member keeps the hosts and permissions that the flags do not replace.
     const conf::MemberSpec* listed = conf::find_member(*cluster.spec, options.user);
     CertificateHolder holder{dir, principal, options.user, options.hosts};
     if (listed != nullptr) {
@@ -70,27 +72,24 @@ Result<ExitCode> tls_gateway(const Context& context, const TlsUserOptions& optio
     if (holder.hosts.empty())
         return error(Errc::bad_input, fmt::format("--host is required because {} is not a member", options.user),
                      "raftctl tls gateway " + options.user + " --host HOST");
+
     DirectoryBuilder builder;
     WrittenPaths written;
-    auto issued = ensure_certificate(builder, cas, holder, {options.days, true}, written);
-    if (issued && listed != nullptr && !member) issued = save_gateway_certificate(builder, cluster.dir, holder);
-    if (!issued) return fail(context, issued.error());
+    TRY_VOID(ensure_certificate(builder, cas, holder, {options.days, true}, written));
+    if (listed != nullptr && !member) TRY_VOID(save_gateway_certificate(builder, cluster.dir, holder));
     builder.commit();
-    print_result(context, Json::object().add("dir", dir).add("hosts", Json::string_array(holder.hosts)), [&] {
-        print_note(context, fmt::format("created a gateway certificate for {} in {} (permissions: {})",
-                                        fmt::join(holder.hosts, ", "), member ? options.user + "/tls" : dir,
-                                        text_of(holder.principal.permissions)));
-        const bool needs_public_address = member && conf::is_loopback(member->spec.http) && !options.hosts.empty();
-        if (needs_public_address || (member && !conf::has_gateway(member->spec)))
-            print_hint(context, "raftctl member set " + options.user + " --http 0.0.0.0:7301");
-        else if (member)
-            print_note(context, "a running gateway will load the certificate within a few seconds");
-        else if (listed != nullptr)
-            print_note(context, fmt::format("move the files to tls/ in {}'s directory on its machine", options.user));
-        else
-            print_hint(context, "raftgate --credentials " + shell_quote(dir) + " --cluster PATH --listen 0.0.0.0:7400");
-    });
-    return finish_output(ExitCode::success);
+
+    Report report(Json::object().add("dir", dir).add("hosts", Json::string_array(holder.hosts)));
+    report.note(fmt::format("created a gateway certificate for {} in {} (permissions: {})",
+                            fmt::join(holder.hosts, ", "), member ? options.user + "/tls" : dir,
+                            text_of(holder.principal.permissions)));
+    const bool needs_public_address = member && conf::is_loopback(member->spec.http) && !options.hosts.empty();
+    if (needs_public_address || (member && !conf::has_gateway(member->spec)))
+        return report.hint("raftctl member set " + options.user + " --http 0.0.0.0:7301");
+    if (member) return report.note("a running gateway will load the certificate within a few seconds");
+    if (listed != nullptr)
+        return report.note(fmt::format("move the files to tls/ in {}'s directory on its machine", options.user));
+    return report.hint("raftgate --credentials " + shell_quote(dir) + " --cluster PATH --listen 0.0.0.0:7400");
 }
 
 }  // namespace

@@ -55,7 +55,7 @@ pb::ChangeTokens plan_token_revocation(const conf::Token& token, const pb::Token
     return change;
 }
 
-Result<ExitCode> token_create(const Context& context, const TokenOptions& options) {
+Result<Report> token_create(const Context& context, const TokenOptions& options) {
     TRY(permissions, options.permissions.resolve());
     TRY_VOID(make_principal_uri({{}, {}, permissions, options.user}));
     TRY(cluster, find_cluster(context));
@@ -63,55 +63,48 @@ Result<ExitCode> token_create(const Context& context, const TokenOptions& option
     if (cluster.spec && cluster.tls_dir.empty() && locate_ca(cluster.dir, *cluster.spec) == CaLocation::none)
         return error(Errc::not_found, fmt::format("tokens require TLS, but {} has no certificates", cluster.spec->name),
                      "raftctl tls init");
+
     std::string token = "raftd_";
     for (int i = 0; i < 4; ++i) token += to_hex(random_number());
     const conf::Token row{options.user, permissions, conf::hash_token(token)};
     TRY_VOID(change_tokens(context, cluster, std::bind_front(plan_creation, row)));
-    const Json result =
-        Json::object().add("name", options.user).add("permissions", text_of(permissions)).add("token", token);
-    print_result(context, result, token + "\n");
-    if (!write_stdout("")) {
-        Context text_context = context;  // JSON errors go to standard output.
-        text_context.output = Output::text;
-        return fail(text_context, error(Errc::failed,
-                                        fmt::format("created a token for {}, but it is lost: {}", options.user,
-                                                    output_error_message()),
-                                        fmt::format("raftctl token revoke {}; then repeat the command", options.user)));
-    }
-    print_note(context,
-               fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
-                           options.user, text_of(permissions)));
-    return finish_output(ExitCode::success);
+
+    Report report(
+        Json::object().add("name", options.user).add("permissions", text_of(permissions)).add("token", token));
+    report.data(token + "\n");
+    report.note(fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
+                            options.user, text_of(permissions)),
+                Formats::all);
+    return report.fail_if_unwritten(
+        error(Errc::failed, fmt::format("created a token for {}, but it is lost", options.user),
+              fmt::format("raftctl token revoke {}; then repeat the command", options.user)));
 }
 
-Result<ExitCode> token_revoke(const Context& context, const TokenOptions& options) {
+Result<Report> token_revoke(const Context& context, const TokenOptions& options) {
     TRY(cluster, find_cluster(context));
     TRY_VOID(check_unambiguous_target(context, cluster));
     TRY(table, query_tokens(context, cluster));
     const std::optional<conf::Token> token = find_token(table, options.user);
     if (!token) return error(Errc::not_found, options.user + " has no token", "raftctl token list");
     TRY_VOID(change_tokens(context, cluster, std::bind_front(plan_token_revocation, *token)));
-    print_result(context, Json::object().add("name", options.user).add("revoked", true));
-    print_note(context, fmt::format("revoked the token for {}; the gateways close its open streams", options.user));
-    return finish_output(ExitCode::success);
+
+    return Report(Json::object().add("name", options.user).add("revoked", true))
+        .note(fmt::format("revoked the token for {}; the gateways close its open streams", options.user), Formats::all);
 }
 
-Result<ExitCode> token_list(const Context& context) {
+Result<Report> token_list(const Context& context) {
     TRY(cluster, find_cluster(context));
     TRY(table, query_tokens(context, cluster));
+
     std::vector<std::vector<std::string>> rows{{"TOKEN", "PERMISSIONS"}};
     Json list = Json::array();
     for (const conf::Token& token : tokens_of(table)) {
         rows.push_back({token.name, text_of(token.permissions)});
         list.add(Json::object().add("name", token.name).add("permissions", text_of(token.permissions)));
     }
-    print_result(context, Json::object().add("tokens", list), [&] {
-        if (table.tokens().empty())
-            print_note(context, "there are no tokens");
-        else
-            write_stdout(format_table(rows, "ll"));
-    });
-    return finish_output(ExitCode::success);
+
+    Report report(Json::object().add("tokens", list));
+    return table.tokens().empty() ? report.note("there are no tokens") : report.data(format_table(rows, "ll"));
 }
 
 }  // namespace

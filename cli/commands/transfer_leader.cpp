@@ -45,56 +45,71 @@ uint64_t choose_successor(const ClusterView& view, const pb::MemberList& list) {
     return successor;
 }
 
-Result<ExitCode> run_transfer_leader(const Context& context, const TransferOptions& options) {
-    TRY(cluster, find_cluster(context));
-    auto list = wait_for_stable_members(context, cluster);
-    if (!list) return fail_interruptible(context, list.error());
-    ClusterView view = observe(cluster, kTransferQueryTimeout);
-    uint64_t to = choose_successor(view, *list);
-    if (!options.to.empty()) {
-        const pb::MemberInfo* target = find_by_name(*list, options.to);
-        if (target == nullptr) return no_such_member_error(*list, options.to);
-        to = target->id();
-    } else if (to == 0) {  // The view may have caught an election, or a delayed heartbeat.
+/// Returns the ID of the member `name`, or of the best successor if `name` is empty. May refresh `view`.
+Result<uint64_t> choose_target(const LocatedCluster& cluster, const pb::MemberList& list, const std::string& name,
+                               ClusterView& view) {
+    if (!name.empty()) {
+        const pb::MemberInfo* target = find_by_name(list, name);
+        if (target == nullptr) return no_such_member_error(list, name);
+        return target->id();
+    }
+
+    // The view may have caught an election, or a delayed heartbeat.
+    if (choose_successor(view, list) == 0) {
         poll_briefly_until(cluster, [&](const ClusterView& current, const DownPredicate&) {
-            return choose_successor(current, *list) != 0;
+            return choose_successor(current, list) != 0;
         });
         forget_timeouts();  // a slow member has missed the brief queries
         view = observe(cluster, kTransferQueryTimeout);
-        to = choose_successor(view, *list);
     }
-    if (is_interrupted()) return ExitCode::interrupted;
-    if (to == 0 && view.leader == nullptr) return error(Errc::unavailable, "no leader is responding", "raftctl why");
-    if (to == 0) return error(Errc::unavailable, "no other voter can take over", "raftctl status");
+
+    if (is_interrupted()) return interrupted_error();
+    if (view.leader == nullptr) return error(Errc::unavailable, "no leader is responding", "raftctl why");
+    const uint64_t successor = choose_successor(view, list);
+    if (successor == 0) return error(Errc::unavailable, "no other voter can take over", "raftctl status");
+    return successor;
+}
+
+/// Fails if the member `to` cannot take over. Appends would otherwise pause until the transfer times out.
+Result<void> check_can_lead(const LocatedCluster& cluster, const ClusterView& view, uint64_t to) {
     for (const MemberView& member : view.members)
         if (member.id == to && is_stopped(member))
             return error(Errc::unavailable, fmt::format("{} is not running: {}", member.name, member.failure),
                          "raftctl start " + member.name);
+
     const auto can_lead = [to](const ClusterView& current, const DownPredicate&) {
         const auto target = std::ranges::find(current.members, to, &MemberView::id);
         return target == current.members.end() ||
                (target->status && target->is_connected && find_write_alarm(*target) == nullptr);
     };
-    if (!can_lead(view, {}) && !poll_briefly_until(cluster, can_lead))
-        return is_interrupted() ? ExitCode::interrupted : fail(context, transfer_failed_error(view, to));
-    Deadline deadline(context.timeout);
-    for (bool has_requested = false;; has_requested = true) {
-        if (view.leader != nullptr && view.leader->id == to) break;
+    if (can_lead(view, {}) || poll_briefly_until(cluster, can_lead)) return {};
+    return transfer_failed_error(view, to);
+}
+
+Result<Report> run_transfer_leader(const Context& context, const TransferOptions& options) {
+    TRY(cluster, find_cluster(context));
+    TRY(list, wait_for_stable_members(context, cluster));
+    ClusterView view = observe(cluster, kTransferQueryTimeout);
+    TRY(to, choose_target(cluster, list, options.to, view));
+    if (is_interrupted()) return interrupted_error();
+    TRY_VOID(check_can_lead(cluster, view, to));
+
+    const Deadline deadline(context.timeout);
+    for (bool has_requested = false; view.leader == nullptr || view.leader->id != to; has_requested = true) {
         // Ask whoever leads now, because a transfer can time out, and a third member can win the election.
         if (!has_requested || view.leader != nullptr) {
             pb::Request request;
             request.mutable_transfer_leader()->set_to(to);
-            auto response = query_leader(context, cluster, request);
-            if (!response) return fail_interruptible(context, response.error());
-            if (response->has_error()) return decode_error(response->error());
+            TRY(response, query_leader(context, cluster, request));
+            if (response.has_error()) return decode_error(response.error());
         }
         if (!deadline.wait_to_poll(kTransferPollInterval))
-            return is_interrupted() ? ExitCode::interrupted : fail(context, transfer_failed_error(view, to));
+            return is_interrupted() ? interrupted_error() : transfer_failed_error(view, to);
         view = observe(cluster, kTransferQueryTimeout);
     }
-    print_note(context, format_summary(view));
-    print_result(context, Json::object().add("leader", view.leader->name).add("term", view.leader->status->term()));
-    return finish_output(ExitCode::success);
+
+    const Json json = Json::object().add("leader", view.leader->name).add("term", view.leader->status->term());
+    return Report(json).note(format_summary(view), Formats::all);
 }
 
 }  // namespace

@@ -39,6 +39,11 @@ Report& Report::fail(Error failure, Formats formats) {
     return *this;
 }
 
+Report& Report::fail_if_unwritten(Error failure) {
+    write_failure_ = std::move(failure);
+    return *this;
+}
+
 Report& Report::set_outcome(Errc code) {
     outcome_ = code;
     return *this;
@@ -48,7 +53,9 @@ ExitCode Report::print(const Context& context) const {
     const bool is_text = context.output == Output::text;
     if (!is_text) write_stdout(context.output == Output::json ? json_ : jsonl_);
 
+    const auto is_lost = [&] { return write_failure_ && !write_stdout(""); };
     for (const Part& part : parts_) {
+        if (is_lost()) break;
         if (!is_text && part.formats == Formats::text) continue;
         switch (part.kind) {
             case Kind::data: write_stdout(part.text); break;
@@ -59,6 +66,12 @@ ExitCode Report::print(const Context& context) const {
             case Kind::hint: print_hint(context, part.text); break;
             case Kind::detail: print_verbose(context, part.text); break;
         }
+    }
+
+    if (is_lost()) {
+        Error failure = *write_failure_;
+        failure.message += ": " + output_error_message();
+        return fail_as_text(context, failure);
     }
 
     const bool shows_failure = failure_ && (is_text || failure_formats_ == Formats::all);

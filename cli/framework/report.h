@@ -72,6 +72,9 @@ public:
 
     /// Makes the command end with `failure` after it has printed its result. The JSON output remains one document.
     Report& fail(Error failure, Formats formats = Formats::text);
+    /// Makes the command end with `failure` and its cause if standard output does not accept the result, even because
+    /// of a closed pipe. Use this for a result that cannot be requested again.
+    Report& fail_if_unwritten(Error failure);
     /// Makes the command exit with the code for `code`, without a message. Errc::ok stands for success.
     Report& set_outcome(Errc code);
     Errc outcome() const { return outcome_; }
@@ -93,6 +96,7 @@ private:
     Errc outcome_ = Errc::ok;
     std::optional<Error> failure_;
     Formats failure_formats_ = Formats::text;
+    std::optional<Error> write_failure_;
 };
 
 /// Prints `result`, or its error after explain_failure(), and returns the exit code.

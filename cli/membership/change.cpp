@@ -42,30 +42,26 @@ public:
                 cluster_.endpoints.push_back(member.client());
     }
 
-    ExitCode run() {
-        if (auto completed = complete_edit(); !completed) return fail_interruptible(context_, completed.error());
-        std::optional<MemberPlan> plan;
+    Result<Report> run() {
+        TRY_VOID(complete_edit());
         if (options_.show_plan) {
-            auto requested = request_plan(context_, cluster_, list_, edit_);
-            if (!requested) return fail_interruptible(context_, requested.error());
-            plan = std::move(*requested);
-            if ((context_.output == Output::text && !context_.quiet) || options_.confirm.dry_run)
-                print_plan(context_, *plan);
-            if (auto refusal = plan_refusal(*plan, true)) return fail(context_, *refusal);
-            if (options_.confirm.dry_run) return finish_output(ExitCode::success);
-            if (auto confirmed = options_.is_own_file ? mark_cluster_file_current(cluster_, list_) : Result<void>();
-                !confirmed)
-                return fail(context_, confirmed.error());
+            TRY(plan, request_plan(context_, cluster_, list_, edit_));
+            if (options_.confirm.dry_run) return report_dry_run(plan);
+            print_step(context_, format_plan(plan));
+            if (auto refusal = plan_refusal(plan, true)) return *refusal;
+            if (options_.is_own_file) TRY_VOID(mark_cluster_file_current(cluster_, list_));
+            plan_ = std::move(plan);
+        } else if (auto refusal = early_refusal()) {
+            return *refusal;
         }
-        if (auto failure = options_.show_plan ? std::nullopt : early_refusal())
-            return fail_interruptible(context_, *failure);
+
         find_impairments();
-        if (auto end = confirm(context_, cluster_, options_.confirm, describe_loss()))
-            return print_report(context_, *end);
-        auto result = execute();
-        if (!result) return fail_midway(result.error());
-        if (!*result) return finish_output(ExitCode::success);
-        return finish(plan);
+        if (auto end = confirm(context_, cluster_, options_.confirm, describe_loss())) return *end;
+
+        const Result<bool> is_changed = execute();
+        if (!is_changed) return abandon(is_changed.error());
+        if (!*is_changed) return Report();
+        return finish();
     }
 
 private:
@@ -74,6 +70,13 @@ private:
         accepted,  // the leader has accepted the final step
         settled,   // that step is complete, so only address changes can remain
     };
+
+    static Report report_dry_run(const MemberPlan& plan) {
+        Report report(plan_to_json(plan));
+        report.text(format_plan(plan));
+        if (auto refusal = plan_refusal(plan, true)) report.fail(*refusal);
+        return report;
+    }
 
     /// Requests a plan before anything is created or confirmed. Returns an error if the caller lacks the
     /// permission, or if the leader would refuse a removal because of impaired members.
@@ -296,8 +299,11 @@ private:
         TRY(is_provisioned, provision());
         if (!is_provisioned) return false;
         lock_.reset();  // the rest can be slow and must not block commands that start or stop members
+
         defer_readdressing();
         TRY_VOID(readdress_members(false));
+
+        // New members catch up as learners first, so that they never hold up a commit.
         if (std::ranges::any_of(edit_.upserts, [&](const conf::MemberSpec& member) { return is_joining(member); })) {
             auto join_step = [&](const pb::MemberList& current) -> Result<TargetMembers> {
                 TRY(rebased, rebase_edit(base_, current, edit_));
@@ -310,6 +316,7 @@ private:
             if (const pb::MemberInfo* current = find_by_id(list_, member.id);
                 current != nullptr && !current->voter() && !member.learner)
                 TRY_VOID(wait_caught_up(context_, cluster_, raw(member.id), member.name));
+
         // Once the change is in the log, the cluster completes it even if this process exits. Therefore
         // update cluster.toml as soon as the leader accepts the change.
         ClusterAccess access = make_cluster_access(context_, cluster_);
@@ -329,6 +336,7 @@ private:
         TRY(settled, change_members(context_, access, final_step));
         stage_ = Stage::settled;
         record_members(settled);
+
         TRY_VOID(readdress_members(true));
         TRY_VOID(check_listeners_stored());
         return true;
@@ -424,23 +432,23 @@ private:
                         member.name));
     }
 
-    /// Reports a failure during the change. Stops the daemon of an unfinished replacement, because
-    /// cluster.toml does not list that daemon and `raftctl stop` would not find it.
-    ExitCode fail_midway(const Error& failure) const {
-        const ExitCode exit = fail_interruptible(context_, failure);
-        if (stage_ == Stage::settled) return exit;  // an address change never continues in the background
-        if (stage_ == Stage::accepted) {            // the old member is needed until the change completes
+    /// Says what remains of a change that has ended with `failure`, and returns `failure`. Stops the daemon of an
+    /// unfinished replacement, because cluster.toml does not list that daemon and `raftctl stop` would not find it.
+    Error abandon(const Error& failure) const {
+        if (stage_ == Stage::settled) return failure;  // an address change never continues in the background
+        if (stage_ == Stage::accepted) {               // the old member is needed until the change completes
             print_note(context_,
                        "the change has been accepted and will complete in the background; to check its "
                        "progress, run raftctl member list");
-            return exit;
+            return failure;
         }
+
         for (const conf::MemberSpec& member : edit_.upserts) {
             if (member.data.empty() || !is_replacement(member)) continue;
             stop_unlisted_daemons(context_, cluster_, member.name);
             print_note(context_, member.name + " was not replaced; run the same command again to resume");
         }
-        return exit;
+        return failure;
     }
 
     /// Warns if the change used up the cluster's fault tolerance. A demotion is reversible and needs no
@@ -450,11 +458,14 @@ private:
         if (!warning.empty()) print_warning(context_, "with " + warning);
     }
 
-    ExitCode finish(const std::optional<MemberPlan>& plan) const {
+    /// Makes the local processes match the new membership.
+    Report finish() const {
         warn_of_few_voters();
-        if (context_.output != Output::text && plan) print_plan(context_, *plan);
-        const ExitCode exit = finish_change(context_, cluster_, list_, !plan);
-        if (exit != ExitCode::success) return exit;
+        print_note(context_, format_member_summary(list_));
+        Report report(plan_ ? plan_to_json(*plan_) : members_to_json(list_));
+        if (const auto stopped = stop_former_members(context_, cluster_, list_); !stopped)
+            return report.fail(stopped.error(), Formats::all);
+
         // `member apply` reconciles all gateways in the file. Other commands affect only the members they
         // edit.
         std::vector<std::string> names;
@@ -462,7 +473,7 @@ private:
             if (!member.http.empty() || !member.kafka.empty()) names.push_back(member.name);
         if (options_.show_plan || !names.empty())
             reconcile_gateways(context_, cluster_, options_.show_plan ? std::vector<std::string>() : names);
-        return exit;
+        return report;
     }
 
     const Context& context_;
@@ -471,6 +482,7 @@ private:
     const pb::MemberList base_;  // the membership on which the edit is based
     pb::MemberList list_;        // the latest known membership
     MemberEdit edit_;
+    std::optional<MemberPlan> plan_;             // set if options_.show_plan
     std::vector<conf::MemberSpec> readdressed_;  // existing members with their pending new addresses
     Impairments impaired_;                       // as observed before the change
     const ChangeOptions& options_;
@@ -490,21 +502,17 @@ Result<LockedCluster> begin_change(const Context& context) {
     return LockedCluster{std::move(reloaded), std::move(lock)};
 }
 
-ExitCode run_change(const Context& context, LockedCluster& locked, const pb::MemberList& list, MemberEdit edit,
-                    const ChangeOptions& options) {
+Result<Report> run_change(const Context& context, LockedCluster& locked, const pb::MemberList& list, MemberEdit edit,
+                          const ChangeOptions& options) {
     return MembershipChange(context, locked, list, std::move(edit), options).run();
 }
 
-ExitCode run_change(const Context& context, const EditFactory& make_edit, const ChangeOptions& options) {
-    auto locked = begin_change(context);
-    if (!locked) return fail_interruptible(context, locked.error());
-    if (options.creates_dir)
-        if (auto can_sign = check_can_sign(locked->cluster); !can_sign) return fail(context, can_sign.error());
-    auto list = wait_for_stable_members(context, locked->cluster);
-    if (!list) return fail_interruptible(context, list.error());
-    auto edit = make_edit(locked->cluster, *list);
-    if (!edit) return fail_interruptible(context, edit.error());
-    return run_change(context, *locked, *list, std::move(*edit), options);
+Result<Report> run_change(const Context& context, const EditFactory& make_edit, const ChangeOptions& options) {
+    TRY(locked, begin_change(context));
+    if (options.creates_dir) TRY_VOID(check_can_sign(locked.cluster));
+    TRY(list, wait_for_stable_members(context, locked.cluster));
+    TRY(edit, make_edit(locked.cluster, list));
+    return run_change(context, locked, list, std::move(edit), options);
 }
 
 }  // namespace raftd::cli

@@ -32,14 +32,14 @@ struct LockedCluster {
 Result<LockedCluster> begin_change(const Context& context);
 
 /// Applies `edit`, which was computed from the membership `list`. Releases the lock in `locked` once the new
-/// members are running. Prints the outcome and returns the command's exit code.
-ExitCode run_change(const Context& context, LockedCluster& locked, const pb::MemberList& list, MemberEdit edit,
-                    const ChangeOptions& options);
+/// members are running.
+Result<Report> run_change(const Context& context, LockedCluster& locked, const pb::MemberList& list, MemberEdit edit,
+                          const ChangeOptions& options);
 
 /// Computes an edit from the current membership `list`.
 using EditFactory = std::function<Result<MemberEdit>(const LocatedCluster& cluster, const pb::MemberList& list)>;
 /// Locks the cluster directory, waits for any membership change in progress, and applies the edit that
-/// `make_edit` returns. Prints the outcome and returns the command's exit code.
-ExitCode run_change(const Context& context, const EditFactory& make_edit, const ChangeOptions& options);
+/// `make_edit` returns.
+Result<Report> run_change(const Context& context, const EditFactory& make_edit, const ChangeOptions& options);
 
 }  // namespace raftd::cli

@@ -51,7 +51,7 @@ Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cl
     }
 }
 
-void print_plan(const Context& context, const MemberPlan& plan) {
+Json plan_to_json(const MemberPlan& plan) {
     Json steps = Json::array();
     for (const pb::MemberPlanStep& step : plan.steps.steps())
         steps.add(Json::object()
@@ -59,17 +59,21 @@ void print_plan(const Context& context, const MemberPlan& plan) {
                       .add("members", step.members())
                       .add("needs", Json::string_array(step.needs()))
                       .add("failures", step.failures()));
-    const Json result = Json::object()
-                            .add("config_index", plan.steps.config_index())
-                            .add("changes", Json::string_array(plan.changes))
-                            .add("steps", steps)
-                            .add("refused", null_if_empty(plan.steps.refused()))
-                            .add("missing", Json::string_array(plan.steps.missing()));
-    print_result(context, result, [&] {
-        for (const std::string& change : plan.changes) write_text(change + "\n");
-        for (int i = 0; i < plan.steps.steps_size(); ++i)
-            write_text(fmt::format("{}. {}\n", i + 1, format_plan_step(plan.steps.steps(i))));
-    });
+
+    return Json::object()
+        .add("config_index", plan.steps.config_index())
+        .add("changes", Json::string_array(plan.changes))
+        .add("steps", steps)
+        .add("refused", null_if_empty(plan.steps.refused()))
+        .add("missing", Json::string_array(plan.steps.missing()));
+}
+
+std::string format_plan(const MemberPlan& plan) {
+    std::string text;
+    for (const std::string& change : plan.changes) text += change + "\n";
+    for (int i = 0; i < plan.steps.steps_size(); ++i)
+        text += fmt::format("{}. {}\n", i + 1, format_plan_step(plan.steps.steps(i)));
+    return text;
 }
 
 std::optional<Error> plan_refusal(const MemberPlan& plan, bool is_printed) {

@@ -1,4 +1,4 @@
-// Requests and prints the plan for a membership change, which the leader computes in a dry run.
+// Requests and formats the plan for a membership change, which the leader computes in a dry run.
 #pragma once
 
 #include "cli/membership/member_edit.h"
@@ -16,8 +16,9 @@ struct MemberPlan {
 /// new members are running. Returns the errors of query_leader() and any error in the leader's response.
 Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
                                 const MemberEdit& edit);
-/// Prints `plan` to standard output as text or JSON.
-void print_plan(const Context& context, const MemberPlan& plan);
+Json plan_to_json(const MemberPlan& plan);
+/// Returns one line for each change and each step of `plan`.
+std::string format_plan(const MemberPlan& plan);
 /// Returns why the last step of `plan` cannot be performed, or std::nullopt if all steps can. If `is_printed`
 /// is true, the user has seen the plan, and the message refers to the step by number.
 std::optional<Error> plan_refusal(const MemberPlan& plan, bool is_printed);

@@ -42,13 +42,14 @@ Result<pb::MemberList> change_members(const Context& context, const ClusterAcces
 Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluster, uint64_t id,
                             const std::string& name);
 
-/// Prints `list` to standard output as text or as one JSON document.
-void print_members(const Context& context, const pb::MemberList& list);
-/// Completes a command that changed the membership, and returns its exit code. Prints a summary line, and
-/// also `list` if `prints_members` is true and the output is JSON. Stops the local daemons and gateways of
-/// removed members.
-ExitCode finish_change(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
-                       bool prints_members);
+Json members_to_json(const pb::MemberList& list);
+/// Returns one line for each member of `list`.
+std::string format_members(const pb::MemberList& list);
+/// Returns a line such as "3 members, 3 voters: n1, n2, n3".
+std::string format_member_summary(const pb::MemberList& list);
+/// Stops the local daemons and gateways of removed members, which cluster.toml no longer lists. A daemon whose ID has
+/// not been assigned yet is about to join and keeps running.
+Result<void> stop_former_members(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list);
 /// Returns a `not_found` error for the unknown member `name`. The hint suggests the closest name in `list`.
 Error no_such_member_error(const pb::MemberList& list, const std::string& name);
 

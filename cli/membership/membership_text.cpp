@@ -1,4 +1,4 @@
-// Prints member lists and the outcome of a membership change, and stops the processes of removed members.
+// Formats member lists, and stops the processes of removed members.
 #include "cli/membership/membership.h"
 
 #include <filesystem>
@@ -21,6 +21,8 @@ std::string member_role_text(const pb::MemberInfo& member) {
     return member.promote() ? "learner, to be promoted" : "learner";
 }
 
+}  // namespace
+
 std::string format_member_summary(const pb::MemberList& list) {
     size_t voters = 0;
     std::string text;
@@ -32,9 +34,7 @@ std::string format_member_summary(const pb::MemberList& list) {
                        format_count(voters, "voter"), text);
 }
 
-}  // namespace
-
-void print_members(const Context& context, const pb::MemberList& list) {
+Json members_to_json(const pb::MemberList& list) {
     Json members = Json::array();
     for (const pb::MemberInfo& member : list.members())
         members.add(Json::object()
@@ -46,17 +46,21 @@ void print_members(const Context& context, const pb::MemberList& list) {
                         .add("peer", member.peer())
                         .add("client", member.client())
                         .add("leader", member.id() == list.leader()));
-    const Json result = Json::object()
-                            .add("config_index", list.config_index())
-                            .add("phase", list.joint() ? "joint" : "simple")
-                            .add("settled", list.settled())
-                            .add("members", members);
-    print_result(context, result, [&] {
-        for (const pb::MemberInfo& member : list.members())
-            write_text(fmt::format("{}  {}  {}  peer {}  client {}  priority {}{}\n", member.id(), member.name(),
-                                   member_role_text(member), member.peer(), member.client(), member.priority(),
-                                   member.id() == list.leader() ? "  leader" : ""));
-    });
+
+    return Json::object()
+        .add("config_index", list.config_index())
+        .add("phase", list.joint() ? "joint" : "simple")
+        .add("settled", list.settled())
+        .add("members", members);
+}
+
+std::string format_members(const pb::MemberList& list) {
+    std::string text;
+    for (const pb::MemberInfo& member : list.members())
+        text += fmt::format("{}  {}  {}  peer {}  client {}  priority {}{}\n", member.id(), member.name(),
+                            member_role_text(member), member.peer(), member.client(), member.priority(),
+                            member.id() == list.leader() ? "  leader" : "");
+    return text;
 }
 
 Error no_such_member_error(const pb::MemberList& list, const std::string& name) {
@@ -91,8 +95,8 @@ Result<void> stop_former_gateways(const Context& context, const LocatedCluster& 
     return {};
 }
 
-/// Stops the local daemons of removed members, which cluster.toml no longer lists. A daemon whose ID has not
-/// been assigned yet is about to join and keeps running.
+}  // namespace
+
 Result<void> stop_former_members(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list) {
     if (!cluster.spec || is_generated(cluster.file)) return {};  // `raftctl run` stops its own member
     for (const LocalMember& member : scan_member_dirs(cluster)) {
@@ -105,17 +109,6 @@ Result<void> stop_former_members(const Context& context, const LocatedCluster& c
         print_disable_unit_hint(context, member);
     }
     return stop_former_gateways(context, cluster, list);
-}
-
-}  // namespace
-
-ExitCode finish_change(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
-                       bool prints_members) {
-    print_note(context, format_member_summary(list));
-    if (prints_members && context.output != Output::text) print_members(context, list);
-    if (auto stopped = stop_former_members(context, cluster, list); !stopped)
-        return fail_interruptible(context, stopped.error());
-    return finish_output(ExitCode::success);
 }
 
 }  // namespace raftd::cli

@@ -59,6 +59,16 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
                  "choose another address for " + member.name);
 }
 
+/// Runs `raftctl start` for the member `name`, which prints only its errors. Returns true if that succeeds.
+bool start_quietly(const Context& context, const LocatedCluster& cluster, const std::string& name) {
+    Context quiet = context;
+    quiet.output = Context().output;  // the caller prints the only JSON document
+    quiet.quiet = true;
+    quiet.cluster = cluster.file;
+    quiet.endpoints.clear();
+    return quiet.raftctl->run(quiet, {"start", name, "--wait", "ready"}) == to_exit_code(Errc::ok);
+}
+
 }  // namespace
 
 bool is_at_new_address(const LocatedCluster& cluster, const conf::MemberSpec& member) {
@@ -112,6 +122,7 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
                      "start or repair those members (run raftctl why for details), then run the same "
                      "command again");
     }
+
     pb::MemberList moved = list;
     for (pb::MemberInfo& info : *moved.mutable_members())
         if (info.id() == raw(member.id)) {
@@ -121,14 +132,10 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
     TRY_VOID(update_cluster_file(cluster, list, moved));  // the daemon reads its addresses from the file
     if (is_running) TRY_VOID(stop_members(context, {*local}));
     TRY_VOID(stop_gateways(context, {*local}));  // the old address may be the only one that the gateway knows
-    Context quiet_context = context;
-    quiet_context.output = Output::text;
-    quiet_context.quiet = true;
-    quiet_context.cluster = cluster.file;
-    quiet_context.endpoints.clear();
-    const ExitCode started = quiet_context.raftctl->run(quiet_context, {"start", member.name, "--wait", "ready"});
+
+    const bool is_started = start_quietly(context, cluster, member.name);
     if (is_interrupted()) return error(Errc::failed, "interrupted");
-    if (started != ExitCode::success)
+    if (!is_started)
         return error(Errc::failed, fmt::format("cannot start {} at {} and {}", member.name, member.peer, member.client),
                      "raftctl start " + member.name);
     if (!is_at_new_address(cluster, member))
