@@ -73,9 +73,17 @@ Result<void> check_peer_host(const Context& context, const Principal& principal)
 snapshot::AddressHints address_hints_of(const std::optional<conf::ClusterSpec>& spec, const ClusterConfig& config) {
     snapshot::AddressHints hints;
     if (!spec || Index{spec->config_index} < config.index) return hints;
-    for (const conf::MemberSpec& member : spec->members)
-        if (auto it = config.infos.find(member.id); it != config.infos.end() && it->second.name == member.name)
-            hints.push_back(snapshot::make_address_hint(it->second, member.peer, member.client));
+
+    for (const auto& [id, info] : config.infos) {
+        const conf::MemberSpec* block = conf::find_member(*spec, info.name);
+        if (block == nullptr) continue;
+
+        // During a replacement, a name without an ID does not say which of the two members is meant.
+        const auto has_name = [&](const auto& other) { return other.second.name == block->name; };
+        const bool is_meant =
+            block->id == NodeId{} ? std::ranges::count_if(config.infos, has_name) == 1 : block->id == id;
+        if (is_meant) hints.push_back(snapshot::make_address_hint(info, block->peer, block->client));
+    }
     return hints;
 }
 

@@ -66,7 +66,7 @@ void print_kafka_warnings(const Context& context, const ClusterView& view) {
 }
 
 void reconcile_gateways(const Context& context, LocatedCluster cluster, const std::vector<std::string>& names) {
-    auto spec = conf::load_cluster_spec(cluster.file);
+    auto spec = reload_cluster_spec(cluster);
     if (!spec) return;
     cluster.spec = std::move(*spec);
 

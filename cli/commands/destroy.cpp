@@ -156,7 +156,7 @@ Result<void> remove_member(const LocatedCluster& cluster, const LocalMember& mem
     }
     if (const fs::path link = fs::path(member.dir) / "data"; fs::is_symlink(link, ec)) TRY_VOID(remove_file(link));
     for (const char* name : {"raftd.toml", "raftd.log", "raftd.log.1", "raftd.pid", "raftgate.log", "raftgate.log.1",
-                             "raftgate.pid", "gateway.toml"})
+                             "raftgate.pid", "gateway.toml", kSupersededFile})
         TRY_VOID(remove_file(fs::path(member.dir) / name));
     return remove_file(member.dir);
 }

@@ -8,6 +8,7 @@
 #include "cli/framework/flags.h"
 #include "cli/local/supervision.h"
 #include "cli/local/survey.h"
+#include "cli/membership/membership.h"
 #include "cli/tls/tls_files.h"
 #include "conf/load.h"
 #include "conf/tokens.h"
@@ -108,8 +109,23 @@ Report report_tls_init(const LocatedCluster& cluster, const TlsSetup& setup) {
     return report;
 }
 
+/// Returns the ID for the certificate of `member`. Only the cluster knows it if cluster.toml omits it.
+Result<NodeId> find_member_id(const Context& context, const conf::MemberSpec& member) {
+    if (member.id != NodeId{}) return member.id;
+
+    TRY(cluster, find_local_cluster(context));
+    const auto list = wait_for_stable_members(context, cluster);
+    if (!list)
+        return wrap_error(list.error(), list.error().code,
+                          fmt::format("cannot look up the ID of {}: {}", member.name, list.error().message),
+                          "copy the id from the member's data/identity.toml to its block in " + cluster.file);
+    const pb::MemberInfo* current = find_by_name(*list, member.name);
+    if (current == nullptr) return no_such_member_error(*list, member.name);
+    return NodeId{current->id()};
+}
+
 /// Writes new certificates for one remote member to the --into directory.
-Result<WrittenPaths> renew_remote_member(const LocatedCluster& cluster, const ClusterCas& cas,
+Result<WrittenPaths> renew_remote_member(const Context& context, const LocatedCluster& cluster, const ClusterCas& cas,
                                          const TlsOptions& options) {
     if (options.nodes.size() != 1)
         return error(Errc::bad_input, "--into requires exactly one member", "raftctl tls renew n2 --into for-n2");
@@ -119,9 +135,11 @@ Result<WrittenPaths> renew_remote_member(const LocatedCluster& cluster, const Cl
                      fmt::format("{} has no member named `{}`", cluster.spec->name, options.nodes.front()),
                      "run raftctl status to list the members");
     TRY_VOID(check_new_tls_dir(options.into));
+    TRY(id, find_member_id(context, *member));
+
     DirectoryBuilder builder;
     WrittenPaths written;
-    const Principal principal{cluster.spec->id, member->id};
+    const Principal principal{cluster.spec->id, id};
     TRY_VOID(ensure_certificate(builder, cas, {options.into, principal, member->name}, {options.days, true}, written));
     TRY_VOID(
         ensure_gateway_certificate(builder, cas, options.into, *cluster.spec, *member, {options.days, true}, written));
@@ -239,7 +257,8 @@ Result<Report> tls_renew(const Context& context, const TlsOptions& options) {
                                "from DIR to MEMBER/tls here"));
     if (options.nodes.empty()) warn_of_unlisted_members(context, cluster);
     const bool is_remote = !options.into.empty();
-    TRY(written, is_remote ? renew_remote_member(cluster, cas, options) : renew_local_members(cluster, cas, options));
+    TRY(written,
+        is_remote ? renew_remote_member(context, cluster, cas, options) : renew_local_members(cluster, cas, options));
 
     const std::vector<std::string> pids = pids_to_reload(cluster, written);
     std::vector<std::string> files;

@@ -59,6 +59,7 @@ Result<LocatedCluster> cluster_from_file(const Context& context, const fs::path&
     cluster.dir = fs::absolute(file, ec).parent_path().lexically_normal().string();
     for (const conf::MemberSpec& member : spec->members) cluster.endpoints.push_back(member.client);
     cluster.spec = std::move(*spec);
+    identify_members(cluster);
     return cluster;
 }
 
@@ -196,6 +197,19 @@ Result<LocatedCluster> locate_cluster(const Context& context, bool local_only, S
     return cluster;
 }
 
+/// Returns the directory of the member that `block` describes, or nullptr if `on_disk` does not have it.
+const MemberOnDisk* find_on_disk(const conf::MemberSpec& block, const std::vector<MemberOnDisk>& on_disk) {
+    const auto named = std::ranges::find(on_disk, block.data, [](const MemberOnDisk& dir) { return dir.spec.data; });
+    if (named == on_disk.end() || named->spec.name != block.name) return nullptr;
+    if (!named->is_superseded) return &*named;
+
+    // A higher ID alone would prove nothing, because a replacement can be unfinished or canceled.
+    const MemberOnDisk* newest = &*named;
+    for (const MemberOnDisk& dir : on_disk)
+        if (dir.spec.name == block.name && !dir.is_superseded && dir.spec.id > newest->spec.id) newest = &dir;
+    return newest;
+}
+
 }  // namespace
 
 Result<conf::ClusterSpec> load_with_warnings(const Context& context, const std::string& file) {
@@ -255,6 +269,7 @@ Result<LocatedCluster> load_cluster_file(const Context& context) {
     cluster.file = file;
     cluster.dir = fs::absolute(file).parent_path().lexically_normal().string();
     cluster.spec = std::move(*spec);
+    identify_members(cluster);
     const bool is_from_env = context.cluster.empty() && nonempty_env("RAFTCTL_CLUSTER") != nullptr;
     cluster.origin = is_from_env ? "$RAFTCTL_CLUSTER" : file;
     return cluster;
@@ -279,6 +294,38 @@ Result<std::string> find_run_cluster_file(const Context& context) {
     std::error_code ec;
     const bool is_file = fs::is_regular_file(path, ec) || path.extension() == ".toml";
     return (is_file ? path : path / kClusterFileName).string();
+}
+
+void identify_members(conf::ClusterSpec& spec, const std::vector<MemberOnDisk>& on_disk) {
+    for (conf::MemberSpec& member : spec.members) {
+        const MemberOnDisk* found = member.id == NodeId{} ? find_on_disk(member, on_disk) : nullptr;
+        if (found == nullptr) continue;
+
+        // The owner of one directory must not obtain another member's ID, for example in a certificate.
+        const auto is_rival = [&](const conf::MemberSpec& other) {
+            return other.id == found->spec.id && other.name != member.name;
+        };
+        if (std::ranges::any_of(spec.members, is_rival) || std::ranges::any_of(on_disk, is_rival, &MemberOnDisk::spec))
+            continue;
+        member.id = found->spec.id;
+        member.data = found->spec.data;
+    }
+}
+
+void identify_members(LocatedCluster& cluster) {
+    if (std::ranges::count(cluster.spec->members, NodeId{}, &conf::MemberSpec::id) == 0) return;
+    std::vector<MemberOnDisk> on_disk;
+    std::error_code ec;
+    for (const LocalMember& member : scan_member_dirs(cluster))
+        on_disk.push_back({member.spec, fs::exists(fs::path(member.dir) / kSupersededFile, ec)});
+    identify_members(*cluster.spec, on_disk);
+}
+
+Result<conf::ClusterSpec> reload_cluster_spec(LocatedCluster cluster) {
+    TRY(spec, conf::load_cluster_spec(cluster.file));
+    cluster.spec = std::move(spec);
+    identify_members(cluster);
+    return *cluster.spec;
 }
 
 const conf::MemberSpec* find_listed_member(const LocatedCluster& cluster, const std::string& name) {

@@ -68,6 +68,23 @@ Result<std::string> find_cluster_file(const Context& context);
 /// defaults to ./cluster.
 Result<std::string> find_run_cluster_file(const Context& context);
 
+/// A member's directory on this machine.
+struct MemberOnDisk {
+    conf::MemberSpec spec;       // `id` and `name` from identity.toml, and `data`
+    bool is_superseded = false;  // the directory has kSupersededFile
+};
+/// Marks the directory of a former member whose name has passed to a member in another local directory.
+inline constexpr const char* kSupersededFile = "superseded";
+
+/// Gives each member of `spec` that has no ID the ID in its data directory. If that directory is superseded, the member
+/// gets the directory and the ID of the successor. Performs no I/O.
+void identify_members(conf::ClusterSpec& spec, const std::vector<MemberOnDisk>& on_disk);
+/// Calls the function above with the directories of `cluster`. The functions that locate a cluster already do this.
+void identify_members(LocatedCluster& cluster);
+/// Reads the cluster.toml of `cluster` again, and identifies its members. Returns the errors of
+/// conf::load_cluster_spec().
+Result<conf::ClusterSpec> reload_cluster_spec(LocatedCluster cluster);
+
 /// Returns the member called `name` in cluster.toml, or nullptr if there is no such member or no such file.
 const conf::MemberSpec* find_listed_member(const LocatedCluster& cluster, const std::string& name);
 

@@ -95,6 +95,16 @@ Result<void> write_cluster_file(const std::string& path, const ClusterFile& befo
     return edited == before.text ? Result<void>() : replace_file(path, edited);
 }
 
+/// Gives each block without an ID the ID of the member of `current` that has its name.
+std::vector<conf::MemberSpec> identify_by_name(std::vector<conf::MemberSpec> blocks,
+                                               const std::vector<conf::MemberSpec>& current) {
+    for (conf::MemberSpec& block : blocks) {
+        const auto member = std::ranges::find(current, block.name, &conf::MemberSpec::name);
+        if (block.id == NodeId{} && member != current.end()) block.id = member->id;
+    }
+    return blocks;
+}
+
 /// Returns what the file should contain after the membership changed from `before` to `after`.
 conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile& file, const pb::MemberList& before,
                                const pb::MemberList& after, const std::vector<conf::MemberSpec>& edited_members) {
@@ -102,13 +112,16 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
     // least 1, because the file that `init` writes describes the first configuration.
     const uint64_t index = std::max<uint64_t>(after.config_index(), 1);
     if (index < file.spec.config_index) return file.spec;
+
     const bool is_in_sync = file.spec.config_index >= before.config_index();
     const std::vector<conf::MemberSpec> old_specs = to_member_specs(before), new_specs = to_member_specs(after);
+    const std::vector<conf::MemberSpec> blocks = identify_by_name(file.spec.members, old_specs);
     conf::ClusterSpec spec = file.spec;
     spec.config_index = index;
     spec.members.clear();
+
     for (conf::MemberSpec member : new_specs) {
-        const conf::MemberSpec* old = find_spec(file.spec.members, member.id);
+        const conf::MemberSpec* old = find_spec(blocks, member.id);
         const conf::MemberSpec* unchanged = find_spec(old_specs, member.id);
         if (is_in_sync && unchanged != nullptr && is_same_spec(*unchanged, member)) {
             if (old != nullptr) spec.members.push_back(*old);  // a missing block is an unapplied removal
@@ -127,8 +140,9 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
     for (conf::MemberSpec& member : spec.members)
         if (const conf::MemberSpec* edited = find_spec(edited_members, member.id))
             conf::copy_listeners(*edited, member);
+
     // Keep the blocks of members that have not joined yet.
-    for (const conf::MemberSpec& member : file.spec.members) {
+    for (const conf::MemberSpec& member : blocks) {
         auto has_same_name = [&](const conf::MemberSpec& other) { return other.name == member.name; };
         const bool is_joining = member.id == NodeId{} || raw(member.id) >= after.next_id();
         if (is_joining && std::ranges::none_of(spec.members, has_same_name)) spec.members.push_back(member);
@@ -157,6 +171,7 @@ Result<void> write_new_members(LocatedCluster& cluster, const pb::MemberList& li
     }
     TRY_VOID(write_cluster_file(cluster.file, file, spec));
     cluster.spec = std::move(spec);
+    identify_members(cluster);
     return {};
 }
 

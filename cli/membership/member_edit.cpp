@@ -234,7 +234,12 @@ TargetMembers members_after_edit(const pb::MemberList& list, const MemberEdit& e
 bool is_unfinished_join(const pb::MemberList& list, const conf::MemberSpec& on_disk, NodeId listed_id) {
     if (raw(on_disk.id) >= list.next_id()) return true;
     const pb::MemberInfo* current = find_by_id(list, on_disk.id);
-    return on_disk.id != listed_id && current != nullptr && current->name() == on_disk.name;
+    if (current == nullptr || current->name() != on_disk.name) return false;
+
+    // Only a replacement gives two members the same name, and the newer member is the one that is joining.
+    for (const pb::MemberInfo& other : list.members())
+        if (other.name() == on_disk.name && other.id() != current->id()) return other.id() < current->id();
+    return on_disk.id != listed_id;
 }
 
 }  // namespace raftd::cli

@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
+#include "cli/files/directory_builder.h"
 #include "cli/files/owner.h"
 #include "cli/local/stop_members.h"
 #include "cli/local/supervision.h"
@@ -76,7 +77,7 @@ namespace {
 /// Stops the gateways in the directories of members that were removed or replaced, even if their data is
 /// lost.
 Result<void> stop_former_gateways(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list) {
-    const auto spec = conf::load_cluster_spec(cluster.file);  // the change has updated the file
+    const auto spec = reload_cluster_spec(cluster);  // the change has updated the file
     std::error_code ignored;
     for (const auto& entry : std::filesystem::directory_iterator(cluster.dir, ignored)) {
         LocalMember member{{}, entry.path().string(), {}};
@@ -95,12 +96,28 @@ Result<void> stop_former_gateways(const Context& context, const LocatedCluster& 
     return {};
 }
 
+/// Marks the directory of `former` if a current member has its name. A generated cluster.toml may keep naming that
+/// directory. Ignores errors, because the disk may be the reason for the replacement.
+void mark_if_superseded(const LocalMember& former, const std::vector<LocalMember>& on_disk,
+                        const pb::MemberList& list) {
+    const auto is_successor = [&](const LocalMember& other) {
+        return other.spec.name == former.spec.name && find_by_id(list, other.spec.id) != nullptr;
+    };
+    if (std::ranges::none_of(on_disk, is_successor)) return;
+
+    DirectoryBuilder builder;
+    (void)builder.write_file(former.dir, kSupersededFile, "A newer member has the name of this member.\n");
+    builder.commit();
+}
+
 }  // namespace
 
 Result<void> stop_former_members(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list) {
     if (!cluster.spec || is_generated(cluster.file)) return {};  // `raftctl run` stops its own member
-    for (const LocalMember& member : scan_member_dirs(cluster)) {
+    const std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
+    for (const LocalMember& member : on_disk) {
         if (raw(member.spec.id) >= list.next_id() || find_by_id(list, member.spec.id) != nullptr) continue;
+        mark_if_superseded(member, on_disk, list);
         TRY(stopped, stop_members(context, {member}));
         TRY_VOID(stop_gateways(context, {member}));
         if (!stopped.empty())

@@ -349,7 +349,7 @@ Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedClust
 
 void stop_unlisted_daemons(const Context& context, const LocatedCluster& cluster, const std::string& name) {
     if (!cluster.spec) return;
-    const auto file = conf::load_cluster_spec(cluster.file);  // the change may have updated the file
+    const auto file = reload_cluster_spec(cluster);  // the change may have updated the file
     const conf::MemberSpec* listed = file ? conf::find_member(*file, name) : nullptr;
     for (const LocalMember& local : scan_member_dirs(cluster))
         if (local.spec.name == name && listed != nullptr && local.spec.data != listed->data)

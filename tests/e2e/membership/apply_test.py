@@ -257,6 +257,19 @@ class Apply(unittest.TestCase):
             finally:
                 raftctl("stop", "--kill", cwd=other_dir)
 
+    def test_a_block_without_an_id_is_recognized(self):
+        with Cluster(2, gateways=0) as cluster:
+            file = File(cluster)
+            file.add("n3", 20)
+            written = str(file)
+            cluster.names.append("n3")
+            self.apply(cluster)
+            file.write(written)
+            cluster.run("stop", "n3")
+            cluster.run("start")
+            cluster.run("member", "remove", "n3", "--yes")
+            self.assertNotIn("n3", str(file))
+
     def test_outdated_file_is_rejected_until_rebased(self):
         with Cluster(3) as cluster:
             file = File(cluster)

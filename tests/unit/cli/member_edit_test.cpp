@@ -70,6 +70,15 @@ TEST(MemberEdit, AMistypedIdIsAnError) {
     }
 }
 
+// The ID in cluster.toml may come from either directory, so it cannot say which of the two members is joining.
+TEST(MemberEdit, TheNewerOfTwoNamesakesIsJoining) {
+    const pb::MemberList list = make_member_list({n1, n2, n3, make_member_info(4, "n3", false)});
+    for (const uint64_t listed : {0, 3, 4}) {
+        EXPECT_FALSE(is_unfinished_join(list, voter_spec(3, "n3"), NodeId{listed})) << listed;
+        EXPECT_TRUE(is_unfinished_join(list, voter_spec(4, "n3"), NodeId{listed})) << listed;
+    }
+}
+
 TEST(MemberEdit, OneVoterIsPromotedByTheLeader) {
     EXPECT_EQ(summarize_steps({n1}, {{voter_spec(2, "n2")}, {}}), "1n1+ 2n2? | 1n1+ 2n2?");
 }
