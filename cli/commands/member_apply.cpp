@@ -173,10 +173,15 @@ Result<Report> member_apply(const Context& context, const MemberFileOptions& opt
     if (options.rebase) return run_rebase(desired, options.confirm.dry_run);
     TRY_VOID(check_file_not_stale(context, desired));
 
-    const bool is_own_file = desired.path == desired.cluster.file;
+    std::error_code ec;
+    ChangeOptions change{.confirm = options.confirm, .show_plan = true};
+    change.is_own_file =
+        desired.path == desired.cluster.file || std::filesystem::equivalent(desired.path, desired.cluster.file, ec);
+    const bool can_update = !conf::is_own_descriptor(desired.path);
+    if (!change.is_own_file && can_update) change.other_file = desired.path;
+
     locked.cluster = std::move(desired.cluster);
-    return run_change(context, locked, desired.list, std::move(desired.edit),
-                      {.confirm = options.confirm, .show_plan = true, .is_own_file = is_own_file});
+    return run_change(context, locked, desired.list, std::move(desired.edit), change);
 }
 
 }  // namespace

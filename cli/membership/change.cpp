@@ -58,6 +58,7 @@ public:
         find_impairments();
         if (auto end = confirm(context_, cluster_, options_.confirm, describe_loss())) return *end;
 
+        if (!options_.other_file.empty()) adopt_other_file();
         const Result<bool> is_changed = execute();
         if (!is_changed) return abandon(is_changed.error());
         if (!*is_changed) return Report();
@@ -325,7 +326,7 @@ private:
             if (!response || response->has_error() || !request.has_change_members()) return response;
             pb::MemberList accepted_list = list_;
             *accepted_list.mutable_members() = request.change_members().target();
-            (void)update_cluster_file(cluster_, list_, accepted_list, edit_.upserts);
+            (void)update_files(accepted_list);
             stage_ = Stage::accepted;
             return response;
         };
@@ -360,13 +361,33 @@ private:
         return {};
     }
 
+    /// Starts to record the change in options_.other_file. The next edit of that file would otherwise seem to undo
+    /// somebody else's change.
+    void adopt_other_file() {
+        LocatedCluster other = cluster_;
+        other.file = options_.other_file;
+        if (const auto marked = mark_cluster_file_current(other, list_); !marked)
+            return print_warning(context_,
+                                 fmt::format("{} will be out of date: {}", other.file, marked.error().message));
+        other_file_ = std::move(other);
+    }
+
+    /// Records the change from list_ to `after` in the files. Returns the outcome for the cluster's own cluster.toml.
+    Result<void> update_files(const pb::MemberList& after) const {
+        if (other_file_)
+            if (const auto updated = update_cluster_file(*other_file_, list_, after, edit_.upserts); !updated)
+                print_warning(context_,
+                              fmt::format("{} is out of date: {}", other_file_->file, updated.error().message));
+        return update_cluster_file(cluster_, list_, after, edit_.upserts);
+    }
+
     /// Writes the `current` membership to cluster.toml. A failure only prints a warning.
     void record_members(const pb::MemberList& current) {
         pb::MemberList for_file = current;  // records the intended roles, even before promotion
         for (pb::MemberInfo& info : *for_file.mutable_members())
             for (const conf::MemberSpec& member : edit_.upserts)
                 if (info.id() == raw(member.id)) info.set_voter(!member.learner);
-        file_update_ = update_cluster_file(cluster_, list_, for_file, edit_.upserts);
+        file_update_ = update_files(for_file);
         if (!file_update_) {
             print_warning(context_, "the membership changed, but " + file_update_.error().message);
             print_hint(context_, "to update cluster.toml to match the cluster, run raftctl member apply --rebase");
@@ -483,6 +504,7 @@ private:
     pb::MemberList list_;        // the latest known membership
     MemberEdit edit_;
     std::optional<MemberPlan> plan_;             // set if options_.show_plan
+    std::optional<LocatedCluster> other_file_;   // cluster_ with options_.other_file, once that is being updated
     std::vector<conf::MemberSpec> readdressed_;  // existing members with their pending new addresses
     Impairments impaired_;                       // as observed before the change
     const ChangeOptions& options_;

@@ -17,6 +17,7 @@ struct ChangeOptions {
     ConfirmOptions confirm{};
     bool show_plan = false;     // print the leader's plan first, and fail if the plan is refused
     bool is_own_file = false;   // the edit comes from the cluster's own cluster.toml
+    std::string other_file{};   // another file from which the edit comes, and which is kept up to date too
     bool creates_dir = false;   // a member directory is needed, so fail early if the CA is on another machine
     std::string prepare_dir{};  // where to create the directory of a remote member that is not running yet
 };

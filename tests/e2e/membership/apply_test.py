@@ -270,6 +270,18 @@ class Apply(unittest.TestCase):
             cluster.run("member", "remove", "n3", "--yes")
             self.assertNotIn("n3", str(file))
 
+    def test_a_named_file_is_outdated_only_by_the_changes_of_others(self):
+        with Cluster(1, gateways=0) as cluster:
+            wanted = File(cluster)
+            wanted.path = shutil.copy(wanted.path, cluster.dir / "wanted.toml")
+            wanted.add("n2", 20)
+            self.apply(cluster, "wanted.toml")
+            wanted.remove("n2")
+            self.apply(cluster, "wanted.toml")
+            self.assertEqual(list(members(cluster)), ["n1"])
+            cluster.run("member", "set", "n1", "--priority", "4")
+            self.assertIn("priority changed to 4", cluster.run("member", "apply", "wanted.toml", check=7).stderr)
+
     def test_outdated_file_is_rejected_until_rebased(self):
         with Cluster(3) as cluster:
             file = File(cluster)
