@@ -10,6 +10,7 @@
 
 #include "base/format.h"
 #include "base/uuid.h"
+#include "conf/config_index.h"
 #include "conf/settings_table.h"
 #include "conf/toml_reader.h"
 #include "conf/units.h"
@@ -110,10 +111,10 @@ std::string render_cluster_toml(const ClusterSpec& spec) {
         "format = 1\n\n[cluster]\n";
     text += "name = " + toml_quote(spec.name) + "\n";
     text += "id = " + toml_quote(to_hex(spec.id)) + "\n";
-    text += "config_index = " + std::to_string(spec.config_index) + "\n";
+    if (has_config_index(spec)) text += "config_index = " + std::to_string(spec.config_index) + "\n";
     for (const MemberSpec& member : spec.members) {
         text += "\n[[member]]\n";
-        text += "id = " + std::to_string(raw(member.id)) + "\n";
+        if (member.id != NodeId{}) text += "id = " + std::to_string(raw(member.id)) + "\n";
         text += "name = " + toml_quote(member.name) + "\n";
         text += "peer = " + toml_quote(member.peer) + "\n";
         text += "client = " + toml_quote(member.client) + "\n";

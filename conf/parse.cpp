@@ -10,6 +10,7 @@
 #include "base/access_list.h"
 #include "base/format.h"
 #include "base/uuid.h"
+#include "conf/config_index.h"
 #include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/settings_table.h"
@@ -328,7 +329,7 @@ void read_cluster(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
     if (!parsed && !id.empty())
         reader.report_error("id", "expected 32 lowercase hex digits, as written by raftctl init");
     spec.id = parsed.value_or(Uuid{});
-    spec.config_index = reader.read_number("config_index", 0, uint64_t{1} << 53, 1);
+    spec.config_index = reader.read_number("config_index", 0, uint64_t{1} << 53, kNoConfigIndex);
 }
 
 /// A table that describes a member, with the evidence that the member is in the cluster. The table may be invalid.

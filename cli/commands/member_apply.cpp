@@ -93,12 +93,16 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
         cluster.file = desired.path;
         cluster.dir = std::filesystem::absolute(desired.path).parent_path().lexically_normal().string();
         cluster.spec = desired.spec;
+        identify_members(cluster);
     }
     TRY_VOID(check_member_dirs(cluster, {}));
+    clear_remote_dirs(desired.spec, cluster.file);
+
     TRY(list, wait_for_stable_members(context, cluster));
     desired.list = std::move(list);
     warn_of_missing_dirs(context, cluster);
     if (rebase) return desired;  // the file's members will be overwritten, so skip the diff
+
     TRY(name, query_cluster_name(context, cluster));
     TRY_VOID(check_cluster_name(desired.spec, desired.path, name));
     auto edit = diff_members(desired.list, desired.spec);
@@ -177,7 +181,7 @@ Result<Report> member_apply(const Context& context, const MemberFileOptions& opt
     ChangeOptions change{.confirm = options.confirm, .show_plan = true};
     change.is_own_file =
         desired.path == desired.cluster.file || std::filesystem::equivalent(desired.path, desired.cluster.file, ec);
-    const bool can_update = !conf::is_own_descriptor(desired.path);
+    const bool can_update = desired.edit.has_base && !conf::is_own_descriptor(desired.path);
     if (!change.is_own_file && can_update) change.other_file = desired.path;
 
     locked.cluster = std::move(desired.cluster);

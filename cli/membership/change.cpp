@@ -163,7 +163,11 @@ private:
             if (listed != nullptr && !listed->data.empty() && !has_data) continue;
             return fmt::format("permanently remove {}; its data directory cannot be used again", member.name);
         }
-        return describe_tolerance_loss(list_, edit_, impaired_);
+
+        const std::string tolerance_loss = describe_tolerance_loss(list_, edit_, impaired_);
+        const std::string disruptions = edit_.has_base ? "" : describe_disruptions(list_, edit_);
+        if (disruptions.empty()) return tolerance_loss;
+        return tolerance_loss.empty() ? disruptions : disruptions + ", and " + tolerance_loss;
     }
 
     Result<NodeId> identify(const conf::MemberSpec& member, Duration timeout) const {
@@ -443,14 +447,15 @@ private:
         return {};
     }
 
-    static Error not_readdressed_error(const conf::MemberSpec& member) {
-        return error(
-            Errc::unavailable,
-            fmt::format("{} is not listening at {} and {} yet, so it keeps its old address", member.name, member.peer,
-                        member.client),
-            fmt::format("on its machine: raftctl member apply --rebase cluster.toml; set its address in that file; "
-                        "raftctl restart {}; then rerun the same command on this machine",
-                        member.name));
+    Error not_readdressed_error(const conf::MemberSpec& member) const {
+        const char* edit_file = edit_.has_base
+                                    ? "raftctl member apply --rebase cluster.toml; set its address in that file"
+                                    : "write the same cluster.toml";
+        return error(Errc::unavailable,
+                     fmt::format("{} is not listening at {} and {} yet, so it keeps its old address", member.name,
+                                 member.peer, member.client),
+                     fmt::format("on its machine: {}; raftctl restart {}; then rerun the same command on this machine",
+                                 edit_file, member.name));
     }
 
     /// Says what remains of a change that has ended with `failure`, and returns `failure`. Stops the daemon of an
@@ -521,6 +526,7 @@ Result<LockedCluster> begin_change(const Context& context) {
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
     TRY(reloaded, find_cluster(context, load_strictly));  // the file may have changed during the wait for the lock
     TRY_VOID(check_member_dirs(reloaded, {}));
+    if (reloaded.spec) clear_remote_dirs(*reloaded.spec, reloaded.file);
     return LockedCluster{std::move(reloaded), std::move(lock)};
 }
 

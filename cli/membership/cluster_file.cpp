@@ -1,12 +1,16 @@
 #include "cli/membership/cluster_file.h"
 
 #include <algorithm>
+#include <cerrno>
+#include <filesystem>
 
 #include "cli/cluster/gateways.h"
 #include "cli/files/directories.h"
 #include "cli/files/files.h"
+#include "cli/files/ports.h"
 #include "cli/local/local_member.h"
 #include "cli/local/supervision.h"
+#include "conf/config_index.h"
 #include "conf/edit.h"
 #include "conf/listeners.h"
 #include "conf/units.h"
@@ -52,8 +56,14 @@ std::string find_member_dir(const LocatedCluster& cluster, const conf::MemberSpe
     return {};
 }
 
+/// Returns true if `block`, of the cluster.toml `file`, names a directory that does not exist.
+bool names_missing_dir(const conf::MemberSpec& block, const std::string& file) {
+    std::error_code ec;
+    return !block.data.empty() && !std::filesystem::exists(conf::resolve_relative_to_file(file, block.data), ec) && !ec;
+}
+
 struct ClusterFile {
-    std::string text;
+    std::string path, text;
     conf::ClusterSpec spec;
 };
 
@@ -62,7 +72,7 @@ Result<ClusterFile> read_cluster_file(const std::string& path) {
     std::vector<conf::Problem> problems;
     conf::ClusterSpec spec = conf::parse_cluster_spec(text, path, problems);
     if (!problems.empty()) return conf::problems_to_error(problems);
-    return ClusterFile{std::move(text), std::move(spec)};
+    return ClusterFile{path, std::move(text), std::move(spec)};
 }
 
 /// Copies `http` and `kafka` from the previous file, because the cluster does not store them. A listener that shared a
@@ -85,14 +95,28 @@ void preserve_listeners(const conf::ClusterSpec& before, conf::ClusterSpec& spec
     }
 }
 
+/// Removes from `spec` what the author of `before`, a file without `config_index`, has chosen to omit.
+void omit_generated_keys(const ClusterFile& before, conf::ClusterSpec& spec) {
+    spec.config_index = conf::kNoConfigIndex;
+    for (conf::MemberSpec& member : spec.members) {
+        const conf::MemberSpec* block = conf::find_member(before.spec, member.name);
+        if (block == nullptr || block->id == NodeId{}) member.id = NodeId{};
+
+        // The directory may be meant for another machine that shares the file.
+        if (block != nullptr && member.data.empty() && names_missing_dir(*block, before.path))
+            member.data = block->data;
+    }
+}
+
 Result<std::string> render_edit(const ClusterFile& before, conf::ClusterSpec spec) {
+    if (!conf::has_config_index(before.spec)) omit_generated_keys(before, spec);
     preserve_listeners(before.spec, spec);
     return conf::edit_cluster_toml(before.text, spec);
 }
 
-Result<void> write_cluster_file(const std::string& path, const ClusterFile& before, conf::ClusterSpec spec) {
+Result<void> write_cluster_file(const ClusterFile& before, conf::ClusterSpec spec) {
     TRY(edited, render_edit(before, std::move(spec)));
-    return edited == before.text ? Result<void>() : replace_file(path, edited);
+    return edited == before.text ? Result<void>() : replace_file(before.path, edited);
 }
 
 /// Gives each block without an ID the ID of the member of `current` that has its name.
@@ -111,7 +135,7 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
     // Concurrent commands may write in a different order than their changes were committed. The index is at
     // least 1, because the file that `init` writes describes the first configuration.
     const uint64_t index = std::max<uint64_t>(after.config_index(), 1);
-    if (index < file.spec.config_index) return file.spec;
+    if (conf::has_config_index(file.spec) && index < file.spec.config_index) return file.spec;
 
     const bool is_in_sync = file.spec.config_index >= before.config_index();
     const std::vector<conf::MemberSpec> old_specs = to_member_specs(before), new_specs = to_member_specs(after);
@@ -150,14 +174,24 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
     return spec;
 }
 
-/// Returns a membership that is newer than any file, so that merge_change() discards unapplied edits.
-pb::MemberList make_newest_list() {
-    pb::MemberList list;
-    list.set_config_index(UINT64_MAX);
-    return list;
+/// Returns the text of `file` with the members of `list`, and without its unapplied edits.
+Result<std::string> render_rebased(const LocatedCluster& cluster, ClusterFile file, const pb::MemberList& list) {
+    if (!conf::has_config_index(file.spec)) file.spec.config_index = 0;
+
+    // merge_change() discards the edits of a file that is older than the base of the change.
+    pb::MemberList newest;
+    newest.set_config_index(UINT64_MAX);
+    return render_edit(file,
+                       merge_change(cluster, file, newest, list, discover_gateways(cluster, to_member_specs(list))));
 }
 
 }  // namespace
+
+void clear_remote_dirs(conf::ClusterSpec& spec, const std::string& file) {
+    if (conf::has_config_index(spec)) return;
+    for (conf::MemberSpec& member : spec.members)
+        if (names_missing_dir(member, file) && probe_listen_errno(member.peer) == EADDRNOTAVAIL) member.data.clear();
+}
 
 Result<void> write_new_members(LocatedCluster& cluster, const pb::MemberList& list, const MemberEdit& edit) {
     if (!cluster.spec) return {};
@@ -169,7 +203,7 @@ Result<void> write_new_members(LocatedCluster& cluster, const pb::MemberList& li
         std::erase_if(spec.members, [&](const conf::MemberSpec& other) { return other.name == member.name; });
         spec.members.push_back(member);
     }
-    TRY_VOID(write_cluster_file(cluster.file, file, spec));
+    TRY_VOID(write_cluster_file(file, spec));
     cluster.spec = std::move(spec);
     identify_members(cluster);
     return {};
@@ -180,7 +214,7 @@ Result<void> update_cluster_file(const LocatedCluster& cluster, const pb::Member
     if (!cluster.spec || is_generated(cluster.file)) return {};  // `raftctl run` updates its own file
     TRY(lock, ClusterDirLock::acquire(cluster.dir, kFileLockTimeout));
     TRY(file, read_cluster_file(cluster.file));
-    return write_cluster_file(cluster.file, file, merge_change(cluster, file, before, after, edited_members));
+    return write_cluster_file(file, merge_change(cluster, file, before, after, edited_members));
 }
 
 Result<void> check_editable(const LocatedCluster& cluster, const pb::MemberList& list, const MemberEdit& edit) {
@@ -201,17 +235,20 @@ Result<void> mark_cluster_file_current(const LocatedCluster& cluster, const pb::
     TRY(file, read_cluster_file(cluster.file));
     conf::ClusterSpec spec = file.spec;
     spec.config_index = std::max<uint64_t>(spec.config_index, list.config_index());
-    return write_cluster_file(cluster.file, file, spec);
+    return write_cluster_file(file, spec);
 }
 
 Result<void> rebase_cluster_file(const LocatedCluster& cluster, const pb::MemberList& list) {
-    return update_cluster_file(cluster, make_newest_list(), list, discover_gateways(cluster, to_member_specs(list)));
+    if (!cluster.spec || is_generated(cluster.file)) return {};
+    TRY(lock, ClusterDirLock::acquire(cluster.dir, kFileLockTimeout));
+    TRY(file, read_cluster_file(cluster.file));
+    TRY(text, render_rebased(cluster, file, list));
+    return text == file.text ? Result<void>() : replace_file(file.path, text);
 }
 
 Result<std::string> render_rebased_file(const LocatedCluster& cluster, const pb::MemberList& list) {
     TRY(file, read_cluster_file(cluster.file));
-    return render_edit(
-        file, merge_change(cluster, file, make_newest_list(), list, discover_gateways(cluster, to_member_specs(list))));
+    return render_rebased(cluster, file, list);
 }
 
 std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& view) {

@@ -1,5 +1,6 @@
 // Keeps cluster.toml up to date with the membership. The file is edited as text, which preserves the user's
-// comments, ordering and formatting.
+// comments, ordering and formatting. A file without `config_index` gets neither that key nor member IDs, except
+// from a rebase, so applying such a file leaves it unchanged.
 #pragma once
 
 #include "cli/cluster/observe.h"
@@ -7,6 +8,11 @@
 #include "cli/membership/member_edit.h"
 
 namespace raftd::cli {
+
+/// Clears `data` for the members of `spec` that belong to other machines: the directory beside the cluster.toml `file`
+/// is missing, and the peer address is not local. Does nothing if `spec` has a `config_index`; otherwise all machines
+/// may share one file.
+void clear_remote_dirs(conf::ClusterSpec& spec, const std::string& file);
 
 /// Adds the new members of `edit` to cluster.toml and to `cluster.spec` before they join. Their daemons read
 /// their addresses from the file, and a repeated command uses the file to resume. Skips a member that

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "conf/config_index.h"
 #include "view/text.h"
 
 namespace raftd::cli {
@@ -63,6 +64,7 @@ const pb::MemberInfo* find_by_name(const pb::MemberList& list, const std::string
 
 Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterSpec& file) {
     MemberEdit edit;
+    edit.has_base = conf::has_config_index(file);
     for (const pb::MemberInfo& member : list.members()) edit.removals.insert(NodeId{member.id()});
     for (conf::MemberSpec member : file.members) {
         const pb::MemberInfo* current =
@@ -148,6 +150,23 @@ std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberE
             lines.push_back(fmt::format("- {} (id {}, {})", member.name(), member.id(), role_name(!member.voter())));
     lines.insert(lines.end(), edit.gateway_changes.begin(), edit.gateway_changes.end());
     return lines;
+}
+
+std::string describe_disruptions(const pb::MemberList& list, const MemberEdit& edit) {
+    std::vector<std::string> parts;
+    for (const pb::MemberInfo& info : list.members()) {
+        const conf::MemberSpec current = to_member_spec(info);
+        if (edit.removals.contains(current.id)) parts.push_back("remove " + current.name);
+
+        const auto desired = std::ranges::find(edit.upserts, current.id, &conf::MemberSpec::id);
+        if (desired == edit.upserts.end()) continue;
+        if (desired->learner && !current.learner) parts.push_back("demote " + current.name);
+        if (desired->peer != current.peer)
+            parts.push_back(fmt::format("change the peer address of {} to {}", current.name, desired->peer));
+        if (desired->client != current.client)
+            parts.push_back(fmt::format("change the client address of {} to {}", current.name, desired->client));
+    }
+    return fmt::to_string(fmt::join(parts, ", "));
 }
 
 std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& after, const Impairments& impaired) {

@@ -22,6 +22,8 @@ struct MemberEdit {
     std::set<NodeId> removals;
     /// Lines for describe_edit() about gateways, which are not part of the membership.
     std::vector<std::string> gateway_changes = {};
+    /// False if the edit comes from a file without `config_index`, which may be outdated without anyone knowing.
+    bool has_base = true;
     bool empty() const { return upserts.empty() && removals.empty(); }
 };
 
@@ -47,6 +49,9 @@ std::vector<std::string> find_reverted_changes(const TargetMembers& before, cons
 /// Returns one line for each change that `edit` makes to `list`, such as "~ n2: peer 127.0.0.1:7102 ->
 /// 10.0.0.2:7102".
 std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberEdit& edit);
+/// Returns the text for the confirmation prompt that lists each removal, demotion and changed address in `edit`, such
+/// as "remove n4, demote n3". Returns an empty string if there are none.
+std::string describe_disruptions(const pb::MemberList& list, const MemberEdit& edit);
 /// For each member that cannot help to commit an append, a sentence that says why.
 using Impairments = std::map<NodeId, std::string>;
 /// Returns a warning such as "2 voters: the cluster can no longer tolerate a voter failure" if changing the

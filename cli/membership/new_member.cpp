@@ -209,6 +209,7 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
             }
         }
         if (is_local) TRY_VOID(check_dir_exclusive(cluster, member));
+
         if (raw(member.id) >= list.next_id() + kIdGapMax)
             return error(Errc::bad_input,
                          fmt::format("{}: id {} is too far above the next available id ({}); nothing was changed",
@@ -224,6 +225,9 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
             member.client = old->client();
         }
         if (member.peer.empty()) TRY_VOID(choose_ports(cluster, member));
+
+        // A generated file would not keep a default address, so its members get only the listeners that it names.
+        if (!edit.has_base) continue;
         if (member.http.empty()) {
             TRY(http, choose_http(cluster, member, edit));
             member.http = std::move(http);

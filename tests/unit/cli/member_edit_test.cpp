@@ -79,6 +79,31 @@ TEST(MemberEdit, TheNewerOfTwoNamesakesIsJoining) {
     }
 }
 
+// A file without config_index may be outdated, so the prompt is the only protection against it.
+TEST(MemberEdit, DisruptionsAreListed) {
+    pb::MemberInfo moved = n2, preferred = n2;
+    moved.set_peer("x:1");
+    moved.set_client("x:2");
+    preferred.set_priority(5);
+    const pb::MemberInfo learner = make_member_info(3, "n3", false);
+    const struct {
+        TargetMembers current, file;
+        const char* expected;
+    } cases[] = {
+        {{n1, n2}, {n1, preferred, n3}, ""},
+        {{n1, learner}, {n1, n3}, ""},
+        {{n1, learner}, {n1}, "remove n3"},
+        {{n1, n2, n3, n4}, {n1, learner}, "remove n2, demote n3, remove n4"},
+        {{n1, n2}, {n1, moved}, "change the peer address of n2 to x:1, change the client address of n2 to x:2"},
+    };
+    for (const auto& test : cases) {
+        conf::ClusterSpec file = make_cluster_spec(test.file);
+        for (conf::MemberSpec& member : file.members) member.id = NodeId{};
+        const pb::MemberList list = make_member_list(test.current);
+        EXPECT_EQ(describe_disruptions(list, *diff_members(list, file)), test.expected);
+    }
+}
+
 TEST(MemberEdit, OneVoterIsPromotedByTheLeader) {
     EXPECT_EQ(summarize_steps({n1}, {{voter_spec(2, "n2")}, {}}), "1n1+ 2n2? | 1n1+ 2n2?");
 }

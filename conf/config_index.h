@@ -1,0 +1,14 @@
+// A cluster.toml without `config_index` comes from a template or from version control, and does not say which
+// membership it was derived from. See docs/decisions/0016-declarative-membership.md.
+#pragma once
+
+#include "conf/settings.h"
+
+namespace raftd::conf {
+
+/// The value of ClusterSpec::config_index if the file omits it. Such a file is never older than a configuration.
+inline constexpr uint64_t kNoConfigIndex = UINT64_MAX;
+
+inline bool has_config_index(const ClusterSpec& spec) { return spec.config_index != kNoConfigIndex; }
+
+}  // namespace raftd::conf

@@ -1,0 +1,114 @@
+"""Changes the membership with a cluster.toml that has neither member IDs nor config_index, and that is written again
+before every command. Without these tests, the commands could depend on something that only raftctl writes there."""
+
+import json
+import re
+import shutil
+import unittest
+
+from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl
+from tests.harness.tiers import long_tier
+
+
+class Template:
+    """Generates the file. `blocks` has the keys of each member, and `homes` the directory of each remote member."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.head = re.sub(r"config_index.*\n", "", (cluster.dir / "cluster.toml").read_text().split("[[member]]")[0])
+        self.blocks, self.homes = {}, {}
+        for member in json.loads(cluster.run("member", "list", "-o", "json").stdout)["members"]:
+            self.blocks[member["name"]] = {"peer": member["peer"], "client": member["client"]}
+
+    def place(self, name, offset, **keys):
+        self.blocks[name] = {"peer": f"127.0.0.1:{BASE_PORT + offset}", **keys}
+
+    def text(self, home):
+        text = self.head
+        for name, keys in self.blocks.items():
+            data = {"data": name} if self.homes.get(name, self.cluster.dir) == home else {}
+            text += "\n[[member]]\n" + "".join(f'{k} = "{v}"\n' for k, v in {"name": name, **keys, **data}.items())
+        return text
+
+    def run(self, *arguments, on=None, **options):
+        """Writes the file, and runs raftctl on the machine of the member `on`."""
+        home = self.homes.get(on, self.cluster.dir)
+        (home / "cluster.toml").write_text(self.text(home))
+        return raftctl(*arguments, cwd=home, **options)
+
+    def is_intact(self):
+        return (self.cluster.dir / "cluster.toml").read_text() == self.text(self.cluster.dir)
+
+
+class GeneratedFile(unittest.TestCase):
+    def apply_confirmed(self, template, effect):
+        self.assertIn(f"this would {effect}", template.run("member", "apply", check=2).stderr)
+        template.run("member", "apply", "--yes")
+        self.assertTrue(template.is_intact())
+        template.run("member", "diff")
+
+    def test_every_change_on_one_machine(self):
+        with Cluster(3, gateways=0) as cluster:
+            template = Template(cluster)
+            template.place("n4", 20, http=f"127.0.0.1:{BASE_PORT + 220}")
+            template.run("member", "apply")
+            self.assertTrue(template.is_intact())
+            template.run("stop")
+            template.run("start")
+            template.run("restart", "--rolling")
+
+            template.place("n2", 30)
+            self.apply_confirmed(template, "change the peer address of n2")
+            template.blocks["n4"]["role"] = "learner"
+            self.apply_confirmed(template, "demote n4")
+            removed = template.blocks.pop("n4")
+            self.apply_confirmed(template, "remove n4")
+
+            # The former n4 still occupies the directory that the file names.
+            template.blocks["n4"] = removed
+            template.run("member", "apply")
+            template.run("stop", "n3", "--kill")
+            shutil.rmtree(cluster.dir / "n3/data")
+            template.run("member", "replace", "n3")
+            template.run("restart")
+            template.run("wait", "healthy")
+            template.run("member", "diff")
+
+    @long_tier
+    def test_every_change_on_three_machines(self):
+        with Cluster(1, gateways=0, flags=["--tls"]) as cluster:
+            template = Template(cluster)
+            for name, offset in (("n2", 20), ("n3", 21)):
+                template.place(name, offset)
+                template.homes[name] = cluster.work / name
+                template.run("member", "apply", check=3)
+                (cluster.dir / f"for-{name}").rename(template.homes[name])
+                template.run("start", "--wait", "ready", on=name)
+                template.run("member", "apply")
+            template.run("stop", on="n2")
+            template.run("start", on="n2")
+
+            # The certificate needs an ID that this machine's file and directories lack.
+            template.run("tls", "renew", "n3", "--into", "renewed")
+            shutil.copytree(cluster.dir / "renewed", template.homes["n3"] / "n3/tls", dirs_exist_ok=True)
+            template.run("wait", "healthy")
+            template.run("restart", "--rolling", on="n3")
+
+            template.place("n2", 30)
+            template.run("restart", on="n2")
+            self.apply_confirmed(template, "change the peer address of n2")
+            del template.blocks["n3"]
+            self.apply_confirmed(template, "remove n3")
+            template.run("append", "one", on="n2")
+
+    @long_tier
+    def test_machines_can_share_the_data_keys(self):
+        with Cluster(1, gateways=0) as cluster:
+            template = Template(cluster)
+            template.blocks["n2"] = {"peer": "192.0.2.1:7101"}
+            self.assertIn("n2 at 192.0.2.1:7101 is not on this machine, so it cannot connect to n1",
+                          template.run("member", "apply", check=2).stderr)
+
+
+if __name__ == "__main__":
+    main()
