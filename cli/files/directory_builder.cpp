@@ -104,14 +104,14 @@ Result<void> check_dir_not_reserved(const conf::MemberSpec& member) {
 }
 
 Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, const conf::MemberSpec& member,
-                               const snapshot::Genesis& manifest, Incarnation incarnation) {
+                               const snapshot::Genesis& manifest, Incarnation incarnation,
+                               conf::NodeSettings defaults) {
     TRY_VOID(check_dir_not_reserved(member));
     const fs::path member_dir = dir / member.data, file = member_dir / "raftd.toml";
     std::error_code ec;
     if (fs::is_symlink(member_dir, ec)) TRY_VOID(check_can_place(dir, member_dir));
     TRY_VOID(builder.create_dir(fs::is_symlink(member_dir, ec) ? follow_links(member_dir) : member_dir));
     if (!fs::exists(file, ec)) {  // keep existing settings
-        conf::NodeSettings defaults;
         defaults.cluster = cluster_file_setting(dir / "cluster.toml", member_dir);
         defaults.name = member.name;
         defaults.data_dir = "data";

@@ -64,11 +64,13 @@ Result<void> check_dir_not_reserved(const conf::MemberSpec& member);
 
 /// Creates the member's directory, `dir`/`member.data`, with raftd.toml and a data directory that holds
 /// the member's identity, the genesis `manifest` (the cluster's initial configuration) and an empty log.
-/// Keeps an existing raftd.toml and follows its `data_dir`. The new files are removed again unless the caller commits
-/// `builder`. Errors: conflict if the data directory is not empty; not_found if its parent is missing; bad_input if
+/// Keeps an existing raftd.toml and follows its `data_dir`, and otherwise writes `defaults`. The new files are removed
+/// again unless the caller commits `builder`.
+///
+/// Errors: conflict if the data directory is not empty; not_found if its parent is missing; bad_input if
 /// raftd.toml is invalid or the directory is reserved; denied; io.
 Result<void> create_member_dir(DirectoryBuilder& builder, const std::filesystem::path& dir,
                                const conf::MemberSpec& member, const snapshot::Genesis& manifest,
-                               Incarnation incarnation);
+                               Incarnation incarnation, conf::NodeSettings defaults = {});
 
 }  // namespace raftd::cli

@@ -132,9 +132,27 @@ Result<snapshot::Genesis> query_genesis(const Context& context, const LocatedClu
     return snapshot::parse_genesis(response.genesis().manifest());
 }
 
+/// Returns the settings for a new member that has no raftd.toml yet.
+Result<conf::NodeSettings> choose_settings(const Context& context, const LocatedCluster& cluster,
+                                           const pb::MemberList& list, const conf::MemberSpec& member) {
+    if (const auto shared = find_shared_settings(cluster, list, member)) return *shared;
+
+    // No member is local, and the leader reports only its election timeout. That suffices to tolerate its heartbeats.
+    pb::Request request;
+    request.mutable_status();
+    TRY(response, query_leader(context, cluster, request));
+    conf::NodeSettings settings;
+    const Duration timeout = milliseconds(static_cast<int64_t>(response.status().election_timeout_ms()));
+    if (timeout == Duration{}) return settings;
+    settings.raft.election_timeout = timeout;
+    settings.raft.heartbeat_interval = std::min(settings.raft.heartbeat_interval, timeout / 10);
+    return settings;
+}
+
 Result<void> create_joining_member_dir(const fs::path& dir, const conf::MemberSpec& member,
-                                       const snapshot::Genesis& genesis, DirectoryBuilder& builder) {
-    return create_member_dir(builder, dir, member, genesis, {random_number(), random_number()});
+                                       const snapshot::Genesis& genesis, const conf::NodeSettings& defaults,
+                                       DirectoryBuilder& builder) {
+    return create_member_dir(builder, dir, member, genesis, {random_number(), random_number()}, defaults);
 }
 
 /// Issues the member's certificate, unless it already exists or the certificate authority is not local. With
@@ -247,9 +265,11 @@ Result<LocalMember> create_local_member(const Context& context, const LocatedClu
         TRY_VOID(check_can_sign(cluster));
         TRY_VOID(stop_if_data_lost(context, cluster, member.name));
         TRY(genesis, query_genesis(context, cluster));
+        TRY(defaults, choose_settings(context, cluster, list, member));
+
         DirectoryBuilder builder;
-        TRY_VOID(place_member(context, cluster, list, member, builder));
-        TRY_VOID(create_joining_member_dir(cluster.dir, member, genesis, builder));
+        TRY_VOID(place_member(context, cluster, list, defaults, member, builder));
+        TRY_VOID(create_joining_member_dir(cluster.dir, member, genesis, defaults, builder));
         TRY_VOID(set_up_tls_if_enabled(cluster, cluster.dir, member, builder));
         builder.commit();
         local = find_unfinished_member(cluster, list, member.name);
@@ -304,7 +324,8 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
                          fmt::format("rm -r {}, then run the same command again", shell_quote(dir.string())));
         if (identity) remote.id = identity->id;
     } else {
-        TRY_VOID(create_joining_member_dir(dir, remote, genesis, builder));
+        TRY(defaults, choose_settings(context, cluster, list, member));
+        TRY_VOID(create_joining_member_dir(dir, remote, genesis, defaults, builder));
     }
     TRY_VOID(set_up_tls_if_enabled(cluster, dir, remote, builder));
     if (cluster.spec && locate_ca(cluster.dir, *cluster.spec) == CaLocation::external)

@@ -114,16 +114,28 @@ Result<void> copy_named_files(DirectoryBuilder& builder, const Succession& dirs,
     return {};
 }
 
+/// Returns the directory whose raftd.toml the new `member` keeps or inherits. That file may be missing.
+fs::path find_settings_dir(const LocatedCluster& cluster, const pb::MemberList& list, const conf::MemberSpec& member) {
+    const fs::path requested = conf::resolve_relative_to_file(cluster.file, member.data);
+    const pb::MemberInfo* old = find_by_name(list, member.name);
+    if (old == nullptr || has_entry(requested / "raftd.toml")) return requested;
+
+    // cluster.toml may name a new directory for the member.
+    for (const LocalMember& local : scan_member_dirs(cluster))
+        if (raw(local.spec.id) == old->id()) return local.dir;
+    return requested;
+}
+
 Result<void> inherit_settings(const Context& context, const LocatedCluster& cluster, const Succession& dirs,
-                              const std::string& name, const std::string& data_dir, DirectoryBuilder& builder) {
+                              const std::string& name, const std::string& data_dir, DirectoryBuilder& builder,
+                              conf::NodeSettings defaults) {
     const fs::path old_file = dirs.from / "raftd.toml";
     TRY_VOID(builder.create_dir(follow_links(dirs.to)));
     std::vector<conf::StringSetting> edits{
         {"", "cluster", cluster_file_setting(cluster.file, dirs.to)}, {"", "name", name}, {"", "data_dir", data_dir}};
     const Result<std::string> text = read_as_owner(old_file);
     if (!text) {
-        print_warning(context, fmt::format("{}; {} uses the default settings", text.error().message, name));
-        conf::NodeSettings defaults;
+        print_warning(context, fmt::format("{}; {} uses the settings of a new member", text.error().message, name));
         defaults.cluster = edits.front().value;
         defaults.name = name;
         defaults.data_dir = data_dir;
@@ -158,27 +170,55 @@ Result<void> update_listen_ports(DirectoryBuilder& builder, const fs::path& dir,
 
 }  // namespace
 
+conf::NodeSettings inherit_shared_settings(const conf::NodeSettings& model, const conf::MemberSpec& member) {
+    conf::NodeSettings settings;
+    settings.raft = model.raft;
+    settings.log.record_bytes_max = model.log.record_bytes_max;
+    settings.log.buffer_bytes = std::max(settings.log.buffer_bytes, 2 * model.log.record_bytes_max);  // the minimum
+
+    const bool is_exposed = !conf::is_loopback(member.peer) || !conf::is_loopback(member.client);
+    if (is_exposed && model.tls.dir.empty()) settings.listen_exposure = model.listen_exposure;
+    return settings;
+}
+
+std::optional<conf::NodeSettings> find_shared_settings(const LocatedCluster& cluster, const pb::MemberList& list,
+                                                       const conf::MemberSpec& member) {
+    if (!cluster.spec) return std::nullopt;
+    for (const LocalMember& local : scan_member_dirs(cluster)) {
+        if (find_by_id(list, local.spec.id) == nullptr) continue;
+        if (const auto model = conf::load_node_settings(local.config_file()))
+            return inherit_shared_settings(*model, member);
+    }
+    return std::nullopt;
+}
+
+Result<conf::NodeSettings> predict_settings(const LocatedCluster& cluster, const pb::MemberList& list,
+                                            const conf::MemberSpec& member) {
+    const auto own = conf::load_node_settings((find_settings_dir(cluster, list, member) / "raftd.toml").string());
+    if (own || own.error().code == Errc::bad_input) return own;
+    return find_shared_settings(cluster, list, member).value_or(conf::NodeSettings());
+}
+
 Result<void> place_member(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
-                          conf::MemberSpec& member, DirectoryBuilder& builder) {
+                          const conf::NodeSettings& defaults, conf::MemberSpec& member, DirectoryBuilder& builder) {
     const auto dir_of = [&] { return fs::path(conf::resolve_relative_to_file(cluster.file, member.data)); };
     const fs::path requested = dir_of(), data = member_data_dir(requested);
     const pb::MemberInfo* old = find_by_name(list, member.name);
     TRY_VOID(check_can_place(cluster.dir, requested));
     TRY_VOID(check_can_place(requested, data));
+
     if (!is_vacant_dir(data)) {
         TRY(data_dir, choose_data_dir(context, member.name, requested));
         member.data = choose_member_dir(cluster, member, requested);
-        TRY_VOID(inherit_settings(context, cluster, {requested, dir_of()}, member.name, data_dir, builder));
+        TRY_VOID(inherit_settings(context, cluster, {requested, dir_of()}, member.name, data_dir, builder, defaults));
         print_note(context, fmt::format("{} is not empty and stays as it is; {} uses the directory {}, with its data "
                                         "in {}",
                                         data.string(), member.name, member.data, member_data_dir(dir_of())));
         // The ports of a member that was removed earlier are unknown, and may belong to another member by now.
         if (old == nullptr) return update_listen_ports(builder, dir_of(), pb::MemberInfo(), member);
     } else if (old != nullptr && !has_entry(requested / "raftd.toml")) {
-        fs::path old_dir = requested;  // cluster.toml may name a new directory for the member
-        for (const LocalMember& local : scan_member_dirs(cluster))
-            if (raw(local.spec.id) == old->id()) old_dir = local.dir;
-        TRY_VOID(inherit_settings(context, cluster, {old_dir, requested}, member.name, "data", builder));
+        const fs::path old_dir = find_settings_dir(cluster, list, member);
+        TRY_VOID(inherit_settings(context, cluster, {old_dir, requested}, member.name, "data", builder, defaults));
     }
     if (old == nullptr) return {};
     return update_listen_ports(builder, dir_of(), *old, member);

@@ -11,6 +11,7 @@
 #include "cli/local/preflight.h"
 #include "cli/local/stop_members.h"
 #include "cli/membership/cluster_file.h"
+#include "cli/membership/placement.h"
 #include "conf/member_address.h"
 #include "conf/units.h"
 #include "io/asio/resolver.h"
@@ -21,19 +22,29 @@ namespace {
 constexpr Duration kReaddressQueryTimeout = seconds(2);
 constexpr Duration kReconnectTimeout = seconds(10), kReconnectPollInterval = milliseconds(100);
 
-/// Checks that a local member could listen on `address`, given the TLS and exposure settings in its
-/// raftd.toml. `local` is null for a new member.
-Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember* local, const conf::MemberSpec& member,
-                               const std::string& address) {
-    const bool is_exposed = cluster.tls_dir.empty() && !conf::is_loopback(address);
+/// Returns the address that a member binds in order to be reached at `address`. `listen` is its setting under [listen].
+std::string address_to_bind(const std::string& address, const std::string& listen) {
+    const auto advertised = conf::parse_host_port(address), bound = conf::parse_host_port(listen);
+    if (!advertised || !bound) return address;
+    return conf::format_host_port(conf::HostPort{bound->host, advertised->port});
+}
+
+/// A local member as it will start.
+struct PlannedMember {
+    const conf::MemberSpec& spec;
     conf::NodeSettings settings;
-    if (local != nullptr) {
-        TRY(loaded, conf::load_node_settings(local->config_file()));
-        settings = std::move(loaded);
-    }
+    pid_t pid = 0;  // of its current daemon; 0 for a new member
+};
+
+/// Checks that `planned` could be reached at `advertised`. `listen` is the matching setting under [listen].
+Result<void> check_new_address(const LocatedCluster& cluster, const PlannedMember& planned,
+                               const std::string& advertised, const std::string& listen) {
+    const auto& [member, settings, own_pid] = planned;
+    const std::string address = address_to_bind(advertised, listen);
+    const bool is_exposed = cluster.tls_dir.empty() && !conf::is_loopback(address);
     const bool allowed = !settings.tls.dir.empty() || settings.listen_exposure != conf::NodeSettings().listen_exposure;
     if (is_exposed && !allowed) {
-        TRY_VOID(conf::check_member_address(member.name, address));  // a certificate would not help
+        TRY_VOID(conf::check_member_address(member.name, advertised));  // a certificate would not help
         return error(Errc::bad_input,
                      fmt::format("{} cannot listen on {}: it has no certificate, and the address is not a "
                                  "loopback address; nothing was changed",
@@ -41,11 +52,12 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
                      "create certificates with raftctl tls init; or, on a trusted network, set exposure = "
                      "\"unencrypted\" in the [listen] section of the member's raftd.toml");
     }
-    if (const std::string reason = lookup_error(address, io::asio::kBlockingLookupWait); !reason.empty())
-        return error(Errc::conflict, fmt::format("cannot resolve {}: {}; nothing was changed", address, reason),
+
+    if (const std::string reason = lookup_error(advertised, io::asio::kBlockingLookupWait); !reason.empty())
+        return error(Errc::conflict, fmt::format("cannot resolve {}: {}; nothing was changed", advertised, reason),
                      "check the name, the name server and /etc/hosts");
+
     // The member itself may be listening there under another name, such as `localhost` for 127.0.0.1.
-    const pid_t own_pid = local == nullptr ? 0 : visible_pid(find_process(daemon_of(*local))).value_or(0);
     const int err = probe_listen_errno(address, std::array{own_pid});
     if (err == EADDRNOTAVAIL)
         return error(
@@ -87,12 +99,20 @@ Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::Member
         const std::optional<LocalMember> local =
             current == nullptr ? std::nullopt : find_local_member(cluster, member.name);
         if (current != nullptr ? !local : member.data.empty()) continue;  // on another machine
-        if (current == nullptr || current->peer() != member.peer)
-            TRY_VOID(check_new_address(cluster, local ? &*local : nullptr, member, member.peer));
-        if (current == nullptr || current->client() != member.client)
-            TRY_VOID(check_new_address(cluster, local ? &*local : nullptr, member, member.client));
+
+        const bool is_unchanged =
+            current != nullptr && current->peer() == member.peer && current->client() == member.client;
         needed.insert(needed.end(), {member.peer, member.client});
+        if (is_unchanged) continue;
+
+        TRY(settings, local ? conf::load_node_settings(local->config_file()) : predict_settings(cluster, list, member));
+        const PlannedMember planned{member, settings, local ? running_pid(*local) : 0};
+        if (current == nullptr || current->peer() != member.peer)
+            TRY_VOID(check_new_address(cluster, planned, member.peer, settings.listen_peer));
+        if (current == nullptr || current->client() != member.client)
+            TRY_VOID(check_new_address(cluster, planned, member.client, settings.listen_client));
     }
+
     for (size_t i = 0; i < needed.size(); ++i)
         for (const std::string& earlier : std::span(needed).first(i))
             if (addresses_conflict(earlier, needed[i]))

@@ -2,6 +2,7 @@
 tests, a replacement could end up on the wrong disk or with the default settings."""
 
 import shutil
+import socket
 import subprocess
 import tomllib
 import unittest
@@ -37,6 +38,31 @@ class MemberLayout(unittest.TestCase):
     def start(self, cluster):
         cluster.run("start")
         cluster.run("append", "one")
+
+    def test_a_new_member_inherits_the_timing(self):
+        with Cluster(1, start=False, gateways=0) as cluster:
+            cluster.configure("n1", "raft", heartbeat_interval="200ms")
+            cluster.run("start")
+            cluster.run("member", "add", "n2", "--local")
+            prepare = ("member", "add", "n3", "--peer", f"127.0.0.1:{BASE_PORT + 20}", "--prepare-dir")
+            cluster.run(*prepare, "for-n3")
+            for directory in ("n2", "for-n3/n3"):
+                self.assertEqual(settings(cluster.dir / directory)["raft"], settings(cluster.dir / "n1")["raft"])
+            cluster.run("--endpoint", f"127.0.0.1:{BASE_PORT + 100}", *prepare, "elsewhere")
+            self.assertEqual(settings(cluster.dir / "elsewhere/n3")["raft"], {"election_timeout": "5s"})
+
+    def test_replacement_is_checked_with_its_own_exposure(self):
+        with socket.socket(type=socket.SOCK_DGRAM) as probe:
+            if probe.connect_ex(("192.0.2.1", 9)) != 0:  # only selects a route
+                self.skipTest("NOT TESTED: a replacement without TLS (this machine has only loopback addresses)")
+            host = probe.getsockname()[0]
+        with Cluster(3, start=False, gateways=0) as cluster:
+            cluster.configure("n3", "listen", exposure="unencrypted")
+            self.start(cluster)
+            cluster.run("member", "set", "n3", "--client", f"{host}:{BASE_PORT + 120}")
+            cluster.kill("n3")
+            shutil.rmtree(cluster.dir / "n3/data")
+            self.replace(cluster)
 
     def test_replacement_uses_an_emptied_data_dir_elsewhere(self):
         with Cluster(3, start=False, gateways=0) as cluster:

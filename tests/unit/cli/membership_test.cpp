@@ -5,6 +5,7 @@
 
 #include "cli/files/files.h"
 #include "cli/membership/cluster_file.h"
+#include "cli/membership/placement.h"
 
 namespace raftd::cli {
 namespace {
@@ -154,6 +155,31 @@ TEST(ClusterFile, NeverRevertsToOlderMembership) {
     ASSERT_TRUE(spec) << spec.error().message;
     EXPECT_EQ(spec->members.size(), 3u);
     EXPECT_TRUE(remove_tree(dir));
+}
+
+// A new member must be able to follow the others, but must not accept plaintext from the network without need.
+TEST(SharedSettings, AreInheritedByANewMember) {
+    const struct {
+        const char *peer, *tls_dir, *exposure;
+    } cases[] = {
+        {"10.0.0.4:7101", "", "unencrypted"}, {"127.0.0.1:7101", "", "loopback"}, {"10.0.0.4:7101", "tls", "loopback"}};
+    for (const auto& test : cases) {
+        conf::NodeSettings model;
+        model.raft.heartbeat_interval = seconds(2);
+        model.log.record_bytes_max = 16 << 20;
+        model.log.disk_free_min = 1;
+        model.listen_exposure = "unencrypted";
+        model.tls.dir = test.tls_dir;
+        conf::MemberSpec member;
+        member.peer = test.peer;
+        member.client = test.peer;
+
+        const conf::NodeSettings settings = inherit_shared_settings(model, member);
+        EXPECT_EQ(settings.listen_exposure, test.exposure) << test.peer << test.tls_dir;
+        EXPECT_EQ(settings.raft.heartbeat_interval, seconds(2));
+        EXPECT_EQ(settings.log.record_bytes_max, model.log.record_bytes_max);
+        EXPECT_EQ(settings.log.disk_free_min, conf::LogSettings().disk_free_min);
+    }
 }
 
 TEST(ChangeMembers, SendsNoChangeIfMembershipMatches) {
