@@ -7,7 +7,7 @@
 #include "cli/cluster/gateways.h"
 #include "cli/files/directories.h"
 #include "cli/files/files.h"
-#include "cli/files/ports.h"
+#include "cli/local/ports.h"
 #include "cli/local/local_member.h"
 #include "cli/local/supervision.h"
 #include "conf/config_index.h"
